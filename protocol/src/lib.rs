@@ -1,6 +1,7 @@
 //! The wire protocol of ringbolt, sans-IO: bytes in, commands out; deliveries in, bytes out.
 //!
 //! - [`subject`]: validated subjects and patterns.
+//! - [`transform`]: subject transforms.
 //! - [`command`]: the dialect-neutral forms of a publish and a delivery.
 //! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
 //! - [`native`]: the native dialect; `docs/reference/protocol.md` describes it byte by byte.
@@ -22,6 +23,7 @@ pub mod nats;
 pub mod proxy;
 pub mod subject;
 pub mod swar;
+pub mod transform;
 pub mod varint;
 pub mod websocket;
 

@@ -174,32 +174,6 @@ pub fn overlap(left: &str, right: &str) -> bool {
     })
 }
 
-/// Builds a subject from `template` and the tokens of `subject` that the wildcards of `pattern` matched.
-///
-/// In the template, `$1` stands for the token matched by the first `*`, each `*` for the next such token, and
-/// `>` for the tokens matched by `>`. Returns `None` if the template refers to a wildcard that the pattern
-/// lacks. The caller checks that the pattern matches the subject.
-pub fn transform(pattern: &str, subject: &str, template: &str) -> Option<String> {
-    let (mut captured, mut rest) = (Vec::new(), None);
-    for (wanted, part) in pattern.split('.').zip(subject.splitn(tokens(pattern).count(), '.')) {
-        match wanted {
-            "*" => captured.push(part),
-            ">" => rest = Some(part),
-            _ => {}
-        }
-    }
-    let mut in_order = captured.iter();
-    let parts = template.split('.').map(|token| match token {
-        "*" => in_order.next().copied(),
-        ">" => rest,
-        _ => match token.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
-            Some(number) => captured.get(number.checked_sub(1)?).copied(),
-            None => Some(token),
-        },
-    });
-    Some(parts.collect::<Option<Vec<_>>>()?.join("."))
-}
-
 fn tokens(text: &str) -> impl Iterator<Item = &[u8]> {
     text.as_bytes().split(|&byte| byte == b'.')
 }
@@ -345,15 +319,5 @@ mod tests {
     #[test]
     fn a_wildcard_in_a_subject_is_an_ordinary_token() {
         assert!(matches("a.*", "a.>") && !matches("a.b", "a.*") && !matches("a.*.c", "a.>"));
-    }
-
-    #[test]
-    fn transform_substitutes_matched_tokens() {
-        for (template, expected) in
-            [("$2.$1.>", Some("2.1.x.y")), ("*.$KV.*", Some("1.$KV.2")), ("$3", None), ("$0", None)]
-        {
-            assert_eq!(transform("a.*.*.>", "a.1.2.x.y", template).as_deref(), expected, "{template}");
-        }
-        assert_eq!(transform("a.*", "a.b", ">"), None);
     }
 }

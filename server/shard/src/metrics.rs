@@ -134,6 +134,9 @@ counters! {
         Counter "system_requests_dropped",
             "`$SYS` requests dropped because they were too large or too many were pending."
             => SystemRequestsDropped;
+        Counter "message_traces", "Message trace reports published." => Traces;
+        Counter "message_traces_dropped", "Trace reports dropped for their size or for lack of memory."
+            => TracesDropped;
     }
     "Subscriptions" {
         Gauge "subscriptions", "Active subscriptions." => Subscriptions;
@@ -173,6 +176,7 @@ counters! {
                 "No member of the queue group was left or permitted to receive the message.",
             DropsLink by "link":
                 "A link to a server closed, or its permissions, accounts or limits excluded the message.",
+            DropsMapping by "mapping": "A subject mapping simulated loss, or its result was not usable.",
             DropsExpired by "expired": "The message's deadline passed.",
             DropsWorkFull by "work_full": "Ack groups reached `work_bytes_max`.",
             DropsEmergency by "emergency": "The shard was under memory pressure.",

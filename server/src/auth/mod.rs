@@ -9,6 +9,7 @@ mod oidc;
 mod output;
 mod pending_logins;
 mod registry;
+mod seats;
 mod server_keys;
 mod sessions;
 mod store;
@@ -33,8 +34,9 @@ pub use self::{
 use pending_logins::{PendingLogins, Source, WaitReason};
 use registry::Registry;
 use ringbolt_shard::auth::Access;
-use ringbolt_shard::control::{ControlCommand, Request, Service};
+use ringbolt_shard::control::{ControlCommand, Request, Seat, Service};
 use ringbolt_shard::{AccountId, PublisherId, ShardId};
+use seats::Seats;
 use sessions::Sessions;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -45,6 +47,11 @@ pub enum Input {
     Settings(Box<Settings>),
     Login(Box<VerifiedLogin>),
     Left(PublisherId),
+    Seat {
+        at: PublisherId,
+        seat: Option<Seat>,
+        is_login: bool,
+    },
     Reached(ShardId, u64),
     Request(Box<Request>),
     /// An account with clustered streams. Every node needs it, wherever its clients connect.
@@ -68,6 +75,7 @@ pub struct AuthService {
     server: Arc<ServerKeys>,
     registry: Registry,
     sessions: Sessions,
+    seats: Seats,
     waiting: PendingLogins,
     keys: Keys,
     system_account: Option<AccountId>,
@@ -91,6 +99,7 @@ impl AuthService {
             server,
             registry: Registry::new(store),
             sessions,
+            seats: Seats::default(),
             waiting,
             keys,
             system_account: None,
@@ -114,6 +123,9 @@ impl AuthService {
             Input::Settings(settings) => self.apply_settings(*settings, now),
             Input::Login(checked) => self.login(*checked, now),
             Input::Left(at) => self.sessions.end(at),
+            Input::Seat { at, seat, is_login } => {
+                self.registry.outputs.extend(self.seats.claim(at, seat, is_login));
+            }
             Input::Reached(shard, barrier) => self.reach(shard, barrier, now),
             Input::Request(request) => self.serve(&request, now),
             Input::StreamAccount(key) => self.load_stream_account(&key, now),

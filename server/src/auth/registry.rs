@@ -6,6 +6,7 @@ use super::jwt::token::SECOND;
 use super::output::{Change, Output};
 use super::store::Store;
 use super::trust::Trust;
+use ringbolt_shard::auth::account_policy::AccountPolicy;
 use ringbolt_shard::auth::{Access, AccountLink, GLOBAL_ACCOUNT, import_mapping};
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_streams::AccountLimits;
@@ -23,6 +24,7 @@ pub struct Entry {
     pub barrier: u64,
     links: Vec<AccountLink>,
     streams: Option<AccountLimits>,
+    policy: AccountPolicy,
 }
 
 pub struct Registry {
@@ -136,9 +138,6 @@ impl Registry {
             self.entries.insert(key.clone(), Entry { number, ..Entry::default() });
             self.outputs.push(Output::ToAll(ControlCommand::Account(number, key.clone())));
         }
-        if !account_jwt.token.nats.mappings.is_empty() {
-            self.warn(&key, "its mappings are not supported yet, and have no effect");
-        }
         if self.trust.has_peers && account_jwt.token.nats.limits.tiered_limits.keys().any(|tier| tier != "r1")
         {
             self.warn(&key, "tiered limits are not supported yet: those of R1 apply to all its streams");
@@ -155,12 +154,17 @@ impl Registry {
         Some(account_jwt)
     }
 
-    fn report_change(&mut self, AccountJwt { token, .. }: &AccountJwt, change: Change) {
+    fn report_change(&mut self, AccountJwt { token, policy, .. }: &AccountJwt, change: Change) {
         self.touched.insert(token.sub.clone());
         let entry = self.entries.get_mut(&token.sub).expect("the account is registered");
         let streams = token.nats.limits.streams().filter(|_| change != Change::Deleted);
         if std::mem::replace(&mut entry.streams, streams) != streams {
             self.outputs.push(Output::ToAll(ControlCommand::Streams(entry.number, streams)));
+        }
+        let policy = if change == Change::Deleted { &AccountPolicy::default() } else { policy };
+        if entry.policy != *policy {
+            entry.policy.clone_from(policy);
+            self.outputs.push(Output::ToAll(ControlCommand::Policy(entry.number, Box::new(policy.clone()))));
         }
         self.outputs.push(Output::Account {
             change,
@@ -200,9 +204,8 @@ impl Registry {
             let times = import.activation.iter().flat_map(|token| [token.nbf, token.exp]);
             let times = times.map(|seconds| (seconds.max(0) as u64).saturating_mul(SECOND));
             self.timers.extend(times.filter(|&at| at > now).map(|at| (at, key.to_owned())));
-            if self
-                .account_jwt(&import.exporter)
-                .is_some_and(|exporter| exporter.exports(import, key, &self.trust, now))
+            if let Some(exporter) = self.account_jwt(&import.exporter)
+                && exporter.exports(import, key, &self.trust, now)
             {
                 let link = import_mapping::link(
                     import.kind,
@@ -212,7 +215,7 @@ impl Registry {
                     &import.name,
                 );
                 if !links.iter().any(|known| known.repeats(&link)) {
-                    links.push(link);
+                    links.push(AccountLink { allows_trace: exporter.allows_trace(import), ..link });
                 }
             }
         }

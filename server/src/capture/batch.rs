@@ -31,6 +31,9 @@ enum Item<'a> {
     MembersChanged(AccountId, &'a str),
     Relocation(#[serde(borrow)] &'a Bytes),
     Registry(#[serde(borrow)] &'a Bytes),
+    Link(u64, #[serde(borrow)] &'a Bytes),
+    /// The next item is the message.
+    Relay(#[serde(borrow)] &'a Bytes),
 }
 
 /// What a message has of fixed length.
@@ -80,7 +83,8 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
                 Item::Answer(client, account, Bytes::new(reply), Bytes::new(words))
             }
             Record::Streams { .. } => unreachable!("a server with streams is not captured"),
-            Record::Link { .. } | Record::Relay { .. } => unreachable!("a server with links is not captured"),
+            Record::Link { sequence, bytes } => Item::Link(sequence, Bytes::new(bytes)),
+            Record::Relay { bytes } => Item::Relay(Bytes::new(bytes)),
             Record::Fence => Item::Fence,
             Record::Registry { bytes } => Item::Registry(Bytes::new(bytes)),
             Record::Relocation { bytes } => Item::Relocation(Bytes::new(bytes)),
@@ -136,7 +140,7 @@ pub fn read(mut bytes: &[u8]) -> Option<MeshBatch> {
         } else if offered {
             return None;
         }
-        offered = matches!(item, Item::Offer(_));
+        offered = matches!(item, Item::Offer(_) | Item::Relay(_));
         push(&item, &mut batch);
         bytes = rest;
     }
@@ -179,6 +183,8 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
         Item::Resume(publisher) => Record::Resume { publisher },
         Item::Outruns(publisher) => Record::Outruns { publisher },
         Item::Answer(client, account, reply, words) => Record::Answer { client, account, reply, words },
+        Item::Link(sequence, bytes) => Record::Link { sequence, bytes },
+        Item::Relay(bytes) => Record::Relay { bytes },
         Item::Fence => Record::Fence,
         Item::Registry(bytes) => Record::Registry { bytes },
         Item::Relocation(bytes) => Record::Relocation { bytes },

@@ -436,6 +436,7 @@ settings! {
         connections_max: "N" = "16384", "Maximum connections per shard. The open-file limit may lower it.";
         nats_connections_max: "N" = "65536", "Maximum NATS client connections across all shards.";
         subscriptions_max: "N" = "65536", "Maximum subscriptions per connection.";
+        nats_headers: "yes|no" = "yes", "Let NATS clients send and receive headers. JetStream needs them.";
         nats_pattern_tokens_max: "N" = "65536", "Maximum tokens in the subject of a NATS subscription.";
         interned_subjects_max: "N" = "4096",
             "Maximum subjects a native connection may intern (refer to by number).";
@@ -549,6 +550,11 @@ settings! {
         closed_connections_max: "N" = "10000",
             "Number of closed NATS connections kept for /connz. They are divided among the shards and use \
              at most 1/16 of a shard's memory.";
+    }
+    "Tracing" {
+        otlp_endpoint: "URL" = "", "OTLP/HTTP collector for the spans of messages with a `traceparent`.";
+        otlp_headers_file: "PATH" = "", "File of HTTP headers for the collector, one `NAME: VALUE` per line.";
+        otlp_percent: "N" = "100", "Percentage of sampled traces for which spans are exported.";
     }
     "Logging and diagnostics" {
         log: "FILTER" = "info",

@@ -27,6 +27,7 @@ fn access_of(ann: User) -> Access {
         pattern: "job".to_owned(),
         to: other,
         mapping: Mapping::Same,
+        allows_trace: false,
     });
     access
 }

@@ -91,6 +91,7 @@ fn another_accounts_message_does_not_become_what_the_server_says() {
         pattern: pattern.to_owned(),
         to,
         mapping,
+        allows_trace: false,
     };
     let mut access = Access::default();
     let other = access.add_account("other").expect("one more");

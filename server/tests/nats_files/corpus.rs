@@ -17,18 +17,8 @@ const SEEDS: [&str; 2] = [
 ];
 
 /// What ringbolt does not serve yet, and TLS, whose certificates are not there.
-const NOT_SERVED: &[&str] = &[
-    "auth_callout",
-    "cluster",
-    "gateway",
-    "jetstream",
-    "leafnodes",
-    "limits",
-    "mappings",
-    "mqtt",
-    "tls",
-    "websocket",
-];
+const NOT_SERVED: &[&str] =
+    &["auth_callout", "cluster", "gateway", "jetstream", "leafnodes", "mqtt", "tls", "websocket"];
 
 /// Every file that a server is started with: in a folder with a `nats.conf`, that one includes the others.
 fn files(folder: &Path) -> Vec<PathBuf> {

@@ -32,6 +32,10 @@ pub struct Hop {
     pub is_stream: bool,
     /// The publishing account or, for a reply, the account that chose its subject.
     pub asker: AccountId,
+    /// Set if a trace follows the message into this account. Reports from a service return like replies.
+    pub trace_destination: Option<String>,
+    /// The subject in the previous account, if the message was traced there.
+    pub traced_from: Option<String>,
 }
 
 impl Hop {
@@ -45,6 +49,8 @@ impl Hop {
             is_stream: false,
             is_request: false,
             asker: account,
+            trace_destination: None,
+            traced_from: None,
         }
     }
 }
@@ -192,6 +198,8 @@ impl Imports {
                 is_stream: false,
                 is_request: false,
                 asker: account,
+                trace_destination: None,
+                traced_from: None,
             });
         }
         for link in self.of(from.account) {
@@ -222,11 +230,21 @@ impl Imports {
                 is_request,
                 is_stream: !is_request,
                 asker: from.asker,
+                trace_destination: self.trace_destination(from, link),
+                traced_from: from.trace_destination.as_ref().map(|_| from.subject.clone()),
             });
         }
         let leads_on = |hop: &Hop| from.depth < hop.depth && hop.depth <= DEPTH_MAX;
         debug_assert!(hops.iter().all(leads_on), "each hop increases the depth");
         hops
+    }
+
+    fn trace_destination(&self, from: &Hop, link: &AccountLink) -> Option<String> {
+        let destination = from.trace_destination.as_ref().filter(|_| link.allows_trace)?;
+        match link.kind {
+            LinkKind::Stream => Some(destination.clone()),
+            LinkKind::Service => self.reply_of(from.account, destination.as_bytes(), AccountId(link.to)),
+        }
     }
 
     /// The reply subject for a service: `_R_.` followed by the encrypted account and subject.
@@ -282,6 +300,7 @@ mod tests {
             pattern: "ask".to_owned(),
             to: SERVES.0,
             mapping: Mapping::Same,
+            allows_trace: false,
         };
         Imports::new(&[link(ASKS), link(OTHER)], key)
     }

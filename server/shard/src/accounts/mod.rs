@@ -1,14 +1,17 @@
 //! A shard's view of the accounts: their users, subject namespaces and imports.
 
 pub mod imports;
+mod mappings;
 mod namespace;
 
+use crate::auth::account_policy::AccountPolicy;
 use crate::auth::{Access, Delegation, Permissions, Transport, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
 use crate::router::subjects::{Quota, Round};
 use imports::Imports;
+use mappings::Mappings;
 use namespace::{Namespace, Removed};
 use std::rc::Rc;
 
@@ -21,6 +24,9 @@ const LAST_ROUNDS: u8 = 2;
 pub struct Accounts {
     access: Access,
     pub imports: Imports,
+    pub mappings: Mappings,
+    /// Spans are exported, or some account has had `msg_trace`.
+    pub reads_trace_parents: bool,
     /// Indexed like the users.
     permissions: Vec<Option<Rc<Permissions>>>,
     /// The permissions of a client that has lost access.
@@ -40,6 +46,8 @@ impl Accounts {
     pub fn new(access: &Access, reply_key: [u64; 4], seed: HashSeed, limits: &Limits) -> Accounts {
         let mut accounts = Accounts {
             imports: Imports::new(&access.links, reply_key),
+            mappings: Mappings::default(),
+            reads_trace_parents: limits.span_percent > 0,
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
             nothing: Rc::new(Permissions::nothing()),
             namespaces: Vec::new(),
@@ -51,6 +59,7 @@ impl Accounts {
             access: access.clone(),
         };
         accounts.create_namespaces(access.account_numbers());
+        access.accounts().iter().for_each(|account| accounts.set_policy(account.number, &account.policy));
         accounts
     }
 
@@ -124,9 +133,28 @@ impl Accounts {
             "account numbers are never reused"
         );
         self.permissions = access.users().iter().map(|user| self.shared(user, &before)).collect();
+        for account in before.accounts().iter().chain(access.accounts()) {
+            let [old, new] = [&before, access].map(|own| own.account(account.number).map(|own| &own.policy));
+            if old != new {
+                self.set_policy(account.number, new.unwrap_or(&AccountPolicy::default()));
+            }
+        }
         self.imports.replace_all(&access.links);
         self.create_namespaces(access.account_numbers());
         before
+    }
+
+    pub fn set_policy(&mut self, number: u16, policy: &AccountPolicy) {
+        self.mappings.replace(AccountId(number), &policy.mappings);
+        self.reads_trace_parents |= policy.trace.is_some();
+        if let Some(own) = self.access.policy_mut(number) {
+            own.clone_from(policy);
+        }
+    }
+
+    /// Empty for a removed account.
+    pub fn name(&self, account: AccountId) -> &str {
+        self.access.account(account.0).map_or("", |account| &account.name)
     }
 
     pub fn allow_streams(&mut self, number: u16, limits: Option<ringbolt_streams::AccountLimits>) {

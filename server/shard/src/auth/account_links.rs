@@ -1,6 +1,7 @@
 //! Stream and service imports between accounts.
 
-use ringbolt_protocol::subject::{Pattern, Subject, overlap, transform};
+use ringbolt_protocol::subject::{Pattern, Subject, overlap};
+use ringbolt_protocol::transform::rename;
 use serde::{Deserialize, Serialize};
 
 pub use ringbolt_protocol::subject::covers as contains;
@@ -15,6 +16,8 @@ pub struct AccountLink {
     /// The destination account, and the subject mapping.
     pub to: u16,
     pub mapping: Mapping,
+    /// A message trace continues in the destination account.
+    pub allows_trace: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -103,7 +106,7 @@ impl AccountLink {
         Some(match &self.mapping {
             Mapping::Same => subject.to_owned(),
             Mapping::Prefix(prefix) => format!("{prefix}.{subject}"),
-            Mapping::To(to) => transform(&self.pattern, subject, to)?,
+            Mapping::To(to) => rename(&self.pattern, subject, to)?,
         })
     }
 }
@@ -152,8 +155,14 @@ mod tests {
             ("a", to("b"), "a", Some("b")),
             ("a.*", to("$2"), "a.b", None),
         ] {
-            let link =
-                AccountLink { kind: LinkKind::Stream, from: 0, pattern: pattern.to_owned(), to: 1, mapping };
+            let link = AccountLink {
+                kind: LinkKind::Stream,
+                from: 0,
+                pattern: pattern.to_owned(),
+                to: 1,
+                mapping,
+                allows_trace: false,
+            };
             assert_eq!(link.map(subject).as_deref(), mapped, "{link:?} {subject}");
         }
     }
@@ -195,7 +204,7 @@ mod tests {
 
     fn link(kind: LinkKind, (from, pattern): (u16, &str), (to, image): (u16, &str)) -> AccountLink {
         let mapping = if pattern == image { Mapping::Same } else { Mapping::To(image.to_owned()) };
-        AccountLink { kind, from, pattern: pattern.to_owned(), to, mapping }
+        AccountLink { kind, from, pattern: pattern.to_owned(), to, mapping, allows_trace: false }
     }
 
     #[test]

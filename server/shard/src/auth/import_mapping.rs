@@ -2,6 +2,7 @@
 
 use super::account_links::{AccountLink, LinkKind, Mapping};
 use ringbolt_protocol::subject::Pattern;
+use ringbolt_protocol::transform::wildcard_number;
 
 pub fn prefix(text: &str) -> Result<Mapping, String> {
     let text = text.strip_suffix('.').unwrap_or(text);
@@ -16,7 +17,7 @@ pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, Strin
     let mut stars = 1..;
     let number = |token| match token {
         "*" => stars.next(),
-        _ => number_of(token),
+        _ => wildcard_number(token),
     };
     let numbers: Vec<Option<usize>> = to.split('.').map(number).collect();
     let token =
@@ -39,20 +40,14 @@ pub fn numbered(kind: LinkKind, subject: &str, to: &str) -> Result<String, Strin
 
 /// Inverts a mapping for service requests. Returns the local pattern and its mapping to the exporter.
 fn reversed(subject: &str, numbered: &str) -> (String, Mapping) {
-    let local = numbered.split('.').map(|token| number_of(token).map_or(token, |_| "*"));
+    let local = numbered.split('.').map(|token| wildcard_number(token).map_or(token, |_| "*"));
     let mut stars = 1..;
     let there = subject.split('.').map(|token| {
         let star = if token == "*" { stars.next() } else { None };
-        let place = numbered.split('.').filter_map(number_of).position(|number| Some(number) == star);
+        let place = numbered.split('.').filter_map(wildcard_number).position(|number| Some(number) == star);
         place.map_or(token.to_owned(), |place| format!("${}", place + 1))
     });
     (local.collect::<Vec<_>>().join("."), Mapping::To(there.collect::<Vec<_>>().join(".")))
-}
-
-/// Parses `$1` or `{{wildcard(1)}}`.
-fn number_of(token: &str) -> Option<usize> {
-    let call = token.replace(' ', "").to_ascii_lowercase();
-    token.strip_prefix('$').or_else(|| call.strip_prefix("{{wildcard(")?.strip_suffix(")}}"))?.parse().ok()
 }
 
 /// Parses a pattern that is safe in a protocol line.
@@ -68,5 +63,5 @@ pub fn link(kind: LinkKind, exporter: u16, subject: &str, importer: u16, name: &
         (LinkKind::Service, _) => (subject.to_owned(), Mapping::Same),
     };
     let (from, to) = if kind == LinkKind::Stream { (exporter, importer) } else { (importer, exporter) };
-    AccountLink { kind, from, pattern, to, mapping }
+    AccountLink { kind, from, pattern, to, mapping, allows_trace: false }
 }

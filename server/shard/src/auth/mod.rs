@@ -1,6 +1,7 @@
 //! Users, accounts and permissions, as plain data that the settings build and the shards query.
 
 pub mod account_links;
+pub mod account_policy;
 mod certificates;
 mod credentials;
 pub mod grant;
@@ -16,6 +17,7 @@ pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
 pub use transport::{Dialect, Transport, Transports, source};
 pub use verification::{UserMatch, Verdict, Verification};
 
+use account_policy::AccountPolicy;
 use ringbolt_streams::AccountLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -70,6 +72,7 @@ pub struct Account {
     pub number: u16,
     /// `None` disables streams for the account.
     pub streams: Option<AccountLimits>,
+    pub policy: AccountPolicy,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -152,7 +155,12 @@ impl Secret {
 impl Default for Access {
     fn default() -> Access {
         Access {
-            accounts: vec![Account { name: GLOBAL_ACCOUNT.to_owned(), number: 0, streams: None }],
+            accounts: vec![Account {
+                name: GLOBAL_ACCOUNT.to_owned(),
+                number: 0,
+                streams: None,
+                policy: AccountPolicy::default(),
+            }],
             users: Vec::new(),
             no_auth_user: None,
             links: Vec::new(),
@@ -230,6 +238,11 @@ impl Access {
         }
     }
 
+    pub fn policy_mut(&mut self, number: u16) -> Option<&mut AccountPolicy> {
+        let place = self.accounts.binary_search_by_key(&number, |account| account.number).ok()?;
+        Some(&mut self.accounts[place].policy)
+    }
+
     pub fn accounts(&self) -> &[Account] {
         &self.accounts
     }
@@ -250,7 +263,12 @@ impl Access {
     pub fn push_account(&mut self, name: &str) -> Option<u16> {
         let number = next_account(&mut self.given)?;
         assert!(self.accounts.last().is_none_or(|last| last.number < number), "accounts are sorted");
-        self.accounts.push(Account { name: name.to_owned(), number, streams: None });
+        self.accounts.push(Account {
+            name: name.to_owned(),
+            number,
+            streams: None,
+            policy: AccountPolicy::default(),
+        });
         Some(number)
     }
 
@@ -455,6 +473,7 @@ mod tests {
                 pattern: "x".to_owned(),
                 to: 0,
                 mapping: Mapping::Same,
+                allows_trace: false,
             };
             next.links.push(link);
             next.succeed(&access).expect("a number is free");

@@ -64,6 +64,11 @@ fn is_refused_reply(reply: &[u8]) -> bool {
         || reply.starts_with(SERVICE_REPLIES.as_bytes())
 }
 
+/// Whether a subject is forbidden as the destination of a message trace.
+pub fn refuses_reports(subject: &[u8]) -> bool {
+    refuses_interning(subject)
+}
+
 /// Whether interning a subject is forbidden, because publishes to it must be recognised by their text.
 #[cold]
 pub fn refuses_interning(subject: &[u8]) -> bool {

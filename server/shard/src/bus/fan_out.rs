@@ -3,6 +3,7 @@
 use super::sinks::Sinks;
 use crate::base::ids::{ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
+use crate::cluster::link::Link;
 use crate::delivery::run::Run;
 use crate::event::turn::Turn;
 use crate::mesh::{Forwarded, WindowKey};
@@ -54,6 +55,24 @@ pub trait Deliverable {
         group: Option<&str>,
         turn: &mut Turn<'_>,
     ) -> bool;
+
+    /// Called when the ack group of `member` is chosen. Returns whether the group gets the message.
+    #[inline(always)]
+    fn enters_ack_group(&self, _: &mut FanOut<'_>, _member: Target, _: &mut Turn<'_>) -> bool {
+        true
+    }
+
+    /// Sends `message`, its form for other servers, over a link for these queue groups.
+    #[inline(always)]
+    fn send(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        (link, queues): (&Link, &[u8]),
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        fan_out.send_on(link, queues, message, turn)
+    }
 }
 
 impl Deliverable for Message<'_> {
@@ -310,13 +329,14 @@ impl FanOut<'_> {
         for step in 0..members {
             let place = choice as usize + step;
             let target = *local.get(place).unwrap_or_else(|| &local[place - members]);
-            if let Some(message) = message.published()
+            if let Some(published) = message.published()
                 && let Some(ack_group) = self.sinks.delivery.subscriptions.at(target.subscription).ack_group()
             {
                 if refused != Some(ack_group)
-                    && self.sinks.has_member_for(ack_group, message, self.foreign, turn)
+                    && self.sinks.has_member_for(ack_group, published, self.foreign, turn)
                 {
-                    return self.sinks.add_to_ack_group(ack_group, message, turn);
+                    return !message.enters_ack_group(self, target, turn)
+                        || self.sinks.add_to_ack_group(ack_group, published, turn);
                 }
                 refused = Some(ack_group);
                 continue;

@@ -1,14 +1,18 @@
 //! Publishes a message in the accounts that import it, and publishes by subject text for the server.
 
+use super::mappings::Mapped;
+use super::tracing::recording::Recording;
 use super::{Bus, system_requests};
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
+use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_rules, steps_of_text};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::TEXT_BYTES_MAX;
 use crate::message::source::{ImportingGroups, Source};
 use crate::message::{HeaderOptions, Payload, Publication, steps_of_header_parsing};
 use crate::router::MatchSet;
+use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::headers::{self, REQUEST_INFO};
 use ringbolt_protocol::subject::Subject;
@@ -46,7 +50,7 @@ impl Bus {
         let header_options = &HeaderOptions { source: source.as_ref(), ..*publication.header_options };
         let said = Publication { publisher, header_options, ..*publication };
         let hop = Hop::first(said.account, subject, said.reply);
-        self.publish_across_accounts(vec![hop], &said, turn)
+        self.publish_across_accounts(vec![hop], &said, None, turn)
     }
 
     /// Delivers to each account in `hops` and to its importers. Returns whether a subscriber took the
@@ -56,20 +60,14 @@ impl Bus {
         &mut self,
         mut hops: Vec<Hop>,
         publication: &Publication<'_>,
+        trace: Option<&Recording>,
         turn: &mut Turn<'_>,
     ) -> bool {
         let (mut taken, mut requests, mut passed_on) = (false, BTreeMap::new(), 0);
         // Depth first, in the order of the links.
         hops.reverse();
-        while let Some(hop) = hops.pop() {
-            // Mesh records have 16-bit lengths, which a mapping that repeats tokens can exceed.
-            let longest = hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len));
-            if longest > TEXT_BYTES_MAX {
-                continue;
-            }
-            let Ok(subject) = Subject::relaxed(hop.subject.as_bytes()) else { continue };
-            let Some(namespace) = self.accounts.known_namespace(hop.account) else { continue };
-            let subject = namespace.subjects.resolve(subject);
+        while let Some(mut hop) = hops.pop() {
+            let Some(subject) = self.resolve_hop(&mut hop, turn) else { continue };
             let reply = hop.reply.as_deref();
             let foreign = self.sinks.delivery.is_foreign(reply);
             // A request or a reply starts anew in its account, wherever it came from.
@@ -87,6 +85,7 @@ impl Bus {
                 // A responder must not be paused for a system request that another account's reply subject
                 // causes.
                 taken |= hop.asker == publication.account
+                    && !publication.header_options.is_trace
                     && system_requests::submit(
                         self,
                         asker,
@@ -111,7 +110,10 @@ impl Bus {
                     ..there
                 };
             }
-            taken |= self.publish_in_account(&there, None, turn);
+            taken |= match hop.depth > 0 && publication.header_bytes > 0 {
+                true => self.publish_imported(&hop, &there, trace, turn),
+                false => self.publish_in_account(&there, None, turn),
+            };
             if passed_on == FORWARDING_SERVICES_MAX {
                 continue;
             }
@@ -120,6 +122,23 @@ impl Bus {
             hops.extend(next.into_iter().rev());
         }
         taken
+    }
+
+    /// Looks up a hop's subject. The mappings of a service's account apply to its requests.
+    fn resolve_hop(&mut self, hop: &mut Hop, turn: &mut Turn<'_>) -> Option<SubjectId> {
+        if hop.is_request {
+            match self.map_subject(hop.account, hop.subject.as_bytes(), turn) {
+                Mapped::No => {}
+                Mapped::To(subject) if !reserved::is_server_only(subject.as_bytes()) => hop.subject = subject,
+                Mapped::To(_) | Mapped::Dropped => return None,
+            }
+        }
+        // Mesh records have 16-bit lengths, which a mapping that repeats tokens can exceed.
+        if hop.subject.len().max(hop.reply.as_ref().map_or(0, Vec::len)) > TEXT_BYTES_MAX {
+            return None;
+        }
+        let subject = Subject::relaxed(hop.subject.as_bytes()).ok()?;
+        Some(self.accounts.known_namespace(hop.account)?.subjects.resolve(subject))
     }
 
     /// Returns the message as a service receives it, and its header length. The request info header names the

@@ -61,7 +61,11 @@ impl Bus {
     #[cold]
     #[inline(never)]
     pub fn defer_mesh_message(&mut self, mut at: Reader<'_>, turn: &mut Turn<'_>) {
-        let MeshPublish { subject, ref publication, way } = at.message();
+        self.defer(at.message(), turn);
+    }
+
+    pub(super) fn defer(&mut self, publish: MeshPublish<'_>, turn: &mut Turn<'_>) {
+        let MeshPublish { subject, ref publication, way } = publish;
         let subject = std::str::from_utf8(subject).expect("the subject is valid UTF-8");
         let to = Audience::FromShard { plain: way.plain, group: way.group().map(Into::into), hops: way.hops };
         let message = Message { subject, publication };

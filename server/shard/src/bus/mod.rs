@@ -11,6 +11,7 @@ mod fan_out_queue;
 mod imports;
 mod large_fan_out;
 mod links;
+pub mod mappings;
 pub mod mesh_input;
 mod publish;
 pub mod rate_limit_buckets;
@@ -20,6 +21,7 @@ pub mod sinks;
 pub mod stream_hooks;
 pub mod subscriptions;
 pub mod system_requests;
+mod tracing;
 
 use crate::accounts::Accounts;
 use crate::auth::Access;
@@ -46,6 +48,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use stream_hooks::StreamHooks;
+use tracing::reports::Reports;
 
 /// Limit on protocol replies, over all connections, that wait for other shards.
 pub const PENDING_REPLIES_MAX: usize = 1 << 16;
@@ -102,6 +105,9 @@ pub struct Bus {
     /// Set if streams are enabled.
     pub stream_hooks: Option<StreamHooks>,
     pub registry: Registry,
+    traces: Reports,
+    /// While a mapped message is published, the subject that it came with.
+    pub unmapped: Option<Vec<u8>>,
 }
 
 impl Bus {
@@ -129,6 +135,8 @@ impl Bus {
             unadmitted_bytes: 0,
             stream_hooks: None,
             registry: Registry::default(),
+            traces: Reports::default(),
+            unmapped: None,
         }
     }
 
@@ -192,7 +200,7 @@ impl Bus {
         let ack_groups = &self.sinks.ack_groups;
         let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
         let bytes = bytes + closed_bytes + self.sinks.links.bytes() + self.registry.bytes();
-        self.sinks.memory.set(MemoryKind::Others, bytes);
+        self.sinks.memory.set(MemoryKind::Others, bytes + self.traces.bytes);
     }
 
     /// Whether the limit on replies that wait for other shards is reached.
@@ -368,6 +376,7 @@ impl Bus {
         self.sinks.check();
         self.requests.check();
         self.registry.check();
+        self.traces.check();
         assert_eq!(self.accounts.check(), self.interned_subjects, "pinned subjects");
         assert!(self.unadmitted_bytes <= UNADMITTED_BYTES_MAX, "unauthenticated input exceeds its limit");
         let receivers = &self.sinks.delivery.receivers;

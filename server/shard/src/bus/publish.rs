@@ -5,6 +5,7 @@ use super::bulk_write::BulkWrite;
 use super::fan_out::FanOut;
 use super::requests::Requests;
 use super::sinks::Sinks;
+use super::tracing::recording::Recording;
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::budget::memory_accounting::MemoryKind;
@@ -41,7 +42,7 @@ impl Bus {
         }
         if publication.header_bytes > 0 || self.accounts.imports.involves(account) || !self.requests.is_idle()
         {
-            return self.publish_slow_path(publication, turn);
+            return self.publish_slow_path(publication, None, turn);
         }
         self.publish_in_account(publication, None, turn)
     }
@@ -56,13 +57,19 @@ impl Bus {
     /// The slow path of [`Bus::publish`], for headers, imports and tracked requests.
     #[cold]
     #[inline(never)]
-    fn publish_slow_path(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
-        if publication.header_options.is_trace {
+    pub(super) fn publish_slow_path(
+        &mut self,
+        publication: &Publication<'_>,
+        trace: Option<&Recording>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let is_only = publication.header_options.is_trace;
+        if is_only && trace.is_none() {
             return true;
         }
         let shared = worth_sharing(publication, self.sinks.limits.shared_payload_bytes_min);
         let mut publication = &with_payload(publication, shared.as_ref());
-        let late = self.late_reply_requester(publication, turn);
+        let late = if is_only { None } else { self.late_reply_requester(publication, turn) };
         let goes_on = self.accounts.imports.involves(publication.account);
         let (importers, source, header_options, with_importers);
         if goes_on
@@ -78,24 +85,29 @@ impl Bus {
             with_importers = Publication { header_options: &header_options, ..*publication };
             publication = &with_importers;
         }
-        let mut taken = self.publish_in_account(publication, late, turn);
+        let mut taken = match trace {
+            None => self.publish_in_account(publication, late, turn),
+            Some(trace) => self.publish_traced(publication, late, trace, turn),
+        };
         if goes_on || publication.header_options.dead_letter_if_unroutable {
             let (subject, _, _) = self.accounts.namespace(publication.account).match_set(publication.subject);
             // Further lookups may reuse the subject's id.
             let subject = subject.to_owned();
             if goes_on {
-                let hop = Hop::first(publication.account, &subject, publication.reply);
+                let trace_destination = trace.map(|trace| trace.destination.clone());
+                let hop =
+                    Hop { trace_destination, ..Hop::first(publication.account, &subject, publication.reply) };
                 let mut hops = self.next_hops(&hop, turn);
                 // In a cluster, the requester's server applies service imports.
                 hops.retain(|hop| !hop.is_request || !publication.source().is_route());
-                taken |= self.publish_across_accounts(hops, publication, turn);
+                taken |= self.publish_across_accounts(hops, publication, trace, turn);
             }
-            if !taken && publication.header_options.dead_letter_if_unroutable {
+            if !taken && !is_only && publication.header_options.dead_letter_if_unroutable {
                 self.dead_letter_unroutable(&Message { subject: &subject, publication }, turn);
                 return true;
             }
         }
-        if taken && publication.header_bytes > 0 && publication.source().link.is_none() {
+        if taken && !is_only && publication.header_bytes > 0 && publication.source().link.is_none() {
             let most = self.sinks.limits.requests_bytes_max();
             self.requests.track_if_requested(publication, most, turn);
         }
@@ -322,6 +334,9 @@ impl Bus {
             read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
             publication.header_options = &read;
             turn.charge(steps_of_text(block.len()));
+            if !now && self.sinks.limits.span_percent > 0 {
+                self.record_arrival(subject, publication, turn);
+            }
         }
         // The settings that add the account have not arrived yet, so it has no local clients.
         let Some(namespace) = self.accounts.known_namespace(publication.account) else { return false };

@@ -58,8 +58,11 @@ impl Sender {
         }
         let name = shown.name();
         let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
-        let pending_auth =
-            self.principal.pending_auth.insert(Box::new(PendingAuth { method, name, user: None }));
+        let pending_auth = self.principal.pending_auth.insert(Box::new(PendingAuth {
+            method,
+            name,
+            ..PendingAuth::default()
+        }));
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
         if self.dialect == Dialect::Native && is_in_clear && shown.are_replayable() && !access.auth_plaintext
         {
@@ -70,7 +73,10 @@ impl Sender {
         // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
         let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
             UserMatch::Nobody(why) => return Some(Err(why.into())),
-            UserMatch::User(user) => return Some(Ok(Identity::Listed(user))),
+            UserMatch::User(user) => {
+                let identity = Identity::Listed(user);
+                return (!self.awaits_seat(&identity, false, bus, turn)).then_some(Ok(identity));
+            }
             UserMatch::Unproven(user, verification) => {
                 pending_auth.user = Some(user);
                 verification
@@ -89,6 +95,30 @@ impl Sender {
         };
         turn.effects.verify.push((self.id, verification));
         None
+    }
+
+    /// Whether a login with valid credentials must wait for a seat in its account.
+    pub fn awaits_seat(
+        &mut self,
+        identity: &Identity<'_>,
+        is_leaf: bool,
+        bus: &Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (account, user, grant) = match *identity {
+            Identity::Granted(grant) => (Some(AccountId(grant.account)), None, Some(grant)),
+            Identity::Listed(user) if !is_leaf => {
+                (bus.accounts.user(user).map(|own| own.0), Some(user), None)
+            }
+            Identity::Listed(user) => (Some(self.account), Some(user), None),
+            Identity::Anyone => (Some(self.account), None, None),
+        };
+        let waits = account.is_some_and(|account| self.claim_seat(account, (is_leaf, true), bus, turn));
+        if waits {
+            let pending = self.principal.pending_auth.get_or_insert_default();
+            (pending.awaits_seat, pending.user, pending.grant) = (true, user, grant.cloned().map(Box::new));
+        }
+        waits
     }
 
     /// Pauses the client until the auth result arrives.
@@ -125,6 +155,7 @@ impl Sender {
         }
         turn.counters.add(Counter::LoginsAccepted, u64::from(pending_auth.is_some()));
         self.admit(bus);
+        self.take_account_limits(bus);
         self.change_rates(bus, turn);
         if !std::mem::replace(&mut self.principal.is_announced, true) {
             bus.record(self.id, ConnectionEvent::Admitted, turn);

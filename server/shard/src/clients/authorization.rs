@@ -5,7 +5,7 @@ use super::rate_limit::{Load, Meter, Metered};
 use super::sender::{Sender, Stage};
 use crate::auth::{GroupName, Method, NO_USER, Permissions, Rules};
 use crate::base::close_reason::CloseReason;
-use crate::base::ids::AccountId;
+use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved;
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::steps_of_rules;
@@ -14,12 +14,13 @@ use crate::control::{Action, ConnectionEvent};
 use crate::delivery::response_permissions::ResponsePermissions;
 use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
-use crate::message::Publication;
+use crate::message::{Publication, SanitizedMessage, TRACE_DISABLED, is_trace_only};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::group_name;
 use crate::router::subjects::SubjectId;
 use ringbolt_protocol::command::{Publish, SubjectRef};
+use ringbolt_protocol::nats::encode::quoted;
 use ringbolt_protocol::subject::Pattern;
 use std::rc::Rc;
 
@@ -66,7 +67,7 @@ impl Sender {
         turn: &mut Turn<'_>,
     ) -> bool {
         let may = !reserved::is_refused(subject);
-        if may && !publish.reply.is_some_and(reserved::refuses_reply) {
+        if may && !is_trace_only(publish) && !publish.reply.is_some_and(reserved::refuses_reply) {
             let payload = &publish.payload[publish.header_bytes as usize..];
             system_requests::submit(bus, (self.id, self.account), subject, publish.reply, payload, turn);
         }
@@ -90,6 +91,39 @@ impl Sender {
     pub fn ask_registry(&self, publication: &Publication<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let may_publish_reply = publication.reply.is_some_and(|reply| self.may_publish_to(reply, turn));
         bus.ask_registry(publication, may_publish_reply, turn);
+    }
+
+    /// The trace destination of a message, if the client may not publish there.
+    pub fn denied_trace<'p>(
+        &self,
+        publication: &'p Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<&'p [u8]> {
+        let destination = publication.trace_header().filter(|&destination| destination != TRACE_DISABLED)?;
+        (reserved::refuses_reports(destination) || !self.may_publish_to(destination, turn))
+            .then_some(destination)
+    }
+
+    /// Reports a publish violation in the message's trace and span, if it asks for them.
+    #[cold]
+    #[inline(never)]
+    pub fn trace_denial(
+        &self,
+        subject: SubjectId,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
+        let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
+        let publisher = PublisherId { shard: bus.sinks.own, connection: self.id };
+        let publication = Publication { publisher, account: self.account, subject, ..Publication::EMPTY };
+        let publication = sanitized.of(&publication, &options);
+        if bus.observes(&publication) && self.denied_trace(&publication, turn).is_none() {
+            let subject = quoted(bus.accounts.namespace(self.account).subjects.text(subject).as_bytes());
+            let refusal = format!("Permissions Violation for Publish to {subject}");
+            bus.publish_observed(&publication, Some(&refusal), turn);
+        }
     }
 
     /// Whether the server answers that request.

@@ -1,5 +1,6 @@
 //! The input side of connections: parsing, authentication and permissions. The output side is `delivery`.
 
+mod account_limits;
 pub mod authentication;
 mod authorization;
 pub mod link;

@@ -1,9 +1,11 @@
 //! A client's identity and permissions, independent of dialect.
 
 use super::rate_limit::Meter;
+use crate::auth::account_policy::ClientLimits;
 use crate::auth::{Grant, Method, Permissions};
 use crate::budget::steps::steps_of_rules;
 use crate::collections::slot_map::Key;
+use crate::control::Seat;
 use crate::event::turn::Turn;
 use crate::router::subjects::{SubjectId, Subjects};
 use std::rc::Rc;
@@ -18,6 +20,8 @@ pub struct Principal {
     /// The auth service's grant without its permissions, and the memory of both.
     pub grant: Option<Box<(Grant, usize)>>,
     pub method: Method,
+    /// The limits of an account in a configuration file, and the seat claimed under them.
+    pub account_limits: Option<Box<(ClientLimits, Option<Seat>)>>,
     /// The login that is being verified.
     pub pending_auth: Option<Box<PendingAuth>>,
     /// `None` allows everything.
@@ -38,6 +42,9 @@ pub struct PendingAuth {
     /// The claimed user name, and its number if it is a configured user.
     pub name: String,
     pub user: Option<u32>,
+    /// The credentials were accepted, for `user` or with `grant`.
+    pub awaits_seat: bool,
+    pub grant: Option<Box<Grant>>,
 }
 
 /// Which subscriptions have been checked against the current permissions.
@@ -102,12 +109,22 @@ impl Principal {
         Some(self.grant()?.expiry?.0)
     }
 
-    /// The lower of `most` and the grant's limit.
+    pub fn client_limits(&self) -> ClientLimits {
+        self.account_limits.as_ref().map(|own| own.0).unwrap_or_default()
+    }
+
+    pub fn seat(&self) -> Option<Seat> {
+        self.account_limits.as_ref()?.1
+    }
+
+    /// The lowest of `most` and the limits of the account and the grant.
     pub fn subscriptions_max(&self, most: usize) -> usize {
+        let most = self.client_limits().subscriptions.map_or(most, |limit| most.min(limit as usize));
         self.grant().map_or(most, |grant| grant.subscriptions_max.min(most))
     }
 
     pub fn payload_bytes_max(&self, most: usize) -> usize {
+        let most = self.client_limits().payload_bytes.map_or(most, |limit| most.min(limit as usize));
         self.grant().map_or(most, |grant| grant.payload_bytes_max.min(most))
     }
 
@@ -115,6 +132,7 @@ impl Principal {
     pub fn weigh(&self) -> usize {
         let boxes = [
             self.rights.as_deref().map(size_of_val),
+            self.account_limits.as_deref().map(size_of_val),
             self.meter.as_deref().map(size_of_val),
             self.grant.as_deref().map(|&(_, bytes)| bytes),
         ];

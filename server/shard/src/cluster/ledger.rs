@@ -42,7 +42,7 @@ pub enum Holder {
     Stream(StreamTarget),
     /// The server's own services and reply subjects.
     Server,
-    /// A service import. A route's peer applies its own.
+    /// A service import or a subject mapping. A route's peer applies its own.
     Import,
     /// A peer, and the leaf cluster that has the subscribers if there is one.
     Peer(Rc<Link>, Option<Rc<str>>),

@@ -48,6 +48,8 @@ pub enum Place {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Link {
     pub id: LinkId,
+    /// The connection id shown in monitoring.
+    pub number: u64,
     pub role: Role,
     pub place: Place,
     pub framing: Framing,
@@ -72,6 +74,7 @@ pub struct Link {
     pub needs_domain: bool,
     pub takes_headers: bool,
     pub takes_origins: bool,
+    pub takes_traces: bool,
     pub payload_bytes_max: usize,
     pub outgoing: Filter,
     pub incoming: Filter,

@@ -4,6 +4,7 @@ use super::events::Dial;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
 use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::monitoring::traces::TracePart;
 use ringbolt_streams::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,6 +42,8 @@ pub enum Note {
     StreamsStarted,
     Report(Box<Report>),
     Order(Box<Order>),
+    /// For the shard that reports a message trace. This note is also sent by a server without links.
+    Trace(Box<TracePart<String>>),
 }
 
 /// A server at the other end of a route.

@@ -3,10 +3,12 @@
 
 pub mod shared_rate_limiter;
 
+use crate::auth::account_policy::AccountPolicy;
 use crate::auth::{AccountLink, Denial, Grant, Permissions};
 use crate::base::close_reason::CloseReason;
-use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::monitoring::connections::ConnectionReport;
+use crate::monitoring::traces::Span;
 use serde::{Deserialize, Serialize};
 use shared_rate_limiter::{Lease, LeaseRequest};
 
@@ -39,6 +41,10 @@ pub enum ControlCommand {
     Registry(RegistrySettings),
     /// Records, for monitoring, that a Unix socket has switched to shared memory.
     SharedMemory(ConnectionId),
+    /// Replaces the mappings and the trace sampling of an account.
+    Policy(u16, Box<AccountPolicy>),
+    /// Grants or refuses a seat, or takes it from a connected client.
+    Seat(ConnectionId, bool),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -78,6 +84,19 @@ pub enum ControlEvent {
     StreamAccount(Box<str>),
     /// For the audit log and the system account.
     Happened(Box<ConnectionReport>, ConnectionEvent),
+    /// Claims or releases a seat.
+    Seat { id: ConnectionId, seat: Option<Seat>, is_login: bool },
+    /// A span that ends now.
+    Span(Box<Span>),
+}
+
+/// A place among the limited connections of an account.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Seat {
+    pub account: AccountId,
+    pub is_leaf: bool,
+    pub limit: u32,
+    pub opened_at: Nanos,
 }
 
 /// A message to one of the server's services.

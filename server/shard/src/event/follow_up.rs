@@ -8,6 +8,7 @@ use crate::control::{ConnectionEvent, Service, SystemMessage};
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::Task;
 use crate::monitoring::incidents::SlowConsumerCause;
+use crate::monitoring::traces::{TracePart, Unnamed};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -39,6 +40,8 @@ pub enum FollowUp {
     /// For the coordinator of links, and from it.
     LinkReport(Box<Report>),
     LinkOrder(Box<Order>),
+    /// This shard has finished with a traced message.
+    Trace(Box<TracePart<Unnamed>>),
 }
 
 /// The new state of a member's circuit breaker.

@@ -12,10 +12,14 @@ use crate::budget::steps::steps_of_text;
 use crate::router::Size;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
-use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::command::{Flags, Publish};
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
 use source::Source;
 use std::borrow::Cow;
+
+pub const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
+/// The trace destination with which servers mark a message that must not be traced further.
+pub const TRACE_DISABLED: &[u8] = b"trace disabled";
 
 /// The header block, if any, followed by the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +56,7 @@ pub struct HeaderOptions<'a> {
     pub dead_letter_if_unroutable: bool,
     /// A nats-server trace-only message, which is not delivered.
     pub is_trace: bool,
+    pub has_trace_header: bool,
     /// The subject that subscribe permissions apply to, if receivers see another one. Streams set this: a
     /// consumer routes by its deliver subject but shows the stored subject.
     pub permission_subject: Option<&'a str>,
@@ -70,6 +75,7 @@ impl HeaderOptions<'static> {
         confirm: None,
         dead_letter_if_unroutable: false,
         is_trace: false,
+        has_trace_header: false,
         permission_subject: None,
         source: None,
     };
@@ -91,7 +97,9 @@ impl<'a> HeaderOptions<'a> {
             gather: gather.unwrap_or(0),
             confirm: parsed.expected_stream.and_then(confirming_group),
             dead_letter_if_unroutable: parsed.unroutable == Some(DEAD_LETTER),
-            is_trace: parsed.trace_destination.is_some() && parsed.trace_only.is_some_and(only),
+            has_trace_header: parsed.trace_destination.is_some(),
+            is_trace: parsed.trace_destination.is_some_and(|to| !to.is_empty() && to != TRACE_DISABLED)
+                && parsed.trace_only.is_some_and(only),
             permission_subject: None,
             source: None,
         }
@@ -102,6 +110,13 @@ impl<'a> HeaderOptions<'a> {
     pub fn is_expired(&self, now: Nanos) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
+}
+
+/// Whether a publish asks only for a trace, so that the server must not act on it either.
+#[inline]
+pub fn is_trace_only(publish: &Publish<'_>) -> bool {
+    publish.header_bytes > 0
+        && HeaderOptions::read(&publish.payload[..publish.header_bytes as usize], 0).is_trace
 }
 
 /// The confirming group, from an expected stream of `ringbolt` or `ringbolt.GROUP`.
@@ -169,6 +184,13 @@ impl<'a> Publication<'a> {
             text_bytes,
             header_steps: steps_of_header_parsing(self.header_bytes),
         }
+    }
+
+    /// The value of [`TRACE_DESTINATION`], unless it is empty.
+    #[inline]
+    pub fn trace_header(&self) -> Option<&[u8]> {
+        let find = || headers::find(parsed_prefix(self.parts().0), TRACE_DESTINATION);
+        self.header_options.has_trace_header.then(find)?.filter(|value| !value.is_empty())
     }
 
     /// The header block and the body.

@@ -5,3 +5,4 @@ pub mod connections;
 pub mod incidents;
 pub mod latency;
 pub(crate) mod sampling;
+pub mod traces;

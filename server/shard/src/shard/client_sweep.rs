@@ -29,6 +29,7 @@ impl ClientSweep {
     /// Updates one client. Returns whether it is done.
     pub fn visit_client(&self, client: &mut Client, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         turn.charge(1);
+        client.change_account_limits(bus, turn);
         client.change_limits(bus, turn);
         client.sender_mut().change_rates(bus, turn);
         let is_rechecked = client.recheck_permissions(bus, turn);

@@ -1,6 +1,7 @@
 //! Applies control commands and verification results.
 
-use crate::auth::{Grant, UserMatch, Verdict};
+use crate::auth::{Denial, Grant, UserMatch, Verdict};
+use crate::base::close_reason::CloseReason;
 use crate::base::ids::ConnectionId;
 use crate::budget::steps::{CONNECT_STEPS, steps_of};
 use crate::bus::Bus;
@@ -55,6 +56,12 @@ pub fn apply(
             );
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
+        ControlCommand::Policy(account, ref policy) => {
+            turn.charge(CONNECT_STEPS * policy.mappings.len());
+            bus.accounts.set_policy(account, policy);
+            bus.review_accounts([account].into_iter());
+        }
+        ControlCommand::Seat(id, is_granted) => return apply_seat(id, is_granted, clients, bus, turn),
         ControlCommand::Barrier(number) => turn.effects.notices.push(ControlEvent::Reached(number)),
         // No message may follow a fence or exceed the payload limit.
         ControlCommand::Publish(ref message) | ControlCommand::Answer(_, ref message)
@@ -99,10 +106,45 @@ fn apply_auth_result(
 ) -> BufferedInput {
     turn.charge(CONNECT_STEPS);
     let client = clients.get_mut(id).filter(|_| bus.sinks.delivery.is_open(id))?;
+    let is_leaf = client.is_link();
+    // A link has its own list of users, so it claims their seats itself.
+    if let Ok(identity) = &auth_result
+        && (!is_leaf || matches!(identity, Identity::Granted(_)))
+        && client.sender_mut().awaits_seat(identity, is_leaf, bus, turn)
+    {
+        return None;
+    }
     Some((id, client.apply_auth_result(auth_result, bus, turn)))
 }
 
+/// Completes the login that waited for a seat, or disconnects a client that has lost its seat.
+fn apply_seat(
+    id: ConnectionId,
+    is_granted: bool,
+    clients: &mut Clients,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) -> BufferedInput {
+    let (client, reason) = (clients.get_mut(id)?, CloseReason::AccountConnectionsMax);
+    let pending = client.sender_mut().principal.pending_auth.as_mut().filter(|pending| pending.awaits_seat);
+    let Some(pending) = pending else {
+        client.dismiss(reason, bus, turn);
+        return None;
+    };
+    let (grant, listed) = (pending.grant.take(), pending.user.map_or(Identity::Anyone, Identity::Listed));
+    let auth_result = match is_granted {
+        true => Ok(grant.as_deref().map_or(listed, Identity::Granted)),
+        false => Err(Denial::new(reason, "the account has reached its limit of connections")),
+    };
+    apply_auth_result(id, auth_result, clients, bus, turn)
+}
+
 fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) {
+    if let Some(waiting) =
+        client.sender_mut().principal.pending_auth.as_mut().and_then(|own| own.grant.as_mut())
+    {
+        return grant.clone_into(waiting);
+    }
     if client.sender().principal.grant.is_none() || !bus.sinks.delivery.is_open(client.id()) {
         return;
     }

@@ -85,6 +85,7 @@ impl ShardState {
             FollowUp::LinkReport(report) => {
                 self.coordinate(turn, |coordinator, now| coordinator.handle(*report, now));
             }
+            FollowUp::Trace(part) => self.send_trace_part(*part, turn),
             FollowUp::LinkOrder(order) => self.follow_order(*order, turn),
         }
     }

@@ -32,6 +32,7 @@ impl ShardState {
     pub(super) fn tick(&mut self, turn: &mut Turn<'_>) {
         self.bus.sinks.tick(turn);
         self.bus.requests.tick(turn);
+        self.bus.expire_traces(turn);
         self.bus.traffic.tick();
         self.bus.sinks.delivery.latency.tick(turn.now);
         self.bus.account_other_memory(self.closed.bytes());

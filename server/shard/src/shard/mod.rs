@@ -14,6 +14,7 @@ mod report;
 mod scheduler;
 mod shutdown;
 mod teardown;
+mod traces;
 mod turn_budget;
 
 use crate::ack_groups::dead_letters::DeadLetterReport;

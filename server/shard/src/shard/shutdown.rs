@@ -66,6 +66,7 @@ impl ShardState {
         client.release_input(bus);
         client.sender_mut().discard_deferred(&mut bus.sinks.memory);
         client.sender_mut().release_grant(bus, turn);
+        client.sender_mut().release_seat(turn);
         bus.buckets.resume(id, &mut bus.sinks.delivery, turn);
     }
 

@@ -8,7 +8,11 @@ use super::token::{AuthError, Token, is_key};
 use crate::auth::trust::Trust;
 use ringbolt_shard::CloseReason;
 use ringbolt_shard::auth::account_links::contains;
+use ringbolt_shard::auth::account_policy::{
+    AccountPolicy, Destination, MAPPINGS_MAX, SubjectMapping, TraceSampling, is_trace_destination,
+};
 use ringbolt_shard::auth::{Denial, Grant, LinkKind, Mapping, Method, import_mapping};
+use serde::Deserialize;
 
 /// Limits imports and exports separately, because their overlap checks are quadratic.
 const IMPORTS_EXPORTS_MAX: usize = 1024;
@@ -18,6 +22,7 @@ pub struct AccountJwt {
     pub jwt: String,
     pub token: Token<Account>,
     pub imports: Vec<AccountImport>,
+    pub policy: AccountPolicy,
 }
 
 #[derive(Debug)]
@@ -28,6 +33,7 @@ pub struct AccountImport {
     pub subject: String,
     pub name: Mapping,
     pub activation: Option<Token<Activation>>,
+    pub allows_trace: bool,
 }
 
 impl AccountJwt {
@@ -60,7 +66,7 @@ impl AccountJwt {
         if overlap(&services.map(|import| (&*import.exporter, local(import))).collect::<Vec<_>>()) {
             return Err("the account's service imports overlap");
         }
-        Ok(AccountJwt { jwt: jwt.to_owned(), token, imports })
+        Ok(AccountJwt { jwt: jwt.to_owned(), policy: parse_policy(&token.nats)?, token, imports })
     }
 
     pub fn signer(&self, key: &str) -> Option<&SigningKey> {
@@ -128,6 +134,18 @@ impl AccountJwt {
             [&template.publish, &template.sub].map(|list| templates::fill(list, user, &self.token));
         let [subs, payload] = [template.subs, template.payload].map(|limit| limit.or(Some(-1)));
         Ok(UserLimits { publish: publish?, sub: sub?, subs, payload, ..template.clone() })
+    }
+
+    /// Whether a trace follows messages through an import from this account. The receiving side decides.
+    pub fn allows_trace(&self, import: &AccountImport) -> bool {
+        let covers =
+            |export: &&Export| export.kind == "service" && contains(&export.subject, &import.subject);
+        match import.kind {
+            LinkKind::Stream => import.allows_trace,
+            LinkKind::Service => {
+                self.token.nats.exports.iter().filter(covers).all(|export| export.allow_trace)
+            }
+        }
     }
 
     /// Whether this account allows the import.
@@ -210,6 +228,28 @@ fn overlap(patterns: &[(&str, String)]) -> bool {
     })
 }
 
+fn parse_policy(account: &Account) -> Result<AccountPolicy, AuthError> {
+    if account.mappings.len() > MAPPINGS_MAX {
+        return Err("the account has too many mappings");
+    }
+    let or_all = |percent| if percent == 0 { 100 } else { percent };
+    let mut policy = AccountPolicy::default();
+    for (source, list) in &account.mappings {
+        let mut destinations = Vec::<Destination>::deserialize(list)
+            .or(Err("a mapping is not a list of subjects and weights"))?;
+        destinations.iter_mut().for_each(|destination| destination.weight = or_all(destination.weight));
+        policy.mappings.push(SubjectMapping::new(source, destinations)?);
+    }
+    if let Some(trace) = &account.trace {
+        if trace.sampling > 100 || !is_trace_destination(trace.dest.as_bytes()) {
+            return Err("the account's trace needs a dest without wildcards and a sampling up to 100");
+        }
+        policy.trace =
+            Some(TraceSampling { destination: trace.dest.clone(), percent: or_all(trace.sampling) });
+    }
+    Ok(policy)
+}
+
 fn parse_import(import: &Import, importer: &str) -> Result<AccountImport, AuthError> {
     let kind = kind(&import.kind)?;
     let renamed = |subject, to| (subject, import_mapping::numbered(kind, subject, to).map(Mapping::To));
@@ -238,5 +278,6 @@ fn parse_import(import: &Import, importer: &str) -> Result<AccountImport, AuthEr
         subject: subject.to_owned(),
         name,
         activation,
+        allows_trace: import.allow_trace,
     })
 }

@@ -28,6 +28,15 @@ pub struct Account {
     pub authorization: Callout,
     pub tags: Vec<String>,
     pub mappings: BTreeMap<String, serde_json::Value>,
+    pub trace: Option<Trace>,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Deserialize)]
+#[serde(default)]
+pub struct Trace {
+    pub dest: String,
+    /// In percent. 0 means 100.
+    pub sampling: u8,
 }
 
 #[derive(Clone, PartialEq, Default, Debug, Deserialize)]
@@ -115,6 +124,7 @@ pub struct Export {
     #[serde(rename = "type")]
     pub kind: String,
     pub token_req: bool,
+    pub allow_trace: bool,
     pub account_token_position: usize,
     pub revocations: Revocations,
 }
@@ -128,6 +138,7 @@ pub struct Import {
     pub kind: String,
     pub token: String,
     pub local_subject: String,
+    pub allow_trace: bool,
     /// The deprecated form: a stream's prefix, or the exporter's subject of a service.
     pub to: String,
 }

@@ -78,7 +78,7 @@ pub fn verified(text: &str) -> Result<Value, AuthError> {
     };
     let object = |part| {
         let value: Value = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()?;
-        normalize_like_go(value).filter(Value::is_object)
+        normalize_like_go(value, false).filter(Value::is_object)
     };
     let (head, mut claims) = object(header).zip(object(body)).ok_or(MALFORMED)?;
     let (algorithm, signed) = match claims["nats"]["version"].as_u64() {
@@ -106,18 +106,21 @@ pub(crate) fn without_newline(text: &str) -> &str {
 }
 
 /// Lowercases names and drops null members, as Go's decoder does. nsc writes JWTs that need this.
-fn normalize_like_go(value: Value) -> Option<Value> {
+/// The names in a map of subjects keep their case.
+fn normalize_like_go(value: Value, has_subjects: bool) -> Option<Value> {
     match value {
         Value::Array(items) => items
             .into_iter()
-            .map(|item| normalize_like_go(item).filter(|item| !item.is_array() && !item.is_null()))
+            .map(|item| normalize_like_go(item, false).filter(|item| !item.is_array() && !item.is_null()))
             .collect(),
         Value::Object(members) => {
             let mut read = serde_json::Map::new();
             for (name, value) in members.into_iter().filter(|(_, value)| !value.is_null()) {
-                let name = if name.len() == KEY_LENGTH { name } else { name.to_ascii_lowercase() };
-                let is_list = value.is_array() && OBJECTS.contains(&&*name);
-                if is_list || read.insert(name, normalize_like_go(value)?).is_some() {
+                let name =
+                    if has_subjects || name.len() == KEY_LENGTH { name } else { name.to_ascii_lowercase() };
+                let is_map = !has_subjects && name == "mappings";
+                let is_list = !has_subjects && value.is_array() && OBJECTS.contains(&&*name);
+                if is_list || read.insert(name, normalize_like_go(value, is_map)?).is_some() {
                     return None;
                 }
             }

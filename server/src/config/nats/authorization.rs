@@ -3,7 +3,7 @@
 use super::context::{Context, Single};
 use super::language::{Entry, Node, Place, Value};
 use super::trade::Trade;
-use super::{jetstream, operator};
+use super::{account_policy, jetstream, operator};
 use crate::config::ConfigError;
 use ringbolt_shard::auth::{
     Access, Credential, GLOBAL_ACCOUNT, Permissions, Responses, Rule, Rules, Secret, Transports, User,
@@ -139,7 +139,9 @@ pub(super) fn accounts(node: &Node, access: &mut Access, context: &mut Context<'
                 "exports" => trade.exports(number, &entry.node, context),
                 "imports" => trade.imports(number, &entry.node, context),
                 "jetstream" => access.allow_streams(number, jetstream::account(entry, context)),
-                "mappings" | "maps" | "limits" | "msg_trace" => context.unsupported(entry),
+                "mappings" | "maps" | "limits" | "msg_trace" | "trace_dest" => {
+                    account_policy::entry(entry, number, access, context);
+                }
                 _ => context.unknown(entry),
             }
         }

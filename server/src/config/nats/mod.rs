@@ -1,6 +1,7 @@
 //! Settings in the words of nats-server: `nats.conf` and its flags, turned into ringbolt's own settings
 //! and [`ringbolt_shard::auth::Access`].
 
+mod account_policy;
 mod authorization;
 mod context;
 pub mod flags;
@@ -76,6 +77,7 @@ pub fn sources(
     }
     let access = &options.access;
     let has_own_access = access.accounts().len() > 1
+        || !access.accounts()[0].policy.mappings.is_empty()
         || !access.has_default_system_account
         || [Transport::Tcp, Transport::WebSocket].into_iter().any(|transport| access.required(transport));
     if has_own_access && sources.value("access_file").is_some_and(|path| !path.is_empty()) {

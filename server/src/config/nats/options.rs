@@ -6,7 +6,7 @@ use super::context::{Assignments, Context, join, of_flag, origin};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
 use super::websocket::{self, WebSocketExtras};
-use super::{jetstream, links, oidc, operator, own_settings, tls};
+use super::{account_policy, jetstream, links, oidc, operator, own_settings, tls};
 use crate::auth::trust::Trust;
 use crate::config::{ConfigError, Origin, Section};
 use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
@@ -31,8 +31,7 @@ pub struct NatsOptions {
 }
 
 /// Sections that later versions will serve.
-const SECTIONS_NOT_SUPPORTED: &[&str] =
-    &["gateway", "mqtt", "resolver_tls", "mappings", "maps", "ocsp", "ocsp_cache"];
+const SECTIONS_NOT_SUPPORTED: &[&str] = &["gateway", "mqtt", "resolver_tls", "ocsp", "ocsp_cache"];
 /// What changes nothing a client sees here, and what it takes.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
@@ -52,13 +51,11 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("connect_error_reports", Kind::Number),
     ("reconnect_error_reports", Kind::Number),
     ("feature_flags", Kind::Any),
-    // Who is told that there are none sends none; who sends some all the same has them delivered.
-    ("no_header_support", Kind::Switch),
     ("server_metadata", Kind::Any),
 ];
 
 /// Keys of [`Context::entry`] that an access file may use.
-const ACCESS_FILE_KEYS: [&str; 3] = ["authorization", "accounts", "no_system_account"];
+const ACCESS_FILE_KEYS: [&str; 5] = ["authorization", "mappings", "maps", "accounts", "no_system_account"];
 
 /// What a key takes.
 #[derive(Clone, Copy)]
@@ -272,6 +269,7 @@ impl Context<'_> {
             "jetstream" => jetstream::server(entry, self),
             "store_dir" | "storedir" => jetstream::store_directory(entry, self),
             "accounts" => authorization::accounts(node, access, self),
+            "mappings" | "maps" => account_policy::entry(entry, 0, access, self),
             "default_js_domain" => links::default_domains(entry, self),
             "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
@@ -298,6 +296,10 @@ impl Context<'_> {
             "https" | "https_port" | "proxy_protocol" if self.is_let_be(key) => {}
             "https" => self.address(node, &mut listening.monitor_host, &mut listening.secure_monitor_port),
             "https_port" => listening.secure_monitor_port = Some(self.number(node)),
+            "no_header_support" => {
+                let headers = if self.flag(node) { "no" } else { "yes" };
+                self.set("nats_headers", headers.to_owned(), entry);
+            }
             "proxy_protocol" => {
                 let listeners = if self.flag(node) { "nats" } else { "" };
                 self.set("proxy_protocol", listeners.to_owned(), entry);

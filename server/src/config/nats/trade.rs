@@ -19,6 +19,7 @@ struct Export {
     pattern: String,
     /// Names of the accounts it is for; everyone, if there are none.
     only: Vec<String>,
+    allows_trace: bool,
 }
 
 struct Import {
@@ -29,12 +30,13 @@ struct Import {
     from: String,
     subject: String,
     mapping: Mapping,
+    allows_trace: bool,
 }
 
 impl Trade {
     pub(super) fn exports(&mut self, account: u16, node: &Node, context: &mut Context<'_>) {
         for node in list(node, context) {
-            let (mut found, mut only) = (None, Vec::new());
+            let (mut found, mut only, mut trace) = (None, Vec::new(), None);
             for entry in context.block(node) {
                 match entry.key.to_ascii_lowercase().as_str() {
                     "stream" => found = context.text(&entry.node).map(|pattern| (LinkKind::Stream, pattern)),
@@ -46,19 +48,21 @@ impl Trade {
                         only = nodes.iter().filter_map(|node| context.text(node)).collect();
                     }
                     // How many answers there are and how they are timed is not looked at.
-                    "response" | "response_type" | "threshold" | "response_threshold" | "allow_trace" => {}
+                    "response" | "response_type" | "threshold" | "response_threshold" => {}
+                    "allow_trace" => trace = Some(&entry.node),
                     "latency" | "account_token_position" => context.unsupported(entry),
                     _ => context.unknown(entry),
                 }
             }
             match found {
                 Some((kind, pattern)) if import_mapping::pattern(&pattern).is_some() => {
+                    let allows_trace = allows_trace(trace, kind == LinkKind::Service, context);
                     let same = |other: &&mut Export| {
                         (other.kind, other.account, &other.pattern) == (kind, account, &pattern)
                     };
                     match self.exports.iter_mut().find(same) {
                         Some(export) => export.only.append(&mut only),
-                        None => self.exports.push(Export { kind, account, pattern, only }),
+                        None => self.exports.push(Export { kind, account, pattern, only, allows_trace }),
                     }
                 }
                 _ => {
@@ -71,14 +75,15 @@ impl Trade {
 
     pub(super) fn imports(&mut self, account: u16, node: &Node, context: &mut Context<'_>) {
         for node in list(node, context) {
-            let (mut found, mut prefix, mut to) = (None, None, None);
+            let (mut found, mut prefix, mut to, mut trace) = (None, None, None, None);
             for entry in context.block(node) {
                 match entry.key.to_ascii_lowercase().as_str() {
                     "stream" => found = source(entry, context).map(|source| (LinkKind::Stream, source)),
                     "service" => found = source(entry, context).map(|source| (LinkKind::Service, source)),
                     "prefix" => prefix = context.text(&entry.node).filter(|text| !text.is_empty()),
                     "to" => to = context.text(&entry.node).filter(|text| !text.is_empty()),
-                    "share" | "allow_trace" => context.unsupported(entry),
+                    "allow_trace" => trace = Some(&entry.node),
+                    "share" => context.unsupported(entry),
                     _ => context.unknown(entry),
                 }
             }
@@ -97,9 +102,12 @@ impl Trade {
                 (None, Some(to)) => import_mapping::numbered(kind, &subject, &to).map(Mapping::To),
                 (Some(_), Some(_)) => Err("an import has both 'prefix' and 'to': remove one".to_owned()),
             };
+            let allows_trace = allows_trace(trace, kind == LinkKind::Stream, context);
             let place = node.place.clone();
             match mapping {
-                Ok(mapping) => self.imports.push(Import { kind, account, place, from, subject, mapping }),
+                Ok(mapping) => {
+                    self.imports.push(Import { kind, account, place, from, subject, mapping, allows_trace });
+                }
                 Err(message) => context.wrong(&place, message),
             }
         }
@@ -107,13 +115,11 @@ impl Trade {
 
     /// The export of that very subject decides. Without one, nats-server asks any that contains it: here all
     /// of those must agree.
-    fn is_exported(&self, import: &Import, exporter: u16, importer: &str) -> bool {
+    fn exports_agree(&self, import: &Import, exporter: u16, admits: impl Fn(&&Export) -> bool) -> bool {
         let covers = |export: &&Export| {
             (export.kind, export.account) == (import.kind, exporter)
                 && contains(&export.pattern, &import.subject)
         };
-        let admits =
-            |export: &&Export| export.only.is_empty() || export.only.iter().any(|name| name == importer);
         let covering: Vec<&Export> = self.exports.iter().filter(covers).collect();
         match covering.iter().find(|export| export.pattern == import.subject) {
             Some(export) => admits(export),
@@ -134,8 +140,11 @@ impl Trade {
                 );
                 continue;
             };
-            let importer = access.account(import.account);
-            if !importer.is_some_and(|importer| self.is_exported(import, exporter, &importer.name)) {
+            let importer = access.account(import.account).map(|account| &account.name);
+            let admits = |export: &&Export| {
+                export.only.is_empty() || export.only.iter().any(|name| Some(name) == importer)
+            };
+            if !self.exports_agree(import, exporter, admits) {
                 let message =
                     format!("account '{}' does not export '{}' to this account", import.from, import.subject);
                 context.wrong(&import.place, message);
@@ -148,7 +157,9 @@ impl Trade {
                 context.wrong(&import.place, message);
                 continue;
             }
-            links.push((import, link));
+            let allows_trace =
+                import.allows_trace || self.exports_agree(import, exporter, |export| export.allows_trace);
+            links.push((import, AccountLink { allows_trace, ..link }));
         }
         access.links = links.iter().map(|(_, link)| link.clone()).collect();
         if let Some(place) = circle(&access.links) {
@@ -156,6 +167,15 @@ impl Trade {
             context.wrong(&import.place, format!("import of '{}' forms a cycle", import.subject));
         }
     }
+}
+
+/// Only the account that receives the messages can allow a trace to enter it.
+fn allows_trace(node: Option<&Node>, is_receiver: bool, context: &mut Context<'_>) -> bool {
+    let Some(node) = node else { return false };
+    if !is_receiver {
+        context.doubt(node, "has no effect here: move it to a service export or a stream import");
+    }
+    context.flag(node) && is_receiver
 }
 
 fn list<'n>(node: &'n Node, context: &mut Context<'_>) -> &'n [Node] {

@@ -47,23 +47,26 @@ impl Collector for SecurityMetrics {
                 MetricType::Gauge,
             )?)?;
         }
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         for (name, help, count) in [
             (
                 "audit_lost",
                 "Events that could not be written to the audit log",
-                self.control.audit_lost.load(Ordering::Relaxed),
+                load(&self.control.audit_lost),
             ),
             (
                 "system_events_lost",
                 "Events that could not be published to the system account",
-                self.control.events_lost.load(Ordering::Relaxed),
+                load(&self.control.events_lost),
+            ),
+            ("spans_exported", "Spans that the OTLP collector accepted", load(&self.control.spans_exported)),
+            (
+                "spans_lost",
+                "Spans dropped by a full queue or a failed export",
+                load(&self.control.spans_lost),
             ),
             ("tls_watch_failures", "Times changed TLS files could not be loaded", self.acceptors.failures()),
-            (
-                "admin_refused",
-                "Admin API requests rejected with status 401, 403 or 429",
-                self.refused.load(Ordering::Relaxed),
-            ),
+            ("admin_refused", "Admin API requests rejected with status 401, 403 or 429", load(&self.refused)),
         ] {
             ConstCounter::new(count).encode(encoder.encode_descriptor(
                 name,

@@ -4,12 +4,14 @@
 
 use crate::audit::Event;
 use crate::auth::{Input, VerifiedLogin};
+use crate::io::os::clock::unix_nanos;
 use ringbolt_shard::auth::Login;
 use ringbolt_shard::control::shared_rate_limiter::{LeaseRequest, SharedRateLimiter};
 use ringbolt_shard::control::{
     ConnectionEvent, ControlCommand, ControlEvent, Request, Service, SystemMessage,
 };
 use ringbolt_shard::monitoring::connections::ConnectionReport;
+use ringbolt_shard::monitoring::traces::Span;
 use ringbolt_shard::{AccountId, Nanos, PublisherId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -26,6 +28,9 @@ const REPLIES_MAX: usize = 64;
 const EVENTS_MAX: usize = 16 << 10;
 /// System events are not published to a shard with this many queued commands.
 const SYSTEM_MESSAGES_MAX: usize = 4096;
+
+/// Spans that wait for export.
+const SPANS_MAX: usize = 8192;
 
 /// The sending end of a queue whose length is known.
 pub struct QueueSender<T> {
@@ -62,6 +67,10 @@ impl<T> QueueSender<T> {
 }
 
 impl<T> QueueReceiver<T> {
+    pub fn length(&self) -> usize {
+        self.length.load(Ordering::Relaxed)
+    }
+
     pub fn take(&self, timeout: Duration) -> Option<T> {
         let item = if timeout.is_zero() {
             self.receiver.try_recv().ok()?
@@ -88,6 +97,13 @@ pub enum EventMessage {
     Stop(Sender<()>),
 }
 
+pub enum SpanMessage {
+    /// With its end as Unix time in nanoseconds.
+    Ended(Box<Span>, u64),
+    /// The sender is dropped once the earlier spans are exported.
+    Flush(Sender<()>),
+}
+
 pub struct ControlChannels {
     shards: Vec<QueueSender<ControlCommand>>,
     wake: Box<dyn Fn(ShardId) + Send + Sync>,
@@ -95,6 +111,9 @@ pub struct ControlChannels {
     /// Monitoring requests from the system account, and from other accounts.
     monitors: [QueueSender<Box<Request>>; 2],
     pub events: QueueSender<EventMessage>,
+    pub spans: QueueSender<SpanMessage>,
+    pub spans_exported: AtomicU64,
+    pub spans_lost: AtomicU64,
     rate_limiter: Mutex<SharedRateLimiter>,
     pub is_audited: AtomicBool,
     /// Whether to refuse connections while the audit log is backlogged or unwritable, and whether it is
@@ -113,6 +132,7 @@ pub struct ControlReceivers {
     pub auth: QueueReceiver<AuthRequest>,
     pub monitors: [QueueReceiver<Box<Request>>; 2],
     pub events: QueueReceiver<EventMessage>,
+    pub spans: QueueReceiver<SpanMessage>,
 }
 
 /// One shard's end of the channels.
@@ -130,7 +150,7 @@ pub fn connect(
     wake: impl Fn(ShardId) + Send + Sync + 'static,
 ) -> (Arc<ControlChannels>, Vec<ControlEndpoint>, ControlReceivers) {
     let (shards, commands): (Vec<_>, Vec<_>) = (0..shards).map(|_| queue()).unzip();
-    let (auth, system, own, events) = (queue(), queue(), queue(), queue());
+    let (auth, system, own, events, spans) = (queue(), queue(), queue(), queue(), queue());
     let (rate_limiter, is_audited, refuses_unaudited, is_unwritable, audit_lost, events_lost, counts) =
         Default::default();
     let control = Arc::new(ControlChannels {
@@ -139,6 +159,9 @@ pub fn connect(
         auth: auth.0,
         monitors: [system.0, own.0],
         events: events.0,
+        spans: spans.0,
+        spans_exported: AtomicU64::new(0),
+        spans_lost: AtomicU64::new(0),
         rate_limiter,
         is_audited,
         refuses_unaudited,
@@ -157,7 +180,11 @@ pub fn connect(
             inboxes: BTreeMap::new(),
         })
         .collect();
-    (control, ends, ControlReceivers { auth: auth.1, monitors: [system.1, own.1], events: events.1 })
+    (
+        control,
+        ends,
+        ControlReceivers { auth: auth.1, monitors: [system.1, own.1], events: events.1, spans: spans.1 },
+    )
 }
 
 impl ControlChannels {
@@ -278,6 +305,15 @@ impl ControlEndpoint {
             }
             ControlEvent::StreamAccount(key) => {
                 control.auth.put((Input::StreamAccount(key.into()), None));
+            }
+            ControlEvent::Seat { id, seat, is_login } => {
+                let at = PublisherId { shard: self.own, connection: id };
+                control.auth.put((Input::Seat { at, seat, is_login }, None));
+            }
+            ControlEvent::Span(span) => {
+                if !control.spans.offer(SpanMessage::Ended(span, unix_nanos()), SPANS_MAX) {
+                    control.spans_lost.fetch_add(1, Ordering::Relaxed);
+                }
             }
             ControlEvent::Want(want) => self.lease_requests.push_back(want),
             ControlEvent::Happened(client, event) => {

@@ -6,9 +6,10 @@ mod auth_thread;
 mod events;
 mod fetch;
 mod resolver_directory;
+mod span_export;
 
 use super::admin::{self, AdminState};
-use super::channels::control::{ControlChannels, ControlReceivers, EventMessage};
+use super::channels::control::{ControlChannels, ControlReceivers, EventMessage, SpanMessage};
 use super::error::{RunError, failed};
 use crate::audit::Event;
 use crate::auth::trust::Resolver;
@@ -23,7 +24,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// How long shutdown waits for the audit log.
+/// How long shutdown waits for the audit log and the export of spans.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Dropping this finishes the audit log.
@@ -58,7 +59,8 @@ pub fn open(
         });
         thread.map(drop).map_err(|error| failed(&format!("cannot start the {name} thread"), &error))
     };
-    let (ControlReceivers { auth, monitors: [system, own], events }, shards) = (receivers, control.shards());
+    let (ControlReceivers { auth, monitors: [system, own], events, spans }, shards) =
+        (receivers, control.shards());
     spawn(
         "authority",
         Box::new(move |server, state| {
@@ -68,6 +70,9 @@ pub fn open(
     spawn("events", Box::new(move |server, state| events::run(file, &events, server, state)))?;
     spawn("system", Box::new(move |server, state| admin::serve_requests(&system, true, server, state)))?;
     spawn("accounts", Box::new(move |server, state| admin::serve_requests(&own, false, server, state)))?;
+    if let Some(otlp) = config.otlp.clone() {
+        spawn("spans", Box::new(move |_, state| span_export::run(&otlp, &spans, state)))?;
+    }
     if state.is_clustered() {
         spawn("load", Box::new(|_, state| admin::report_load(state)))?;
     }
@@ -105,6 +110,7 @@ fn started(config: &Config) -> Event {
 impl Drop for ControlPlane {
     fn drop(&mut self) {
         let (done, wait) = mpsc::channel();
+        self.0.spans.put(SpanMessage::Flush(done.clone()));
         self.0.events.put(EventMessage::Stop(done));
         let _dropped = wait.recv_timeout(STOP_TIME_MAX);
     }

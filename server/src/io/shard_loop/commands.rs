@@ -60,7 +60,7 @@ impl<P: Platform> ShardLoop<P> {
                 }
                 _ => self.handle(now, Event::Decree(&command))?,
             }
-            if let ControlCommand::Verdict(id, _) = command {
+            if let ControlCommand::Verdict(id, _) | ControlCommand::Seat(id, true) = command {
                 self.note_admission(id);
             }
             if self.shard.is_spent(now) {

@@ -227,7 +227,11 @@ impl World {
                     let lease = self.lessor.lease(Nanos(self.now), want);
                     self.decree(shard, ControlCommand::Lease(lease));
                 }
-                ControlEvent::Happened(..) | ControlEvent::StreamAccount(_) => {}
+                ControlEvent::Seat { id, seat, is_login } => {
+                    let at = PublisherId { shard: shard as ShardId, connection: id };
+                    self.consult(Input::Seat { at, seat, is_login });
+                }
+                ControlEvent::Happened(..) | ControlEvent::Span(_) | ControlEvent::StreamAccount(_) => {}
             },
             5 => match self.proofs[shard].pop_front()? {
                 (_, Verification::Login(login)) => {

@@ -51,6 +51,7 @@ fn imports_work_wherever_the_clients_are() {
             pattern: pattern.into(),
             to,
             mapping,
+            allows_trace: false,
         };
         world.access.links = vec![
             link(LinkKind::Stream, 1, "news.>", 2, Mapping::Prefix("a".into())),
@@ -91,6 +92,7 @@ fn accounts_and_imports_can_be_added_and_removed_one_server_at_a_time() {
             pattern: "s".into(),
             to: 1,
             mapping: Mapping::Same,
+            allows_trace: false,
         });
         access.succeed(&world.access).expect("free numbers");
         world.reload(0, &access, &member(0, "c", &[0]));
@@ -288,6 +290,7 @@ fn an_import_on_the_hub_connects_two_accounts_of_one_leaf_node() {
         pattern: "s".into(),
         to: 2,
         mapping: Mapping::Same,
+        allows_trace: false,
     });
     world.start(0, &settings);
     world.run(3 * SECOND);

@@ -123,6 +123,7 @@ fn imported_messages_and_requests_are_handled_once() {
             pattern: pattern.into(),
             to: 2,
             mapping,
+            allows_trace: false,
         };
         world.access.links = vec![
             link(LinkKind::Stream, "news", Mapping::Prefix("s".into())),

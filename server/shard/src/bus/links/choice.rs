@@ -54,7 +54,8 @@ impl FanOut<'_> {
             [only @ PeerInterest { group: None, link, .. }] => {
                 turn.charge(link.outgoing.steps());
                 return taken
-                    | (source.reaches(only, message.subject) && self.send_on(link, b"", message, turn));
+                    | (source.reaches(only, message.subject)
+                        && local.send(self, (link, b""), message, turn));
             }
             all => turn.charge(all.iter().map(|peer| 1 + peer.link.outgoing.steps()).sum()),
         }
@@ -87,7 +88,7 @@ impl FanOut<'_> {
             importing.inspect(|group| group.went_elsewhere.set(link.is_some()));
             chosen.extend(link.zip(Some(name)));
         }
-        taken | self.send_to_chosen(&mut chosen, message, turn)
+        taken | self.send_to_chosen(&mut chosen, local, message, turn)
     }
 
     /// Sends a durable group's delivery to one member on any node. Nobody else receives it.
@@ -117,6 +118,7 @@ impl FanOut<'_> {
     fn send_to_chosen(
         &mut self,
         chosen: &mut [(&Link, &str)],
+        local: &impl Deliverable,
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
@@ -134,7 +136,7 @@ impl FanOut<'_> {
             }
             queues.pop();
             turn.charge(steps_of(message.publication.size(message.subject).copied_bytes(&self.sinks.limits)));
-            taken |= self.send_on(of_link[0].0, &queues, message, turn);
+            taken |= local.send(self, (of_link[0].0, &queues), message, turn);
         }
         taken
     }

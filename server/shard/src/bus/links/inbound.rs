@@ -197,6 +197,7 @@ impl Bus {
                 _ = self.sinks.queue_frames(&frames, &Message { subject, publication }, turn);
             }
             Relay::Delivery => self.route_delivery(subject, publication, Source::LOCAL, Some(*way), turn),
+            Relay::Traced(ticket) => self.receive_traced(ticket, publish, turn),
             Relay::Offer(ticket, cause) => self.answer_offer((ticket, cause), publish, turn),
         }
     }

@@ -58,6 +58,6 @@ impl Bus {
 
     /// Returns whether anyone took the message.
     pub fn take_detour(&mut self, hop: Hop, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
-        self.publish_across_accounts(vec![hop], publication, turn)
+        self.publish_across_accounts(vec![hop], publication, None, turn)
     }
 }

@@ -10,6 +10,7 @@ use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, Place};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// How long a job waits for an outbox or for other shards.
@@ -170,10 +171,17 @@ impl Bus {
         }
         let services = imports.of(account).iter().filter(|import| import.kind == LinkKind::Service);
         let services = services.map(|import| (import.pattern.clone(), Holder::Import));
+        let mapped = self.accounts.mappings.of(account).into_iter().flat_map(|table| table.sources());
+        let services = services.chain(mapped.map(|source| (source.clone(), Holder::Import)));
         let now: Vec<_> =
             patterns.into_iter().map(|pattern| (pattern, Holder::Server)).chain(services).collect();
         let before = self.sinks.links.server_interest.remove(&account).unwrap_or_default();
-        let ended = before.iter().filter(|interest| !now.contains(interest)).map(|interest| (interest, 0));
+        let kept: BTreeSet<_> =
+            now.iter().map(|(pattern, holder)| (pattern, *holder == Holder::Server)).collect();
+        let ended = before
+            .iter()
+            .filter(|(pattern, holder)| !kept.contains(&(pattern, *holder == Holder::Server)))
+            .map(|interest| (interest, 0));
         for ((pattern, holder), count) in ended.chain(now.iter().map(|interest| (interest, 1))) {
             turn.charge(MEMBER_STEPS);
             self.record_interest(&Topic::new(account, pattern, None), holder, count, turn);

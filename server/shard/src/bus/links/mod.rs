@@ -8,7 +8,7 @@ mod jetstream;
 mod jobs;
 mod notes;
 mod offers;
-mod outbound;
+pub mod outbound;
 mod peer_interest;
 mod slow_readers;
 pub mod state;

@@ -72,6 +72,7 @@ impl Bus {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
+            Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
             Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),

@@ -15,6 +15,7 @@ use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
 use crate::message::retained::Cause;
 use crate::message::{Message, Payload, Publication};
 use crate::metrics::Counter;
+use crate::monitoring::traces::Ticket;
 use crate::router::MatchSet;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::encode::CRLF;
@@ -33,6 +34,8 @@ pub enum Relay<'a> {
     Delivery,
     /// Take it into an ack group, and answer the peer with this ticket.
     Offer(&'a str, Option<Cause>),
+    /// Deliver it, and report its recipients.
+    Traced(Ticket),
 }
 
 impl FanOut<'_> {
@@ -177,7 +180,7 @@ impl FanOut<'_> {
 
     /// Forwards a message to another shard, with the lanes and backpressure of any other.
     #[inline(never)]
-    pub(super) fn relay(
+    pub fn relay(
         &mut self,
         (shard, group): (ShardId, Option<&str>),
         relay: &Relay<'_>,

@@ -162,7 +162,12 @@ impl Host for Bus {
             payload: Payload::Copied(json.as_bytes()),
             ..Publication::EMPTY
         };
-        self.publish_across_accounts(vec![Hop::first(publication.account, subject, None)], publication, turn);
+        self.publish_across_accounts(
+            vec![Hop::first(publication.account, subject, None)],
+            publication,
+            None,
+            turn,
+        );
         if reaches_nats_peers {
             self.send_to_nats_peers(&Message { subject, publication }, turn);
         }

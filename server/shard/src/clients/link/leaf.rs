@@ -92,6 +92,7 @@ impl LinkClient {
             cluster: connect.cluster.clone(),
             remote_account: connect.remote_account.clone(),
             headers: connect.headers,
+            proto: connect.protocol,
             ..Info::default()
         };
         let filters = (Filter(permissions.subscribe).denying(&connect.deny_pub), Filter(permissions.publish));
@@ -212,6 +213,8 @@ impl LinkClient {
             is_isolated: is_isolated || bus.sinks.links.settings.isolates_leaves,
             takes_headers: info.headers,
             takes_origins: false,
+            takes_traces: info.proto >= PROTOCOL_VERSION,
+            number: self.sender.number,
             needs_domain: bus.sinks.links.settings.default_domain(bus.sinks.links.name_of(account))
                 != Some(""),
             payload_bytes_max: limit

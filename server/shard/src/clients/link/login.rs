@@ -45,7 +45,8 @@ impl LinkClient {
         }
         let is_mapped = access.by_certificate.has(sender.transport);
         let method = if is_mapped { Method::Certificate } else { Method::of(&credentials) };
-        let mut pending = PendingAuth { method, name: bare(credentials.name().as_bytes()), user: None };
+        let mut pending =
+            PendingAuth { method, name: bare(credentials.name().as_bytes()), ..PendingAuth::default() };
         let (challenge, names) =
             (self.nonce().into_bytes(), sender.secured.as_ref().and_then(|tls| tls.names.as_ref()));
         let decided = match access.claim(&credentials, &challenge, names, sender.transport).compared() {
@@ -115,6 +116,15 @@ impl LinkClient {
         let result = result.and_then(|identity| {
             self.is_proxy_accepted(bus).then_some(identity).ok_or("a trusted proxy is required".into())
         });
+        let listed = self.user.as_ref().map_or(Identity::Anyone, |user| Identity::Listed(user.number));
+        if matches!(result, Ok(Identity::Anyone))
+            && !self.sender.is_route
+            && self.sender.awaits_seat(&listed, true, bus, turn)
+        {
+            self.enter(Phase::Verdict, turn.now);
+            bus.sinks.delivery.pause_and_yield(self.sender.id, turn);
+            return Ok(());
+        }
         let text = format!(
             "the login was refused: {}",
             result.as_ref().map_or_else(|denial| &*denial.why, |_| "invalid grant")

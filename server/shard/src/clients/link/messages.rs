@@ -22,7 +22,7 @@ use ringbolt_protocol::swar;
 impl LinkClient {
     /// Publishes the message in `frame`, and any run of like messages at the start of `rest`. Returns the
     /// length of that run.
-    #[inline]
+    #[inline(always)]
     pub(super) fn message(
         &mut self,
         head: &Head<'_>,
@@ -31,6 +31,9 @@ impl LinkClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> usize {
+        if !bus.accounts.mappings.is_empty() && self.publish_mapped(head, (payload, backing), bus, turn) {
+            return 0;
+        }
         self.count(1, payload.len(), turn);
         let link = &*self.link.clone().expect("the link is established");
         let Some((account, subject)) = self.look_up(link, head, bus, turn) else {
@@ -77,6 +80,23 @@ impl LinkClient {
         if is_run { self.run(start, rest, publication, bus, turn) } else { 0 }
     }
 
+    /// Handles a leaf node's message if a mapping matches it. A route's peer has applied the mappings itself.
+    #[cold]
+    #[inline(never)]
+    fn publish_mapped(
+        &mut self,
+        head: &Head<'_>,
+        payload: (&[u8], Option<&Bytes>),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(account) = self.account.filter(|_| !self.sender.is_route) else { return false };
+        bus.with_mapping(account, head.subject, turn, |subject, bus, turn| match subject {
+            Some(subject) => _ = self.message(&Head { subject, ..*head }, payload, (b"", b""), bus, turn),
+            None => self.count(1, payload.0.len(), turn),
+        })
+    }
+
     #[inline]
     fn count(&mut self, messages: u64, payload_bytes: usize, turn: &mut Turn<'_>) {
         self.sender.count(messages, payload_bytes, turn);
@@ -110,7 +130,7 @@ impl LinkClient {
     }
 
     /// The account and subject of a message that is valid and permitted.
-    #[inline]
+    #[inline(always)]
     fn look_up(
         &mut self,
         link: &Link,
@@ -236,16 +256,21 @@ fn publish_unusual(
             turn,
         );
     }
-    if head.subject.starts_with(b"$R")
+    if !options.is_trace
+        && head.subject.starts_with(b"$R")
         && publication.source().serves(REGISTRY_GROUP)
         && bus.registry_serves(publication.account, head.subject, turn)
     {
         let may_publish_reply = str::from_utf8(head.reply).is_ok_and(|reply| link.may_receive(reply));
         return bus.ask_registry(publication, may_publish_reply, turn);
     }
-    if reserved::is_special(head.subject) {
+    if reserved::is_special(head.subject) && !options.is_trace {
         let asker = (link.id.connection, publication.account);
         system_requests::submit(bus, asker, head.subject, publication.reply, publication.parts().1, turn);
     }
-    bus.publish(publication, turn);
+    if bus.observes(publication) {
+        bus.publish_observed(publication, None, turn);
+    } else {
+        bus.publish(publication, turn);
+    }
 }

@@ -32,8 +32,8 @@ use std::time::Duration;
 /// Approximate memory of a link, with its handshake.
 const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<LinkClient>() + size_of::<Link>() + 1024;
 
-/// Accounts are supported, and message tracing is not.
-const PROTOCOL_VERSION: u32 = 2;
+/// The first version with message tracing.
+const PROTOCOL_VERSION: u32 = 3;
 
 /// Servers add headers to a message that was within the payload limit.
 const ADDED_HEADER_BYTES: usize = 4 << 10;

@@ -3,7 +3,7 @@
 //! The side that accepts sends `INFO` at once. The side that dials sends `CONNECT` and `PING`. When it has
 //! both answers, it chooses a free place in the pool and names it in its own `INFO`.
 
-use super::{LinkClient, Outcome, Phase};
+use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::link::{Link, Place, STREAMS_GROUP};
@@ -176,6 +176,8 @@ impl LinkClient {
             needs_domain: false,
             takes_headers: self.info.headers,
             takes_origins: self.info.lnoc,
+            takes_traces: self.info.proto >= PROTOCOL_VERSION,
+            number: self.sender.number,
             payload_bytes_max: usize::MAX,
             outgoing: Filter(routes.export.clone()),
             incoming: Filter(routes.import.clone()),

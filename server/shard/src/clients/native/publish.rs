@@ -9,7 +9,7 @@ use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
+use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_trace_only};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::varint;
 
 impl NativeClient {
-    #[inline]
+    #[inline(always)]
     pub(super) fn publish(
         &mut self,
         publish: &Publish<'_>,
@@ -31,6 +31,9 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
+        if !bus.accounts.mappings.is_empty() && self.publish_mapped(publish, backing, bus, turn) {
+            return;
+        }
         self.sender.count(1, publish.payload.len(), turn);
         if let SubjectRef::Literal(text @ [b'$', ..]) = publish.subject
             && self.intercept(text, publish, bus, turn)
@@ -45,13 +48,60 @@ impl NativeClient {
         let taken = if publish.header_bytes == 0 {
             bus.publish(&publication, turn)
         } else {
-            publish_with_headers(&publication, publish.payload, bus, turn)
+            publish_with_headers(self, &publication, publish, bus, turn)
         };
         if !taken && publish.reply.is_some() && !self.sender.is_served(publish, bus) {
             turn.counters.add(Counter::NoResponders, 1);
             let refusal = (RefusalCode::NoResponders, "the request's subject has no subscribers");
             self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
         }
+    }
+
+    /// Handles a message if one of the account's mappings matches it. Permissions apply to the new subject.
+    #[cold]
+    #[inline(never)]
+    fn publish_mapped(
+        &mut self,
+        publish: &Publish<'_>,
+        backing: Option<&Bytes>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(text) = self.mapped_source(publish.subject, bus, turn) else { return false };
+        bus.with_mapping(self.sender.account, text.as_bytes(), turn, |mapped, bus, turn| {
+            match mapped.map(SubjectRef::Literal) {
+                Some(subject) => self.publish(&Publish { subject, ..*publish }, backing, bus, turn),
+                None => {
+                    self.sender.count(1, publish.payload.len(), turn);
+                    if publish.reply.is_some() {
+                        let refusal = (RefusalCode::NoResponders, "a subject mapping dropped the request");
+                        self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
+                    }
+                }
+            }
+        })
+    }
+
+    /// The text of a subject that a mapping matches.
+    #[cold]
+    #[inline(never)]
+    fn mapped_source(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Option<String> {
+        let account = self.sender.account;
+        bus.accounts.mappings.of(account)?;
+        let text = match subject {
+            SubjectRef::Literal(text) => Subject::new(text).ok()?.as_str(),
+            SubjectRef::Interned(number) => {
+                bus.accounts.namespace(account).subjects.text(self.subject(number)?)
+            }
+        };
+        let (text, table) = (text.to_owned(), bus.accounts.mappings.of(account)?);
+        turn.charge(table.steps(&text));
+        table.find(&text).and(Some(text))
+    }
+
+    #[inline]
+    fn is_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        !bus.accounts.mappings.is_empty() && self.mapped_source(subject, bus, turn).is_some()
     }
 
     /// The publication for a frame, before its headers are parsed.
@@ -91,6 +141,9 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
+        if is_trace_only(publish) {
+            return false;
+        }
         let body = &publish.payload[publish.header_bytes as usize..];
         let client = (
             self.sender.id,
@@ -165,7 +218,7 @@ impl NativeClient {
         if self.sender.may_publish(subject, bus, turn) {
             Ok(subject)
         } else {
-            self.check_response(subject, kind, bus, turn)
+            self.check_response(subject, (publish, kind), bus, turn)
         }
     }
 
@@ -181,7 +234,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
         if !self.sender.may_publish(subject, bus, turn) {
-            self.check_response(subject, FrameType::Publish, bus, turn)?;
+            self.check_response(subject, (publish, FrameType::Publish), bus, turn)?;
         }
         let refusal = (RefusalCode::InvalidSubject, "the subject is reserved for the server");
         self.sender.publish_special(text, publish, bus, turn).then_some(subject).ok_or(refusal)
@@ -193,7 +246,7 @@ impl NativeClient {
     fn check_response(
         &mut self,
         subject: SubjectId,
-        kind: FrameType,
+        (publish, kind): (&Publish<'_>, FrameType),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
@@ -201,6 +254,7 @@ impl NativeClient {
         if kind == FrameType::Publish && self.sender.may_respond(text.as_bytes(), bus, turn) {
             return Ok(subject);
         }
+        self.sender.trace_denial(subject, publish, bus, turn);
         self.sender.deny_publish("Subject", text.as_bytes(), bus, turn);
         Err((RefusalCode::NotPermitted, "this user may not publish to this subject"))
     }
@@ -236,7 +290,12 @@ impl NativeClient {
         let SubjectRef::Interned(number) = publish.subject else { return 0 };
         let alike = input.first_chunk::<4>() == first.first_chunk::<4>();
         let goes_on = self.sender.is_fast_path && turn.has_budget() && !bus.draining;
-        if !alike || publish.reply.is_some() || publish.header_bytes > 0 || !goes_on {
+        if !alike
+            || publish.reply.is_some()
+            || publish.header_bytes > 0
+            || !goes_on
+            || self.is_mapped(publish.subject, bus, turn)
+        {
             return 0;
         }
         let Some(subject) = self.subject(number) else { return 0 };
@@ -264,6 +323,9 @@ impl NativeClient {
 
     /// Whether a publish to this subject will be refused.
     pub(super) fn is_denied(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        if self.is_mapped(subject, bus, turn) {
+            return false;
+        }
         let subjects = &bus.accounts.namespace(self.sender.account).subjects;
         match subject {
             SubjectRef::Literal(text) => self.sender.is_denied(text, turn),
@@ -303,6 +365,9 @@ impl NativeClient {
             let refusal = (RefusalCode::InvalidSubject, message);
             return self.refuse_publish(&about, (FrameType::PublishBatch, messages), refusal, bus, turn);
         }
+        if self.is_mapped(batch.subject, bus, turn) {
+            return self.publish_each((batch, done), &about, None, bus, turn);
+        }
         let largest = batch.messages.largest_bytes();
         let subject = match self.validate(&about, (FrameType::PublishBatch, largest), bus, turn) {
             Ok(subject) => subject,
@@ -332,16 +397,16 @@ impl NativeClient {
                 return;
             }
         }
-        self.publish_each((batch, done), &about, &Publication { backing, ..common }, bus, turn);
+        self.publish_each((batch, done), &about, Some(&Publication { backing, ..common }), bus, turn);
     }
 
     /// Publishes a batch from message `done` on, until the publisher is paused or has used a full budget in
-    /// addition to the cost of parsing.
+    /// addition to the cost of parsing. Mapped messages have nothing in `common`.
     fn publish_each(
         &mut self,
         (batch, done): (&PublishBatch<'_>, usize),
         about: &Publish<'_>,
-        common: &Publication<'_>,
+        common: Option<&Publication<'_>>,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
@@ -355,6 +420,10 @@ impl NativeClient {
                 self.batch_done = u16::try_from(number).expect("a batch has at most 1024 messages");
                 return;
             }
+            let Some(common) = common else {
+                self.publish_mapped(&Publish { payload, ..*about }, None, bus, turn);
+                continue;
+            };
             // Other lookups may have reused the subject's id.
             let Ok(subject) = self.validate(about, (FrameType::PublishBatch, payload.len()), bus, turn)
             else {
@@ -371,14 +440,25 @@ impl NativeClient {
 /// Removes server-owned headers and publishes the message.
 #[cold]
 fn publish_with_headers(
+    client: &mut NativeClient,
     publication: &Publication<'_>,
-    payload: &[u8],
+    publish: &Publish<'_>,
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
-    let sanitized = SanitizedMessage::new(payload, publication.header_bytes);
+    let sanitized = SanitizedMessage::new(publish.payload, publication.header_bytes);
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-    bus.publish(&sanitized.of(publication, &header_options), turn)
+    let publication = sanitized.of(publication, &header_options);
+    if !bus.observes(&publication) {
+        return bus.publish(&publication, turn);
+    }
+    if let Some(destination) = client.sender.denied_trace(&publication, turn) {
+        client.sender.deny_publish("Subject", destination, bus, turn);
+        let refusal = (RefusalCode::NotPermitted, "this user may not publish to the trace destination");
+        client.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
+        return true;
+    }
+    bus.publish_observed(&publication, None, turn)
 }
 
 /// Out of line so that the loop has all registers.

@@ -59,7 +59,12 @@ impl NatsClient {
                 UserMatch::User(user) => Ok(Identity::Listed(user)),
                 _ => Err("the first operation was not CONNECT".into()),
             };
-        self.finish_auth(auth_result, bus, turn)
+        let is_admitted = self.finish_auth(auth_result, bus, turn);
+        if is_admitted {
+            // There is no login to hold back, so the client is disconnected if the account turns out full.
+            self.sender.claim_seat(self.sender.account, (false, false), bus, turn);
+        }
+        is_admitted
     }
 
     fn finish_auth(&mut self, auth_result: AuthResult<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
@@ -68,7 +73,10 @@ impl NatsClient {
         if let Err(reason) = self.sender.finish_auth(auth_result, bus, turn) {
             self.close(reason, reason.nats(), bus, turn);
         }
-        if had_grant || self.sender.principal.grant.is_some() {
+        if had_grant
+            || self.sender.principal.account_limits.is_some()
+            || self.sender.principal.grant.is_some()
+        {
             self.needs_info |= self.take_payload_limit(bus);
         }
         bus.sinks.delivery.is_open(self.sender.id)
@@ -79,6 +87,7 @@ impl NatsClient {
         if !self.finish_auth(auth_result, bus, turn) {
             return;
         }
+        self.options.headers &= bus.limits().nats_headers;
         let options = &self.options;
         let refusal = if !PROTOCOLS.contains(&options.protocol) {
             Some(CloseReason::ProtocolVersion)

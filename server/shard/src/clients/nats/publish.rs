@@ -8,7 +8,7 @@ use crate::bus::Bus;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
+use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_trace_only};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -30,6 +30,9 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
+        if !bus.accounts.mappings.is_empty() && self.publish_mapped(publish, backing, bus, turn) {
+            return;
+        }
         self.sender.count(1, publish.payload.len(), turn);
         let SubjectRef::Literal(text) = publish.subject else { return };
         if text.first() == Some(&b'$') && self.intercept(text, publish, bus, turn) {
@@ -44,6 +47,9 @@ impl NatsClient {
             self.error("Invalid Publish Subject", bus, turn);
         }
         if !allowed {
+            if let Some(subject) = subject {
+                self.sender.trace_denial(subject, publish, bus, turn);
+            }
             return self.refuse_publish_to(text, bus, turn);
         }
         if reserved::is_special(text) && !self.sender.publish_special(text, publish, bus, turn) {
@@ -64,6 +70,32 @@ impl NatsClient {
         if !taken && publish.reply.is_some() {
             self.no_responders(publish, bus, turn);
         }
+    }
+
+    /// Handles a message if one of the account's mappings matches it. Permissions apply to the new subject.
+    #[cold]
+    #[inline(never)]
+    fn publish_mapped(
+        &mut self,
+        publish: &Publish<'_>,
+        backing: Option<&Bytes>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let SubjectRef::Literal(text) = publish.subject else { return false };
+        bus.with_mapping(self.sender.account, text, turn, |mapped, bus, turn| {
+            if let Some(subject) = mapped.map(SubjectRef::Literal) {
+                self.publish(&Publish { subject, ..*publish }, backing, bus, turn);
+            } else {
+                self.sender.count(1, publish.payload.len(), turn);
+                self.answer_ok(bus, turn);
+                if publish.reply.is_some() {
+                    self.no_responders(publish, bus, turn);
+                }
+            }
+            // Each message draws its own destination, so no run may follow.
+            self.last_subject = SubjectId::NONE;
+        })
     }
 
     /// Resolves a subject, if it is valid in NATS.
@@ -94,6 +126,9 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
+        if is_trace_only(publish) {
+            return false;
+        }
         let body = &publish.payload[publish.header_bytes as usize..];
         let client = (
             self.sender.id,
@@ -182,7 +217,7 @@ impl NatsClient {
         if publish.header_bytes == 0 {
             bus.publish(&publication, turn)
         } else {
-            publish_with_headers(&publication, publish.payload, bus, turn)
+            publish_with_headers(self, &publication, publish.payload, bus, turn)
         }
     }
 
@@ -278,6 +313,7 @@ impl NatsClient {
 /// Removes server-owned headers and publishes the message. Flags and correlation id come from the headers.
 #[cold]
 fn publish_with_headers(
+    client: &mut NatsClient,
     publication: &Publication<'_>,
     payload: &[u8],
     bus: &mut Bus,
@@ -287,7 +323,14 @@ fn publish_with_headers(
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
     let (flags, correlation_id) = (header_options.flags, header_options.correlation_id);
     let publication = Publication { flags, correlation_id, ..sanitized.of(publication, &header_options) };
-    bus.publish(&publication, turn)
+    if !bus.observes(&publication) {
+        return bus.publish(&publication, turn);
+    }
+    if let Some(destination) = client.sender.denied_trace(&publication, turn) {
+        client.refuse_publish_to(destination, bus, turn);
+        return true;
+    }
+    bus.publish_observed(&publication, None, turn)
 }
 
 /// Whether no token is a wildcard.

@@ -256,7 +256,8 @@ impl NatsClient {
         let Ok(Parsed::Command { command, consumed }) = parse(input, limits) else { return Screened::Pass };
         let load = match &command {
             Command::Publish(Publish { subject: SubjectRef::Literal(text), .. })
-                if self.sender.is_denied(text, turn) =>
+                if self.sender.is_denied(text, turn)
+                    && bus.accounts.mappings.of(self.sender.account).is_none() =>
             {
                 return Screened::Pass;
             }
