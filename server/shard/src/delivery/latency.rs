@@ -32,7 +32,7 @@ pub struct Latency {
 impl Latency {
     pub fn new(seed: HashSeed) -> Latency {
         let samplers = Lane::ALL.map(|_| Sampler::new(seed));
-        Latency { histograms: Default::default(), samplers, probes: Vec::new() }
+        Latency { histograms: Default::default(), samplers, probes: Vec::with_capacity(PROBES_MAX) }
     }
 
     /// Counts queued messages. If this returns true, the caller must call [`Latency::follow`].
@@ -47,7 +47,6 @@ impl Latency {
     pub fn follow(&mut self, connection: ConnectionId, outbox: &mut Outbox, lane: Lane, received: Nanos) {
         let weight = self.samplers[lane as usize].take();
         if self.probes.len() < PROBES_MAX {
-            self.probes.reserve_exact(PROBES_MAX - self.probes.len());
             let position = Some(outbox.lane_bytes()[lane as usize]);
             self.probes.push(Probe { connection, lane, received, weight, position });
             outbox.has_probes = true;

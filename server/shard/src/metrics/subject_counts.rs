@@ -48,6 +48,11 @@ pub struct SubjectCount {
 pub struct SubjectCounts(Vec<SubjectCount>);
 
 impl SubjectCounts {
+    /// Allocates now. The default table allocates on first use.
+    pub fn allocated() -> SubjectCounts {
+        SubjectCounts(Vec::with_capacity(ROWS_MAX))
+    }
+
     pub fn add(&mut self, key: &SubjectKey, reason: Option<&'static str>, messages: u64, bytes: u64) {
         match self.0.binary_search_by(|row| (&row.key, row.reason).cmp(&(key, reason))) {
             Ok(index) => {
@@ -68,8 +73,8 @@ impl SubjectCounts {
 
     /// Moves the rows to `reader` once it has been drained. Until then they accumulate here.
     pub fn hand_over(&mut self, reader: &mut SubjectCounts) {
-        if reader.0.is_empty() && !self.0.is_empty() {
-            std::mem::swap(self, reader);
+        if reader.0.is_empty() {
+            reader.0.append(&mut self.0);
         }
     }
 }

@@ -66,7 +66,7 @@ pub struct SubjectTraffic {
 
 impl SubjectTraffic {
     pub fn new(seed: HashSeed) -> SubjectTraffic {
-        SubjectTraffic { sampler: Sampler::new(seed), counts: SubjectCounts::default(), last: None }
+        SubjectTraffic { sampler: Sampler::new(seed), counts: SubjectCounts::allocated(), last: None }
     }
 
     pub fn sample(&mut self, key: &SubjectKey, message_bytes: u64) {
