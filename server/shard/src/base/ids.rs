@@ -32,6 +32,8 @@ impl ConnectionId {
 
     /// The publisher of dead letters, which is subject to backpressure like a client.
     pub const DEAD_LETTERS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 1 };
+    /// The sender of the requests that mirrors and sources make of their origins.
+    pub(crate) const COPIER: ConnectionId = ConnectionId { slot: u32::MAX, generation: 7 };
 }
 
 /// A connection anywhere on this server.
@@ -61,6 +63,8 @@ pub enum StreamTarget {
     Api,
     /// A stream that stores the message.
     Stream(ringbolt_streams::StreamId),
+    /// A mirror or source that receives from a consumer on its origin.
+    Inbox(ringbolt_streams::StreamId),
 }
 
 /// An isolated subject namespace. Messages cross accounts only through imports.

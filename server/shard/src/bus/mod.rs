@@ -19,6 +19,7 @@ mod registry;
 mod requests;
 pub mod sinks;
 pub mod stream_hooks;
+mod stream_inboxes;
 pub mod subscriptions;
 pub mod system_requests;
 mod tracing;

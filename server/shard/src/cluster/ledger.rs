@@ -63,6 +63,8 @@ impl Holder {
     pub fn origin_on(&self, to: &Link, topic: &Topic) -> Option<&str> {
         let (from, origin) = match self {
             Holder::Clients(_) | Holder::Server => return Some(""),
+            // Only the node that leads the stream listens there.
+            Holder::Stream(StreamTarget::Inbox(_)) => return topic.group.is_none().then_some(""),
             Holder::Stream(_) if to.shares_streams => return None,
             Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
             Holder::Import => return (!to.is_route()).then_some(""),

@@ -205,6 +205,7 @@ const GROUP: u8 = 4;
 const SHARED: u8 = 8;
 const API: u8 = 16;
 const STREAM: u8 = 32;
+const INBOX: u8 = API | STREAM;
 const RECIPIENT: u8 = GROUP | API | STREAM;
 
 /// The maximum length of a subject or name in a record.
@@ -334,6 +335,7 @@ impl MeshBatch {
             Some(Recipient::Group(_)) => GROUP,
             Some(Recipient::Streams(StreamTarget::Api)) => API,
             Some(Recipient::Streams(StreamTarget::Stream(_))) => STREAM,
+            Some(Recipient::Streams(StreamTarget::Inbox(_))) => INBOX,
         };
         parts |= if matches!(publication.payload, Payload::Shared(_)) { SHARED } else { 0 };
         let mut head = [0u8; HEAD_BYTES];
@@ -355,7 +357,7 @@ impl MeshBatch {
         match way.recipient {
             None | Some(Recipient::Streams(StreamTarget::Api)) => {}
             Some(Recipient::Group(name)) => self.put(name.as_bytes()),
-            Some(Recipient::Streams(StreamTarget::Stream(id))) => {
+            Some(Recipient::Streams(StreamTarget::Stream(id) | StreamTarget::Inbox(id))) => {
                 self.bytes.extend_from_slice(&id.volume.to_le_bytes());
                 self.bytes.extend_from_slice(&id.number.to_le_bytes());
             }
@@ -510,6 +512,9 @@ impl<'a> Reader<'a> {
         let reply = (parts & REPLY != 0).then(|| self.short());
         let recipient = (parts & RECIPIENT != 0).then(|| match parts & RECIPIENT {
             GROUP => Recipient::Group(self.text()),
+            INBOX => {
+                Recipient::Streams(StreamTarget::Inbox(StreamId { volume: self.u16(), number: self.u64() }))
+            }
             API => Recipient::Streams(StreamTarget::Api),
             _ => {
                 Recipient::Streams(StreamTarget::Stream(StreamId { volume: self.u16(), number: self.u64() }))

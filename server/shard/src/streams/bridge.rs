@@ -4,7 +4,7 @@ use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of};
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
-use crate::base::ids::{AccountId, Nanos, PublisherId, ShardId, StreamTarget};
+use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::Clients;
@@ -296,7 +296,7 @@ impl Dispatcher<'_, '_> {
             return;
         }
         let mut headers = Cow::Borrowed(block);
-        if target != StreamTarget::Api
+        if matches!(target, StreamTarget::Stream(_))
             && headers::needed(publication.flags, 0)
             && ServerHeaders::read(block).flags != publication.flags
         {
@@ -339,6 +339,9 @@ impl Dispatcher<'_, '_> {
         let rest = subject.splitn(4, '.').nth(3)?;
         let is_request = !rest.starts_with("$KV.") && !rest.starts_with("$OBJ.");
         let mapped = if is_request { format!("$JS.API.{rest}") } else { rest.to_owned() };
+        if publication.publisher.connection == ConnectionId::COPIER {
+            return is_request.then_some(mapped);
+        }
         let sender = self.host.clients.get(publication.publisher.connection)?.sender();
         if sender.account == publication.account && !sender.may_publish_to(mapped.as_bytes(), self.host.turn)
         {
@@ -354,7 +357,9 @@ impl Dispatcher<'_, '_> {
     fn dispatch(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
         let shard = match target {
             StreamTarget::Api => self.host.route_request(&incoming, self.streams),
-            StreamTarget::Stream(id) => id.shard(self.host.bus.limits().shards as u16),
+            StreamTarget::Stream(id) | StreamTarget::Inbox(id) => {
+                id.shard(self.host.bus.limits().shards as u16)
+            }
         };
         if shard == self.host.bus.sinks.own {
             return self.submit(target, incoming);
@@ -370,6 +375,7 @@ impl Dispatcher<'_, '_> {
         );
         self.call(|streams, host, clock| match target {
             StreamTarget::Stream(id) => streams.publish(id, incoming, host, clock),
+            StreamTarget::Inbox(id) => streams.deliver(id, incoming, host, clock),
             StreamTarget::Api => streams.request(incoming, host, clock),
         });
     }

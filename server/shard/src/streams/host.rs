@@ -4,7 +4,7 @@ use super::api_audit::{AUDIT_SUBJECT, Audit, Audits};
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
-use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, StreamTarget};
+use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
@@ -21,6 +21,7 @@ use crate::queue_groups::options::durable_name;
 use crate::router::{MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::headers;
+use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 use ringbolt_streams::{
@@ -192,6 +193,7 @@ impl ShardHost<'_, '_> {
         }
         if let Some(asker) =
             to.asker.map(publisher_of).filter(|asker| asker.shard == self.bus.sinks.own && !asker.is_server())
+            && asker.connection != ConnectionId::COPIER
         {
             let sender = self.clients.get(asker.connection)?.sender();
             if !sender.is_in(found.account) {
@@ -233,8 +235,14 @@ impl ShardHost<'_, '_> {
         } else {
             QUEUED_BYTES_MAX.min(sinks.limits.outbox_bytes_max / 4)
         };
-        // Streams store advisories, but not the deliveries of consumers.
-        let streams = (group == ADVISED && !match_set.streams().is_empty()).then_some(sinks.own);
+        // Streams store advisories, but only the inboxes of mirrors and sources take deliveries.
+        let streams = match_set.streams().iter().find_map(|target| match target {
+            StreamTarget::Inbox(_) if sinks.mesh.is_half_full(sinks.own) && group.is_empty() => {
+                Some(sinks.own)
+            }
+            StreamTarget::Inbox(id) if group.is_empty() => Some(id.shard(sinks.limits.shards as u16)),
+            _ => (group == ADVISED).then_some(sinks.own),
+        });
         let group = if group == ADVISED { "" } else { group };
         let groups = match_set.groups.iter().filter(|own| group.is_empty() || *own.name == *group);
         let plain = if group.is_empty() { &match_set.plain[..] } else { &[] };
@@ -400,6 +408,9 @@ impl ShardHost<'_, '_> {
                 message.deliver(fan_out, target, turn);
             }
         }
+        if !match_set.streams().is_empty() && scope == Scope::AllShards && found.only.is_none() {
+            message.copy(fan_out, match_set, turn);
+        }
         if scope == Scope::AllShards && !match_set.peers.is_empty() {
             message.across_servers(fan_out, match_set, (&found.source(), found.only), turn);
         } else if scope == Scope::AllShards && found.only.is_none() {
@@ -496,6 +507,22 @@ impl Host for ShardHost<'_, '_> {
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.route_to_stream(account, pattern, (StreamTarget::Stream(stream), listens), self.turn);
         }
+    }
+
+    fn listen_inbox(&mut self, account: &str, subject: &str, stream: StreamId, listens: bool) {
+        self.state.routed.0 = None;
+        if let Some(&account) = self.state.accounts.get(account) {
+            self.bus.route_to_stream(account, subject, (StreamTarget::Inbox(stream), listens), self.turn);
+        }
+    }
+
+    fn request(&mut self, to: Address<'_>, message: Outgoing<'_>) {
+        let is_allowed = !reserved::is_special(to.subject.as_bytes()) && is_word(to.subject.as_bytes());
+        let Some(&account) = self.state.accounts.get(to.account).filter(|_| is_allowed) else { return };
+        let output = Output { to, message, content: Content::Response(Response::default()) };
+        let copier = PublisherId { shard: self.bus.sinks.own, connection: ConnectionId::COPIER };
+        let options = output.header_options(false);
+        self.bus.publish_as(copier, to.subject, &output.publication(account, &options), self.turn);
     }
 
     fn listed(&mut self, account: &str, stream: &str, exists: bool) {

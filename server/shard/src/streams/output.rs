@@ -87,6 +87,19 @@ impl Deliverable for StreamMessage<'_> {
 }
 
 impl StreamMessage<'_> {
+    /// Sends a delivery to the mirrors and sources that listen at its address.
+    #[inline(never)]
+    pub fn copy(&self, fan_out: &mut FanOut<'_>, match_set: &MatchSet, turn: &mut Turn<'_>) {
+        let Output { to, message, .. } = self.output;
+        let reply = [message.reply, b"@", message.shown.as_bytes()].concat();
+        let publication = &Publication {
+            publisher: PublisherId { shard: fan_out.sinks.own, connection: ConnectionId::COPIER },
+            reply: Some(&reply),
+            ..self.output.publication(self.account, &HeaderOptions::PLAIN)
+        };
+        fan_out.inboxes(match_set, &Message { subject: to.subject, publication }, turn);
+    }
+
     /// Sends to other shards, queue groups and other servers, or `only` to one link. On a link, the stored
     /// subject follows the reply subject.
     #[inline(never)]

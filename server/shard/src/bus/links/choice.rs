@@ -27,8 +27,11 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         let is_stored = !match_set.streams().is_empty()
-            && message.publication.source().is_stored()
-            && self.streams(match_set, message, turn);
+            && if message.publication.source().is_stored() {
+                self.streams(match_set, message, turn)
+            } else {
+                self.inboxes(match_set, message, turn)
+            };
         is_stored | self.groups_and_peers(match_set, message, message, turn)
     }
 

@@ -180,6 +180,7 @@ impl Bus {
             fan_out.sinks.check_reader(only.slot, publication.account, subject);
         }
         if way.is_none() {
+            fan_out.inboxes(match_set, &message.routed, turn);
             fan_out.other_shards(match_set, message, turn);
             fan_out.groups_and_peers(match_set, message, &message.routed, turn);
         }
