@@ -13,5 +13,6 @@ mod nats_differential;
 mod nats_files;
 mod nats_tls;
 mod replication;
+mod routing;
 mod streams;
 mod websocket;

@@ -64,6 +64,15 @@ impl Bus {
         self.defer(at.message(), turn);
     }
 
+    /// Likewise for a message that [`Bus::publish_from_shard`] has not seen, so that it lacks its span.
+    #[cold]
+    #[inline(never)]
+    pub fn defer_unread_message(&mut self, mut at: Reader<'_>, turn: &mut Turn<'_>) {
+        let publish = at.message();
+        self.record_arrival(publish.subject, publish.publication, turn);
+        self.defer(publish, turn);
+    }
+
     pub(super) fn defer(&mut self, publish: MeshPublish<'_>, turn: &mut Turn<'_>) {
         let MeshPublish { subject, ref publication, way } = publish;
         let subject = std::str::from_utf8(subject).expect("the subject is valid UTF-8");

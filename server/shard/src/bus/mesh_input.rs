@@ -30,7 +30,9 @@ impl Bus {
                 // Defer if the budget is spent or the publisher has earlier messages queued.
                 let waits = turn.left() < until
                     || !self.fan_outs.is_empty() && self.fan_outs.has_queued(publish.publication.publisher);
-                if waits || self.publish_from_shard(publish, false, turn) {
+                if waits {
+                    self.defer_unread_message(batch.again(&reader, subject), turn);
+                } else if self.publish_from_shard(publish, false, turn) {
                     self.defer_mesh_message(batch.again(&reader, subject), turn);
                 }
                 continue;

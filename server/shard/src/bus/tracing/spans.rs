@@ -23,7 +23,7 @@ impl Bus {
             self.accounts.namespace(publication.account).match_set(publication.subject);
         Some(Box::new(Span {
             parent,
-            start_unix_nanos: self.identity.unix_epoch_nanos + turn.now.0,
+            start_unix_nanos: self.identity.unix_epoch_nanos + turn.received.0,
             shard: self.sinks.own,
             source: match publication.source().link {
                 Some(link) if link.is_route() => "route",
@@ -49,7 +49,8 @@ impl Bus {
     #[cold]
     #[inline(never)]
     pub fn record_arrival(&mut self, subject: &[u8], publication: Publication<'_>, turn: &mut Turn<'_>) {
-        if let Some(parent) = TraceParent::find(parsed_prefix(publication.parts().0))
+        if self.limits().span_percent > 0
+            && let Some(parent) = TraceParent::find(parsed_prefix(publication.parts().0))
             && let Some(namespace) = self.accounts.known_namespace(publication.account)
             && let Some(subject) = namespace.subjects.resolve_relaxed(subject)
             && let Some(mut span) = self.begin_span(parent, &Publication { subject, ..publication }, turn)

@@ -27,6 +27,9 @@ const EXPIRED: &str = "Not delivered because the deadline has passed";
 const NOT_NATIVE: &str = "Not delivered because the subject is not valid for a native client";
 const FULL: &str = "Not delivered because the client is too slow or the server lacks memory";
 
+/// An event that has cost this many turns traces no further recipients.
+const TURNS_MAX: i64 = 8;
+
 /// The number by which nats-server names the kind of a connection. Clients are 0.
 pub fn link_kind(link: &Link) -> u8 {
     if link.is_route() { 1 } else { 4 }
@@ -144,8 +147,9 @@ impl Deliverable for Traced<'_> {
         part.borrow_mut().hops += u32::from(hop.is_some());
         self.recording.add(None, turn, || {
             json!({
-                "type": "eg", "kind": link_kind(link), "cid": link.number, "name": shortened(&link.server_name),
-                "hop": hop, "acc": self.account.as_ref().filter(|_| !link.is_route()), "error": error,
+                "type": "eg", "kind": link_kind(link), "cid": link.number, "hop": hop,
+                "name": shortened(&link.server_name),
+                "acc": self.account.as_ref().filter(|_| !link.is_route()), "error": error,
             })
         });
         error.is_none()
@@ -237,8 +241,8 @@ impl Bus {
         recording.finish(turn);
     }
 
-    /// `way` is set if another shard has chosen the recipients. A message that must be delivered incrementally
-    /// only has its local subscribers listed, and the result is `None`.
+    /// `way` is set if another shard has chosen the recipients. A message that must be delivered
+    /// incrementally only has its local subscribers listed, and the result is `None`.
     fn traced_fan_out(
         &mut self,
         publication: &Publication<'_>,
@@ -246,6 +250,10 @@ impl Bus {
         recording: &Recording,
         turn: &mut Turn<'_>,
     ) -> Option<bool> {
+        if turn.taken() > TURNS_MAX * i64::from(self.limits().turn_steps) {
+            recording.part.borrow_mut().is_incomplete = true;
+            return None;
+        }
         let (own, is_only) = (publication.account, recording.ticket.is_only);
         let account = (own != recording.ticket.account).then(|| self.accounts.name(own).to_owned());
         let (subject, subject_hash, match_set) = self.accounts.namespace(own).match_set(publication.subject);
