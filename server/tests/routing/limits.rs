@@ -4,6 +4,7 @@ use super::support::{RINGBOLT, compared, hpub, join, try_join};
 use crate::harness::cluster::Node;
 use crate::harness::native::Client;
 use crate::harness::server::{Server, await_some};
+use crate::identity::callout;
 use crate::identity::wire::{Nats, Place};
 use serde_json::json;
 
@@ -107,4 +108,18 @@ fn no_header_support_refuses_headers() {
         ]
     });
     assert!(lines[0] == "false" && lines[2].ends_with("END\n"), "{lines:?}");
+}
+
+#[test]
+fn the_users_of_a_callout_count_towards_the_limit() {
+    let issuer = &nkeys::KeyPair::new_account();
+    let file = callout::file(issuer, "").replace("APP {}", "APP { limits { max_conn: 1 } }");
+    let node = Node::start(RINGBOLT, &(file + "\nringbolt { hello_timeout: '30s' }")).expect("ringbolt");
+    let mut service = callout::serving(join(&node, "auth", &[]));
+    let answer = |question: &_| callout::answer(question, [issuer; 2], &json!({ "aud": "APP" }), &json!({}));
+    let [first, second] =
+        [(); 2].map(|()| callout::login(&node, &mut service, &json!({ "user": "ann" }), answer));
+    assert!(first.is_ok() && second.is_err_and(|refusal| refusal.contains("connections exceeded")));
+    drop(first);
+    node.await_metric("ringbolt_grants", |count| count == 0.0);
 }

@@ -6,6 +6,7 @@ use crate::harness::native::Got;
 use crate::harness::server::{Server, await_some, nats_mode, program, scratch};
 use crate::identity::mint::{Creds, Operator, with};
 use crate::identity::wire::{Nats, Place};
+use crate::replication::support::{Cluster, await_replicas, move_leader};
 use nkeys::KeyPair;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
@@ -121,7 +122,7 @@ fn mappings_apply_once_before_permissions_and_follow_a_reload() {
         assert!(!node.reload(&file("a: '{{nope(1)}}'")));
         lines.extend(echo(&mut client, &["a"]));
         for (rules, expected) in [("a: z", ["z", "b"]), ("", ["a", "b"])] {
-            assert!(node.reload(&file(rules)));
+            assert!(node.reload(&format!("server_name: {}\n{}", node.name, file(rules))));
             await_some("the new mappings", || (echo(&mut client, &["a", "b"]) == expected).then_some(()));
         }
         lines
@@ -150,7 +151,7 @@ fn a_jwt_maps_subjects_in_their_case_and_samples_traces() {
     let lines = compared(&operator.file(&json!({}), "{ type: full, dir: jwt }", &[first]), |node| {
         let mut client =
             Nats::knock(1, node, |nonce| with(creds.options(nonce), &json!({ "headers": true })));
-        client.say("SUB > 1\r\n");
+        client.ask("SUB > 1\r\n");
         let mut lines = echo(&mut client, &["Orders.a", "orders.a", "ORDERS.a", "limits", "mappings"]);
         client.say(hpub("a", &[PARENT]));
         lines.extend([client.message().subject, client.message().subject]);
@@ -219,4 +220,30 @@ fn invalid_account_settings_are_refused_with_their_place() {
             assert!(!output.status.success() && said.contains("conf:2"), "{command:?} {text}: {said}");
         }
     }
+}
+
+#[test]
+fn replicas_agree_on_a_random_subject() {
+    let cluster = Cluster::start(3, "mappings { old: S }");
+    let mut client = crate::harness::nats::Nats::connect(cluster.node(0), "a");
+    let transform = json!({ "src": "S", "dest": "out.{{random(1000000)}}" });
+    let config = json!({ "name": "S", "num_replicas": 3, "subject_transform": transform });
+    await_some("the stream", || {
+        client.try_api("STREAM.CREATE.S", &config.to_string())?.get("config").cloned()
+    });
+    let nodes = await_replicas(&mut client, "S", 3);
+    (0..5).for_each(|_| {
+        _ = await_some("an acknowledgement", || {
+            client.request("old", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
+        })
+    });
+    let [first, second] = [nodes[0], nodes[1]].map(|node| {
+        move_leader(&mut client, "S", node);
+        await_some("subjects", || {
+            client.try_api("STREAM.INFO.S", r#"{"subjects_filter":"out.*"}"#)?["state"]["subjects"]
+                .as_object()
+                .cloned()
+        })
+    });
+    assert!(first.len() > 1 && first == second, "{first:?} {second:?}");
 }

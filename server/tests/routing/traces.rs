@@ -3,7 +3,7 @@
 use super::support::{PARENT, RINGBOLT, assert_same, compared, hpub, join, until_end};
 use crate::harness::cluster::{Kind, Node, await_interest, cluster};
 use crate::harness::native::publish_frame_with;
-use crate::harness::server::Server;
+use crate::harness::server::{Server, program, scratch};
 use crate::identity::wire::Nats;
 use serde_json::{Value, json};
 
@@ -157,8 +157,9 @@ fn a_trace_only_message_does_not_go_to_a_server_that_would_deliver_it() {
 }
 
 #[test]
-fn one_report_covers_all_shards_and_native_clients() {
-    let server = Server::start(&[]);
+fn one_report_covers_all_shards_and_native_clients_and_replays() {
+    let captures = scratch();
+    let mut server = Server::start(&["--capture-directory", captures.path().to_str().expect("UTF-8")]);
     let (mut tracer, mut publisher) = (join(&server, "a", &["trace"]), server.connect_to_shard(0));
     let mut readers =
         [(0, None), (1, None), (1, Some("queue")), (1, Some("jobs;ack"))].map(|(shard, group)| {
@@ -176,6 +177,15 @@ fn one_report_covers_all_shards_and_native_clients() {
     }
     for reader in &mut readers {
         assert!(String::from_utf8_lossy(&reader.delivery().payload).contains(PARENT));
+    }
+    drop((tracer, publisher, readers));
+    server.signal("TERM");
+    assert!(server.await_exit().success());
+    let files: Vec<_> = captures.path().read_dir().expect("a directory").flatten().collect();
+    assert_eq!(files.len(), 2);
+    for file in files {
+        let output = program().arg("replay").arg(file.path()).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
     }
 }
 
