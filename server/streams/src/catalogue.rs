@@ -2,6 +2,7 @@
 //!
 //! Neither is on disk. A stream exists because its own volume says so, so no two logs can disagree.
 
+use crate::api::native::NativeBody;
 use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::restore;
 use crate::api::subjects::{Asks, Target, Verb};
@@ -271,7 +272,10 @@ impl Catalogue {
 
     /// Puts the whole configuration in the place of what the client said.
     fn propose(&mut self, call: &mut Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<Listing> {
-        let mut config: StreamConfig = json::parse(&call.payload, turn.common.settings.strict)?;
+        let mut config: StreamConfig = match NativeBody::read(&call.payload) {
+            Some(body) => *body.stream(),
+            None => json::parse(&call.payload, turn.common.settings.strict)?,
+        };
         if call.verb == Verb::Create {
             OTHER_NAME.when(config.name != call.stream)?;
             refuse! {

@@ -36,6 +36,7 @@ mod time;
 mod transform;
 mod turn;
 
+pub use api::native::NativeBody;
 pub use api::subjects::{is_request, response_kind};
 pub use config::shared::is_name;
 pub use consumer::lanes::GROUPS;

@@ -7,7 +7,7 @@ use crate::base::timestamp;
 use crate::bus::Bus;
 use crate::clients::{Client, Clients};
 use crate::event::turn::Turn;
-use ringbolt_streams::{Address, Asker, Incoming};
+use ringbolt_streams::{Address, Asker, Incoming, NativeBody};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +44,7 @@ impl Audit {
         bus: &Bus,
         turn: &mut Turn<'_>,
     ) -> Audit {
+        let native = NativeBody::read(incoming.payload).map(|body| body.to_json().to_string());
         let advisory = without_empty(json!({
             "type": "io.nats.jetstream.advisory.v1.api_audit",
             "id": format!("{:016X}{:06X}", turn.random.number(), turn.random.below(1 << 24)),
@@ -52,7 +53,7 @@ impl Audit {
             "domain": bus.stream_hooks.as_ref().map(|hooks| &hooks.domain),
             "client": describe(incoming, clients, bus),
             "subject": incoming.subject,
-            "request": String::from_utf8_lossy(incoming.payload),
+            "request": native.unwrap_or_else(|| String::from_utf8_lossy(incoming.payload).into()),
         }));
         let request_bytes = advisory["request"].as_str().map_or(0, str::len);
         Audit {

@@ -2,6 +2,7 @@
 
 use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
+use super::native::NativeBody;
 use super::restore::{ABORT_KIND, BEGIN_KIND};
 use super::subjects::{Verb, first};
 use crate::config::consumer::ConsumerConfig;
@@ -95,7 +96,7 @@ pub enum Action {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Define {
-    stream_name: String,
+    pub stream_name: String,
     pub config: ConsumerConfig,
     pub action: Action,
     pub pedantic: bool,
@@ -226,7 +227,9 @@ impl Call {
             Verb::Remove => Request::Remove(parse(text, strict)?),
             Verb::Snapshot => Request::Snapshot(parse(text, strict)?),
             Verb::Define | Verb::DefineDurable => {
-                let define = self.named(parse(text, strict)?)?;
+                let define =
+                    NativeBody::read(text).map_or_else(|| parse(text, strict), |body| Ok(body.consumer()));
+                let define = self.named(define?)?;
                 REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
                 Request::Define(define)
             }

@@ -1,6 +1,7 @@
 //! Pull requests that wait for messages.
 
 use super::terms::Terms;
+use crate::api::native::NativeBody;
 use crate::config::consumer::ConsumerConfig;
 use crate::content::Status;
 use crate::host::{Reach, Reply};
@@ -54,18 +55,22 @@ pub struct Pull {
 
 impl Pull {
     pub fn read(words: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, Status> {
-        let asked = match words.trim_ascii() {
-            words @ [b'{', ..] => json::parse(words, false).map_err(|error| {
+        let native = NativeBody::read(words).map(NativeBody::limits);
+        let asked = match (native, words.trim_ascii()) {
+            (Some([batch, max_bytes, expires]), _) => {
+                Asked { batch, max_bytes, expires, no_wait: expires == 0, ..Asked::default() }
+            }
+            (_, words @ [b'{', ..]) => json::parse(words, false).map_err(|error| {
                 Status::owned(400, format!("Bad Request - {}", error.description.escape_debug()))
             })?,
-            words => Asked {
+            (_, words) => Asked {
                 batch: str::from_utf8(words).ok().and_then(|text| text.parse().ok()).unwrap_or(1),
                 ..Asked::default()
             },
         };
         let Asked { group, min_pending, min_ack_pending, id: pin_id, priority, .. } = asked;
         let terms = Terms { group, min_pending, min_ack_pending, pin_id, priority };
-        let is_json = words.trim_ascii_start().starts_with(b"{");
+        let has_fields = native.is_some() || words.trim_ascii_start().starts_with(b"{");
         let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
         let positive = |amount: i64| (amount > 0).then_some(amount as u64);
         match () {
@@ -92,7 +97,7 @@ impl Pull {
                 heartbeat: positive(asked.idle_heartbeat).map(|nanos| nanos.max(crate::time::MILLISECOND)),
                 heard: now,
                 has_got_some: false,
-                terms: if is_json { terms.checked(config)? } else { None },
+                terms: if has_fields { terms.checked(config)? } else { None },
             }),
         }
     }

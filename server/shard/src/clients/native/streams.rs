@@ -2,14 +2,17 @@
 
 use super::NativeClient;
 use super::stream_requests::{ApiRequest, api_request};
+use crate::base::ids::StreamTarget;
 use crate::budget::steps::{REFUSAL_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::event::turn::Turn;
+use crate::router::MatchSet;
 use ringbolt_protocol::command::{Flags, Priority, Publish, SubjectRef};
 use ringbolt_protocol::native::control::{RefusalCode, Stream};
 use ringbolt_protocol::native::encode;
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::native::streams::{Operation, StreamRequest};
+use ringbolt_protocol::subject::Subject;
 
 const TOO_LARGE: (RefusalCode, &str) =
     (RefusalCode::PayloadTooLarge, "the payload exceeds payload_bytes_max");
@@ -32,6 +35,25 @@ impl NativeClient {
         }
     }
 
+    /// Whether the streams engine is the only receiver of a request.
+    fn reaches_only_streams(&self, subject: &str, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let (account, mut found) = (self.sender.account, MatchSet::default());
+        let (Some(namespace), Ok(subject)) =
+            (bus.accounts.known_namespace(account), Subject::new(subject.as_bytes()))
+        else {
+            return false;
+        };
+        namespace.router.match_into(subject, &mut found);
+        turn.charge(found.walk_steps());
+        found.streams() == [StreamTarget::Api]
+            && found.plain.is_empty()
+            && found.remote.is_empty()
+            && found.groups.is_empty()
+            && found.peers.is_empty()
+            && !bus.accounts.imports.involves(account)
+            && bus.accounts.mappings.of(account).is_none()
+    }
+
     /// Builds the PUBLISH frame, and registers the inbox for typed answers.
     pub(super) fn translate(
         &self,
@@ -41,7 +63,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<Vec<u8>, (RefusalCode, &'static str)> {
         turn.charge(REFUSAL_STEPS + steps_of_text(request.headers.len() + request.subject.len()));
-        let streams = bus.stream_hooks.as_mut().expect("streams are enabled");
+
         let (delivery, flags) = (&bus.sinks.delivery, Flags(request.flags));
         let key =
             delivery.receivers.get(self.sender.id).and_then(|own| own.subscriptions.by_number(request.inbox));
@@ -54,14 +76,17 @@ impl NativeClient {
                 "the inbox must be a subscription without a wildcard or queue group",
             ));
         }
-        let reply = inbox.map(|inbox| &*inbox.details.pattern);
+        let reply = inbox.map(|inbox| inbox.details.pattern.clone());
+        let (reply, is_clustered) = (reply.as_deref(), bus.sinks.links.channels.node.is_some());
+        let needs_json = |subject: &str| !self.reaches_only_streams(subject, bus, turn);
         let ApiRequest { subject, header_bytes, whole } =
-            api_request(request, reply, bus.sinks.links.channels.node.is_some())
+            api_request(request, reply, is_clustered, needs_json)
                 .map_err(|text| (RefusalCode::InvalidSubject, text))?;
         if whole.len() > self.advertised.payload_bytes_max as usize {
             return Err(TOO_LARGE);
         }
         if let Some(key) = key {
+            let streams = bus.stream_hooks.as_mut().expect("streams are enabled");
             let lane = streams.inboxes.entry(key.index()).or_insert(Priority::Normal);
             if matches!(request.operation, Operation::Replay | Operation::Watch) {
                 *lane = flags.priority();

@@ -48,7 +48,7 @@ fn damage(original: &[u8], dice: &mut Dice) -> Vec<u8> {
             while !sim::describe_frame(&[&original[..FRAME_HEAD], &item(&bytes)].concat())
                 .ends_with(" bytes\n")
             {
-                // Bytes after the end of a message are not decoded, so a growing item is ever harder to damage.
+                // Trailing bytes are not decoded, so a growing item is ever harder to damage.
                 bytes.truncate(4 * body.len() + 256);
                 scramble(&mut bytes, dice);
             }
