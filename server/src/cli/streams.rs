@@ -1,10 +1,11 @@
 //! `ringbolt-server streams`: offline checks and repair of stream storage, and a disk benchmark.
 
 use super::words::say;
+use crate::config::key_in_file;
 use crate::io::files::named;
 use crate::io::storage::{Directory, locate, measure, recover_all};
 use clap::{ArgMatches, Command, arg, value_parser};
-use ringbolt_streams::Mode;
+use ringbolt_streams::{Keys, Mode};
 use std::path::{Path, PathBuf};
 
 pub fn command() -> Command {
@@ -12,13 +13,19 @@ pub fn command() -> Command {
         let directory = arg!(<DIR> "The server's streams_directory, or store_dir from nats.conf");
         Command::new(name).about(about).arg(directory.value_parser(value_parser!(PathBuf)))
     };
+    let keys = [
+        arg!(--"key-file" <FILE> "Key of an encrypted store; RINGBOLT_STREAMS_KEY works too")
+            .env("RINGBOLT_STREAMS_KEY_FILE"),
+        arg!(--"previous-key-file" <FILE> "Old key, if a rotation was interrupted"),
+    ];
     Command::new("streams")
         .about("Back up, restore, check or repair streams, or measure their disk")
         .after_help("Stop the server before check or repair, and copy its directory before repair.")
         .subcommand_required(true)
         .subcommands([
-            action("check", "Verify all files without changing them; exit with 1 on any problem"),
-            action("repair", "Discard unreadable data so that damaged volumes accept writes again"),
+            action("check", "Verify all files without changing them; exit with 1 on any problem").args(&keys),
+            action("repair", "Discard unreadable data so that damaged volumes accept writes again")
+                .args(&keys),
             action("measure", "Time fdatasync and RWF_DSYNC writes, with idle and with busy cores"),
         ])
 }
@@ -29,15 +36,23 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let below = given.join("jetstream");
     let path = &locate(if below.is_dir() { &below } else { given });
     match action {
-        "check" => examine(path, Mode::Check),
-        "repair" => examine(path, Mode::Repair),
+        "check" => examine(path, Mode::Check, keys(matches)?),
+        "repair" => examine(path, Mode::Repair, keys(matches)?),
         _ => measure(path).map_err(|error| error.to_string()),
     }
     .map_err(named(path))
 }
 
-fn examine(path: &Path, mode: Mode) -> Result<String, String> {
-    let volumes = recover_all(&Directory::lock(path).map_err(|error| error.to_string())?, 0, mode)?;
+fn keys(matches: &ArgMatches) -> Result<Option<Keys>, String> {
+    let read = |flag| matches.get_one::<String>(flag).map(|path| key_in_file(path.as_ref())).transpose();
+    let current = read("key-file")?.or(std::env::var("RINGBOLT_STREAMS_KEY").ok().map(String::into_bytes));
+    let mut given = current.into_iter().chain(read("previous-key-file")?);
+    Ok(given.next().map(|current| Keys { current, previous: given.next(), ..Keys::default() }))
+}
+
+fn examine(path: &Path, mode: Mode, keys: Option<Keys>) -> Result<String, String> {
+    let volumes =
+        recover_all(&Directory::lock(path).map_err(|error| error.to_string())?, 0, mode, keys.as_ref())?;
     if volumes.is_empty() {
         return Err("the directory contains no stream files".to_owned());
     }

@@ -48,7 +48,7 @@ pub(super) fn streams(read: &mut Reader<'_>, links: &Links) -> Option<StreamSett
         let message = "captures do not work with streams: unset this setting or streams_directory";
         read.fail("capture_directory", message.to_owned());
     }
-    Some(StreamSettings { directory, rules, cluster })
+    Some(StreamSettings { directory, rules, cluster, keys: read.stream_keys() })
 }
 
 impl Reader<'_> {

@@ -41,6 +41,7 @@ impl Setting {
     pub fn is_secret(&self, value: &str) -> bool {
         match self.key {
             "cluster_password" | "leaf_password" | "leaf_remote_seed" => !value.is_empty(),
+            "streams_key" | "streams_previous_key" => !value.is_empty(),
             "cluster_routes" | "leaf_remote_urls" | "leaf_remote_proxy" => value.contains('@'),
             _ => false,
         }
@@ -113,6 +114,15 @@ settings! {
         streams_sync: "always|os|TIME" = "always",
             "When stream writes are synced to disk: `always` (before they are acknowledged), within a time \
              such as 2s, or `os` (left to the kernel).";
+        streams_key_file: "PATH" = "",
+            "File with the key that encrypts stream storage, as one line of text. An existing store is \
+             encrypted in the background, and never opens without a key again.";
+        streams_key: "TEXT" = "", "The key itself, instead of `streams_key_file`.";
+        streams_previous_key_file: "PATH" = "",
+            "File with the old key, for the one start that switches the store to a new key.";
+        streams_previous_key: "TEXT" = "", "The old key itself, instead of `streams_previous_key_file`.";
+        streams_cipher: "aes|chacha" = "aes",
+            "Cipher for newly written stream data: AES-256-GCM or ChaCha20-Poly1305. Needs a key.";
         streams_domain: "TEXT" = "", "JetStream domain. The API is also served under `$JS.DOMAIN.API`.";
         streams_strict: "yes|no" = "yes", "Reject JetStream API requests that contain unknown fields.";
         streams_memory_bytes_max: "SIZE" = "auto",

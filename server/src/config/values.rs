@@ -132,6 +132,8 @@ pub struct StreamSettings {
     pub rules: ringbolt_streams::Settings,
     /// Set if the streams are clustered.
     pub cluster: Option<ringbolt_streams::ClusterSettings>,
+    /// Set if the files are encrypted.
+    pub keys: Option<ringbolt_streams::Keys>,
 }
 
 /// Checked settings of the WebSocket listener.

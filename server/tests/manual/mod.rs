@@ -44,6 +44,7 @@ pages! {
     security_page_enables_tls_and_users: "docs/operating/security.md",
     authentication_page_issues_credentials: "docs/operating/authentication.md",
     audit_page_verifies_a_log: "docs/operating/audit.md",
+    data_at_rest_page_rotates_a_key: "docs/operating/data-at-rest.md",
     storage_page_restores_a_backup: "docs/operating/storage.md",
     monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
     diagnostics_page_reports_a_stall: "docs/operating/diagnostics.md",

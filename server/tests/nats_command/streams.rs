@@ -219,7 +219,10 @@ fn flags_switch_off_the_streams_of_the_file() {
 fn what_streams_cannot_be_started_with_is_named() {
     for (text, told) in [
         ("jetstream { max_memory: 1G }", "unknown field \"max_memory\""),
-        ("jetstream { key: abc }", "key is not supported yet"),
+        ("jetstream { key: \"\" }", "is empty"),
+        ("jetstream { key: abc, cipher: des }", "takes aes or chachapoly"),
+        ("jetstream { cipher: aes }", "needs a key"),
+        ("jetstream { prev_key: abc }", "needs a key"),
         ("jetstream { domain: \"a.b\" }", "'a.b' is not a valid domain"),
         ("jetstream { sync: often }", "sync takes a time"),
         ("jetstream { max_file: much }", "max_file: 'much' is not a size"),

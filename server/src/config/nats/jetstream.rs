@@ -19,6 +19,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "extension_hint",
 ];
 
+const KEY: [&str; 3] = ["key", "ek", "encryption_key"];
+
 /// The `store_dir` where none is named.
 pub fn temporary_store() -> PathBuf {
     std::env::temp_dir().join("nats")
@@ -48,18 +50,29 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
                 context.set("streams_strict", word.to_owned(), entry);
             }
             "limits" => limits(&entry.node, context),
-            // Who asks for encryption must not get files in the clear.
-            "key"
-            | "ek"
-            | "encryption_key"
-            | "prev_key"
-            | "prev_ek"
-            | "prev_encryption_key"
-            | "cipher"
-            | "tpm" => context.unsupported(entry),
+            key if (key == "cipher" || KEY.contains(&key.trim_start_matches("prev_")))
+                && context.is_let_be(key) => {}
+            // An empty key must be an error, not a store in the clear.
+            key if KEY.contains(&key) => {
+                context.text(&entry.node).into_iter().for_each(|text| context.set("streams_key", text, entry))
+            }
+            "prev_key" | "prev_ek" | "prev_encryption_key" => context.text_to("streams_previous_key", entry),
+            "cipher" => cipher(entry, entries, context),
+            "tpm" => context.unsupported(entry),
             key if WITHOUT_EFFECT.contains(&key) => {}
             _ => context.unknown(entry),
         }
+    }
+}
+
+fn cipher(entry: &Entry, block: &[Entry], context: &mut Context<'_>) {
+    let has_key = block.iter().any(|other| KEY.contains(&other.key.to_ascii_lowercase().as_str()));
+    match context.text(&entry.node).map(|text| text.to_lowercase()).as_deref() {
+        None => {}
+        Some(_) if !has_key => context.refuse(&entry.node, "needs a key in the same block"),
+        Some("aes") => context.set("streams_cipher", "aes".to_owned(), entry),
+        Some("chacha" | "chachapoly") => context.set("streams_cipher", "chacha".to_owned(), entry),
+        Some(_) => context.refuse(&entry.node, "takes aes or chachapoly"),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::config::nats::temporary_store;
 use ringbolt_ring::Ring;
 use ringbolt_shard::Shard;
 use ringbolt_shard::limits::Limits;
-use ringbolt_streams::{ClusterSettings, Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
+use ringbolt_streams::{ClusterSettings, Keys, Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -61,7 +61,7 @@ impl Store {
             WriteMode::DEFAULT
         });
         write_mode.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
-        let mut volumes = recover_all(&self.directory, shards, Mode::Serve)?;
+        let mut volumes = recover_all(&self.directory, shards, Mode::Serve, self.settings.keys.as_ref())?;
         if self.settings.cluster.is_none() && volumes.iter().any(Recovered::is_clustered) {
             let problem = "this store belongs to a cluster, and serving it alone would split its streams: \
                            start the server with its cluster settings, or use another directory";
@@ -72,6 +72,9 @@ impl Store {
         }
         for volume in &volumes {
             volume.findings.iter().for_each(|finding| tracing::warn!("Streams: {finding}"));
+            if volume.is_partly_encrypted() {
+                tracing::warn!("Streams: encrypting the existing data of volume {}", volume.volume());
+            }
             if volume.is_damaged() {
                 tracing::error!(
                     "Streams: volume {} is damaged and read-only: stop the server and run \
@@ -133,10 +136,20 @@ impl ShardStore {
 }
 
 /// Recovers all volumes on `shards` threads, creating at least one per shard. Returns them in order.
-pub fn recover_all(directory: &Directory, shards: u16, mode: Mode) -> Result<Vec<Recovered>, String> {
+pub fn recover_all(
+    directory: &Directory,
+    shards: u16,
+    mode: Mode,
+    keys: Option<&Keys>,
+) -> Result<Vec<Recovered>, String> {
     let files = || Blocking::new(directory).map_err(|error| format!("cannot set up disk I/O: {error}"));
     let (mut own, sizes) = (files()?, directory.sizes(shards));
-    let roots = Mutex::new(ringbolt_streams::open(&mut own, shards, secret())?);
+    let mut entropy = [0; 32];
+    if keys.is_some() {
+        aws_lc_rs::rand::fill(&mut entropy).map_err(|_| "the system random number generator failed")?;
+    }
+    let roots =
+        Mutex::new(ringbolt_streams::open_with_keys(&mut own, shards, secret(), keys.zip(Some(entropy)))?);
     let work = |mut files: Blocking| -> Result<Vec<Recovered>, String> {
         let roots = std::iter::from_fn(|| roots.lock().unwrap_or_else(PoisonError::into_inner).pop());
         roots.map(|root| ringbolt_streams::recover(&mut files, root, sizes, mode)).collect()
