@@ -68,6 +68,8 @@ async def fill(client: Client) -> str:
             headers = {"Nats-Msg-Id": str(number), "Note": "two  spaces"} if number % 2 else None
             await streams.publish(f"{name}.{number % 3}", BLOB[: 7 * number], headers=headers)
     await await_messages(client, 20, "Z_MIRROR", "Z_SOURCE")
+    ahead = {"durable_name": "ahead", "deliver_policy": "by_start_sequence", "opt_start_seq": 2000}
+    await api(client, "CONSUMER.CREATE.ORDERS.ahead", stream_name="ORDERS", config=ahead)
     await streams.delete_msg("ORDERS", 1005)
     await streams.purge_stream("PURGED")
     await api(client, "STREAM.UPDATE.SEALED", name="SEALED", sealed=True, **STREAMS["SEALED"])

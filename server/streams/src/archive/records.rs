@@ -156,7 +156,10 @@ impl Records {
         // A consumer may be saved later than its stream, and must not skip the sequences in between.
         let start = saved.number("opt_start_seq");
         delivered.stream_seq = match delivered.consumer_seq {
-            0 => delivered.stream_seq.min(last).max(start.saturating_sub(1)),
+            // nats-server 2.10 moves a start beyond the stream back to its end.
+            0 if !(1..=last).contains(&delivered.stream_seq) => {
+                delivered.stream_seq.min(last).max(start.saturating_sub(1))
+            }
             _ => delivered.stream_seq.min(last),
         };
         floor.stream_seq = floor.stream_seq.min(delivered.stream_seq);
