@@ -5,5 +5,6 @@ mod clients;
 mod consumer_features;
 mod discovery;
 mod operations;
+mod publishing;
 mod stored_data;
 pub mod support;
