@@ -2,6 +2,7 @@
 
 mod checks;
 mod clustering;
+mod deployment;
 mod end_to_end;
 mod exposure;
 mod harness;

@@ -90,7 +90,9 @@ async def fill(client: Client) -> str:
 
 def migrate(status: int, words: str, *arguments: str) -> set[str]:
     """Return the streams that were copied."""
-    done = subprocess.run([COMMAND, "migrate", "--json", *arguments], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [COMMAND, "migrate", "--json", *arguments], capture_output=True, text=True, check=False
+    )
     assert done.returncode == status and words in done.stderr, done.stderr
     return {row["stream"] for row in map(json.loads, done.stdout.splitlines()) if row["copied"]}
 

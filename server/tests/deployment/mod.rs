@@ -1,0 +1,57 @@
+//! The examples in `deploy/`: their schemas, and their configuration run as local processes.
+
+use crate::harness::server::scratch;
+use ringbolt_testkit::{command_program, python, skip, tool};
+use std::process::Command;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+#[track_caller]
+fn assert_succeeds(command: &mut Command) {
+    let output = command.output().expect("the command runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+fn run(scenario: &str, tools: &[&str]) {
+    let Some(python) = python() else { return };
+    if ["unshare", "ip", "setpriv"].iter().chain(tools).any(|name| tool(name).is_none()) {
+        return;
+    }
+    let isolated = || {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
+        command
+    };
+    if !isolated()
+        .args(["ip", "link", "add", "type", "veth"])
+        .output()
+        .is_ok_and(|probe| probe.status.success())
+    {
+        return skip("needs root for network namespaces");
+    }
+    let (directory, mut command) = (scratch(), isolated());
+    command.arg(python.get_program()).arg("-B").arg(format!("{ROOT}/server/tests/deployment/scenarios.py"));
+    command.args([scenario, env!("CARGO_BIN_EXE_ringbolt-server")]).arg(command_program());
+    assert_succeeds(command.current_dir(&directory));
+}
+
+#[test]
+fn the_manifests_match_the_kubernetes_and_compose_schemas() {
+    for arguments in [
+        "-m kubernetes_validate --strict deploy/kubernetes/ringbolt.yaml",
+        "-m check_jsonschema --builtin-schema compose-spec deploy/compose/compose.yaml",
+    ] {
+        let Some(mut python) = python() else { return };
+        assert_succeeds(python.args(arguments.split(' ')).current_dir(ROOT));
+    }
+}
+
+#[test]
+fn the_stateful_set_keeps_a_stream_while_each_pod_moves_to_a_new_address() {
+    run("kubernetes", &[]);
+}
+
+#[test]
+fn haproxy_and_nginx_front_the_compose_cluster_and_avoid_a_dead_node() {
+    run("compose", &["haproxy", "nginx"]);
+}
