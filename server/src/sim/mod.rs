@@ -213,6 +213,10 @@ impl World {
         number
     }
 
+    pub fn shard(&self, shard: ShardId) -> &Shard {
+        &self.shards[usize::from(shard)]
+    }
+
     pub fn shards(&self) -> usize {
         self.shards.len()
     }

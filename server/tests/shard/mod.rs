@@ -6,6 +6,7 @@ mod deadlines;
 mod due;
 mod interest;
 mod lanes;
+mod latency;
 mod leaving;
 mod letters;
 mod offers;
