@@ -66,10 +66,8 @@ impl Config {
         let receive_bytes = self.receive_buffers * self.receive_buffer_bytes;
         if receive_bytes > RECEIVE_BYTES_MAX {
             let most = RECEIVE_BYTES_MAX / self.receive_buffer_bytes;
-            return error(
-                "receive_buffers",
-                format!("a shard's receive buffers are limited to 4GiB: set it to {most} or less"),
-            );
+            let message = format!("a shard's receive buffers are limited to 4GiB: set it to {most} or less");
+            return error("receive_buffers", message);
         }
         let memory_bytes_max = self.memory_bytes_max_of_shard();
         let link_bytes_max = self.link_bytes_max(memory_bytes_max);
@@ -82,8 +80,8 @@ impl Config {
                 .min(memory_bytes_max / 16 / CLOSED_BYTES_MAX),
             subscriptions_max: self.subscriptions_max,
             nats_pattern_tokens_max: self.nats_pattern_tokens_max,
-            nats_headers: self.nats_headers,
-            span_percent: self.otlp.as_ref().map_or(0, |otlp| otlp.percent),
+            nats_headers: self.security.nats_headers,
+            span_percent: self.security.otlp.as_ref().map_or(0, |otlp| otlp.percent),
             interned_subjects_max: self.interned_subjects_max,
             subjects_max: self.subjects_max.min((memory_bytes_max / 16 / SUBJECT_BYTES).max(1024)),
             payload_bytes_max: self.payload_bytes_max,

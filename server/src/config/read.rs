@@ -72,8 +72,6 @@ impl Config {
             closed_connections_max: read.count("closed_connections_max", 0, 1_000_000),
             subscriptions_max: read.count("subscriptions_max", 1, u32::MAX as usize),
             nats_pattern_tokens_max: read.count("nats_pattern_tokens_max", 1, 1 << 16),
-            nats_headers: read.choice("nats_headers", YES_OR_NO),
-            otlp: read.otlp(),
             interned_subjects_max: read.count("interned_subjects_max", 1, 1 << 20),
             subjects_max: read.count("subjects_max", 1, 1 << 26),
             payload_bytes_max: read.size("payload_bytes_max", 16, 64 << 20),

@@ -1,6 +1,7 @@
 //! The settings about strangers, as values: who is limited, who is believed, what is kept from them.
 
 use super::listener::Listener;
+use super::otlp::Otlp;
 use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
@@ -18,7 +19,11 @@ pub struct Security {
     pub core_dumps: bool,
     pub access_file: Option<PathBuf>,
     pub auth_plaintext: bool,
+    /// NATS clients may use headers.
+    pub nats_headers: bool,
     pub audit: Option<Audit>,
+    /// The collector that learns the subjects of traced messages.
+    pub otlp: Option<Otlp>,
     pub admin: AdminCredentials,
     pub gate: GateSettings,
     /// `None`: as many as there are cores without a shard.

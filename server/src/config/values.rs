@@ -1,6 +1,6 @@
 //! What the settings mean: checked values.
 
-use super::{Listener, Otlp, Security, TlsSettings};
+use super::{Listener, Security, TlsSettings};
 use crate::auth::trust::Trust;
 use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
@@ -83,8 +83,6 @@ pub struct Config {
     pub closed_connections_max: usize,
     pub subscriptions_max: usize,
     pub nats_pattern_tokens_max: usize,
-    pub nats_headers: bool,
-    pub otlp: Option<Otlp>,
     pub interned_subjects_max: usize,
     pub subjects_max: usize,
     pub payload_bytes_max: usize,

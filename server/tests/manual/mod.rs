@@ -34,6 +34,8 @@ pages! {
     consumers_guide_makes_a_dead_letter: "docs/guides/consumers.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
     publishing_guide_batches_counts_and_schedules: "docs/guides/publishing.md",
+    mapping_guide_partitions_orders: "docs/guides/subject-mapping.md",
+    tracing_page_traces_a_message: "docs/operating/tracing.md",
     agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",

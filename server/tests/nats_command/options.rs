@@ -79,7 +79,7 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
         ("cluster", "cluster { port: 6222 }\njetstream: true".to_owned()),
         ("leafnodes", "leafnodes { remotes: [{url: \"nats://a:7422\", account: A}] }".to_owned()),
         ("tls", "tls {}".to_owned()),
-        ("limits", format!("accounts {{ A {{ limits {{ max_conn: many }}, {user} }} }}")),
+        ("limits", format!("accounts {{ A {{ limits: 1, {user} }} }}")),
         ("mappings", format!("accounts {{ A {{ mappings: 1, {user} }} }}")),
         ("latency", format!("accounts {{ A {{ exports: [{{service: a, latency: b}}], {user} }} }}")),
         ("operator", "operator: \"/a.jwt\"".to_owned()),

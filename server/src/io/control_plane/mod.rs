@@ -70,7 +70,7 @@ pub fn open(
     spawn("events", Box::new(move |server, state| events::run(file, &events, server, state)))?;
     spawn("system", Box::new(move |server, state| admin::serve_requests(&system, true, server, state)))?;
     spawn("accounts", Box::new(move |server, state| admin::serve_requests(&own, false, server, state)))?;
-    if let Some(otlp) = config.otlp.clone() {
+    if let Some(otlp) = config.security.otlp.clone() {
         spawn("spans", Box::new(move |_, state| span_export::run(&otlp, &spans, state)))?;
     }
     if state.is_clustered() {
