@@ -134,7 +134,7 @@ impl Comparison<'_> {
             match found.map(|message| message.filter(|message| message.seq == sequence)) {
                 [theirs, ours] if theirs == ours => self.progress.add(1),
                 pair if pair.iter().flatten().all(|message| is_generated(message, self.copied_at)) => {
-                    self.generated.set(self.generated.get() + 1)
+                    self.generated.set(self.generated.get() + 1);
                 }
                 [Some(theirs), Some(ours)] => {
                     let parts = [
