@@ -231,3 +231,34 @@ fn an_account_samples_a_share_of_traces() {
     let reports = until_end(&mut tracer).len();
     assert!((75..225).contains(&reports), "{reports}");
 }
+
+#[test]
+fn an_unchecked_destination_does_not_reach_another_server() {
+    let nodes = cluster(&[RINGBOLT; 2], ACCOUNTS).expect("ringbolt");
+    let (mut client, mut agent) = (join(&nodes[0], "weak", &[]), join(&nodes[0], "a", &[]));
+    let mut reader = join(&nodes[1], "a", &["$REG.agent.w.x", "plain.a", "denied"]);
+    await_interest(&nodes[0], &nodes[1], "a");
+    agent.request("$REG.register", r#"{"name":"a","caps":["x"],"inbox":"w"}"#);
+    let (denied, padding) = ("Nats-Trace-Dest: denied", format!("Nats-Trace-Hop: {}", "1".repeat(64 << 10)));
+    for (subjects, headers) in [
+        ("$REG.call.x back", &[denied][..]),
+        ("plain.a", &[&padding, denied]),
+        ("plain.a", &[PARENT, &padding, denied]),
+        ("plain.a", &["Nats-Trace-Dest:", denied]),
+        ("plain.a", &[PARENT, "Nats-Trace-Dest:", denied]),
+    ] {
+        client.say(hpub(subjects, headers));
+        let message = reader.message();
+        assert!(message.subject != "denied" && !message.headers.contains(denied), "{subjects}");
+    }
+}
+
+#[test]
+fn denied_messages_do_not_publish_reports_past_a_rate_limit() {
+    let limited = format!("{ACCOUNTS}\nringbolt {{ messages_per_second_max: \"user:weak=10\" }}");
+    let node = Node::start(RINGBOLT, &limited).expect("ringbolt");
+    let (mut tracer, mut publisher) = (join(&node, "a", &["trace", "end"]), join(&node, "weak", &[]));
+    assert!(publisher.ask(&hpub("denied", &[DEST]).repeat(50)).contains("Permissions Violation"));
+    publisher.publish("end", "");
+    assert_eq!(until_end(&mut tracer), [""; 0]);
+}

@@ -114,6 +114,10 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
+        // Rate limits do not count a denied message, so they would not limit its reports.
+        if publish.header_bytes == 0 || self.principal.meter.is_some() {
+            return;
+        }
         let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
         let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
         let publisher = PublisherId { shard: bus.sinks.own, connection: self.id };

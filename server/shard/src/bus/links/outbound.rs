@@ -5,6 +5,7 @@ use crate::base::ids::{ConnectionId, ShardId};
 use crate::budget::steps::steps_of;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
+use crate::bus::tracing::recording::{DISABLED, Rewritten};
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::Note;
 use crate::delivery::run::Run;
@@ -13,7 +14,7 @@ use crate::event::turn::Turn;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
 use crate::message::retained::Cause;
-use crate::message::{Message, Payload, Publication};
+use crate::message::{Message, Payload, Publication, TRACE_DESTINATION, TRACE_DISABLED};
 use crate::metrics::Counter;
 use crate::monitoring::traces::Ticket;
 use crate::router::MatchSet;
@@ -39,9 +40,41 @@ pub enum Relay<'a> {
 }
 
 impl FanOut<'_> {
-    /// Sends one frame. Returns whether it was queued.
+    /// Sends one frame of a message that this server does not trace. Returns whether it was queued.
     #[inline]
     pub fn send_on(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if message.publication.header_bytes > 0 {
+            return self.send_without_trace(link, queues, message, turn);
+        }
+        self.send_as_is(link, queues, message, turn)
+    }
+
+    /// A peer would publish a report to the trace destination, for which no permission has been checked.
+    #[inline(never)]
+    fn send_without_trace(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let publication = message.publication;
+        if headers::find(publication.parts().0, TRACE_DESTINATION).is_none_or(|to| to == TRACE_DISABLED) {
+            return self.send_as_is(link, queues, message, turn);
+        }
+        let copy = Rewritten::new(publication, &[DISABLED], turn);
+        self.send_as_is(link, queues, &Message { publication: &copy.of(publication), ..*message }, turn)
+    }
+
+    /// Like [`FanOut::send_on`], but keeps a trace destination.
+    #[inline]
+    pub fn send_as_is(
         &mut self,
         link: &Link,
         queues: &[u8],

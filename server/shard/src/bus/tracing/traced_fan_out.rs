@@ -10,7 +10,7 @@ use crate::bus::links::outbound::Relay;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, Routing};
-use crate::message::{HeaderOptions, Message, Publication, TRACE_DESTINATION, TRACE_DISABLED};
+use crate::message::{HeaderOptions, Message, Publication, TRACE_DESTINATION, TRACE_DISABLED, parsed_prefix};
 use crate::metrics::Counter;
 use crate::monitoring::traces::{Named, Ticket, shortened};
 use crate::router::{MatchSet, Target};
@@ -134,14 +134,17 @@ impl Deliverable for Traced<'_> {
         // A stream import has no way back for the reports of other servers.
         let continues = link.takes_traces && link.takes_headers && !publication.source().is_imported;
         let hop = format!("{hop}{}{}", if hop.is_empty() { "" } else { "." }, part.borrow().hops + 1);
-        let lines = [(HOP, hop.as_bytes()), (ORIGIN_ACCOUNT, b"")];
-        let copy = Rewritten::new(publication, if continues { &lines } else { &[DISABLED] }, turn);
+        let lines = [(HOP, hop.as_bytes()), (ORIGIN_ACCOUNT, b""), (TRACE_DESTINATION, b"")];
+        // A sampled message may have a destination that this server has not read, and so has not checked.
+        let checked = headers::find(parsed_prefix(publication.parts().0), TRACE_DESTINATION);
+        let lines = &lines[..if checked.is_none_or(<[u8]>::is_empty) { 3 } else { 2 }];
+        let copy = Rewritten::new(publication, if continues { lines } else { &[DISABLED] }, turn);
         let message = Message { subject, publication: &copy.of(publication) };
         // Headers that are added in front could push the mark of a trace-only message out of the parsed part.
         let stays_dry = || continues && HeaderOptions::read(message.publication.parts().0, 0).is_trace;
         let error = match self.is_dry && !stays_dry() {
             true => Some(UNSUPPORTED),
-            false => (!fan_out.send_on(link, queues, &message, turn)).then_some(LINK_REFUSED),
+            false => (!fan_out.send_as_is(link, queues, &message, turn)).then_some(LINK_REFUSED),
         };
         let hop = (continues && error.is_none()).then_some(hop);
         part.borrow_mut().hops += u32::from(hop.is_some());
