@@ -171,6 +171,9 @@ pub enum AckPolicy {
     Explicit,
     All,
     None,
+    /// For the consumers of mirrors and sources.
+    #[serde(rename = "flow_control")]
+    FlowControl,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
