@@ -6,7 +6,9 @@ use ringbolt_cli::failure::unanswered;
 use ringbolt_cli::output::time;
 use ringbolt_client::kv::{Operation, Store};
 use ringbolt_client::registry::{Health, Query};
-use ringbolt_client::{Error, SlowConsumer, Subscribe};
+use ringbolt_client::streams::AckPolicy;
+use ringbolt_client::{Client, Error, SlowConsumer, Subscribe};
+use ringbolt_protocol::subject::matches;
 use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
@@ -17,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A subscription to other `$` subjects can replace a service of the server, such as the registry.
 const SYSTEM_EVENTS: [&str; 4] = ["$DLQ.", "$EVENTS.", "$JS.EVENT.", "$KV."];
+const NO_JETSTREAM: u32 = 10039;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -98,6 +101,20 @@ impl Bus {
         if subject.starts_with('$') && !SYSTEM_EVENTS.iter().any(|prefix| subject.starts_with(prefix)) {
             return Err(Problem(format!("a $ subject must start with one of {}", SYSTEM_EVENTS.join(" "))));
         }
+        match push_consumer_within(&self.client().await?, &subject).await {
+            Ok(Some(consumer)) => {
+                let advice = "use a narrower subject, or stream_read";
+                return Err(Problem(format!(
+                    "this could take the messages of push consumer {consumer}: {advice}"
+                )));
+            }
+            // The server has no streams, or this user may not list them.
+            Ok(None)
+            | Err(
+                Error::NoResponders | Error::Refused { .. } | Error::Api { error_code: NO_JETSTREAM, .. },
+            ) => {}
+            Err(error) => return Err(Problem(format!("cannot check for push consumers: {error}"))),
+        }
         // A flood must delay neither its publishers nor other calls.
         let subscribe = Subscribe::new(subject).slow_consumer(SlowConsumer::DropNewest);
         let subscriber = self.connect().await?.subscribe(subscribe).await?;
@@ -166,6 +183,30 @@ impl Bus {
         let fields = json!({ "key": key, "revision": entry.revision, "time": time(entry.created) });
         Ok(Reply(reply::with_payload(fields, &entry.value, PAYLOAD_BYTES)))
     }
+}
+
+/// A push consumer delivers as soon as anybody subscribes, even while its own client is away.
+async fn push_consumer_within(client: &Client, pattern: &str) -> Result<Option<String>, Error> {
+    // Unlike the calls below, this is not retried if nothing serves it.
+    match client.request("$JS.API.INFO", "").await {
+        Err(Error::TimedOut) if client.server_info().is_some_and(|info| !info.streams) => return Ok(None),
+        answer => answer?,
+    };
+    let streams = client.streams();
+    for stream in streams.list_streams().await?.iter().filter(|info| info.state.consumer_count > 0) {
+        for consumer in streams.list_consumers(&stream.config.name).await? {
+            let text = |key: &str| consumer.config.extra.get(key)?.as_str().filter(|text| !text.is_empty());
+            // Ordered consumers, such as those of watchers, start again after a gap.
+            let is_reader = consumer.config.durable_name.is_none()
+                && consumer.config.ack_policy == AckPolicy::None
+                && consumer.config.mem_storage;
+            let subject = text("deliver_subject").filter(|_| !is_reader && text("deliver_group").is_none());
+            if let Some(subject) = subject.filter(|subject| matches(pattern, subject)) {
+                return Ok(Some(format!("{} on {subject}", consumer.name)));
+            }
+        }
+    }
+    Ok(None)
 }
 
 fn payload_bytes(limit: usize) -> usize {

@@ -153,6 +153,20 @@ async def sampling_takes_nothing_from_workers(reader: Client, writer: Client, bu
     assert (message["payload"], message["headers"]["A"], message["priority"]) == ("x", ["b"], "high")
 
 
+async def sampling_takes_nothing_from_push_consumers(mcp: Client, bus: Bus) -> None:
+    streams = bus.jetstream(timeout=PATIENCE)
+    await streams.add_stream(name="MAIL")
+    await streams.add_consumer("MAIL", durable_name="away", deliver_subject="push.away")
+    copier = {"durable_name": "copier", "deliver_subject": "push.copier", "ack_policy": "flow_control"}
+    request = json.dumps({"stream_name": "MAIL", "config": copier}).encode()
+    created = await bus.request("$JS.API.CONSUMER.CREATE.MAIL.copier", request, PATIENCE)
+    assert "error" not in json.loads(created.data), created.data
+    await streams.publish("MAIL", b"x")
+    for subject in [">", "push.away"]:
+        await fails("push consumer away", mcp, "messages_sample", subject=subject)
+    assert (await streams.consumer_info("MAIL", "away")).num_pending == 1
+
+
 async def lost_connection_is_replaced(mcp: Client, token: str) -> None:
     own = {"table": "connections", "filter": "ringbolt-mcp"}
     headers = {"Authorization": f"Bearer {token}", "Ringbolt-Admin": "1"}
@@ -183,6 +197,7 @@ async def main(token: str) -> None:
         await agent_is_called_by_capability(writer, bus)
         await stream_is_read_in_bounded_pages(reader, writer, bus)
         await bucket_is_read(reader, bus)
+        await sampling_takes_nothing_from_push_consumers(reader, bus)
         await sampling_takes_nothing_from_workers(reader, writer, bus)
         await lost_connection_is_replaced(reader, token)
 

@@ -94,7 +94,7 @@ impl View {
     pub fn press(&mut self, key: KeyEvent) {
         match key.code {
             KeyCode::Char(letter) if key.modifiers.contains(KeyModifiers::CONTROL) => {
-                self.has_quit = letter == 'c'
+                self.has_quit = letter == 'c';
             }
             KeyCode::Char(letter) if self.is_typing => self.selection.filter.push(letter),
             KeyCode::Backspace if self.is_typing => _ = self.selection.filter.pop(),
