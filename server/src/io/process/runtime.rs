@@ -14,7 +14,7 @@ use crate::io::channels::control::{self, ControlChannels};
 use crate::io::channels::mesh::{self, ShardWakers};
 use crate::io::control_plane;
 use crate::io::error::failed;
-use crate::io::os::clock::{Clock, unix_nanos};
+use crate::io::os::clock::unix_nanos;
 use crate::io::os::files::named;
 use crate::io::os::memory_purge;
 use crate::io::os::pinning::{self, Pin};
@@ -69,13 +69,11 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
     let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
-    let clock = Clock::new();
     let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(endpoints);
     for (id, ((((end, listeners), offload), capture), control)) in parts.enumerate() {
         let setup = ShardSetup {
             pin: pins[id].clone(),
             id: id as ShardId,
-            clock,
             mesh: end,
             listeners,
             offload,

@@ -52,8 +52,6 @@ pub(super) type Report = (ShardId, Result<(RegionBacking, bool), String>);
 /// The inputs of a shard's thread.
 pub(super) struct ShardSetup {
     pub id: ShardId,
-    /// Common to all shards, so that times in mesh batches are comparable.
-    pub clock: Clock,
     pub mesh: MeshEndpoint<Doorbell>,
     pub listeners: ShardListeners,
     pub dialler: Option<Dialler>,
@@ -79,6 +77,8 @@ pub(super) struct ShardSetup {
 /// The settings that a shard's thread needs and its core does not.
 #[derive(Clone)]
 pub(super) struct ShardOptions {
+    /// Common to all shards, so that times in mesh batches are comparable.
+    clock: Clock,
     shm: shm::Budget,
     wait: WaitMode,
     turns: Option<TurnLength>,
@@ -97,6 +97,7 @@ impl ShardOptions {
         let open_files = OpenFiles::new(config);
         let registry = config.registry.then(|| RegistrySettings { zone: config.labels.zone.clone() });
         ShardOptions {
+            clock: Clock::new(),
             registry,
             shm: shm::Budget::new(config.shm),
             wait,
@@ -167,7 +168,8 @@ fn with_fallback<T>(
 }
 
 fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
-    let ShardSetup { id, limits, report, clock, .. } = setup;
+    let ShardSetup { id, limits, report, .. } = setup;
+    let clock = setup.options.clock;
     let header = Header {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         shard: id,
