@@ -25,6 +25,7 @@ mod read_tls;
 mod resources;
 mod sections;
 mod security;
+mod setting_properties;
 pub mod settings;
 mod shm;
 pub mod sources;

@@ -2,7 +2,7 @@
 
 use super::parse::{Reader, YES_OR_NO};
 use super::{Labels, Links, StreamSettings};
-use ringbolt_streams::{ClusterSettings, Settings, SyncPolicy};
+use ringbolt_streams::{BatchLimits, ClusterSettings, Settings, SyncPolicy};
 
 pub(super) fn streams(read: &mut Reader<'_>, links: &Links) -> Option<StreamSettings> {
     let sync = match read.text("streams_sync").as_str() {
@@ -42,16 +42,27 @@ pub(super) fn streams(read: &mut Reader<'_>, links: &Links) -> Option<StreamSett
     if rules.keeps_letters && read.path("streams_directory").is_none() {
         read.fail("dead_letters", "'stream' requires streams: set streams_directory".to_owned());
     }
+    let batch_limits = read.batch_limits();
     let cluster = read.stream_cluster(links);
     let directory = read.path("streams_directory")?;
     if read.path("capture_directory").is_some() {
         let message = "captures do not work with streams: unset this setting or streams_directory";
         read.fail("capture_directory", message.to_owned());
     }
-    Some(StreamSettings { directory, rules, cluster, keys: read.stream_keys() })
+    Some(StreamSettings { directory, rules, batch_limits, cluster, keys: read.stream_keys() })
 }
 
 impl Reader<'_> {
+    fn batch_limits(&mut self) -> BatchLimits {
+        let most = i32::MAX as usize;
+        BatchLimits {
+            messages_max: self.count("streams_batch_messages_max", 1, most) as u64,
+            per_stream_max: self.count("streams_batches_per_stream_max", 1, most),
+            per_shard_max: self.count("streams_batches_per_shard_max", 1, most),
+            timeout_nanos: self.duration("streams_batch_timeout"),
+        }
+    }
+
     fn stream_cluster(&mut self, links: &Links) -> Option<ClusterSettings> {
         let mut cluster = ClusterSettings::default();
         cluster.name.clone_from(&links.settings.cluster_name);

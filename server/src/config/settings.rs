@@ -1,8 +1,6 @@
 //! The table of settings. Each row defines a TOML key, an environment variable, a flag, its help and its
 //! entry in `docs/reference/settings.md`.
 
-use ringbolt_shard::limits::RELOADABLE;
-
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
@@ -20,46 +18,6 @@ pub struct Setting {
 pub struct Topic {
     pub title: &'static str,
     pub settings: &'static [Setting],
-}
-
-impl Setting {
-    /// `--outbox-bytes-max`, without the leading dashes.
-    pub fn flag(&self) -> String {
-        self.key.replace('_', "-")
-    }
-
-    /// `RINGBOLT_OUTBOX_BYTES_MAX`.
-    pub fn environment(&self) -> String {
-        format!("RINGBOLT_{}", self.key.to_uppercase())
-    }
-
-    pub fn find(key: &str) -> Option<&'static Setting> {
-        SETTINGS.iter().find(|setting| setting.key == key)
-    }
-
-    /// Whether this value contains a password, token or seed.
-    pub fn is_secret(&self, value: &str) -> bool {
-        match self.key {
-            "cluster_password" | "leaf_password" | "leaf_remote_seed" => !value.is_empty(),
-            "streams_key" | "streams_previous_key" => !value.is_empty(),
-            "cluster_routes" | "leaf_remote_urls" | "leaf_remote_proxy" => value.contains('@'),
-            _ => false,
-        }
-    }
-
-    /// Whether a reload applies a new value. Other settings need a restart.
-    pub fn is_reloadable(&self) -> bool {
-        match self.key {
-            "log" | "open" | "access_file" | "auth_plaintext" => true,
-            "admin_token_file" | "admin_reader_token_file" | "admin_operators" | "admin_readers" => true,
-            "tls_watch" | "tls_handshake_threads" | "tls_native" | "tls_websocket" | "tls_admin" => false,
-            "tls_cluster" | "tls_leaf" | "cluster_streams" => false,
-            "cluster_election_timeout" | "cluster_unique_tag" | "cluster_dns" => false,
-            key if key.starts_with("cluster_multicast") => false,
-            key if key.starts_with("cluster_") || key.starts_with("leaf_") => true,
-            key => key.starts_with("tls_") || RELOADABLE.contains(&key),
-        }
-    }
 }
 
 /// Rows have the form `key: "VALUE" = "default", "Help.";`.
@@ -132,6 +90,11 @@ settings! {
             "Maximum total size of messages in file streams. `auto` is the size of the disk.";
         streams_ack_pending_max: "N" = "0", "Largest `max_ack_pending` a consumer may set. 0 means no limit.";
         streams_request_batch_max: "N" = "0", "Largest batch a pull request may ask for. 0 means no limit.";
+        streams_batch_messages_max: "N" = "1000", "Maximum number of messages in an atomic batch.";
+        streams_batches_per_stream_max: "N" = "50", "Maximum uncommitted atomic batches of one stream.";
+        streams_batches_per_shard_max: "N" = "1000", "Maximum uncommitted atomic batches on one shard.";
+        streams_batch_timeout: "TIME" = "10s",
+            "Time without a message after which an atomic or fast batch is abandoned.";
         streams_duplicate_window_max: "TIME" = "",
             "Longest `duplicate_window` a stream may set. If unset, there is no limit.";
     }

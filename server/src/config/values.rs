@@ -128,6 +128,7 @@ pub struct StreamSettings {
     pub directory: PathBuf,
     /// The start adds what follows from the host: the server's name, memory, limits that are `auto`.
     pub rules: ringbolt_streams::Settings,
+    pub batch_limits: ringbolt_streams::BatchLimits,
     /// Set if the streams are clustered.
     pub cluster: Option<ringbolt_streams::ClusterSettings>,
     /// Set if the files are encrypted.

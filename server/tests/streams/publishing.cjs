@@ -12,7 +12,8 @@ async function batches({ client, js, add }) {
   assert.equal((await js.publish("B.plain")).seq, 1);
   assert.equal((await atomic.commit("B.d", "4")).seq, 5);
 
-  const fast = await load("jetstream/internal").startFastIngest(client, "B.a", "1", { ackInterval: 100 });
+  const options = { ackInterval: 100 };
+  const fast = await load("jetstream/internal").startFastIngest(client, "B.a", "1", options, 30_000);
   for (let n = 2; n <= 1000; n++) await fast.add("B.a", `${n}`);
   const { seq, count } = await fast.end();
   assert.deepEqual([seq, count], [1005, 1000]);

@@ -147,7 +147,26 @@ fn limits(node: &Node, context: &mut Context<'_>) {
             "max_ack_pending" => count_to("streams_ack_pending_max"),
             "max_request_batch" => count_to("streams_request_batch_max"),
             "duplicate_window" => context.time_to("streams_duplicate_window_max", entry),
-            "max_ha_assets" | "batch" => {}
+            "batch" => batch_limits(&entry.node, context),
+            "max_ha_assets" => {}
+            _ => context.unknown(entry),
+        }
+    }
+}
+
+/// A count of 0 stands for the default.
+fn batch_limits(node: &Node, context: &mut Context<'_>) {
+    for entry in context.block(node) {
+        let mut count_to = |key| {
+            if let most @ 1.. = context.number(&entry.node) {
+                context.set(key, most.to_string(), entry);
+            }
+        };
+        match entry.key.to_ascii_lowercase().as_str() {
+            "max_msgs" => count_to("streams_batch_messages_max"),
+            "max_inflight_per_stream" => count_to("streams_batches_per_stream_max"),
+            "max_inflight_total" => count_to("streams_batches_per_shard_max"),
+            "timeout" => context.time_to("streams_batch_timeout", entry),
             _ => context.unknown(entry),
         }
     }

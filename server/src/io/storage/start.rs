@@ -9,7 +9,9 @@ use crate::config::nats::temporary_store;
 use ringbolt_ring::Ring;
 use ringbolt_shard::Shard;
 use ringbolt_shard::limits::Limits;
-use ringbolt_streams::{ClusterSettings, Keys, Listing, Mode, Recovered, Settings, Streams, SyncPolicy};
+use ringbolt_streams::{
+    BatchLimits, ClusterSettings, Keys, Listing, Mode, Recovered, Settings, Streams, SyncPolicy,
+};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -28,6 +30,7 @@ pub struct ShardStore {
     directory: Directory,
     write_mode: WriteMode,
     settings: Settings,
+    batch_limits: BatchLimits,
     cluster: Option<ClusterSettings>,
     shards: u16,
     core: usize,
@@ -90,6 +93,7 @@ impl Store {
             directory: self.directory.clone(),
             write_mode,
             settings: Settings { server_name: server_name.to_owned(), ..self.settings.rules.clone() },
+            batch_limits: self.settings.batch_limits,
             cluster: self.settings.cluster.clone(),
             shards,
             core,
@@ -125,12 +129,14 @@ impl ShardStore {
             tracing::warn!("Streams: cannot pin the disk workers to core {}: {error}", self.core);
         }
         let shards = (shard.id(), self.shards);
-        shard.start_streams(match self.cluster {
+        let mut streams = match self.cluster {
             Some(cluster) => {
                 Streams::clustered((self.settings, cluster), shards, secret(), self.own, self.all)
             }
             None => Streams::new(self.settings, shards, secret(), self.own, self.all),
-        });
+        };
+        streams.set_batch_limits(self.batch_limits);
+        shard.start_streams(streams);
         Disk::new(ring, self.directory, self.write_mode)
     }
 }
