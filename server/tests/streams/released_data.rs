@@ -89,7 +89,7 @@ pub fn assert_work_resumes(client: &mut Nats, tag: &str) {
     assert_eq!(client.message(&format!("jobs.{tag}")).payload, b"waiting");
 }
 
-fn assert_store_opens(fixture: &str, tags: &[&str]) {
+fn assert_store_opens(fixture: &str, tags: &[&str], resume: fn(&mut Nats, &str)) {
     let directory = unpack(fixture);
     let directory = directory.path();
     let flags = "--access-file access.conf --streams-directory store --shards";
@@ -102,23 +102,34 @@ fn assert_store_opens(fixture: &str, tags: &[&str]) {
     let server = start(directory, &format!("{flags} 1"));
     assert_recorded_answers(&server, directory);
     for tag in tags {
-        assert_work_resumes(&mut Nats::connect(&server, "shop"), tag);
+        resume(&mut Nats::connect(&server, "shop"), tag);
     }
 }
 
 #[test]
 fn store_of_a_stopped_server_opens_whole() {
-    assert_store_opens("0.1.0/store-stopped", &["A"]);
+    assert_store_opens("0.1.0/store-stopped", &["A"], assert_work_resumes);
 }
 
 #[test]
 fn store_of_a_killed_server_opens_whole() {
-    assert_store_opens("0.1.0/store-killed", &["A", "B"]);
+    assert_store_opens("0.1.0/store-killed", &["A", "B"], assert_work_resumes);
 }
 
 #[test]
 fn format_2_store_opens_whole() {
-    assert_store_opens("format-2/store-killed", &["A", "B", "C"]);
+    assert_store_opens("format-2/store-killed", &["A", "B", "C"], assert_work_resumes);
+}
+
+#[test]
+fn store_with_batches_counters_schedules_pauses_and_resets_opens_whole() {
+    assert_store_opens("commands-1/store-killed", &["A", "B"], |client, tag| {
+        client.publish(&format!("COUNTERS_{tag}.total"), INBOX, &["Nats-Incr: +1"], "");
+        assert_eq!(client.message(INBOX).json()["val"], 10_u128.pow(30).to_string());
+        let next = client.request(&format!("$JS.API.CONSUMER.MSG.NEXT.BATCHES_{tag}.reset"), "1");
+        assert!(next.reply.contains(".reset.1.100.1."), "{next:?}");
+        assert_eq!(client.api(&format!("CONSUMER.INFO.BATCHES_{tag}.paused"), "")["paused"], true);
+    });
 }
 
 #[test]
