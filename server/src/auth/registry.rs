@@ -138,10 +138,6 @@ impl Registry {
             self.entries.insert(key.clone(), Entry { number, ..Entry::default() });
             self.outputs.push(Output::ToAll(ControlCommand::Account(number, key.clone())));
         }
-        if self.trust.has_peers && account_jwt.token.nats.limits.tiered_limits.keys().any(|tier| tier != "r1")
-        {
-            self.warn(&key, "tiered limits are not supported yet: those of R1 apply to all its streams");
-        }
         self.report_change(&account_jwt, change);
         self.entries.get_mut(&key).expect("inserted above").account_jwt = Some(account_jwt);
     }

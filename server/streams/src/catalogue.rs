@@ -2,6 +2,7 @@
 //!
 //! Neither is on disk. A stream exists because its own volume says so, so no two logs can disagree.
 
+use crate::account_info;
 use crate::api::native::NativeBody;
 use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::restore;
@@ -14,7 +15,7 @@ use crate::filter::overlap;
 use crate::host::StreamId;
 use crate::json;
 use crate::peer_message::{Listing, Note, Survey};
-use crate::settings::AccountLimits;
+use crate::tiers;
 use crate::turn::{Common, Turn};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -82,6 +83,19 @@ impl Directory {
         })
     }
 
+    pub fn account_after(&self, account: &str) -> Option<(&str, usize)> {
+        let (name, streams) = self.accounts.range::<str, _>((Excluded(account), Unbounded)).next()?;
+        Some((name, streams.len()))
+    }
+
+    /// The streams whose account is missing or has no JetStream.
+    pub fn orphans(&self, turn: &mut Turn<'_>) -> Vec<&Listing> {
+        let missing = self.accounts.iter().filter(|(account, _)| turn.host.allowance(account).is_none());
+        let orphans: Vec<_> = missing.flat_map(|(_, streams)| streams.values()).collect();
+        turn.budget.charge(self.accounts.len() + orphans.len());
+        orphans
+    }
+
     pub fn insert(&mut self, listing: Listing) {
         *self.loads.entry(listing.id.volume).or_default() += 1;
         self.reserved[listing.storage as usize] += u128::from(listing.reserved);
@@ -143,6 +157,12 @@ fn reserved<'a>(listings: impl Iterator<Item = &'a Listing>, storage: Storage) -
     listings
         .filter(|listing| listing.storage == storage)
         .fold(0, |sum, listing| sum.saturating_add(listing.reserved))
+}
+
+/// A call needs an account with JetStream, unless the server purges that account.
+pub fn is_allowed(call: &Call, turn: &mut Turn<'_>) -> bool {
+    turn.host.allowance(&call.account).is_some()
+        || matches!(call.verb, Verb::Names | Verb::Delete) && turn.host.is_internal(call.reply.asker)
 }
 
 impl Catalogue {
@@ -229,12 +249,12 @@ impl Catalogue {
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
         let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
-        let limits = turn.host.allowance(&call.account).ok_or(NOT_ENABLED)?;
+        NOT_ENABLED.when(!is_allowed(call, turn))?;
         turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
         restore::check(&call.kind, &call.rest, known.map(|own| own.restore.as_deref()))?;
         let id = match (call.verb, known) {
             (Verb::Account | Verb::Names | Verb::List, _) => {
-                return Poll::Ready(survey(call, limits, directory, turn));
+                return Poll::Ready(survey(call, directory, turn));
             }
             (Verb::Create | Verb::Update, _) => {
                 let (mut listing, mut compared) = match begun {
@@ -248,7 +268,7 @@ impl Catalogue {
                     *proposal = Some((listing, compared));
                     return Poll::Pending;
                 } else {
-                    self.afford(&listing, limits, directory, turn)
+                    self.afford(&listing, directory, turn)
                         .map_err(|error| turn.refusal(&call.account, &call.stream, error))?;
                 }
                 let id = listing.id;
@@ -380,29 +400,30 @@ impl Catalogue {
         Poll::Ready(Ok(()))
     }
 
-    fn afford(
-        &self,
-        own: &Listing,
-        limits: AccountLimits,
-        directory: &Directory,
-        turn: &mut Turn<'_>,
-    ) -> Result<()> {
-        let (kind, settings, before) =
-            (own.storage as usize, &turn.common.settings, directory.get(&own.account, &own.name));
+    fn afford(&self, own: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let (limits, tier) = tiers::limits_of(&own.account, own.tier, turn)?;
+        let (kind, before) = (own.storage as usize, directory.get(&own.account, &own.name));
         let all = self.others(own, directory).chain([own]);
         let subjects = all.clone().flat_map(Listing::patterns);
         let (count, bytes) =
             subjects.fold((0, 0), |(count, bytes), subject| (count + 1, bytes + subject.len()));
         turn.budget.charge(count);
-        let more = own.reserved.saturating_sub(before.map_or(0, |before| before.reserved));
-        let of_server = directory.reserved[kind] + self.changing.reserved[kind] + u128::from(more);
+        let shares_limits = |other: &&Listing| tier.is_none_or(|tier| tier == other.tier);
+        let (all, counted) = (all.filter(shares_limits), before.filter(shares_limits));
+        let more = own.reserved.saturating_sub(counted.map_or(0, |before| before.reserved));
+        let mut of_server = directory.reserved[kind] + self.changing.reserved[kind] + u128::from(more);
+        // In a cluster, placement checks the limit of each node.
+        let server_max =
+            turn.common.settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled);
+        if server_max.is_some_and(|most| of_server > most.into()) {
+            of_server -= u128::from(reserved(directory.orphans(turn).into_iter(), own.storage));
+        }
         let sums = [
-            // In a cluster, placement checks the limit of each node.
-            (of_server, settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled)),
-            (reserved(all.clone(), own.storage).into(), limits.stored_bytes_max()[kind]),
+            (of_server, server_max),
+            (reserved(all.clone(), own.storage).into(), tiers::bytes_max((limits, tier), kind)),
         ];
         let is_over = sums.into_iter().any(|(sum, most)| {
-            most.is_some_and(|most| more > 0 && sum > most.into() || most == 0 && before.is_none())
+            most.is_some_and(|most| more > 0 && sum > most.into() || most == 0 && counted.is_none())
         });
         let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
         refuse! {
@@ -410,7 +431,7 @@ impl Catalogue {
                 => 10027, "maximum number of streams reached";
             limits.max_bytes_required && own.reserved == 0
                 => 10113, "account requires a stream config to have max bytes set";
-            stream_max > 0 && own.reserved > stream_max as u64
+            stream_max > 0 && own.reserved / u64::from(own.tier.replicas()) > stream_max as u64
                 => 10122, "stream max bytes exceeds account limit max stream bytes";
             is_over && own.storage == Storage::Memory => 10028, "insufficient memory resources available";
             is_over => 10047, "insufficient storage resources available";
@@ -418,19 +439,24 @@ impl Catalogue {
                 => 10027, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
         }
         let grows = before.is_none_or(|before| before.bytes() < own.bytes());
-        SERVER_FULL.when(grows && directory.bytes + self.changing.bytes > settings.memory_bytes_max / 4)
+        SERVER_FULL
+            .when(grows && directory.bytes + self.changing.bytes > turn.common.settings.memory_bytes_max / 4)
     }
 }
 
-fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
     let all = directory.of(&call.account);
     turn.budget.charge(all.clone().map(|listing| 1 + listing.subjects.len()).sum());
     let (answer, listed) = if call.verb == Verb::Account {
         let [memory, storage] =
             [Storage::Memory, Storage::File].map(|storage| reserved(all.clone(), storage));
-        let answer = json!({
-            "reserved_memory": memory, "reserved_storage": storage, "streams": all.count(), "limits": limits,
-        });
+        let answer = match turn.host.tiers(&call.account) {
+            Some(tiers) => account_info::with_tiers(tiers, all),
+            None => json!({
+                "reserved_memory": memory, "reserved_storage": storage, "streams": all.count(),
+                "limits": turn.host.allowance(&call.account),
+            }),
+        };
         (turn.with_domain(answer), Vec::new())
     } else {
         let page: Page = json::parse_optional(&call.payload, turn.common.settings.strict)?;
@@ -455,7 +481,8 @@ fn survey(call: &Call, limits: AccountLimits, directory: &Directory, turn: &mut 
         call: call.clone(),
         answer: answer.to_string(),
         infos,
-        sums: [0; 5],
+        usage: Box::default(),
+        calls: [0; 2],
         nodes: turn.common.network.reachable_peers(),
         origin: turn.common.network.node,
     })

@@ -7,6 +7,7 @@ use crate::store::disk::Operation;
 use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
 use ringbolt_protocol::{decimal, headers};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A stream for as long as it lives. It stays in its volume, and so with that volume's shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -204,6 +205,17 @@ pub trait Host {
 
     /// `None`: the account may have no streams.
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
+
+    /// An account's limits by number of replicas. If it has any, they replace those of [`Host::allowance`].
+    fn tiers(&self, _account: &str) -> Option<&BTreeMap<u8, AccountLimits>> {
+        None
+    }
+
+    /// Whether a server itself asks. Such requests are not counted, and may delete orphaned streams.
+    fn is_internal(&self, _asker: Asker) -> bool {
+        false
+    }
+
     /// Another node has sent a request of this account, which a resolver may still have to load here.
     fn load_account(&mut self, _account: &str) {}
 

@@ -9,6 +9,7 @@ pub mod backup;
 #[doc(hidden)]
 pub mod sim;
 
+mod account_info;
 mod api;
 mod archive;
 mod budget;
@@ -32,6 +33,7 @@ mod scheduler;
 mod settings;
 mod store;
 mod stream;
+mod tiers;
 mod time;
 mod transform;
 mod turn;

@@ -12,6 +12,7 @@ use crate::host::StreamId;
 use crate::machine::command::Position;
 use crate::node::NodeId;
 use crate::store::frame;
+use crate::tiers::{StoredByTier, TIERS, Tier};
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,6 +37,7 @@ pub struct Listing {
     pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
     pub(crate) reserved: u64,
+    pub(crate) tier: Tier,
     pub(crate) config_bytes: usize,
     /// The id of the `STREAM.RESTORE` that is filling it.
     pub(crate) restore: Option<String>,
@@ -65,6 +67,7 @@ impl Listing {
             message_bytes_max: config.max_msg_size,
             storage: config.storage,
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
+            tier: Tier::of(config.num_replicas),
             restore: Marker::of(config).map(|marker| marker.id),
             config_bytes: config.to_json().to_string().len(),
         }
@@ -105,6 +108,14 @@ impl Footprint {
     }
 }
 
+/// What a shard tells the others about an account.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct AccountUsage {
+    /// The bytes in memory streams and in file streams, and the retained memory.
+    pub totals: [u64; 3],
+    pub by_tier: StoredByTier,
+}
+
 /// A request that every shard adds to.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Survey {
@@ -113,8 +124,9 @@ pub struct Survey {
     pub answer: String,
     /// The streams of a list, with their infos once those are known.
     pub infos: Vec<(String, Option<String>)>,
-    /// Of an account: memory, storage, consumers, calls, errors.
-    pub sums: [u64; 5],
+    /// Of an account: the memory, storage and consumers of each tier, and its calls and errors.
+    pub usage: Box<[[u64; 3]; TIERS]>,
+    pub calls: [u64; 2],
     /// The nodes that it has yet to visit, and the one that answers.
     pub nodes: Vec<NodeId>,
     pub origin: NodeId,
@@ -196,7 +208,7 @@ pub enum Note {
     /// From a stream to the catalogue.
     Submit(Call),
     /// Of a shard: whether one of its volumes has failed, its memory, and the accounts whose use has changed.
-    Usage(u16, bool, Footprint, Vec<(String, [u64; 3])>),
+    Usage(u16, bool, Footprint, Vec<(String, AccountUsage)>),
     Fetch(Fetch),
     Fetched(StreamId, u64, Result<Fetched>),
     Cluster(ClusterNote),
@@ -215,7 +227,7 @@ pub enum ClusterNote {
     /// For every shard: the records up to this sequence were sent. 0: forget them all.
     Applied(u64),
     /// The stored bytes of accounts on all other nodes.
-    Usage(BTreeMap<String, [u64; 2]>),
+    Usage(BTreeMap<String, StoredByTier>),
     /// How many streams a shard serves, and how many it stores.
     Counts(u16, [u64; 2]),
     Balance,

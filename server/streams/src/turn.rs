@@ -232,15 +232,17 @@ impl Turn<'_> {
 
     /// Likewise, with JSON that is text already, and what it goes after.
     pub fn answer_with(&mut self, to: Address<'_>, kind: &str, result: Result<Value>, more: (&str, &str)) {
-        let value = self.counted_answer(to.account, kind, result);
+        let value = self.counted_answer(to, kind, result);
         self.send_json(to, &value, more);
     }
 
-    pub fn counted_answer(&mut self, account: &str, kind: &str, result: Result<Value>) -> Value {
+    pub fn counted_answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) -> Value {
         let (kind, result) = crate::api::restore::response(kind, result);
-        let [total, errors] = self.common.calls.entry(account.to_owned()).or_default();
-        *total += u64::from(result.is_err() || kind != "stream_msg_get");
-        *errors += u64::from(result.is_err());
+        if !to.asker.is_some_and(|asker| self.host.is_internal(asker)) {
+            let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
+            *total += u64::from(result.is_err() || kind != "stream_msg_get");
+            *errors += u64::from(result.is_err());
+        }
         let mut value = result.unwrap_or_else(|error| json!({ "error": error }));
         value["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
         value

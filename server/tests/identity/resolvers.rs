@@ -235,7 +235,9 @@ fn an_account_has_the_streams_that_its_latest_jwt_allows() {
         reload(&server);
         let info = Nats::of(&server, &Creds::plain(&account)).request("$JS.API.INFO", "").json();
         assert_eq!(
-            info["limits"]["max_storage"].as_i64().filter(|_| info["error"].is_null()),
+            info.pointer("/tiers/R1").unwrap_or(&info)["limits"]["max_storage"]
+                .as_i64()
+                .filter(|_| info["error"].is_null()),
             storage,
             "{info}"
         );

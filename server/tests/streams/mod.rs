@@ -1,5 +1,6 @@
 //! Streams, consumers, buckets and object stores of a real process.
 
+mod accounts;
 mod backup;
 mod bus;
 mod capacity;

@@ -4,7 +4,9 @@ use crate::base::reserved;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::{Subject, is_literal};
 use ringbolt_protocol::transform::Transform;
+use ringbolt_streams::AccountLimits;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Limit on an account's mappings. Each publish is compared with those that have wildcards.
 pub const MAPPINGS_MAX: usize = 4096;
@@ -17,6 +19,8 @@ pub struct AccountPolicy {
     pub trace: Option<TraceSampling>,
     /// Only from a file. The limits of a JWT are part of each grant.
     pub limits: ClientLimits,
+    /// Stream limits by number of replicas. Only from a JWT.
+    pub stream_tiers: Option<BTreeMap<u8, AccountLimits>>,
 }
 
 /// `None` is unlimited.

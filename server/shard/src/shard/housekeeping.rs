@@ -54,6 +54,9 @@ impl ShardState {
         self.continue_lame_duck(turn);
         self.tick_links(turn);
         self.bus.tick_registry(turn);
+        if let Some(bridge) = &mut self.streams {
+            bridge.report_orphans(&self.clients, &mut self.bus, turn);
+        }
         let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due).filter(|client| !client.is_link());
         let found = clients.filter_map(|client| Some((client.id(), self.liveness(client, turn)?)));

@@ -1,7 +1,8 @@
 //! Closing connections, lame duck mode and draining.
 //!
 //! A draining shard refuses new work and sends a fence on every mesh link after its last message. Once it has
-//! all other fences, nothing more can arrive, so it flushes and closes its connections.
+//! all other fences, only answers of streams can still arrive. After those it flushes and closes its
+//! connections.
 
 use super::ShardState;
 use super::drain::{Finishing, LameDuck};
@@ -275,10 +276,11 @@ impl ShardState {
     }
 
     fn close_everyone_if_quiet(&mut self, turn: &mut Turn<'_>) {
-        // The last answers of other shards' streams come before their fences, but are queued once more.
-        let has_answers = self.streams.as_ref().is_some_and(|bridge| bridge.has_input(&self.bus));
-        let quiet = self.drain.is_fenced() && self.bus.fan_outs.is_empty() && !has_answers;
+        let quiet = self.drain.is_fenced() && self.bus.fan_outs.is_empty();
         if !self.bus.draining || self.drain.closing || !quiet {
+            return;
+        }
+        if self.streams.as_mut().is_some_and(|bridge| !bridge.finish(&self.clients, &mut self.bus, turn)) {
             return;
         }
         self.drain.closing = true;

@@ -4,6 +4,8 @@ use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of};
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
+use super::orphans::Orphans;
+use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
@@ -35,6 +37,8 @@ pub struct Bridge {
     /// A batch that a turn had no time for, and how many of its records are done.
     unfinished: Option<(MeshBatch, usize)>,
     watch_due: Nanos,
+    orphans: Orphans,
+    has_finished: bool,
 }
 
 impl Bridge {
@@ -46,6 +50,8 @@ impl Bridge {
             names: Vec::new(),
             unfinished: None,
             watch_due: Nanos(0),
+            orphans: Orphans::default(),
+            has_finished: false,
         }
     }
 
@@ -201,6 +207,31 @@ impl Bridge {
         });
     }
 
+    /// Call this once all fences have arrived. Returns whether the answers of all shards have arrived too:
+    /// a shard may get a request after it has sent its fence.
+    pub fn finish(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let (own, shards) = (bus.sinks.own, bus.limits().shards);
+        if self.has_input(bus) {
+            return false;
+        }
+        if !std::mem::replace(&mut self.has_finished, true) {
+            self.enter(clients, bus, turn, |dispatcher| {
+                for shard in (0..shards as ShardId).filter(|&shard| shard != own) {
+                    dispatcher.host.send_envelope(shard, &Envelope::Finished);
+                }
+            });
+        }
+        self.state.finished_shards + 1 == shards
+    }
+
+    pub fn report_orphans(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if bus.sinks.own == 0 && self.orphans.due <= turn.now {
+            let (has_resolver, now) = (bus.accounts.access().delegation == Delegation::Operator, turn.now);
+            let host = &mut ShardHost { state: &mut self.state, clients, bus, steps_reported: 0, turn };
+            self.orphans.check(&self.streams, host, has_resolver, now);
+        }
+    }
+
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         super::gauges::refresh(&self.streams, counters);
     }
@@ -303,6 +334,7 @@ impl Dispatcher<'_, '_> {
             headers = Vec::new().into();
             headers::write(publication.flags, 0, block, headers.to_mut());
         }
+        let published = subject;
         let is_mapped = target == StreamTarget::Api && !ringbolt_streams::is_request(subject.as_bytes());
         let Some(subject) = (if is_mapped {
             self.map_domain(subject, publication).map(Cow::Owned)
@@ -311,7 +343,11 @@ impl Dispatcher<'_, '_> {
         }) else {
             return;
         };
-        if target == StreamTarget::Api && self.host.takes_system_request(&subject, publication) {
+        if target == StreamTarget::Api
+            && (self.host.takes_system_request(&subject, publication)
+                || self.host.bus.accounts.imports.involves(publication.account)
+                    && self.host.is_for_another_account((published, &subject), publication, self.streams))
+        {
             return;
         }
         let asker = Asker {
@@ -388,6 +424,7 @@ impl Dispatcher<'_, '_> {
             Envelope::ProbeReturned { key, bytes } => {
                 self.host.return_probe(self.host.bus.sinks.own, key, bytes);
             }
+            Envelope::Finished => self.host.state.finished_shards += 1,
             Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
             Envelope::Reply { from, output: Output { to, message, content } } => {
                 self.host.send_typed(to, message, content);

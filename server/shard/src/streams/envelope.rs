@@ -33,6 +33,8 @@ pub struct Output<'a> {
 pub enum Envelope<'a> {
     /// A client's message, for the shard that owns the stream.
     Incoming(StreamTarget, #[serde(borrow)] Incoming<'a>),
+    /// The sender shuts down, and has passed all requests of other shards to its engine.
+    Finished,
     /// From one engine to another.
     Note(&'a serde_bytes::Bytes),
     /// To be routed by the requester's shard, which knows the requester's permissions.
@@ -84,6 +86,7 @@ impl EnvelopeWriter {
     ) -> bool {
         let fits = match envelope {
             Envelope::Note(_)
+            | Envelope::Finished
             | Envelope::Congested { .. }
             | Envelope::Probe { .. }
             | Envelope::ProbeReturned { .. } => true,

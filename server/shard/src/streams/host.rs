@@ -4,6 +4,7 @@ use super::api_audit::{AUDIT_SUBJECT, Audit, Audits};
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
+use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
@@ -57,6 +58,8 @@ pub struct HostState {
     pub answers: VecDeque<(u64, Vec<u8>)>,
     pub probes: HeldProbes,
     pub audits: Audits,
+    /// The shards that have sent [`Envelope::Finished`].
+    pub finished_shards: usize,
     /// Accounts that need a dead-letter stream, with its least number of replicas.
     pub dead_letter_needs: BTreeMap<AccountId, u8>,
     /// When each kind of incident may be logged again.
@@ -336,18 +339,6 @@ impl ShardHost<'_, '_> {
         }
     }
 
-    /// Whether a request that found no consumer here is an acknowledgement for one beyond a leaf link.
-    fn may_be_answered_elsewhere(&mut self, Output { to, message, .. }: &Output<'_>) -> bool {
-        let asked =
-            headers::find(message.whole, "Nats-Subject").filter(|asked| asked.starts_with(ACKNOWLEDGEMENTS));
-        let account = self.state.accounts.get(to.account).copied();
-        let Some((asked, account)) = asked.and_then(|asked| str::from_utf8(asked).ok()).zip(account) else {
-            return false;
-        };
-        to.asker.is_some_and(|asker| self.bus.sinks.links.directory.contains_key(&publisher_of(asker)))
-            || self.match_subject(account, asked) && !self.state.match_set.peers.is_empty()
-    }
-
     /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
     /// service imports or a large fan-out. A regular publish cannot serve a native inbox.
     fn needs_publish(&self, account: AccountId, asker: Option<Asker>) -> bool {
@@ -576,6 +567,15 @@ impl Host for ShardHost<'_, '_> {
 
     fn allowance(&mut self, account: &str) -> Option<AccountLimits> {
         self.bus.accounts.access().account(self.state.accounts.get(account)?.0)?.streams
+    }
+
+    fn tiers(&self, account: &str) -> Option<&BTreeMap<u8, AccountLimits>> {
+        let access = Some(self.bus.accounts.access()).filter(|own| own.delegation == Delegation::Operator)?;
+        access.account(self.state.accounts.get(account)?.0)?.policy.stream_tiers.as_ref()
+    }
+
+    fn is_internal(&self, asker: Asker) -> bool {
+        publisher_of(asker).connection == ADMINISTRATOR
     }
 
     fn report(&mut self, incident: Incident, message: std::fmt::Arguments<'_>) {

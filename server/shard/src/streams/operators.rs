@@ -6,6 +6,7 @@ use crate::control::Service;
 use crate::message::Publication;
 use ringbolt_protocol::headers::{self, REQUEST_INFO};
 
+const PURGE: &str = "$JS.API.ACCOUNT.PURGE.";
 const OPERATIONS: [&str; 2] = ["$JS.API.SERVER.REMOVE", "$JS.API.META.LEADER.STEPDOWN"];
 
 impl ShardHost<'_, '_> {
@@ -23,8 +24,9 @@ impl ShardHost<'_, '_> {
             return links.directory.get(&publisher).is_some_and(|link| link.is_route() && !link.is_ringbolt);
         }
         let (asker, subject_bytes) = ((publisher.connection, account), subject.as_bytes());
-        links.channels.node.and(system).is_some()
-            && OPERATIONS.contains(&subject)
+        let is_purge = subject.strip_prefix(PURGE).is_some_and(|account| !account.contains('.'));
+        system.is_some()
+            && (is_purge || links.channels.node.is_some() && OPERATIONS.contains(&subject))
             && self.clients.get(publisher.connection).is_some_and(|client| client.sender().is_in(account))
             && system_requests::submit_to(
                 Service::Server,

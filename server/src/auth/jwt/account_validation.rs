@@ -233,7 +233,7 @@ fn parse_policy(account: &Account) -> Result<AccountPolicy, AuthError> {
         return Err("the account has too many mappings");
     }
     let or_all = |percent| if percent == 0 { 100 } else { percent };
-    let mut policy = AccountPolicy::default();
+    let mut policy = AccountPolicy { stream_tiers: account.limits.tiers(), ..AccountPolicy::default() };
     for (source, list) in &account.mappings {
         let mut destinations = Vec::<Destination>::deserialize(list)
             .or(Err("a mapping is not a list of subjects and weights"))?;

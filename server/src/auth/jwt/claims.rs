@@ -69,20 +69,47 @@ pub struct StreamLimits {
     max_bytes_required: bool,
 }
 
+impl StreamLimits {
+    fn to_limits(&self) -> AccountLimits {
+        let or_unlimited = |most: i64| if most > 0 { most } else { -1 };
+        AccountLimits {
+            max_memory: self.mem_storage,
+            max_storage: self.disk_storage,
+            max_streams: self.streams,
+            max_consumers: self.consumer,
+            max_ack_pending: or_unlimited(self.max_ack_pending),
+            memory_max_stream_bytes: or_unlimited(self.mem_max_stream_bytes),
+            storage_max_stream_bytes: or_unlimited(self.disk_max_stream_bytes),
+            max_bytes_required: self.max_bytes_required,
+        }
+    }
+}
+
+fn has_storage(limits: &AccountLimits) -> bool {
+    limits.max_memory != 0 || limits.max_storage != 0
+}
+
 impl Limits {
-    /// An account without any storage has no streams.
+    /// An account without any storage has no streams. With tiers, these are the sums of their storage.
     pub fn streams(&self) -> Option<AccountLimits> {
-        let own = self.tiered_limits.get("r1").unwrap_or(&self.untiered);
-        (own.mem_storage != 0 || own.disk_storage != 0).then_some(AccountLimits {
-            max_memory: own.mem_storage,
-            max_storage: own.disk_storage,
-            max_streams: own.streams,
-            max_consumers: own.consumer,
-            max_ack_pending: own.max_ack_pending,
-            memory_max_stream_bytes: own.mem_max_stream_bytes,
-            storage_max_stream_bytes: own.disk_max_stream_bytes,
-            max_bytes_required: own.max_bytes_required,
-        })
+        let add = |one: i64, other: i64| if one.min(other) < 0 { -1 } else { one.saturating_add(other) };
+        let limits = self.tiers().map_or(self.untiered.to_limits(), |tiers| AccountLimits {
+            max_memory: tiers.values().map(|tier| tier.max_memory).fold(0, add),
+            max_storage: tiers.values().map(|tier| tier.max_storage).fold(0, add),
+            ..AccountLimits::NONE
+        });
+        Some(limits).filter(has_storage)
+    }
+
+    /// By number of replicas. If a JWT has untiered limits too, its tiers apply only if `R1` is among them.
+    pub fn tiers(&self) -> Option<BTreeMap<u8, AccountLimits>> {
+        let tiers: BTreeMap<_, _> = self
+            .tiered_limits
+            .iter()
+            .filter_map(|(name, own)| Some((name.strip_prefix('r')?.parse().ok()?, own.to_limits())))
+            .collect();
+        let applies = tiers.contains_key(&1) || !has_storage(&self.untiered.to_limits());
+        (applies && !tiers.is_empty()).then_some(tiers)
     }
 }
 

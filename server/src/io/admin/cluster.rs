@@ -1,5 +1,6 @@
 //! The status of clustered streams and the operator's requests, for the admin API and the system account.
 
+use super::account_purge;
 use super::cpu_usage::CpuUsage;
 use super::query::Query;
 use super::shard_queries::{await_reply, send_request};
@@ -117,14 +118,17 @@ fn request_of(path: &str, query: &Query<'_>) -> Result<(String, Value), String> 
     Ok((subject, body))
 }
 
-/// Answers `$JS.API.SERVER.REMOVE` or `$JS.API.META.LEADER.STEPDOWN` of the system account.
+/// Answers `SERVER.REMOVE`, `META.LEADER.STEPDOWN` or `ACCOUNT.PURGE` of the system account.
 pub(super) async fn answer_system(state: &AdminState, request: &Request) -> Option<Vec<u8>> {
     let Request { message, client, .. } = request;
-    let (subject, kind) = match message.subject.ends_with("REMOVE") {
-        true => ("$CLUSTER.REMOVE", "meta_server_remove"),
-        false => ("$CLUSTER.STEPDOWN", "meta_leader_stepdown"),
+    let operate = |subject| ask(state, GLOBAL_ACCOUNT, subject, message.payload.clone());
+    let (answer, kind) = match message.subject.strip_prefix(account_purge::PREFIX) {
+        Some(account) => (Ok(account_purge::purge(state, account).await), "account_purge"),
+        None if message.subject.ends_with("REMOVE") => {
+            (operate("$CLUSTER.REMOVE").await, "meta_server_remove")
+        }
+        None => (operate("$CLUSTER.STEPDOWN").await, "meta_leader_stepdown"),
     };
-    let answer = ask(state, GLOBAL_ACCOUNT, subject, message.payload.clone()).await;
     let data = json!({
         "path": message.subject, "about": String::from_utf8_lossy(&message.payload),
         "status": to_response(answer.clone()).0, "account": client.account, "user": client.user,

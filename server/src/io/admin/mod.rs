@@ -2,6 +2,7 @@
 //!
 //! It reads the counters that shards publish and queries them for the rest. It never touches their state.
 
+mod account_purge;
 mod authorization;
 mod backup;
 mod cluster;

@@ -9,6 +9,7 @@ use crate::machine::command::Birth;
 use crate::node::{Lane, NodeId, NodeLoad};
 use crate::peer_message::{ClusterNote, Fetch, Fetched, Note, Survey};
 use crate::store::frame;
+use crate::tiers::StoredByTier;
 use crate::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -154,7 +155,7 @@ pub enum Message<'a> {
     Beat(Box<Beat>),
     Gossip(&'a Bytes),
     /// The stored bytes of the sender's accounts that have limits.
-    Usage(Vec<(String, [u64; 2])>),
+    Usage(Vec<(String, StoredByTier)>),
     Survey(Box<Survey>),
     Balance,
     Replica(#[serde(borrow)] ReplicaMessage<'a>),

@@ -146,6 +146,9 @@ impl Consumer {
             Ok(pull) => pull,
             Err(status) => return turn.status(to, &status),
         };
+        if turn.common.is_leaving {
+            return pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
+        }
         self.times.active = Some(turn.clock.now);
         if !self.renew_pin(&pull, turn.clock.now) {
             return turn.status(to, &Status::new(423, "Nats-Pin-Id mismatch"));

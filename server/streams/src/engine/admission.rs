@@ -5,9 +5,10 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::error::{NOT_ENABLED, Result, SERVER_FULL, TOO_MANY};
+use crate::error::{Result, SERVER_FULL, TOO_MANY};
 use crate::host::{Incoming, StreamId};
 use crate::peer_message::Footprint;
+use crate::tiers::{self, Tier};
 use crate::turn::{Common, Turn};
 use ringbolt_protocol::headers;
 
@@ -131,8 +132,9 @@ impl Engine {
 
     fn admit(&self, id: StreamId, bytes: usize, retains_nothing: bool, turn: &mut Turn<'_>) -> Result<()> {
         let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
-        let (storage, limits) =
-            (stream.machine.config.storage, turn.host.allowance(stream.account()).ok_or(NOT_ENABLED)?);
+        let kind = stream.machine.config.storage as usize;
+        let (limits, tier) =
+            tiers::limits_of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
         let (left, is_tight) = self.memory_for(stream.account(), turn);
         if stream.is_on_disk() {
             self.volumes[&id.volume].takes_messages()?;
@@ -143,12 +145,11 @@ impl Engine {
             // Full memory streams leave file streams some memory for their indexes.
             SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > left)?;
         }
-        let most = [turn.common.settings.stored_bytes_max, limits.stored_bytes_max()]
-            .map(|most| most[storage as usize]);
+        let most = [turn.common.settings.stored_bytes_max[kind], tiers::bytes_max((limits, tier), kind)];
         let staged = stream.publishing.as_ref().map_or(0, |own| own.staged_bytes);
         self.usage.admit(
-            stream.account(),
-            (storage as usize, stream.machine.messages.size("", false, bytes + staged)),
+            (stream.account(), tier),
+            (kind, stream.machine.messages.size("", false, bytes + staged)),
             most,
         )
     }

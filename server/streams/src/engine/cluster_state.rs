@@ -10,6 +10,7 @@ use crate::cluster::route::Route;
 use crate::host::StreamId;
 use crate::node::{NodeId, NodeLoad};
 use crate::scheduler::Agenda;
+use crate::tiers::StoredByTier;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub struct Nodes {
     pub agreed_beats: u32,
     pub orphaned_beats: u32,
     pub is_view_stale: bool,
-    pub usage: BTreeMap<NodeId, Vec<(String, [u64; 2])>>,
+    pub usage: BTreeMap<NodeId, Vec<(String, StoredByTier)>>,
     pub counts: BTreeMap<u16, [u64; 2]>,
 }
 

@@ -100,6 +100,19 @@ impl Streams {
             .is_some_and(|own| own.subjects.iter().any(|own| own == pattern))
     }
 
+    /// Whether a request is an API call, or its stream exists in this account.
+    pub fn has_target(&self, account: &str, subject: &str) -> bool {
+        subjects::read(subject).is_some_and(|target| {
+            matches!(target.asks, Asks::Call(..) | Asks::Backup)
+                || self.engine.directory.serving(account, target).is_some()
+        })
+    }
+
+    /// The next account by name that has had streams, and how many it has.
+    pub fn account_after(&self, account: &str) -> Option<(&str, usize)> {
+        self.engine.directory.account_after(account)
+    }
+
     pub fn keeps_letters(&self) -> bool {
         self.common.settings.keeps_letters
     }

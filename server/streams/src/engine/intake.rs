@@ -5,6 +5,7 @@ use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
 use crate::api::restore;
 use crate::api::subjects::{Asks, Target, Verb};
+use crate::catalogue::is_allowed;
 use crate::cluster::wire::Request;
 use crate::content::{Content, Status};
 use crate::error::{Error, NOT_ENABLED};
@@ -85,7 +86,7 @@ impl Engine {
             if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) {
                 turn.slow_down(incoming.asker, call.bytes());
             }
-            let is_enabled = verb == Verb::Operate || turn.host.allowance(incoming.account).is_some();
+            let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
             return match Error::new(10185, "JetStream minimum api level required")
                 .when(incoming.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))

@@ -1,7 +1,8 @@
 //! Sends and handles messages between the engines of different shards.
 
 use super::state::Engine;
-use super::usage::Amount;
+use super::usage::{Amount, add_to};
+use crate::account_info;
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::cluster::members::METADATA;
@@ -179,10 +180,13 @@ impl Engine {
             let text = self.streams[&id].0.info(false, turn).to_string();
             turn.budget.charge(json::steps(info.insert(text).len()));
         }
-        let here = self.usage.accounts.get(&survey.call.account).map(|share| share.here).unwrap_or_default();
-        let [calls, errors] = turn.common.calls.get(&survey.call.account).copied().unwrap_or_default();
-        let own = [here[Amount::Memory], here[Amount::File], here[Amount::Consumers], calls, errors];
-        survey.sums = std::array::from_fn(|place| survey.sums[place].saturating_add(own[place]));
+        if let Some(share) = self.usage.accounts.get(&survey.call.account) {
+            let own = share
+                .here_by_tier()
+                .map(|tier| [tier[Amount::Memory], tier[Amount::File], tier[Amount::Consumers]]);
+            add_to(survey.usage.as_flattened_mut(), own.as_flattened());
+        }
+        add_to(&mut survey.calls, turn.common.calls.get(&survey.call.account).unwrap_or(&[0; 2]));
         if let Some(next) = turn.common.shard.checked_sub(1) {
             return Note::Survey(survey).send(next, turn);
         }
@@ -194,7 +198,7 @@ impl Engine {
     }
 
     pub fn answer_survey(&self, survey: Survey, turn: &mut Turn<'_>) {
-        let Survey { call, answer, infos, sums: [memory, storage, consumers, calls, errors], .. } = survey;
+        let Survey { call, answer, infos, usage, calls: [calls, errors], .. } = survey;
         let mut answer = Value::Object(answer.parse().unwrap_or_default());
         let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
         if turn.common.network.is_enabled && !missing.is_empty() {
@@ -204,8 +208,7 @@ impl Engine {
             answer["missing"] = json!(missing);
         }
         if call.verb == Verb::Account {
-            (answer["memory"], answer["storage"], answer["consumers"]) =
-                (memory.into(), storage.into(), consumers.into());
+            account_info::add_usage(&mut answer, *usage);
             answer["api"] = json!({ "level": COMPATIBLE_API_LEVEL, "total": calls, "errors": errors });
         } else {
             answer["streams"] = json!([]);

@@ -2,8 +2,9 @@
 
 use crate::cluster::members::METADATA;
 use crate::error::{ACCOUNT_FULL, Result, SERVER_FULL};
-use crate::peer_message::Footprint;
+use crate::peer_message::{AccountUsage, Footprint};
 use crate::stream::state::Stream;
+use crate::tiers::{StoredByTier, TIERS, Tier};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
@@ -27,7 +28,7 @@ const STORED: [(Amount, Amount); 2] =
     [(Amount::Memory, Amount::MemoryOrdered), (Amount::File, Amount::FileOrdered)];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Weight([u64; Amount::Busy as usize + 1]);
+pub struct Weight([u64; Amount::Busy as usize + 1], Tier);
 
 impl Index<Amount> for Weight {
     type Output = u64;
@@ -40,6 +41,7 @@ impl Index<Amount> for Weight {
 impl Weight {
     pub fn of(stream: &Stream) -> Weight {
         let (machine, mut weight) = (&stream.machine, Weight::default());
+        weight.1 = Tier::of(machine.config.num_replicas);
         let mut set = |amount: Amount, value: u64| weight.0[amount as usize] = value;
         let ([_, unwritten, cached], (stored, ordered)) =
             (machine.messages.chunks.weight, STORED[machine.config.storage as usize]);
@@ -85,12 +87,30 @@ impl Weight {
 #[derive(Debug, Default)]
 pub struct Share {
     pub here: Weight,
+    /// The parts of `here` by tier. The first stays empty, so that unreplicated streams cost nothing more.
+    replicated: [Weight; TIERS],
     /// The summaries of the other shards, and their sum.
-    by_shard: BTreeMap<u16, [u64; 3]>,
+    by_shard: BTreeMap<u16, AccountUsage>,
     elsewhere: [u64; 3],
 }
 
 impl Share {
+    pub fn here_by_tier(&self) -> [Weight; TIERS] {
+        let mut tiers = self.replicated;
+        tiers[0] = self.here;
+        self.replicated.iter().for_each(|&part| tiers[0].replace(part, Weight::default()));
+        tiers
+    }
+
+    /// On all shards of this node.
+    pub fn stored_by_tier(&self) -> StoredByTier {
+        let mut sums = self.here_by_tier().map(|tier| tier.stored());
+        self.by_shard
+            .values()
+            .for_each(|other| add_to(sums.as_flattened_mut(), other.by_tier.as_flattened()));
+        sums
+    }
+
     /// On all shards of this node.
     pub fn stored(&self) -> [u64; 2] {
         [0, 1].map(|kind| self.here.stored()[kind] + self.elsewhere[kind])
@@ -101,12 +121,16 @@ impl Share {
     }
 }
 
+pub fn add_to(sums: &mut [u64], more: &[u64]) {
+    sums.iter_mut().zip(more).for_each(|(sum, more)| *sum = sum.saturating_add(*more));
+}
+
 #[derive(Debug, Default)]
 pub struct Usage {
     pub all: Share,
     pub accounts: BTreeMap<String, Share>,
     /// The stored bytes of accounts with limits on the other nodes of the cluster.
-    pub on_other_nodes: BTreeMap<String, [u64; 2]>,
+    pub on_other_nodes: BTreeMap<String, StoredByTier>,
     /// Accounts of which the other shards have old news.
     pub untold: BTreeSet<String>,
     /// The memory that this shard last reported, the reports of the others, and their sum.
@@ -118,19 +142,30 @@ pub struct Usage {
 impl Usage {
     pub fn replace(&mut self, account: &str, before: Weight, after: Weight) {
         self.all.here.replace(before, after);
-        match self.accounts.get_mut(account) {
-            Some(share) => share.here.replace(before, after),
-            None => drop(self.accounts.insert(account.to_owned(), Share { here: after, ..Share::default() })),
+        let share = match self.accounts.get_mut(account) {
+            Some(share) => share,
+            None => self.accounts.entry(account.to_owned()).or_default(),
+        };
+        share.here.replace(before, after);
+        if before.1.replicas() > 1 {
+            share.replicated[before.1.index()].replace(before, Weight::default());
         }
-        if before.summary() != after.summary() && !self.untold.contains(account) {
+        if after.1.replicas() > 1 {
+            share.replicated[after.1.index()].replace(Weight::default(), after);
+        }
+        if (before.summary() != after.summary() || before.1 != after.1) && !self.untold.contains(account) {
             self.untold.insert(account.to_owned());
         }
     }
 
-    pub fn news(&mut self) -> Vec<(String, [u64; 3])> {
+    pub fn news(&mut self) -> Vec<(String, AccountUsage)> {
         std::mem::take(&mut self.untold)
             .into_iter()
-            .map(|account| (account.clone(), self.accounts[&account].here.summary()))
+            .map(|account| {
+                let share = &self.accounts[&account];
+                let by_tier = share.here_by_tier().map(|tier| tier.stored());
+                (account, AccountUsage { totals: share.here.summary(), by_tier })
+            })
             .collect()
     }
 
@@ -143,28 +178,33 @@ impl Usage {
         };
     }
 
-    pub fn hear(&mut self, shard: u16, account: String, stored: [u64; 3]) {
+    pub fn hear(&mut self, shard: u16, account: String, now: AccountUsage) {
         let share = self.accounts.entry(account).or_default();
-        let before = share.by_shard.insert(shard, stored).unwrap_or_default();
+        let before = share.by_shard.insert(shard, now).unwrap_or_default();
         for sums in [&mut share.elsewhere, &mut self.all.elsewhere] {
-            *sums = [0, 1, 2].map(|kind| sums[kind] + stored[kind] - before[kind]);
+            *sums = [0, 1, 2].map(|kind| sums[kind] + now.totals[kind] - before.totals[kind]);
         }
     }
 
     /// Whether so many bytes more may be stored, under the limits of the server and of the account.
     pub fn admit(
         &self,
-        account: &str,
+        (account, tier): (&str, Option<Tier>),
         (kind, bytes): (usize, u64),
         [server, own]: [Option<u64>; 2],
     ) -> Result<()> {
-        let exceeds = |share: &Share, most: u64| share.stored()[kind] + bytes > most;
-        SERVER_FULL.when(server.is_some_and(|most| exceeds(&self.all, most)))?;
-        let own = own.map(|most| {
-            most.saturating_sub(self.on_other_nodes.get(account).map_or(0, |stored| stored[kind]))
-        });
-        ACCOUNT_FULL.when(
-            own.is_some_and(|most| self.accounts.get(account).is_some_and(|share| exceeds(share, most))),
-        )
+        SERVER_FULL.when(server.is_some_and(|most| self.all.stored()[kind] + bytes > most))?;
+        let Some((most, share)) = own.and_then(|most| Some((most, self.accounts.get(account)?))) else {
+            return Ok(());
+        };
+        let others = self.on_other_nodes.get(account).copied().unwrap_or_default().map(|tier| tier[kind]);
+        let needed = match tier {
+            Some(tier) => {
+                let here = share.stored_by_tier()[tier.index()][kind] + bytes * u64::from(tier.replicas());
+                here.saturating_add(others[tier.index()])
+            }
+            None => others.into_iter().fold(share.stored()[kind] + bytes, u64::saturating_add),
+        };
+        ACCOUNT_FULL.when(needed > most)
     }
 }

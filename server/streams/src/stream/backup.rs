@@ -6,7 +6,7 @@ use super::state::Stream;
 use crate::api::backup::{Answer, answer};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
-use crate::error::{DISK_FULL, NO_STREAM, NOT_ENABLED, READ_ONLY, RESTORING, Result, SERVER_FULL, refuse};
+use crate::error::{DISK_FULL, NO_STREAM, READ_ONLY, RESTORING, Result, SERVER_FULL, refuse};
 use crate::filter::Filter;
 use crate::host::Reply;
 use crate::json;
@@ -15,6 +15,7 @@ use crate::machine::export::Exporter;
 use crate::machine::snapshot::{BATCH_BYTES, BATCH_BYTES_MAX, Record, invalid};
 use crate::machine::state::Removals;
 use crate::store::frame;
+use crate::tiers::{self, Tier};
 use crate::time::SECOND;
 use crate::turn::Turn;
 
@@ -143,7 +144,7 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<String> {
         turn.budget.charge(json::steps(text.len()));
-        let limits = turn.host.allowance(self.account()).ok_or(NOT_ENABLED)?;
+        let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         // The stream's own rules may have changed since the consumer was created, so they do not apply.
         let mut lenient = StreamConfig::default();
         lenient.num_replicas = self.machine.config.num_replicas;

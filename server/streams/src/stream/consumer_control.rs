@@ -128,7 +128,7 @@ impl Stream {
         if !result.as_ref().is_ok_and(has_identity) {
             return turn.answer(call.address(), &call.kind, result);
         }
-        let answer = turn.counted_answer(&call.account, &call.kind, result);
+        let answer = turn.counted_answer(call.address(), &call.kind, result);
         turn.budget.charge(json::steps(call.payload.len()));
         turn.compose(call.address(), b"", Content::response(&answer), |out| {
             put_headers(out, b"", format_args!("{STREAM_IDENTITY}: {}", self.identity()));

@@ -9,10 +9,11 @@ use crate::config::stream::Retention;
 use crate::consumer::lanes::GROUPS;
 use crate::consumer::state::{Consumer, Definition};
 use crate::content::Status;
-use crate::error::{NOT_ENABLED, Result, SERVER_FULL, refuse};
+use crate::error::{Result, SERVER_FULL, refuse};
 use crate::filter::{Filter, overlap};
 use crate::host::{Reach, Reply};
 use crate::machine::command::{Command, Outcome};
+use crate::tiers::{self, Tier};
 use crate::turn::Turn;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -27,7 +28,8 @@ const COMPARED_BYTES_MAX: usize = 4 << 20;
 impl Stream {
     pub fn define(&mut self, mut define: Box<Define>, turn: &mut Turn<'_>) -> Result<()> {
         self.adapt(&mut define, turn)?;
-        let (config, limits) = (&mut define.config, turn.host.allowance(self.account()).ok_or(NOT_ENABLED)?);
+        let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
+        let config = &mut define.config;
         config.normalise(&self.machine.config, (&turn.common.settings, limits), define.pedantic)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));

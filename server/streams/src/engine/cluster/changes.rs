@@ -4,6 +4,7 @@
 
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
+use crate::catalogue::is_allowed;
 use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::cluster::records::{Phase, StreamRecord};
 use crate::cluster::wire::{Message, Request};
@@ -86,8 +87,7 @@ impl Engine {
     fn take_once_loaded(&mut self, call: Call, turn: &mut Turn<'_>) {
         let changes = &mut self.controller().changes;
         let loading = changes.iter().filter(|own| own.stage == Stage::Loading);
-        let waits = turn.host.allowance(&call.account).is_none()
-            || loading.clone().any(|own| own.call.account == call.account);
+        let waits = !is_allowed(&call, turn) || loading.clone().any(|own| own.call.account == call.account);
         if !waits || loading.map(|own| own.call.bytes()).sum::<usize>() > LOADING_BYTES_MAX {
             return self.catalogue.take(call, turn);
         }

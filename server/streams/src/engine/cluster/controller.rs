@@ -221,8 +221,7 @@ impl Engine {
         turn: &mut Turn<'_>,
     ) -> Vec<NodeId> {
         turn.budget.charge(json::steps(record.assignment.config.len()));
-        let (config, mut candidates, settings) =
-            (record.config(), self.candidates(), &turn.common.network.settings);
+        let (config, mut candidates) = (record.config(), self.candidates());
         let kind = config.storage as usize;
         candidates.retain(|own| {
             let held = self
@@ -233,13 +232,16 @@ impl Engine {
             let limit =
                 self.cluster.nodes.peers.get(&own.node).and_then(|peer| peer.beat.stored_bytes_max[kind]);
             let is_over = limit.is_some_and(|most| {
-                more > 0 && own.assigned.reserved[kind] + more > most.into() || most == 0 && held.is_none()
+                let excess = own.assigned.reserved[kind] + more - i128::from(most);
+                more > 0 && excess > 0 && excess > self.orphaned_bytes(own.node, kind, turn)
+                    || most == 0 && held.is_none()
             });
             !is_over
                 && Some(own.node) != excluded
                 && own.profile.has_tags(&config.placement.tags)
-                && config.placement.allows_cluster(&settings.name)
+                && config.placement.allows_cluster(&turn.common.network.settings.name)
         });
+        let settings = &turn.common.network.settings;
         let is_pinned = config
             .placement
             .tags
@@ -247,6 +249,16 @@ impl Engine {
             .any(|tag| tag.to_lowercase().starts_with(&settings.unique_tag.to_lowercase()));
         let unique_tag = if is_pinned || config.num_replicas == 1 { "" } else { &settings.unique_tag };
         place(&candidates, &record.assignment.targets.voters, config.num_replicas as usize, unique_tag)
+    }
+
+    /// What the streams of removed accounts have reserved on a node. Other streams may use it.
+    fn orphaned_bytes(&self, node: NodeId, kind: usize, turn: &mut Turn<'_>) -> i128 {
+        let records =
+            self.directory.orphans(turn).into_iter().filter_map(|own| self.stream_record(own.key.number));
+        records
+            .filter(|own| own.assignment.targets.contains(node))
+            .map(|own| i128::from(own.reserved[kind]))
+            .sum()
     }
 
     /// Compares the streams with the nodes. Returns whether it has run out of steps.

@@ -7,10 +7,12 @@ use crate::cluster::records::{NodeState, Profile};
 use crate::cluster::wire::{Beat, Health, Message};
 use crate::engine::cluster_state::METADATA_ID;
 use crate::engine::state::Engine;
+use crate::engine::usage::add_to;
 use crate::machine::command::{Birth, Command};
 use crate::node::NodeId;
 use crate::peer_message::{ClusterNote, Note};
 use crate::stream::replica::state::put_local;
+use crate::tiers::StoredByTier;
 use crate::time::SECOND;
 use crate::turn::Turn;
 use std::collections::BTreeMap;
@@ -268,16 +270,17 @@ impl Engine {
 
     /// An account's limits count all replicas on all nodes.
     fn share_usage(&mut self, turn: &mut Turn<'_>) {
-        let mut is_limited =
-            |account| turn.host.allowance(account).is_some_and(|own| own.stored_bytes_max() != [None; 2]);
+        let mut is_limited = |account| {
+            turn.host.tiers(account).is_some()
+                || turn.host.allowance(account).is_some_and(|own| own.stored_bytes_max() != [None; 2])
+        };
         let limited = self.usage.accounts.iter().filter(|(account, _)| is_limited(account));
-        Message::Usage(limited.map(|(account, share)| (account.clone(), share.stored())).collect())
+        Message::Usage(limited.map(|(account, share)| (account.clone(), share.stored_by_tier())).collect())
             .broadcast(METADATA, turn);
         self.cluster.nodes.usage.retain(|&node, _| !turn.common.network.view.is_down(node));
-        let mut sums = BTreeMap::<String, [u64; 2]>::new();
+        let mut sums = BTreeMap::<String, StoredByTier>::new();
         for (account, stored) in self.cluster.nodes.usage.values().flatten() {
-            let sum = sums.entry(account.clone()).or_default();
-            *sum = [0, 1].map(|kind| sum[kind].saturating_add(stored[kind]));
+            add_to(sums.entry(account.clone()).or_default().as_flattened_mut(), stored.as_flattened());
         }
         if sums != self.usage.on_other_nodes {
             Note::Cluster(ClusterNote::Usage(sums)).send_round(turn);

@@ -14,20 +14,20 @@ const SHARDS: u16 = 2;
 const SHARD_BYTES: usize = 1 << 20;
 
 /// A server with the file stream `F`, the memory stream `M`, and a client on wire 0 for requests.
-struct Fixture {
-    server: Server,
+pub struct Fixture {
+    pub server: Server,
     disk: Disk,
     is_stalled: bool,
     /// What each wire has received.
-    received: Vec<String>,
+    pub received: Vec<String>,
 }
 
-fn publish(subject: &str, reply: &str, body: &str) -> String {
+pub fn publish(subject: &str, reply: &str, body: &str) -> String {
     format!("PUB {subject} {reply} {}\r\n{body}\r\n", body.len())
 }
 
 impl Fixture {
-    fn new() -> Fixture {
+    pub fn new() -> Fixture {
         let limits = Limits {
             memory_bytes_max: SHARD_BYTES,
             outbox_bytes_max: 256 << 10,
@@ -46,7 +46,7 @@ impl Fixture {
         fixture
     }
 
-    fn step(&mut self) {
+    pub fn step(&mut self) {
         for shard in 0..SHARDS.into() {
             step(&mut self.server, shard);
             while !self.is_stalled && self.server.disk_operations(shard) > 0 {
@@ -60,7 +60,7 @@ impl Fixture {
         }
     }
 
-    fn run_until(&mut self, what: &str, is_done: impl Fn(&mut Fixture) -> bool) {
+    pub fn run_until(&mut self, what: &str, is_done: impl Fn(&mut Fixture) -> bool) {
         let mut steps = (0..10_000).map(|_| {
             self.step();
             is_done(self)
@@ -68,7 +68,7 @@ impl Fixture {
         assert!(steps.any(|is_done| is_done), "waited in vain for {what}");
     }
 
-    fn request(&mut self, subject: &str, body: &str) -> String {
+    pub fn request(&mut self, subject: &str, body: &str) -> String {
         self.server.network.borrow_mut().write(0, publish(subject, "inbox", body).as_bytes());
         self.run_until(subject, |fixture| fixture.received[0].contains("MSG "));
         assert!(!self.received[0].contains("err_code"), "{}", self.received[0]);

@@ -5,6 +5,7 @@ mod backpressure;
 mod lookalikes;
 mod oracle;
 mod run;
+mod shutdown;
 
 use oracle::{Oracle, Violation};
 use ringbolt_streams::sim::{Dice, Disk};
