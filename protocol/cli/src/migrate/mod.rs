@@ -187,8 +187,11 @@ impl Migrate {
 async fn has_own_messages([source, target]: &[Server; 2], name: &str) -> Result<bool> {
     let request = json!({ "last_by_subj": ">" });
     let Some(last) = target.get(name, request).await? else { return Ok(false) };
+    let copied_at = target.info(name).await?["created"].as_str().and_then(|text| text.parse().ok());
     Ok(match source.next(name, last.seq).await? {
         Some(original) if original.seq == last.seq => original != last,
+        // The source may have used this sequence too, for a message that it has removed since.
+        _ if copied_at < Some(last.time) => true,
         Some(later) => later.time < last.time,
         None => number(&source.info(name).await?["state"]["last_seq"]) < last.seq,
     })
