@@ -77,8 +77,10 @@ impl Total {
             Some(source) => {
                 let (source, value) =
                     (String::from_utf8_lossy(source), value_of(payload).ok_or_else(broken)?);
-                let word = |place| source.split(' ').nth(place).unwrap_or_default().to_owned();
-                let previous = self.sources.entry(word(0)).or_default().insert(word(4), value.to_owned());
+                // The transforms between the stream's name and the subject may contain spaces.
+                let [stream, subject] = [source.split(' ').next(), source.rsplit(' ').next()]
+                    .map(|word| word.unwrap_or_default().to_owned());
+                let previous = self.sources.entry(stream).or_default().insert(subject, value.to_owned());
                 let increment = number(value)? - number(previous.as_deref().unwrap_or("0"))?;
                 headers = with_header(&headers, INCREMENT, &increment.to_string());
                 increment

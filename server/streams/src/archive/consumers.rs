@@ -1,7 +1,9 @@
 //! A consumer as a snapshot holds it.
 
+use super::input::{Parsed, json, require};
 use crate::consumer::progress::{self, Next, Pair, Standing};
 use crate::consumer::state::Consumer;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -31,7 +33,26 @@ pub struct Pending {
     pub timestamp: i64,
 }
 
+/// Parsed JSON can take a hundred times the memory of its text, and that text can be compressed.
+const CONFIG_SEPARATORS_MAX: usize = 64 << 10;
+
+/// Parses a configuration. `spare` of the separators in the text belong to something else.
+pub(super) fn read_config<T: DeserializeOwned>(text: &[u8], spare: usize) -> Parsed<T> {
+    let separators = text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[')).count();
+    require(separators <= CONFIG_SEPARATORS_MAX + spare, "a configuration is too large")?;
+    json(text, "a configuration")
+}
+
 impl Saved {
+    pub(super) fn read(text: &[u8]) -> Parsed<Saved> {
+        #[derive(Deserialize)]
+        struct WithoutConfig {
+            state: State,
+        }
+        let WithoutConfig { state } = json(text, "a consumer")?;
+        read_config(text, 5 * state.pending.len() + 2 * state.redelivered.len())
+    }
+
     pub fn of(Consumer { config, progress, .. }: &Consumer, unix: u64) -> Saved {
         let pending = progress.pending.iter().map(|(&at, own)| {
             let since =

@@ -1,5 +1,6 @@
 //! The archive of nats-server 2.15: the stream's state, its consumers, its messages and an empty entry.
 
+use super::consumers::Saved;
 use super::input::{Input, Parsed, json, require};
 use super::records::{Records, State};
 use crate::index::messages::Stored;
@@ -40,7 +41,7 @@ impl Reader {
             Some(left @ 1..) => {
                 require(name.starts_with(CONSUMERS.as_bytes()) && sequence == 0, "a consumer is missing")?;
                 let name = String::from_utf8_lossy(&name[CONSUMERS.len()..]);
-                records.consumer(&name, json(payload, "a consumer")?)?;
+                records.consumer(&name, Saved::read(payload)?)?;
                 *left -= 1;
             }
             Some(0) if (sequence, time, name.len() + headers.len() + payload.len()) == (0, 0, 0) => {

@@ -1,7 +1,7 @@
 //! Reads the files of a stream as nats-server 2.10 to 2.14 store them: the index, blocks and consumers.
 
 use super::consumers::{self, Pending, Saved};
-use super::input::{Input, Parsed, Stop, json, require};
+use super::input::{Input, Parsed, Stop, require};
 use super::records::Records;
 use crate::consumer::progress::Pair;
 use crate::time::Time;
@@ -89,7 +89,7 @@ impl FileStore {
         }
         match path.split('/').collect::<Vec<&str>>()[..] {
             ["meta.inf"] => {
-                let config: Value = json(input.bytes(left)?, "the configuration")?;
+                let config: Value = consumers::read_config(input.bytes(left)?, 0)?;
                 self.name = config["name"].as_str().map(str::to_owned);
                 self.replaces =
                     config["max_msgs_per_subject"].as_i64() > Some(0) || config["allow_rollup_hdrs"] == true;
@@ -103,7 +103,7 @@ impl FileStore {
                 require(false, "the snapshot is from nats-server 2.9 or older: take it with 2.10 or later")?;
             }
             ["obs", _, "meta.inf"] => {
-                let config = json(input.bytes(left)?, "the configuration")?;
+                let config = consumers::read_config(input.bytes(left)?, 0)?;
                 require(self.consumer.replace(config).is_none(), "the previous consumer has no state")?;
             }
             ["obs", name, "o.dat"] => {
@@ -219,6 +219,8 @@ impl FileStore {
 fn read_bitmaps(input: &mut Input<'_>) -> Parsed<BTreeMap<u64, Vec<u8>>> {
     require(input.bytes(2)? == [22, 2], "a set of removed messages has an unknown format")?;
     let (nodes, _members) = (input.fixed(4)?, input.fixed(4)?);
+    // Otherwise each frame that arrives would have all earlier nodes read again.
+    Input(input.0).bytes(nodes * (8 + BITMAP_BYTES + 2))?;
     let node = |_| {
         let (base, bitmap, _height) = (input.fixed(8)?, input.bytes(BITMAP_BYTES)?, input.fixed(2)?);
         Ok((base, bitmap.to_vec()))

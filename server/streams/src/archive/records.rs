@@ -8,9 +8,9 @@ use crate::consumer::state::Definition;
 use crate::index::duplicates::Duplicates;
 use crate::index::sequences::Sequences;
 use crate::machine::command::{Birth, Message, Position};
-use crate::machine::flags_and_ttl;
 use crate::machine::snapshot::{ITEMS_MAX, NUMBER_MAX, Record};
 use crate::machine::state::Counters;
+use crate::machine::{SCHEDULES, flags_and_ttl};
 use crate::store::frame;
 use crate::time::Time;
 use ringbolt_protocol::headers;
@@ -77,10 +77,17 @@ impl Records {
     }
 
     pub(super) fn begin(&mut self, mut state: State) {
-        if let Some(Lineage { created, positions }) = state.ringbolt.take() {
+        if let Some(Lineage { created, mut positions }) = state.ringbolt.take() {
             let birth = Birth { created, ..self.birth.clone() };
             frame::append(&Record::Begin { name: &self.config.name, birth }, &mut self.out);
-            self.counters.positions = positions;
+            // Nothing would ever remove other keys.
+            let keys = self.config.origins().map(|origin| origin.key());
+            self.counters.positions = keys.filter_map(|key| positions.remove_entry(&key)).collect();
+            if self.config.allow_msg_schedules {
+                self.counters
+                    .positions
+                    .insert(SCHEDULES.to_owned(), positions.remove(SCHEDULES).unwrap_or_default());
+            }
         }
         self.state = state;
     }
@@ -194,6 +201,12 @@ impl Records {
         }
         if let Some(mirror) = self.config.mirror.as_ref().filter(|_| self.counters.last > 0) {
             self.advance(mirror.key(), self.counters.last);
+        }
+        if self.config.allow_msg_schedules {
+            // nats-server does not save how far schedules have fired, but each firing stored a message.
+            let Counters { last: sequence, last_time: time, .. } = self.counters;
+            let fired_to = Position { created: sequence.saturating_add(1), sequence, time };
+            self.counters.positions.entry(SCHEDULES.to_owned()).or_insert(fired_to);
         }
         let (counters, messages) = (self.counters.clone(), self.present.count());
         frame::append(&Record::State { config: "", counters, messages, ids: usize::MAX }, &mut self.out);

@@ -62,6 +62,11 @@ impl Consumer {
         let message = match origin.messages.read(sequence, false) {
             Ok(message) => message,
             Err(Unread::Cold) => return MILLISECOND,
+            // It was removed after the filter had changed.
+            Err(Unread::Absent) => {
+                self.has_moved |= self.progress.settle(sequence);
+                return 0;
+            }
             Err(_) => return 60 * SECOND,
         };
         // In a copy of the dead-letter stream, each failure would otherwise cause another.

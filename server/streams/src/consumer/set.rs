@@ -167,9 +167,11 @@ impl Consumers {
     }
 
     /// Whether one of them has yet to acknowledge a message.
-    pub fn need(&self, entry: Entry, messages: &Messages, budget: &mut Budget) -> bool {
+    /// It asks either the consumers that feed mirrors and sources, or the others.
+    pub fn need(&self, entry: Entry, copiers: bool, messages: &Messages, budget: &mut Budget) -> bool {
         let needs = |consumer: &Consumer| {
-            consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence)
+            consumer.config.is_copier() == copiers
+                && (consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence))
         };
         self.matching(messages.subject(entry), budget).any(|key| needs(&self.all[key]))
     }

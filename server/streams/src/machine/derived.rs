@@ -10,7 +10,8 @@ use crate::filter::Filter;
 use crate::schedule;
 use std::task::{Poll, ready};
 
-const SCHEDULES: &str = " schedules";
+/// The key of [`Machine::fired_to`] among the positions.
+pub const SCHEDULES: &str = " schedules";
 
 impl Machine {
     /// Like [`Machine::accept`], for a message that the stream cannot republish from its command.

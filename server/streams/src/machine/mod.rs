@@ -15,4 +15,5 @@ mod retention;
 pub mod snapshot;
 pub mod state;
 
+pub use derived::SCHEDULES;
 pub use publish::{Screened, flags_and_ttl};

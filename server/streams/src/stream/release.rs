@@ -204,15 +204,17 @@ impl Releases {
 
     fn examine(&mut self, entry: Entry, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) {
         let was_held = self.held.remove(entry.sequence);
-        if machine.consumers.need(entry, &machine.messages, budget) {
+        if machine.consumers.need(entry, false, &machine.messages, budget) {
             return;
         }
+        let is_sourced =
+            machine.consumers.copiers > 0 && machine.consumers.need(entry, true, &machine.messages, budget);
         let subject = machine.messages.subject(entry);
         let needs = |copier: &Copier| {
             budget.charge(copier.filter.steps(subject));
             entry.sequence >= copier.stored.end && copier.filter.matches(subject)
         };
-        if !self.copiers.values().any(needs) {
+        if !is_sourced && !self.copiers.values().any(needs) {
             unneeded.push(entry.sequence);
         } else if machine.config.retention == Retention::WorkQueue {
             self.held.insert(entry.sequence);

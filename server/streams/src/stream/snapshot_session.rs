@@ -186,6 +186,7 @@ impl SnapshotSession {
             {
                 return Poll::Pending;
             }
+            Phase::State(_) if machine.is_storing_batch() => return Poll::Pending,
             Phase::State(_) => self.write_state(machine),
             Phase::Messages | Phase::Done => return self.write_message(machine),
         }
@@ -211,6 +212,9 @@ impl SnapshotSession {
             self.missing > 0 && (machine.config.max_msgs_per_subject > 0 || machine.config.allow_rollup_hdrs);
         let next = ready!(machine.messages.at_least(self.left.start)).map(|entry| entry.sequence);
         let Some(sequence) = next.filter(|&next| next < self.left.end || follows) else {
+            if follows && machine.is_storing_batch() {
+                return Poll::Pending;
+            }
             entries::write_file("", 0, b"", self.plain.tail());
             self.phase = Phase::Done;
             return Poll::Ready(Ok(()));

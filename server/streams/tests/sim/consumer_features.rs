@@ -240,3 +240,32 @@ fn a_flood_of_calls_and_a_full_disk_are_announced() {
     while world.publish("S.a", "", &"x".repeat(3000)) < 10_000 {}
     assert!(!world.take("$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE").is_empty());
 }
+
+#[test]
+fn finished_jobs_leave_a_work_queue_with_their_sourcing_consumer() {
+    let mut world = World::with(json!({ "retention": "workqueue" }));
+    world.consume("S", json!({}));
+    let config = json!({ "name": "M", "deliver_subject": "copy", "direct": true, "sourcing": true });
+    world.must("CONSUMER.CREATE.S.M", json!({ "stream_name": "S", "config": config }));
+    world.fill("S", 2, 1);
+    let job = world.pull("S", 1).remove(0);
+    world.ask(&job.reply, "", "");
+    world.crash();
+    assert_eq!(world.sequences("S"), [1, 2]);
+    world.must("CONSUMER.DELETE.S.M", json!({}));
+    assert_eq!(world.sequences("S"), [2]);
+}
+
+#[test]
+fn a_dead_letter_whose_message_is_gone_is_given_up() {
+    let mut world = World::with(json!({}));
+    let config =
+        |filter| json!({ "filter_subject": filter, "metadata": { "ringbolt.dead_letters": "true" } });
+    world.consume("S", config("S.a"));
+    world.publish("S.a", "", "");
+    let job = world.pull("S", 1).remove(0);
+    world.consume("S", config("S.b"));
+    world.must("STREAM.MSG.DELETE.S", json!({ "seq": 1 }));
+    world.ask(&job.reply, "", "+TERM");
+    assert_eq!(world.consumer("S")["num_ack_pending"], 0);
+}

@@ -239,3 +239,15 @@ fn fuzzed_headers_and_replies_leave_a_state_that_recovery_reproduces() {
         world.check();
     }
 }
+
+#[test]
+fn a_counter_adds_up_the_subjects_that_a_transform_merges() {
+    let mut world = World::with(json!({ "allow_msg_counter": true }));
+    let transform = json!({ "src": "S.*.*", "dest": "A.{{ wildcard(1) }}" });
+    let source = json!({ "name": "S", "subject_transforms": [transform] });
+    world.create("A", json!({ "allow_msg_counter": true, "sources": [source] }));
+    world.publish("S.hits.east", "Nats-Incr: 3", "");
+    world.publish("S.hits.west", "Nats-Incr: 4", "");
+    world.pass(SECOND);
+    assert_eq!(world.contents("A")[&2].1, r#"{"val":"7"}"#);
+}

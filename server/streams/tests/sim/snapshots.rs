@@ -1,5 +1,6 @@
 //! `STREAM.SNAPSHOT` and `STREAM.RESTORE` with changing streams, stalled clients, crashes and damaged input.
 
+use crate::publishing::{batch_headers, schedule_headers};
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::{AccountLimits, Reach};
 use ringbolt_testkit::seeds;
@@ -156,7 +157,7 @@ fn fuzzed_snapshots_are_restored_or_leave_nothing() {
         let (mut world, version, is_deep) = (empty(seed), seed as usize / 2 % 2, seed % 2 == 1);
         let mut data = originals[version].clone();
         if is_deep {
-            minlz::Reader::new(&std::mem::take(&mut data)[..]).read_to_end(&mut data).expect("S2");
+            data = unpacked(&data);
         }
         let places: Vec<usize> = (0..data.len()).filter(|&at| data[at] != 0).collect();
         let (at, dice) = (world.dice.pick(&places), &mut world.dice);
@@ -167,8 +168,7 @@ fn fuzzed_snapshots_are_restored_or_leave_nothing() {
             _ => data[at] ^= 1 << dice.below(8),
         }
         if is_deep {
-            let (plain, mut writer) = (std::mem::take(&mut data), minlz::Writer::new(&mut data));
-            writer.write_all(&plain).and_then(|()| writer.flush()).expect("a vector");
+            data = packed(&data);
         }
         let answer = world.restore_snapshot(&(request.clone(), data));
         world.crash();
@@ -180,4 +180,80 @@ fn fuzzed_snapshots_are_restored_or_leave_nothing() {
             assert_eq!((&answer["error"]["err_code"], world.state("T")), (&json!(10062), Value::Null));
         }
     }
+}
+
+fn unpacked(data: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::new();
+    minlz::Reader::new(data).read_to_end(&mut plain).expect("S2");
+    plain
+}
+
+fn packed(plain: &[u8]) -> Vec<u8> {
+    let mut writer = minlz::Writer::new(Vec::new());
+    writer.write_all(plain).and_then(|()| writer.flush()).expect("a vector");
+    writer.get_ref().clone()
+}
+
+fn find(data: &[u8], text: &str) -> Option<usize> {
+    data.windows(text.len()).position(|part| part == text.as_bytes())
+}
+
+#[test]
+fn a_snapshot_has_all_of_an_atomic_batch_or_none() {
+    for seed in 0..8 {
+        let mut world = World::new(seed).having(json!({ "allow_atomic": true, "storage": "memory" }));
+        world.turn_steps = 150 + 20 * seed as i64;
+        world.call("STREAM.SNAPSHOT.S", json!({ "deliver_subject": "snapshot" }));
+        for id in 0..30 {
+            (1..=30).for_each(|n| _ = world.send("S.a", &batch_headers(id, n, 30), ""));
+            // The snapshot waits for this message, and the next batch begins in the same turn.
+            world.send("S.single", "", "");
+            world.steps(1);
+        }
+        let snapshot = (json!({ "config": { "name": "S" } }), world.finish_snapshot());
+        let count = empty(0).restore_snapshot(&snapshot)["state"]["messages"].as_u64();
+        assert!(matches!(count.map(|count| count % 31), Some(0 | 30)), "seed {seed}: {count:?}");
+    }
+}
+
+#[test]
+fn a_restored_schedule_does_not_repeat_its_last_firing() {
+    let mut world = World::with(json!({ "allow_msg_schedules": true }));
+    world.publish("S.plan", &schedule_headers("@every 1m", "S.out"), "");
+    world.pass(70 * SECOND);
+    let (request, data) = world.snapshot("S");
+    // A snapshot of nats-server lacks this member of the state.
+    let mut plain = unpacked(&data);
+    let member = find(&plain, "ringbolt").expect("the state has it");
+    plain[member] = b'_';
+    world.must("STREAM.DELETE.S", json!({}));
+    world.restore_snapshot(&(request, packed(&plain)));
+    world.pass(SECOND);
+    assert_eq!(world.sequences("S"), [1, 2]);
+    world.pass(60 * SECOND);
+    assert_eq!(world.sequences("S"), [1, 2, 3]);
+}
+
+#[test]
+fn an_abandoned_fast_batch_leaves_nothing_in_the_state() {
+    let mut world = World::with(json!({ "allow_batched": true }));
+    world.send_from("f.id.10.fail.1.0.$FI", "S.a", "Nats-Expected-Last-Sequence: 9", b"");
+    world.send_from("f.id.10.fail.2.1.$FI", "S.a", "Nats-Required-Api-Level: 99", b"");
+    world.settle();
+    assert!(find(&unpacked(&world.snapshot("S").1), r#""positions":{}"#).is_some());
+}
+
+#[test]
+fn a_huge_configuration_is_refused_before_it_is_parsed() {
+    let pair = json!({ "consumer_seq": 0, "stream_seq": 0 });
+    let state = json!({ "delivered": pair, "ack_floor": pair });
+    let consumer = json!({ "config": { "backoff": vec![0; 70_000] }, "state": state });
+    let mut plain = b"NATSARC1".to_vec();
+    for (name, content) in [("state.json", json!({ "consumer_count": 1 })), ("consumers/C", consumer)] {
+        let text = content.to_string();
+        plain = postcard::to_extend(&[name.len(), 0, 0, 0, text.len()], plain).expect("a vector");
+        plain.extend([name, &text].concat().bytes());
+    }
+    let answer = empty(0).restore_snapshot(&(json!({ "config": { "name": "S" } }), packed(&plain)));
+    assert_eq!(answer["error"]["description"], "restore failed: a configuration is too large");
 }

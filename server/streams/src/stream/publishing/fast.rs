@@ -166,7 +166,9 @@ impl Stream {
             Control::read(incoming.reply).ok_or(Error::new(10206, "batch publish pattern is invalid"))?;
         let own = self.publishing();
         if !incoming.headers.is_empty() && incoming.is_too_new() {
-            own.tokens.remove(control.id).and_then(|token| own.fast.remove(&token));
+            if let Some(&token) = own.tokens.get(control.id) {
+                self.close_fast(token, turn);
+            }
             return Err(Error::new(10185, "JetStream minimum api level required"));
         }
         if let Some(&token) = own.tokens.get(control.id) {
@@ -248,7 +250,9 @@ impl Stream {
         let own = self.publishing();
         let batch = own.fast.remove(&token).expect("the batch is open");
         own.tokens.remove(&batch.id);
-        if self.machine.has_stopped(token) && self.is_serving() && !self.is_read_only && !self.is_full {
+        // A message that is still in the log may yet stop the batch.
+        let may_stop = batch.pending > 0 || self.machine.has_stopped(token);
+        if may_stop && self.is_serving() && !self.is_read_only && !self.is_full {
             self.log.propose(turn.clock.unix, &Command::ForgetBatch(token), Waiter::Nobody);
         }
         batch
