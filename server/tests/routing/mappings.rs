@@ -235,7 +235,7 @@ fn replicas_agree_on_a_random_subject() {
     (0..5).for_each(|_| {
         _ = await_some("an acknowledgement", || {
             client.request("old", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
-        })
+        });
     });
     let [first, second] = [nodes[0], nodes[1]].map(|node| {
         move_leader(&mut client, "S", node);
