@@ -13,6 +13,7 @@ mod large_fan_out;
 mod links;
 pub mod mappings;
 pub mod mesh_input;
+mod pending_traces;
 mod publish;
 pub mod rate_limit_buckets;
 mod registry;
@@ -40,6 +41,7 @@ use crate::metrics::{Counter, Counters};
 use crate::monitoring::incidents::{self, SlowConsumerCause};
 use crate::monitoring::sampling::SubjectTraffic;
 use fan_out_queue::FanOutQueue;
+use pending_traces::Reports;
 use rate_limit_buckets::Buckets;
 use registry::state::Registry;
 use requests::Requests;
@@ -49,7 +51,6 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use stream_hooks::StreamHooks;
-use tracing::reports::Reports;
 
 /// Limit on protocol replies, over all connections, that wait for other shards.
 pub const PENDING_REPLIES_MAX: usize = 1 << 16;

@@ -54,7 +54,10 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
                 && context.is_let_be(key) => {}
             // An empty key must be an error, not a store in the clear.
             key if KEY.contains(&key) => {
-                context.text(&entry.node).into_iter().for_each(|text| context.set("streams_key", text, entry));
+                context
+                    .text(&entry.node)
+                    .into_iter()
+                    .for_each(|text| context.set("streams_key", text, entry));
             }
             "prev_key" | "prev_ek" | "prev_encryption_key" => context.text_to("streams_previous_key", entry),
             "cipher" => cipher(entry, entries, context),

@@ -192,8 +192,7 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
     let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, &setup.options, backend));
     let built = with_fallback(backend, setup.options.may_fall_back, build).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
-        let huge = memory.0 == RegionBacking::HugePages;
-        shard.counters_mut().set(Counter::MemoryHugePages, u64::from(huge));
+        shard.counters_mut().set(Counter::MemoryHugePages, u64::from(memory.0 == RegionBacking::HugePages));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
         let ShardListeners { of_clients, of_links, sockets } = setup.listeners;
         let unix = of_clients.iter().position(|listener| listener.kind.transport == Transport::Unix);

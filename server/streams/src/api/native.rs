@@ -1,8 +1,7 @@
 //! Native stream requests as the bodies of API requests. The engine reads them as they are. JSON is written
 //! only for other receivers of the request, such as a subscriber or a nats-server hub.
 
-use super::requests::Define;
-use crate::config::consumer::{AckPolicy, DeliverPolicy};
+use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::{Discard, Retention, Storage, StreamConfig};
 use crate::json::without_empty;
 use crate::time::Time;
@@ -34,9 +33,10 @@ impl<'a> NativeBody<'a> {
             Operation::Create => without_empty(self.stream().to_json(), ""),
             Operation::Fetch => {
                 let [batch, max_bytes, expires] = self.limits();
-                json!({ "batch": batch.max(1), "max_bytes": max_bytes, "expires": expires, "no_wait": expires == 0 })
+                let (batch, no_wait) = (batch.max(1), expires == 0);
+                json!({ "batch": batch, "max_bytes": max_bytes, "expires": expires, "no_wait": no_wait })
             }
-            _ => json!({ "stream_name": self.0.stream, "config": self.consumer().config.to_json() }),
+            _ => json!({ "stream_name": self.0.stream, "config": self.consumer().to_json() }),
         }
     }
 
@@ -58,10 +58,9 @@ impl<'a> NativeBody<'a> {
         config
     }
 
-    pub(crate) fn consumer(self) -> Box<Define> {
-        let (request, mut define) = (self.0, Box::<Define>::default());
-        define.stream_name = request.stream.to_owned();
-        let (config, is_watch) = (&mut define.config, request.operation == Operation::Watch);
+    pub(crate) fn consumer(self) -> ConsumerConfig {
+        let (request, mut config) = (self.0, ConsumerConfig::default());
+        let is_watch = request.operation == Operation::Watch;
         if request.operation == Operation::Consume {
             (config.durable_name, config.ack_policy) = (request.consumer.to_owned(), AckPolicy::Explicit);
             [config.max_ack_pending, _, config.ack_wait] = self.limits();
@@ -80,7 +79,7 @@ impl<'a> NativeBody<'a> {
             (_, _, 1..) => DeliverPolicy::ByStartSequence,
             _ => DeliverPolicy::All,
         };
-        define
+        config
     }
 }
 
@@ -113,8 +112,8 @@ mod tests {
                     assert_eq!(parse(text.as_bytes(), true), Ok(read.stream()));
                 } else {
                     assert_eq!(
-                        parse(text.as_bytes(), true).map(|own: Define| own.config),
-                        Ok(read.consumer().config)
+                        parse(body.to_json()["config"].to_string().as_bytes(), true),
+                        Ok(read.consumer())
                     );
                 }
             }

@@ -96,7 +96,7 @@ pub enum Action {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Define {
-    pub stream_name: String,
+    stream_name: String,
     pub config: ConsumerConfig,
     pub action: Action,
     pub pedantic: bool,
@@ -227,9 +227,14 @@ impl Call {
             Verb::Remove => Request::Remove(parse(text, strict)?),
             Verb::Snapshot => Request::Snapshot(parse(text, strict)?),
             Verb::Define | Verb::DefineDurable => {
-                let define =
-                    NativeBody::read(text).map_or_else(|| parse(text, strict), |body| Ok(body.consumer()));
-                let define = self.named(define?)?;
+                let define = self.named(match NativeBody::read(text) {
+                    Some(body) => Box::new(Define {
+                        stream_name: body.0.stream.to_owned(),
+                        config: body.consumer(),
+                        ..Define::default()
+                    }),
+                    None => parse(text, strict)?,
+                })?;
                 REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
                 Request::Define(define)
             }

@@ -1,92 +1,18 @@
 //! Collects the parts of a trace from all shards, and publishes them as one report in nats-server's format.
 
-use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::{INFO_STEPS, steps_of_text};
 use crate::bus::Bus;
-use crate::bus::fan_out::HOPS_MAX;
+use crate::bus::pending_traces::{MEMORY_DIVISOR, Reports};
 use crate::event::turn::Turn;
-use crate::limits::Limits;
-use crate::message::{Payload, Publication, parsed_prefix};
+use crate::message::{Payload, Publication};
 use crate::metrics::Counter;
 use crate::monitoring::traces::TracePart;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use serde_json::json;
-use std::collections::BTreeMap;
 
 /// The wait for a part, which a full mesh link may have dropped.
 const WAIT_NANOS: u64 = 5_000_000_000;
 const EXPIRED_PER_TICK: usize = 64;
-/// Unfinished reports may use this fraction of shard memory.
-const MEMORY_DIVISOR: usize = 32;
-/// Limit on the header lines that a report repeats.
-const HEADERS_MAX: usize = 256;
-/// Room for the members of a report other than the request and the events.
-const FRAME_BYTES: usize = 512;
-
-#[derive(Default, Debug)]
-pub struct Reports {
-    pending: BTreeMap<u64, Report>,
-    opened: u64,
-    pub bytes: usize,
-}
-
-#[derive(Default, Debug)]
-struct Report {
-    account: AccountId,
-    destination: String,
-    since: Nanos,
-    /// JSON text. The events are separated by commas.
-    request: String,
-    events: String,
-    hops: u32,
-    /// The missing parts by depth. A part can overtake the one that announces it.
-    missing: [i64; HOPS_MAX as usize + 3],
-    is_incomplete: bool,
-}
-
-impl Report {
-    fn bytes(&self) -> usize {
-        FRAME_BYTES + self.destination.len() + self.request.len() + self.events.len()
-    }
-}
-
-impl Reports {
-    /// Returns the number of a new report, or `None` if there is no memory for it.
-    pub(super) fn open(
-        &mut self,
-        destination: &str,
-        publication: &Publication<'_>,
-        limits: &Limits,
-        turn: &mut Turn<'_>,
-    ) -> Option<u64> {
-        if self.bytes > limits.memory_bytes_max / MEMORY_DIVISOR / 2 {
-            return None;
-        }
-        let block = String::from_utf8_lossy(parsed_prefix(publication.parts().0));
-        let mut header = BTreeMap::<_, Vec<_>>::new();
-        for (name, value) in block.lines().skip(1).take(HEADERS_MAX).filter_map(|line| line.split_once(':')) {
-            header.entry(name).or_default().push(value.trim());
-        }
-        turn.charge(INFO_STEPS + 8 * (header.len() + steps_of_text(block.len())));
-        let request = json!({ "header": header, "msgsize": publication.payload.bytes().len() }).to_string();
-        let mut report = Report {
-            account: publication.account,
-            destination: destination.into(),
-            since: turn.now,
-            request,
-            ..Report::default()
-        };
-        report.missing[0] = 1;
-        self.opened += 1;
-        self.bytes += report.bytes();
-        self.pending.insert(self.opened, report);
-        Some(self.opened)
-    }
-
-    pub fn check(&self) {
-        assert_eq!(self.bytes, self.pending.values().map(Report::bytes).sum::<usize>(), "memory of traces");
-    }
-}
 
 impl Bus {
     pub fn add_trace_part(&mut self, part: &TracePart<String>, turn: &mut Turn<'_>) {
