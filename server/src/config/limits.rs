@@ -80,8 +80,6 @@ impl Config {
                 .min(memory_bytes_max / 16 / CLOSED_BYTES_MAX),
             subscriptions_max: self.subscriptions_max,
             nats_pattern_tokens_max: self.nats_pattern_tokens_max,
-            nats_headers: self.security.nats_headers,
-            span_percent: self.security.otlp.as_ref().map_or(0, |otlp| otlp.percent),
             interned_subjects_max: self.interned_subjects_max,
             subjects_max: self.subjects_max.min((memory_bytes_max / 16 / SUBJECT_BYTES).max(1024)),
             payload_bytes_max: self.payload_bytes_max,

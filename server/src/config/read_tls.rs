@@ -32,6 +32,8 @@ impl Config {
             self.links.settings.leaf_remotes.iter().map(|remote| remote.account.clone()).collect();
         (self.access.is_audited, self.access.auth_plaintext) =
             (self.security.audit.is_some(), self.security.auth_plaintext);
+        self.access.nats_headers = self.security.nats_headers;
+        self.access.span_percent = self.security.otlp.as_ref().map_or(0, |otlp| otlp.percent);
         self.access.by_certificate = Transports {
             websocket: maps(Listener::WebSocket),
             plain: maps(Listener::Nats) || maps(Listener::Native),

@@ -36,8 +36,6 @@ pub fn small_limits(shards: usize) -> Limits {
         closed_connections_max: 8,
         subscriptions_max: 16,
         nats_pattern_tokens_max: 1 << 16,
-        nats_headers: true,
-        span_percent: 0,
         interned_subjects_max: 8,
         subjects_max: 32,
         payload_bytes_max: 4096,

@@ -233,7 +233,7 @@ fn replicas_agree_on_a_random_subject() {
     });
     let nodes = await_replicas(&mut client, "S", 3);
     (0..5).for_each(|_| {
-        _ = await_some("an acknowledgement", || {;
+        _ = await_some("an acknowledgement", || {
             client.request("old", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
         });
     });

@@ -47,7 +47,7 @@ impl Accounts {
         let mut accounts = Accounts {
             imports: Imports::new(&access.links, reply_key),
             mappings: Mappings::default(),
-            reads_trace_parents: limits.span_percent > 0,
+            reads_trace_parents: access.span_percent > 0,
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
             nothing: Rc::new(Permissions::nothing()),
             namespaces: Vec::new(),

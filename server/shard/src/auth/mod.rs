@@ -55,6 +55,10 @@ pub struct Access {
     pub is_audited: bool,
     /// Remote native clients may send secrets without TLS.
     pub auth_plaintext: bool,
+    /// NATS clients may send and receive headers.
+    pub nats_headers: bool,
+    /// The percentage of sampled traces for which spans are recorded.
+    pub span_percent: u8,
     given: IssuedIds,
 }
 
@@ -172,6 +176,8 @@ impl Default for Access {
             has_default_system_account: false,
             is_audited: false,
             auth_plaintext: false,
+            nats_headers: true,
+            span_percent: 0,
             given: IssuedIds { accounts: 1, users: 0 },
         }
     }

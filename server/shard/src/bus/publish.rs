@@ -334,7 +334,7 @@ impl Bus {
             read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
             publication.header_options = &read;
             turn.charge(steps_of_text(block.len()));
-            if !now && self.sinks.limits.span_percent > 0 {
+            if !now && self.accounts.access().span_percent > 0 {
                 self.record_arrival(subject, publication, turn);
             }
         }

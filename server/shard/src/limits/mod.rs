@@ -94,10 +94,6 @@ pub struct Limits {
     pub subscriptions_max: usize,
     /// Tokens in a NATS client's subscription pattern.
     pub nats_pattern_tokens_max: usize,
-    /// NATS clients may send and receive headers.
-    pub nats_headers: bool,
-    /// The percentage of sampled traces for which spans are recorded.
-    pub span_percent: u8,
     /// Interned subjects per connection.
     pub interned_subjects_max: usize,
     /// Subjects in a shard's cache.

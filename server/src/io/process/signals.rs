@@ -143,6 +143,8 @@ impl Supervisor<'_> {
             }
             reloaded.changed.access.succeed(&before)?;
             reloaded.changed.access.is_audited = before.is_audited;
+            reloaded.changed.access.nats_headers = before.nats_headers;
+            reloaded.changed.access.span_percent = before.span_percent;
             let mut limits = self.limits.borrow().clone();
             limits.take_over(&reloaded.changed.limits);
             match limits.fault() {

@@ -14,7 +14,7 @@ impl Bus {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> Option<Box<Span>> {
-        if !parent.is_within(self.limits().span_percent) || publication.header_options.is_trace {
+        if !parent.is_within(self.accounts.access().span_percent) || publication.header_options.is_trace {
             return None;
         }
         turn.charge(RETAIN_STEPS);
@@ -49,7 +49,7 @@ impl Bus {
     #[cold]
     #[inline(never)]
     pub fn record_arrival(&mut self, subject: &[u8], publication: Publication<'_>, turn: &mut Turn<'_>) {
-        if self.limits().span_percent > 0
+        if self.accounts.access().span_percent > 0
             && let Some(parent) = TraceParent::find(parsed_prefix(publication.parts().0))
             && let Some(namespace) = self.accounts.known_namespace(publication.account)
             && let Some(subject) = namespace.subjects.resolve_relaxed(subject)

@@ -87,7 +87,7 @@ impl NatsClient {
         if !self.finish_auth(auth_result, bus, turn) {
             return;
         }
-        self.options.headers &= bus.limits().nats_headers;
+        self.options.headers &= bus.accounts.access().nats_headers;
         let options = &self.options;
         let refusal = if !PROTOCOLS.contains(&options.protocol) {
             Some(CloseReason::ProtocolVersion)

@@ -40,7 +40,7 @@ impl NatsClient {
             go: "rust",
             host,
             port,
-            headers: bus.limits().nats_headers,
+            headers: bus.accounts.access().nats_headers,
             max_payload: self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max),
             client_id: self.sender.number,
             client_ip: self.sender.peer.map(|peer| peer.ip()),
