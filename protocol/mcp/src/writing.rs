@@ -75,7 +75,7 @@ impl Bus {
     /// Sends a task to the least loaded healthy agent that has a capability, and returns its reply.
     #[tool]
     async fn agent_call(&self, Parameters(call): Parameters<Call>) -> Outcome {
-        self.authorize("agent_call", &call.capability)?;
+        self.authorize("agent_call", &call.capability, &call.content)?;
         let nobody = "no healthy agent has this capability: see agents_find";
         self.ask(&format!("$REG.call.{}", call.capability), &call.content, call.seconds, nobody).await
     }
@@ -84,14 +84,14 @@ impl Bus {
     /// acknowledgement.
     #[tool]
     async fn request(&self, Parameters(request): Parameters<Request>) -> Outcome {
-        self.authorize("request", &request.subject)?;
+        self.authorize("request", &request.subject, &request.content)?;
         self.ask(&request.subject, &request.content, request.seconds, "the subject has no subscriber").await
     }
 
     /// Publishes a message. Success means that the server accepted it, not that a client received it.
     #[tool]
     async fn publish(&self, Parameters(message): Parameters<Outgoing>) -> Outcome {
-        self.authorize("publish", &message.subject)?;
+        self.authorize("publish", &message.subject, &message.content)?;
         // On a shared connection, a concurrent call could take the report of a refusal.
         let (headers, client) = (message.content.headers()?, self.connect().await?);
         client.send(message.content.to(&message.subject, &headers)).await?;
@@ -103,7 +103,11 @@ impl Bus {
     #[tool]
     async fn dead_letter_replay(&self, Parameters(Replay { id }): Parameters<Replay>) -> Outcome {
         let letter = self.letters(json!({ "id": id })).await?;
-        self.authorize("dead_letter_replay", letter["subject"].as_str().unwrap_or_default())?;
+        self.authorize(
+            "dead_letter_replay",
+            letter["subject"].as_str().unwrap_or_default(),
+            &Content::default(),
+        )?;
         match self.http("POST", "/dead-letters/replay", json!({ "id": id })).await?["count"].as_u64() {
             Some(1..) => Ok(Reply(json!({ "replayed": id }))),
             _ => Err(Problem(format!(
@@ -114,11 +118,11 @@ impl Bus {
 }
 
 impl Bus {
-    fn authorize(&self, tool: &str, subject: &str) -> Outcome<()> {
-        let verdict = self.allowed.check(tool, subject);
+    fn authorize(&self, tool: &str, subject: &str, content: &Content) -> Outcome<()> {
+        let verdict = self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers());
         let outcome = if verdict.is_ok() { "allowed" } else { "refused" };
         log(&format!("{} {outcome} {tool} {subject}", time(SystemTime::now())));
-        Ok(verdict?)
+        verdict.map(drop)
     }
 
     async fn ask(&self, subject: &str, content: &Content, seconds: Option<usize>, nobody: &str) -> Outcome {

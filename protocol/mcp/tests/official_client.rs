@@ -6,10 +6,11 @@ use std::process::Command;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-mcp");
 const GUIDE: &str = include_str!("../../../docs/guides/mcp.md");
 
-fn run(command: &mut Command) -> String {
+/// Returns standard output and standard error.
+fn run(command: &mut Command) -> [String; 2] {
     let output = command.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 #[test]
@@ -19,14 +20,16 @@ fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
     std::fs::write(&file, "\u{feff}0123456789abcdef0123456789abcdef\r\n").unwrap();
     let token = file.path().to_str().unwrap();
     let server = Server::start(&["--admin-token-file", token, "--send-stall-time-max=10m"]);
-    run(python.args(["tests/scenarios.py", PROGRAM, &server.nats, &server.native, &server.admin, token]));
+    let [_, log] =
+        run(python.args(["tests/scenarios.py", PROGRAM, &server.nats, &server.native, &server.admin, token]));
+    assert!(log.contains("refused publish notes.rollup"), "{log}");
 }
 
 #[test]
 fn example_prints_what_the_guide_shows() {
     let Some(mut python) = python() else { return };
     let server = Server::start(&["--shards=2"]);
-    let printed = run(python.args(["examples/agents.py", &server.nats]));
+    let [printed, _] = run(python.args(["examples/agents.py", &server.nats]));
     assert!(GUIDE.contains(&format!("```text\n{printed}```")), "{printed}");
 }
 
@@ -48,6 +51,6 @@ fn bad_flags_fail_at_the_start() {
 #[test]
 fn man_page_and_completions_are_generated() {
     for words in [&["man"][..], &["completions", "bash"]] {
-        assert!(run(Command::new(PROGRAM).args(words)).contains("replay"));
+        assert!(run(Command::new(PROGRAM).args(words))[0].contains("replay"));
     }
 }

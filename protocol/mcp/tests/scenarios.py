@@ -57,7 +57,7 @@ async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     await fails("not allowed", writer, "publish", subject="orders.eu")
     await fails("not allowed", writer, "request", subject="$JS.API.STREAM.DELETE.ORDERS")
     await fails("not allowed", writer, "agent_call", capability="deploy")
-    await fails("not allowed", writer, "publish", subject="notes.a", headers={"Nats-Rollup": "all"})
+    await fails("not allowed", writer, "publish", subject="notes.rollup", headers={"Nats-Rollup": "all"})
     await fails("wildcard", writer, "publish", subject="notes.*")
     await fails("unknown field", writer, "publish", subject="notes.a", paylod="x")
     await fails("must start with", reader, "messages_sample", subject="$REG.>")
