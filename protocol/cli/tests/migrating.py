@@ -25,6 +25,15 @@ STREAMS: dict[str, dict[str, Any]] = {
     "PURGED": {"subjects": ["purged.*"]},
     "SEALED": {"subjects": ["sealed.*"]},
     "EMPTY": {},
+    "INPUT": {"subjects": ["input.*"]},
+    "DRAINED": {"retention": "workqueue", "sources": [{"name": "INPUT"}]},
+    "FLUSHED": {
+        "storage": "memory",
+        "sources": [
+            {"name": "INPUT", "filter_subject": "input.a"},
+            {"name": "INPUT", "subject_transforms": [{"src": "input.c", "dest": "c"}]},
+        ],
+    },
     "FEED": {"retention": "interest"},
     "Z_FED": {"sources": [{"name": "FEED"}]},
     "Z_MIRROR": {"mirror": {"name": "ORDERS"}},
@@ -88,6 +97,32 @@ async def fill(client: Client) -> str:
     return messages[1].reply
 
 
+async def take(client: Client, stream: str, count: int) -> list[int]:
+    subscription = await client.jetstream(timeout=PATIENCE).pull_subscribe_bind("worker", stream)
+    messages = [(await subscription.fetch(1, PATIENCE))[0] for _ in range(count)]
+    for message in messages:
+        await message.ack_sync(PATIENCE)
+    return [message.metadata.sequence.stream for message in messages]
+
+
+async def drain(client: Client) -> None:
+    """Reach positions that the remaining messages do not show."""
+    streams = client.jetstream(timeout=PATIENCE)
+    for key in "abcabccc":
+        await streams.publish(f"input.{key}", b"")
+    lasts = {"deliver_policy": "last_per_subject", "filter_subject": "input.*"}
+    config = {"durable_name": "worker", "ack_policy": "explicit", **lasts}
+    await api(client, "CONSUMER.CREATE.INPUT.worker", stream_name="INPUT", config=config)
+    assert await take(client, "INPUT", 1) == [4]
+    for key in "aa":
+        await streams.publish(f"input.{key}", b"")
+    await streams.add_consumer("DRAINED", durable_name="worker", ack_wait=3600)
+    await take(client, "DRAINED", 10)
+    await await_messages(client, 8, "FLUSHED")
+    await streams.purge_stream("FLUSHED")
+    await await_messages(client, 0, "DRAINED")
+
+
 def migrate(status: int, words: str, *arguments: str) -> set[str]:
     """Return the streams that were copied."""
     done = subprocess.run(
@@ -103,6 +138,11 @@ async def use(client: Client, unacknowledged: str) -> None:
     assert (await streams.publish("purged.1", b"")).seq == 21
     assert (await streams.publish("orders.1", b"")).seq == 1021
     await await_messages(client, 22, "Z_MIRROR", "Z_SOURCE")
+    assert await take(client, "INPUT", 4) == [5, 8, 9, 10]
+    await streams.publish("input.c", b"new")
+    for name in ["DRAINED", "FLUSHED"]:
+        await await_messages(client, 1, name)
+        assert [message["data"] for message in (await contents(client, name))[1:]] == ["bmV3"]
     await streams.publish("FEED", b"")
     await await_messages(client, 1, "Z_FED")
     await await_messages(client, 0, "FEED")
@@ -120,6 +160,7 @@ async def scenario(address: str) -> None:
     source = await nats.connect(address, user="app", password="p@ss")
     target, both = await nats.connect(TARGET), [url, TARGET, *FLAGS]
     unacknowledged = await fill(source)
+    await drain(source)
     migrate(3, "authorization", address, TARGET)
     migrate(2, "must be a ringbolt server", TARGET, url, "--replace")
     migrate(5, "no stream", *both, "--stream", "TYPO")
@@ -128,7 +169,7 @@ async def scenario(address: str) -> None:
     # An interrupted run leaves complete streams and an unfinished one.
     assert migrate(0, "", *both, "--stream", "JOBS") == {"JOBS"}
     await api(target, "STREAM.RESTORE.ORDERS", config={"name": "ORDERS"})
-    assert migrate(0, "Streams verified: 13", *both) == names - {"JOBS"}
+    assert migrate(0, "Streams verified: 16", *both) == names - {"JOBS"}
 
     await source.jetstream(timeout=PATIENCE).publish("orders.0", b"late")
     await await_messages(source, 21, "Z_MIRROR", "Z_SOURCE")

@@ -16,7 +16,7 @@ pub struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
-    /// `info` has the stream's `config` and `state`.
+    /// `info` has the stream's `config`, `state` and `positions`.
     pub async fn begin(
         target: &'a Server,
         name: &str,
@@ -25,6 +25,7 @@ impl<'a> Restore<'a> {
         out: Output,
     ) -> Result<Self> {
         let mut request = json!({ "config": info["config"], "state": info["state"] });
+        request["state"]["positions"] = info["positions"].clone();
         if let (Some(replicas), Some(config)) = (replicas, request["config"].as_object_mut()) {
             config.insert("num_replicas".to_owned(), replicas.into());
             config.remove("placement");
@@ -51,10 +52,18 @@ impl<'a> Restore<'a> {
     }
 }
 
-pub async fn copy([source, target]: &[Server; 2], name: &str, replicas: Option<u8>, out: Output) -> Result {
+pub async fn copy(
+    [source, target]: &[Server; 2],
+    name: &str,
+    positions: Value,
+    replicas: Option<u8>,
+    out: Output,
+) -> Result {
     let inbox = source.client.new_inbox();
     let mut chunks = source.client.subscribe(inbox.clone()).await.map_err(|error| source.failure(error))?;
-    let info = source.api(&format!("STREAM.SNAPSHOT.{name}"), json!({ "deliver_subject": inbox })).await?;
+    let mut info =
+        source.api(&format!("STREAM.SNAPSHOT.{name}"), json!({ "deliver_subject": inbox })).await?;
+    info["positions"] = positions;
     let restore = Restore::begin(target, name, &info, replicas, out).await?;
     loop {
         let next = tokio::time::timeout(source.client.timeout().unwrap_or_default(), chunks.next()).await;

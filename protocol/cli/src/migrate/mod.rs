@@ -4,6 +4,7 @@
 mod archive;
 mod copy;
 mod login;
+mod positions;
 mod progress;
 mod server;
 mod verify;
@@ -170,14 +171,15 @@ impl Migrate {
 
     async fn copy_and_verify(&self, servers: &[Server; 2], name: &str, out: Output) -> Compared<Verified> {
         let [source, _] = servers;
-        let info = source.info(name).await?;
+        let mut info = source.info(name).await?;
+        info["positions"] = positions::read(source, name, &info).await?;
         let is_unsaved = |consumer: &Value| is_durable(consumer) && consumer["config"]["mem_storage"] == true;
         let is_in_memory =
             info["config"]["storage"] == "memory" || source.consumers(name).await?.values().any(is_unsaved);
         if is_in_memory && !source.client.is_server_compatible(2, 15, 0) {
             archive::copy(servers, name, &info, self.replicas, out).await?;
         } else {
-            copy::copy(servers, name, self.replicas, out).await?;
+            copy::copy(servers, name, info["positions"].take(), self.replicas, out).await?;
         }
         verify(servers, name, self.start(), out).await
     }

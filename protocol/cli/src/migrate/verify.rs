@@ -1,5 +1,6 @@
 //! Compares a stream on both servers, message by message. It shares no code with snapshots and restores.
 
+use super::positions::{copied_to, items, status};
 use super::progress::Progress;
 use super::server::{Server, Stored, number};
 use crate::failure::Failure;
@@ -18,6 +19,7 @@ const IN_FLIGHT_BYTES: usize = 32 << 20;
 const RANGES_MAX: u64 = 4096;
 /// The servers do not remove an expired message at the same moment.
 const EXPIRY_SKEW: Duration = Duration::from_secs(3);
+const SOURCES_START: Duration = Duration::from_secs(2);
 const CLOCK_SKEW_SECONDS: i64 = 60;
 
 pub enum Stop {
@@ -64,12 +66,13 @@ pub fn copier_of(consumer: &Value) -> Option<&str> {
 /// Compares the state, the consumers, and the messages from sequence `start` or the last one on.
 pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) -> Compared<Verified> {
     let [source, target] = servers;
-    let (theirs, ours) = tokio::try_join!(source.info(name), target.info(name))?;
+    let (theirs, ours) = tokio::try_join!(source.info(name), started(target, name))?;
     if theirs.is_null() {
         return Err(source.failure("the stream was deleted").into());
     }
     let settings = ["name", "subjects", "retention", "storage", "max_age", "max_msgs", "max_bytes", "sealed"];
     settings.iter().try_for_each(|key| same(key, &theirs["config"][key], &ours["config"][key]))?;
+    same_positions(source, &theirs, &ours).await?;
     let comparison = Comparison {
         servers,
         name,
@@ -103,6 +106,39 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
     }
     let consumers = comparison.consumers().await?;
     Ok(Verified { messages: comparison.progress.done.get(), consumers, last })
+}
+
+/// A stream's info, which shows its positions only once it has asked its origins.
+async fn started(target: &Server, name: &str) -> Result<Value, Failure> {
+    let began = Instant::now();
+    let is_new = |own: &Value| own["active"] == -1 && own["seq"].is_null() && own["error"].is_null();
+    loop {
+        let info = target.info(name).await?;
+        if !items(&info["sources"]).any(is_new) || began.elapsed() > SOURCES_START {
+            return Ok(info);
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// A copy that is behind in an origin may be equal now, but would then store old messages again.
+async fn same_positions(source: &Server, theirs: &Value, ours: &Value) -> Compared {
+    let state = &theirs["state"];
+    for origin in items(&theirs["config"]["sources"]).filter(|_| theirs["config"]["sealed"] != true) {
+        let (name, reached) = (&origin["name"], status(ours, origin).map_or(0, |own| number(&own["seq"])));
+        match copied_to(source, theirs, origin).await? {
+            Some(wanted) if reached >= wanted => {}
+            Some(wanted) => same(&format!("the position in {name}"), &wanted.into(), &reached.into())?,
+            // The last message from this origin is still there, and its header gave the position.
+            None if state["messages"] == state["last_seq"] => {}
+            None if reached > 0 && number(&state["num_deleted"]) == 0 => {}
+            None => {
+                let why = format!("the position in {name} is unknown, so removed messages may return");
+                return Err(source.failure(format!("{why}: let it catch up, or upgrade to 2.15")).into());
+            }
+        }
+    }
+    Ok(())
 }
 
 fn same(what: &str, source: &Value, target: &Value) -> Compared {

@@ -1,6 +1,7 @@
 //! `STREAM.RESTORE` as ordinary changes of the catalogue. A create makes the stream with a marker, and the
 //! stream itself later asks for the update that removes the marker, or for its deletion.
 
+use crate::config::positions::Positions;
 use crate::config::stream::{RESTORING_KEY, StreamConfig};
 use crate::error::{BAD_REQUEST, Error, Result, refuse};
 use crate::json;
@@ -34,6 +35,8 @@ pub struct Marker {
     pub id: String,
     /// The first and the last sequence according to the request.
     pub sequences: [u64; 2],
+    #[serde(default)]
+    pub positions: Positions,
     deferred: [Value; DEFERRED.len()],
 }
 
@@ -61,7 +64,10 @@ pub fn marked_config(body: &[u8], stream: &str, id: String, settings: &Settings)
     config.normalise(settings)?;
     let mut config = config.to_json();
     let sequences = ["first_seq", "last_seq"].map(|name| state[name].as_u64().unwrap_or(0));
-    let marker = Marker { id, sequences, deferred: DEFERRED.map(|name| config[name].take()) };
+    let positions = Option::<Positions>::deserialize(&state["positions"])
+        .map_err(|why| Error::new(10003, format!("invalid positions: {why}")))?
+        .unwrap_or_default();
+    let marker = Marker { id, sequences, positions, deferred: DEFERRED.map(|name| config[name].take()) };
     config["metadata"][RESTORING_KEY] = json!(marker).to_string().into();
     Ok(config.to_string().into_bytes())
 }

@@ -2,6 +2,7 @@
 
 use super::consumers::Saved;
 use super::input::{Parsed, Stop, require};
+use crate::config::positions::Positions;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::Definition;
@@ -41,6 +42,7 @@ pub struct Records {
     birth: Birth,
     unix: u64,
     pub(super) state: State,
+    pub supplied: Positions,
     counters: Counters,
     /// An import wants the consumers last, so they wait here.
     consumers: VecDeque<Saved>,
@@ -62,6 +64,7 @@ impl Records {
             birth,
             unix,
             state,
+            supplied: Positions::default(),
             counters,
             consumers,
             consumer_bytes: 0,
@@ -173,8 +176,10 @@ impl Records {
         if !std::mem::replace(&mut self.is_defined, true) {
             let (config, start) =
                 (serde_json::json!(saved.config).to_string(), delivered.stream_seq.saturating_add(1));
-            // `last_per_subject` skips older messages only if it has not begun.
-            let end = if delivered.consumer_seq == 0 { last.saturating_add(1) } else { 1 };
+            // Without a known end, `last_per_subject` skips older messages only if it has not begun.
+            let guess = if delivered.consumer_seq == 0 { u64::MAX } else { 1 };
+            let end = saved.config["name"].as_str().and_then(|name| self.supplied.consumers.get(name));
+            let end = end.copied().unwrap_or(guess).clamp(1, last.saturating_add(1));
             frame::append(
                 &Record::Consumer(Definition { config, created: self.unix, start, end }),
                 &mut self.out,
@@ -198,6 +203,12 @@ impl Records {
         if last > self.counters.last {
             (self.counters.last, self.counters.last_id) = (last, Vec::new());
             self.counters.last_time = self.state.last_ts.0.max(self.counters.last_time);
+        }
+        for (source, &sequence) in self.config.sources.iter().zip(&self.supplied.sources) {
+            let position = self.counters.positions.entry(source.key()).or_default();
+            if position.created == 0 {
+                position.sequence = position.sequence.max(sequence);
+            }
         }
         if let Some(mirror) = self.config.mirror.as_ref().filter(|_| self.counters.last > 0) {
             self.advance(mirror.key(), self.counters.last);

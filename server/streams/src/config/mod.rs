@@ -2,6 +2,7 @@
 
 pub mod consumer;
 pub mod consumer_options;
+pub mod positions;
 pub mod shared;
 pub mod source;
 pub mod stream;

@@ -39,7 +39,8 @@ impl RestoreSession {
     pub fn new(machine: &Machine, turn: &Turn<'_>) -> Option<Box<RestoreSession>> {
         let marker @ Marker { sequences: [first_seq, last_seq], .. } = Marker::of(&machine.config)?;
         let state = State { first_seq, last_seq, ..State::default() };
-        let records = Records::new(machine.config.clone(), machine.birth.clone(), state, turn.clock.unix);
+        let mut records = Records::new(machine.config.clone(), machine.birth.clone(), state, turn.clock.unix);
+        records.supplied.clone_from(&marker.positions);
         let decoder = (machine.counters.last == 0).then(|| Decoder::new(records));
         Some(Box::new(RestoreSession {
             marker,
