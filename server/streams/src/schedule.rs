@@ -167,10 +167,14 @@ pub fn cancelled(block: &[u8]) -> Option<&str> {
     header(block, "Nats-Scheduler")
 }
 
+pub fn bad_scheduler() -> Error {
+    Error::new(10212, "message schedules invalid scheduler")
+}
+
 /// A publisher may use the headers of a produced message only to cancel a schedule on another subject.
 pub fn check_cancellation(subject: &str, block: &[u8]) -> Result<()> {
     let is_attempted = header(block, "Nats-Schedule-Next").or(header(block, "Nats-Scheduler")).is_some();
-    Error::new(10212, "message schedules invalid scheduler")
+    bad_scheduler()
         .when(is_attempted && !cancelled(block).is_some_and(|other| other != subject && is_subject(other)))
 }
 

@@ -2,7 +2,7 @@
 
 use super::released_data::{assert_recorded_answers, assert_work_resumes, command_in, start, unpack};
 use super::snapshots::{describe, populate};
-use super::wire::{Nats, Store, ours};
+use super::wire::{INBOX, Nats, Store, ours};
 use crate::harness::server::await_some;
 use std::fs;
 use std::path::Path;
@@ -90,4 +90,34 @@ fn an_erased_message_leaves_the_files_of_a_running_server() {
     await_absence(&store.0.path().join("store"), "confidential");
     drop(server);
     assert_run(store.0.path(), "streams check store", true, "streams: 1");
+}
+
+#[test]
+fn an_erased_id_leaves_the_files_and_can_still_be_expected() {
+    let store = Store::on_disk();
+    let server = store.start(ours(1), "");
+    let mut client = Nats::connect(&server, "");
+    client.api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    client.publish("S", INBOX, &["Nats-Msg-Id: confidential"], "");
+    client.message(INBOX);
+    client.publish("S", INBOX, &["Nats-Expected-Last-Msg-Id: other"], "");
+    assert_eq!(client.message(INBOX).json()["error"]["description"], "wrong last msg ID: confidential");
+    assert_eq!(client.api("STREAM.MSG.DELETE.S", r#"{"seq":1}"#)["success"], true);
+    await_absence(&store.0.path().join("store"), "confidential");
+    for (id, sequence) in [("other", 0), ("confidential", 2)] {
+        client.publish("S", INBOX, &[&format!("Nats-Expected-Last-Msg-Id: {id}")], "");
+        assert_eq!(client.message(INBOX).json()["seq"], sequence);
+    }
+}
+
+#[test]
+fn encryption_overwrites_the_files_of_an_interrupted_checkpoint() {
+    let store = Store::on_disk();
+    let server = store.start(ours(1), "");
+    Nats::connect(&server, "").api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    drop(server);
+    let [file, witness] = ["store/jetstream/0-1.state", "witness"].map(|own| store.0.path().join(own));
+    fs::write(&witness, "confidential").and(fs::hard_link(&witness, file)).expect("no checkpoint exists");
+    let _server = store.start(ours(1), "jetstream { key: first }");
+    await_absence(&witness, "confidential");
 }

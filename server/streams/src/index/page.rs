@@ -13,6 +13,8 @@ pub const HAS_HEADERS: u8 = 1;
 pub const IS_MARKER: u8 = 2;
 /// `max_age` does not apply to the message.
 pub const IS_AGELESS: u8 = 4;
+/// The message is a schedule, which a publisher on another subject may cancel.
+pub const IS_SCHEDULE: u8 = 8;
 
 /// The number of sequences skipped since the first row.
 const GAP: usize = 0;

@@ -137,6 +137,9 @@ impl Machine {
     fn erase(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Outcome> {
         let entry = ready!(self.messages.get(sequence));
         entry.inspect(|_| self.messages.erase(sequence));
+        if entry.is_some() && sequence == self.counters.last && !self.counters.last_id.is_empty() {
+            self.counters.last_id = self.erased_id(&self.counters.last_id);
+        }
         Poll::Ready(self.remove_one(sequence, entry, budget))
     }
 

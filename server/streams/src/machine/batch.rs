@@ -69,6 +69,10 @@ impl Machine {
         check_conditions(message, &asked, progress, self.counters.last)?;
         let end = progress.searched_to.get_or_insert(self.end());
         let is_duplicate = ready!(self.screen(time, message, &asked, end, budget))?.is_some();
+        if self.config.allow_msg_schedules {
+            ready!(self.check_cancelled(message, Some(progress), budget))?;
+            progress.schedules.insert(message.subject.to_owned(), asked.schedule.is_some());
+        }
         Poll::Ready(self.add_checked(message, &asked, is_duplicate, progress, budget))
     }
 

@@ -2,11 +2,12 @@
 
 use super::command::{Message, Outcome, Position};
 use super::publish::Asked;
-use super::state::{Chore, Derived, Machine};
+use super::state::{BatchProgress, Chore, Derived, Machine};
 use crate::budget::Budget;
 use crate::counter::{self, Counted, Total, Totals};
 use crate::error::{Result, TOO_MANY, refuse};
 use crate::filter::Filter;
+use crate::index::page::IS_SCHEDULE;
 use crate::schedule;
 use std::task::{Poll, ready};
 
@@ -129,6 +130,25 @@ impl Machine {
         }
         self.counters.positions.insert(SCHEDULES.to_owned(), fired_to);
         Poll::Ready(())
+    }
+
+    /// A cancellation purges a subject, so that subject must be empty or end with a schedule.
+    #[inline(never)]
+    pub(super) fn check_cancelled(
+        &self,
+        message: Message<'_>,
+        batch: Option<&BatchProgress>,
+        budget: &mut Budget,
+    ) -> Poll<Result<()>> {
+        let Some(subject) = schedule::cancelled(message.headers) else { return Poll::Ready(Ok(())) };
+        let is_plain = if let Some(&is_schedule) = batch.and_then(|own| own.schedules.get(subject)) {
+            !is_schedule
+        } else if let Some(last) = ready!(self.messages.last_of(subject, budget)) {
+            ready!(self.messages.get(last)).is_none_or(|entry| entry.flags & IS_SCHEDULE == 0)
+        } else {
+            false
+        };
+        Poll::Ready(schedule::bad_scheduler().when(is_plain))
     }
 
     /// Purges the schedule that the last stored message ends, along with what that message rolls up.

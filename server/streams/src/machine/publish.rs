@@ -8,10 +8,13 @@ use crate::counter;
 use crate::error::{Result, SEALED, refuse};
 use crate::filter::Filter;
 use crate::index::messages::Fresh;
-use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
+use crate::index::page::{Entry, IS_AGELESS, IS_MARKER, IS_SCHEDULE};
 use crate::time::{SECOND, parse_duration};
 use crate::turn::{put_headers, without_headers};
 use std::task::{Poll, ready};
+
+/// Begins the hash of an erased id. No header value contains it.
+const ERASED: &[u8] = b"\n";
 
 /// The headers that ask something of a stream; of each the first counts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +31,7 @@ pub struct Asked<'a> {
     source: Option<&'a [u8]>,
     pub increment: Option<&'a [u8]>,
     pub batch: Option<&'a [u8]>,
-    schedule: Option<&'a [u8]>,
+    pub schedule: Option<&'a [u8]>,
 }
 
 impl<'a> Asked<'a> {
@@ -67,6 +70,10 @@ impl<'a> Asked<'a> {
         self.rollup.is_some_and(|value| value.eq_ignore_ascii_case(what))
     }
 
+    fn kind(&self) -> u8 {
+        self.marker.map_or(0, |_| IS_MARKER) | self.schedule.map_or(0, |_| IS_SCHEDULE)
+    }
+
     /// Flags and seconds; `None` if it is no time to live.
     fn life(&self) -> Option<(u8, u64)> {
         match self.ttl {
@@ -91,7 +98,7 @@ fn number(text: &[u8]) -> Option<u64> {
 pub fn flags_and_ttl(headers: &[u8], config: &crate::config::stream::StreamConfig) -> (u8, u64) {
     let asked = Asked::read(headers);
     let (flags, seconds) = asked.life().filter(|_| config.allow_msg_ttl).unwrap_or_default();
-    (flags | if asked.marker.is_some() { IS_MARKER } else { 0 }, seconds)
+    (flags | asked.kind(), seconds)
 }
 
 /// Whether a message may be stored; with the sequence of the first, if it is a duplicate.
@@ -110,6 +117,11 @@ impl Machine {
         self.cursor = Some(end);
         Poll::Ready(match ready!(screened) {
             Ok(None) => {
+                if self.config.allow_msg_schedules
+                    && let Err(error) = ready!(self.check_cancelled(message, None, budget))
+                {
+                    return Poll::Ready(Outcome::Refused(error));
+                }
                 let previous = ready!(self.previous_for_republish(message.subject, budget));
                 if self.config.allow_msg_counter {
                     return Poll::Ready(self.increment((self.stamp(time), previous), message, budget));
@@ -197,12 +209,19 @@ impl Machine {
         Ok(())
     }
 
+    /// Replaces the id of an erased last message, so that `Nats-Expected-Last-Msg-Id` still matches.
+    pub(super) fn erased_id(&self, id: &[u8]) -> Vec<u8> {
+        [ERASED, self.duplicates.hash(id).map(u64::to_le_bytes).as_flattened()].concat()
+    }
+
     fn check_form(&self, message: Message<'_>, asked: &Asked<'_>) -> Result<()> {
         if asked.last_id.is_some() || asked.rollup.is_some() {
-            let [last_id, rollup] = [&self.counters.last_id, asked.rollup.unwrap_or(b"")]
+            let last = &self.counters.last_id[..];
+            let shown = if last.starts_with(ERASED) { &[][..] } else { last };
+            let [last_id, rollup] = [shown, asked.rollup.unwrap_or(b"")]
                 .map(|text| String::from_utf8_lossy(&text[..text.len().min(256)]));
             refuse! {
-                asked.last_id.is_some_and(|id| id != self.counters.last_id)
+                asked.last_id.is_some_and(|id| id != last && self.erased_id(id) != last)
                     => 10070, "wrong last msg ID: {last_id}";
                 asked.rollup.is_some() && !self.config.allow_rollup_hdrs => 10111, "rollup not permitted";
                 asked.rollup.is_some() && !asked.rolls_up(b"sub") && !asked.rolls_up(b"all")
@@ -301,7 +320,7 @@ impl Machine {
         let (Message { subject, mut headers, payload }, sequence) = (message, self.end());
         let (mut flags, mut ttl_seconds) =
             asked.life().filter(|_| self.config.allow_msg_ttl).unwrap_or_default();
-        flags |= if asked.marker.is_some() { IS_MARKER } else { 0 };
+        flags |= asked.kind();
         let raised = self.with_longer_life(headers);
         if let Some((raised, seconds)) = &raised {
             (headers, ttl_seconds) = (raised, *seconds);

@@ -7,7 +7,7 @@ use crate::consumer::progress::{Standing, Update};
 use crate::consumer::state::Definition;
 use crate::error::{Error, Result};
 use crate::index::duplicates::RECORD_BYTES;
-use crate::index::page::{IS_AGELESS, IS_MARKER};
+use crate::index::page::{IS_AGELESS, IS_MARKER, IS_SCHEDULE};
 use serde::{Deserialize, Serialize};
 
 /// A batch of records ends with the one that reaches this size.
@@ -75,7 +75,7 @@ impl<'a> Record<'a> {
             Record::Begin { name, .. } => crate::config::shared::is_name(name),
             Record::Message { sequence, time, flags, message: Message { subject, .. }, .. } => {
                 fit(&[*sequence, *time])
-                    && flags & !(IS_AGELESS | IS_MARKER) == 0
+                    && flags & !(IS_AGELESS | IS_MARKER | IS_SCHEDULE) == 0
                     && (1..=u16::MAX.into()).contains(&subject.len())
                     && !subject.bytes().any(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'))
             }

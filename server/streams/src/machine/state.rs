@@ -66,6 +66,8 @@ pub struct Derived {
 /// How far an atomic batch is checked and stored.
 #[derive(Debug, Default)]
 pub struct BatchProgress {
+    /// Whether the last checked message of each subject is a schedule.
+    pub schedules: BTreeMap<String, bool>,
     pub checked_bytes: usize,
     pub searched_to: Option<u64>,
     /// What the checked messages add to the stream.

@@ -49,8 +49,11 @@ fn head(block: &str) -> String {
 fn level(key: &str, value: &mut Value) {
     match value {
         Value::Object(members) => {
-            // The words are those of the parser.
-            if members.get("err_code").is_some_and(|code| code == 10025 || code == 10095 || code == 10225) {
+            // The words are those of the parser, or quote a message id that ringbolt may have erased.
+            if members
+                .get("err_code")
+                .is_some_and(|code| matches!(code.as_u64(), Some(10025 | 10070 | 10095 | 10225)))
+            {
                 members.remove("description");
             }
             if key == "client" {

@@ -12,7 +12,7 @@ mod verify;
 pub use context::{Mode, Recovered};
 
 use super::checkpoint::{Checkpoint, Cursor};
-use super::disk::{Action, FileKind, Files};
+use super::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
 use super::flush::Mark;
 use super::root::{Root, list, run};
 use super::volume::Volume;
@@ -48,6 +48,16 @@ pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) 
     Ok(recovery.made)
 }
 
+/// Zeroes a file of an interrupted checkpoint. A scrub would be too late: the next checkpoint takes its name.
+fn overwrite(files: &mut dyn Files, file: FileName, length: u64) -> Result<(), String> {
+    const STEP_BYTES: usize = 1 << 20;
+    for offset in (0..length).step_by(STEP_BYTES) {
+        let bytes = vec![0; STEP_BYTES.min((length - offset) as usize).next_multiple_of(BLOCK_BYTES)];
+        run(files, file, Action::Write { offset, bytes, sync: false })?;
+    }
+    run(files, file, Action::Sync).map(drop)
+}
+
 impl Recovery<'_> {
     fn finish_replicas(&mut self) {
         for stream in self.made.replicas.keys().copied().collect::<Vec<u64>>() {
@@ -75,7 +85,7 @@ impl Recovery<'_> {
             || self.root.needs_scrub
                 && self.root.log_encryptor(self.root.epoch).is_none()
                 && store.root.log_encryptor(store.root.epoch).is_some();
-        for &file in self.lengths.keys() {
+        for (&file, &length) in &self.lengths {
             // One beyond the last may have been begun. Any further one is not ours to judge.
             let (is_named, next) = match file.kind {
                 FileKind::Root => (file.number < 2, 0),
@@ -90,7 +100,16 @@ impl Recovery<'_> {
             match (is_named, file.number <= next) {
                 (true, _) => {}
                 (false, true) if file.kind != FileKind::Wal && file.number < next => store.discard(file),
-                (false, true) => store.tidying.push_back((file, Action::Remove)),
+                (false, true) => {
+                    if (store.is_converting || self.root.needs_scrub)
+                        && let Err(why) = overwrite(self.files, file, length)
+                    {
+                        self.made
+                            .findings
+                            .push(format!("{file} is removed without being overwritten: {why}"));
+                    }
+                    store.tidying.push_back((file, Action::Remove));
+                }
                 (false, false) => {
                     self.made.findings.push(format!("{file} is not part of the store and is ignored"));
                 }
