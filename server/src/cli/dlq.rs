@@ -69,9 +69,25 @@ fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, Stri
                     Err(error) => complain(format_args!("{error}; `dlq list` shows the IDs")),
                 }
             }
+            if name == "replay" && id.is_none() {
+                report_remaining(config);
+            }
             let word = if name == "replay" { "replayed" } else { "purged" };
             Ok(format!("{} {word}\n", answer["count"]))
         }
+    }
+}
+
+fn report_remaining(config: &Config) {
+    match ask(config, "GET", "/dead-letters?limit=20") {
+        Ok(letters) if letters.get(0).is_none() => {}
+        Ok(letters) => {
+            complain("dead letters remain that are new, or that no subscriber or stream accepted. Oldest:");
+            for row in list(&letters).lines() {
+                complain(row);
+            }
+        }
+        Err(error) => complain(format_args!("cannot tell whether dead letters remain: {error}")),
     }
 }
 

@@ -47,6 +47,10 @@ pub struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
+    /// Precedes a subject that the stream has stored before, and so must not transform again. No client can
+    /// publish to such a subject.
+    pub const REPLAYED: char = ' ';
+
     pub(crate) fn bytes(&self) -> usize {
         self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
     }

@@ -8,7 +8,7 @@ mod churn;
 mod config;
 mod conservation;
 mod cross_shard;
-mod dead_letters;
+pub mod dead_letters;
 mod durable_groups;
 mod help;
 mod hostile;

@@ -1,6 +1,7 @@
 //! Consumer options, dead letters and advisories with three replicas.
 
 use super::support::{Cluster, await_replicas, move_leader};
+use crate::end_to_end::dead_letters::dlq;
 use crate::harness::cluster::await_interest;
 use crate::harness::nats::{INBOX, Nats};
 use crate::harness::server::await_some;
@@ -46,6 +47,8 @@ fn dead_letters_are_replicated_and_cluster_changes_are_announced() {
         (client.api("CONSUMER.INFO.S.C", "")["num_ack_pending"] == 0).then_some(())
     });
     assert_eq!(client.api("STREAM.INFO.DEAD_LETTERS", "")["state"]["messages"], 1);
+    assert_eq!(dlq(cluster.node(0), &["replay", "--all"]).1, "1 replayed\n");
+    assert_eq!(client.api("STREAM.MSG.GET.S", r#"{"seq":2}"#)["message"]["subject"], "S");
 
     [elected, stalled].into_iter().for_each(|subject| client.subscribe(subject));
     [lost, domain].into_iter().for_each(|subject| operator.subscribe(subject));

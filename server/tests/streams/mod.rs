@@ -5,6 +5,7 @@ mod backup;
 mod bus;
 mod capacity;
 pub mod clients;
+mod dead_letters;
 mod differential;
 pub mod encryption;
 pub mod external;

@@ -9,7 +9,7 @@ use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, REPLY, UNROUTABLE};
-use ringbolt_streams::{Host, Incident, without_headers};
+use ringbolt_streams::{Host, Incident, Incoming, without_headers};
 use serde_json::{Value, json};
 
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
@@ -34,12 +34,50 @@ pub fn provision(info: &Value, limits: &Limits, replicas: u8) -> Option<(String,
     (present < replicas.into()).then(|| (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config))
 }
 
+/// The request for a smaller stream, if the account or the server had no room to create this one.
+pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<(String, Value)> {
+    const NO_ROOM: [u64; 2] = [10047, 10122];
+    const BYTES_MIN: u64 = 32 << 10;
+    let (code, bytes) = (answer["error"]["err_code"].as_u64()?, config["max_bytes"].as_u64()? / 8);
+    // A dead letter that does not fit must be refused. Otherwise it would be confirmed and discarded at once.
+    (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
+    (subject.contains(".CREATE.") && NO_ROOM.contains(&code) && bytes >= BYTES_MIN)
+        .then_some((subject, config))
+}
+
 /// An overlap is no failure: the account has its own stream for dead letters.
 pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
     const OVERLAP: u64 = 10065;
     let error = &answer["error"];
     if let Some(why) = error["description"].as_str().filter(|_| error["err_code"] != OVERLAP) {
         host.report(Incident::Refused, format_args!("cannot set up stream {DEAD_LETTERS_STREAM}: {why}"));
+    }
+}
+
+fn part(letter: &Value, name: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok()
+}
+
+/// The message in a consumer's dead letter. It returns to its stream directly, because after a transform or
+/// a source its subject may lead elsewhere.
+pub struct Returned {
+    pub stream: String,
+    pub subject: String,
+    pub headers: Vec<u8>,
+    pub payload: Vec<u8>,
+}
+
+impl Returned {
+    /// Returns `None` for a group's dead letter, whose id does not begin with `STREAM.CONSUMER`.
+    pub fn of(letter: &Value) -> Option<Returned> {
+        let (block, subject) = (part(letter, "hdrs")?, letter["subject"].as_str()?.splitn(3, '.').nth(2)?);
+        let (stream, _) = str::from_utf8(headers::find(&block, MESSAGE_ID)?).ok()?.split_once('.')?;
+        Some(Returned {
+            stream: stream.to_owned(),
+            subject: format!("{}{subject}", Incoming::REPLAYED),
+            headers: without_headers(&headers::without_owned(&block)?, &[MESSAGE_ID, UNROUTABLE]),
+            payload: part(letter, "data")?,
+        })
     }
 }
 
@@ -52,11 +90,10 @@ pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardH
         return None;
     }
     let is_stored = !host.state.match_set.streams().is_empty();
-    let part = |name: &str| BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok();
-    let block = part("hdrs")?;
+    let block = part(letter, "hdrs")?;
     let own = headers::without_owned(&block)?;
     let own = without_headers(&own, &[MESSAGE_ID, UNROUTABLE]);
-    let whole = [&own[..], &part("data")?].concat();
+    let whole = [&own[..], &part(letter, "data")?].concat();
     let header_options = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
     let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));
     let publication = Publication {

@@ -1,6 +1,6 @@
 //! The shard's own JetStream API client. It sets up durable groups, and stores and replays dead letters.
 
-use super::dead_letters::{self, DEAD_LETTERS_STREAM};
+use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
 use super::durable_groups::Stage;
 use super::host::ShardHost;
 use crate::base::ids::{AccountId, Nanos};
@@ -34,7 +34,7 @@ enum Pending {
     File(u64),
     /// Looking whether consumers' dead letters have a stream with so many replicas, then providing it.
     Inspect(u8),
-    Provide,
+    Provide((String, Value)),
     /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
@@ -164,15 +164,21 @@ impl InternalClient {
             Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
             Pending::Inspect(replicas) => {
                 if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
-                    self.ask(account, request, Pending::Provide, host);
+                    self.ask(account, request.clone(), Pending::Provide(request), host);
                 }
             }
-            Pending::Provide => dead_letters::report_failure(answer, host),
+            Pending::Provide(request) => match dead_letters::shrink(request, answer) {
+                Some(smaller) => self.ask(account, smaller.clone(), Pending::Provide(smaller), host),
+                None => dead_letters::report_failure(answer, host),
+            },
             Pending::Prepare(number) => self.file(number, false, streams, host),
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => {
+                if let Some(message) = Returned::of(&answer["message"]) {
+                    return self.return_to_stream(account, replay, message, streams, host);
+                }
                 match dead_letters::replay(&answer["message"], account, self.tickets + 1, host) {
                     Some(true) => {
                         self.begin(account, Pending::Publish(replay), host);
@@ -195,6 +201,23 @@ impl InternalClient {
                     .push((ticket, json!({ "success": is_done }).to_string().into()));
             }
         }
+    }
+
+    fn return_to_stream(
+        &mut self,
+        account: AccountId,
+        replay: Replay,
+        Returned { stream, subject, headers, payload }: Returned,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        let stream =
+            host.bus.accounts.access().account(account.0).and_then(|own| streams.find(&own.name, &stream));
+        if stream.is_none() {
+            return self.on_response(account, Pending::Publish(replay), &Value::Null, streams, host);
+        }
+        let ticket = self.begin(account, Pending::Publish(replay), host);
+        self.request = Some(Request { ticket, account, stream, subject, headers, payload });
     }
 
     /// Admits a member at once if its stream is known, because a client gives up on a reconnect that stalls.

@@ -27,7 +27,7 @@ impl Consumer {
         self.config.deliver_subject.starts_with(GROUPS)
     }
 
-    pub(super) fn has_dead_letters(&self) -> bool {
+    pub fn has_dead_letters(&self) -> bool {
         self.is_of_group() || self.config.wants_dead_letters()
     }
 
@@ -79,8 +79,9 @@ impl Consumer {
         let subject = format!("$DLQ.{}.{}", death.reason_and_class().0, message.subject);
         let owner =
             if self.is_of_group() { origin.name } else { &format!("{}.{}", origin.name, self.config.name) };
+        let id = format!("{owner}:{sequence}:{}:{}", message.time, self.definition.created);
         turn.compose(Address::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
-            write(message, owner, (pending, death), out)
+            write(message, &id, (pending, death), out)
         });
         // The more are stuck, the less often each is tried.
         5 * SECOND + self.progress.condemned as u64 * 10 * MILLISECOND
@@ -88,12 +89,12 @@ impl Consumer {
 }
 
 /// Appends a dead letter, whose id is the same if it is filed again. Returns the length of its headers.
-fn write(message: Stored<'_>, owner: &str, (pending, death): (Pending, Death), out: &mut Vec<u8>) -> usize {
-    let (Stored { sequence, time, subject, .. }, (block, payload)) = (message, message.parts());
+fn write(message: Stored<'_>, id: &str, (pending, death): (Pending, Death), out: &mut Vec<u8>) -> usize {
+    let (Stored { time, subject, .. }, (block, payload)) = (message, message.parts());
     let (reason, class) = death.reason_and_class();
     let deliveries = if death == Death::ExpiredWaiting { 0 } else { pending.deliveries };
     let lines = format_args!(
-        "{MESSAGE_ID}: {owner}:{sequence}:{time}\r\n{SUBJECT}: {subject}\r\n{REASON}: {reason}\r\n\
+        "{MESSAGE_ID}: {id}\r\n{SUBJECT}: {subject}\r\n{REASON}: {reason}\r\n\
          {CLASS}: {class}\r\n{DELIVERIES}: {deliveries}\r\n{ACCEPTED}: {}",
         Time(time)
     );

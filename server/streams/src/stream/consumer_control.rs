@@ -65,7 +65,9 @@ impl Stream {
         };
         Error::new(10204, format!("invalid reset: {fault}")).when((1..least).contains(&sequence))?;
         let start = if sequence == 0 { consumer.ack_floor().stream_seq + 1 } else { sequence };
-        Poll::Ready(self.reset(key, Definition { start, ..consumer.definition.clone() }, turn))
+        // The ids of dead letters contain this time, and a failure after a reset is not a duplicate.
+        let created = consumer.definition.created.saturating_add(consumer.has_dead_letters().into());
+        Poll::Ready(self.reset(key, Definition { start, created, ..consumer.definition.clone() }, turn))
     }
 
     /// The working copy restarts at once, so that all progress after the command in the log builds on it.
