@@ -32,6 +32,13 @@ pub struct Asker {
     pub correlation_id: u64,
 }
 
+impl Asker {
+    /// Stands for no client: the output is to be published on that shard.
+    pub fn relay(shard: u16) -> Asker {
+        Asker { shard, slot: u32::MAX, generation: u32::MAX, ..Asker::default() }
+    }
+}
+
 /// A message for a stream, or a request.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Incoming<'a> {

@@ -232,8 +232,11 @@ fn replicas_agree_on_a_random_subject() {
         client.try_api("STREAM.CREATE.S", &config.to_string())?.get("config").cloned()
     });
     let nodes = await_replicas(&mut client, "S", 3);
-    for _ in 0..5 { await_some("an acknowledgement", || {
-            client.request("old", "").json()["seq"].as_u64().filter(|&seq| seq > 0) }); }
+    for _ in 0..5 {
+        await_some("an acknowledgement", || {
+            client.request("old", "").json()["seq"].as_u64().filter(|&seq| seq > 0)
+        });
+    }
     let [first, second] = [nodes[0], nodes[1]].map(|node| {
         move_leader(&mut client, "S", node);
         await_some("subjects", || {

@@ -424,6 +424,9 @@ impl Host for ShardHost<'_, '_> {
             Some(asker) if asker.shard != from => {
                 self.send_envelope(asker.shard, &Envelope::Reply { from, output });
             }
+            Some(asker) if asker == Asker::relay(from) => {
+                self.send_typed(Address { asker: None, ..to }, message, content);
+            }
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
                 let answer = (asker.correlation_id, message.whole.to_vec());
                 if to.subject == INTERNAL_INBOX {

@@ -72,7 +72,7 @@ impl<'a> NativeBody<'a> {
         config.filter_subject =
             if request.subject.is_empty() && is_watch { ">" } else { request.subject }.into();
         config.opt_start_seq = request.sequence;
-        config.opt_start_time = (request.unix_nanos > 0).then_some(Time(request.unix_nanos));
+        config.opt_start_time = (request.unix_nanos > 0).then_some(Time(signed(request.unix_nanos) as u64));
         config.deliver_policy = match (is_watch, request.unix_nanos, request.sequence) {
             (true, ..) => DeliverPolicy::LastPerSubject,
             (_, 1.., _) => DeliverPolicy::ByStartTime,

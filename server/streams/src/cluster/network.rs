@@ -5,7 +5,7 @@
 
 use super::members::GroupId;
 use super::records::Profile;
-use crate::host::{Address, Asker, Host};
+use crate::host::{Address, Asker, Host, Reply};
 use crate::node::{ClusterGauges, ClusterSettings, Lane, NodeId};
 use crate::store::frame;
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,7 @@ const FRAME_BYTES: usize = 64 << 10;
 pub const ELECTION_TICKS: usize = 6;
 /// Set in [`Asker::shard`] if the asker is a client of another node.
 const REMOTE: u16 = 1 << 15;
-/// The asker of output that another node publishes for no particular client.
-pub const RELAYED: Asker = Asker { shard: u16::MAX, slot: 0, generation: 0, flags: 0, correlation_id: 0 };
+
 /// Characters per number in a remote reply subject.
 const DIGITS: usize = 10;
 
@@ -171,12 +170,13 @@ impl Ingress {
         asker.shard |= REMOTE;
     }
 
-    /// If `reply` is remote: the subject by which [`RELAYED`] output reaches `subject` through its node.
-    pub fn relay(reply: Address<'_>, subject: &str) -> Option<Box<str>> {
-        reply.asker.filter(|&asker| Ingress::is_remote(asker))?;
+    /// If `reply` is remote: the address by which output reaches `subject` through the asker's node and
+    /// shard. Other shards of that node may not know the asker's subscription yet.
+    pub fn relay(reply: Address<'_>, subject: &str) -> Option<Box<Reply>> {
+        let shard = reply.asker.filter(|&asker| Ingress::is_remote(asker))?.shard;
         let (ingress, mut marked) = (Ingress { interest_due: 1, ..Ingress::split(reply)?.0 }, String::new());
         ingress.mark(&mut Asker::default(), subject, &mut marked);
-        Some(marked.into())
+        Some(Box::new(Reply { asker: Asker::relay(shard), subject: marked.into() }))
     }
 
     /// Splits the address of a remote asker into its node and its address there.
@@ -184,7 +184,7 @@ impl Ingress {
         let (asker, (digits, subject)) = (to.asker?, to.subject.split_at_checked(2 * DIGITS)?);
         let number = |digits: &[u8]| digits.iter().rfold(0, |number, &digit| number << 7 | u64::from(digit));
         let (node, due) = digits.as_bytes().split_at(DIGITS);
-        let asker = (asker != RELAYED).then_some(Asker { shard: asker.shard & !REMOTE, ..asker });
+        let asker = Some(Asker { shard: asker.shard & !REMOTE, ..asker });
         Some((
             Ingress { node: NodeId(number(node)), interest_due: number(due) },
             Address { subject, asker, ..to },

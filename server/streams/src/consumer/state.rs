@@ -8,11 +8,10 @@ use super::push::Window;
 use super::rate_limit::Bucket;
 use super::terms::Pin;
 use crate::budget::Budget;
-use crate::cluster::network::RELAYED;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::content::Status;
 use crate::filter::Filter;
-use crate::host::Address;
+use crate::host::{Address, Reply};
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
 use crate::index::tally::Tally;
@@ -66,7 +65,7 @@ pub struct Consumer {
     pub is_bound: bool,
     /// An ordered consumer delivers through the node of its creator, so that its info cannot overtake its
     /// messages. nats-py would conclude that a bucket is empty.
-    pub relay: Option<Box<str>>,
+    pub relay: Option<Box<Reply>>,
     /// Its progress has changed since its set last looked.
     pub has_moved: bool,
 }
@@ -209,8 +208,8 @@ impl Consumer {
     }
 
     pub fn address<'a>(&'a self, account: &'a str) -> Address<'a> {
-        if let Some(subject) = &self.relay {
-            return Address { asker: Some(RELAYED), ..Address::new(account, subject) };
+        if let Some(relay) = &self.relay {
+            return relay.within(account);
         }
         Address { group: &self.config.deliver_group, ..Address::new(account, &self.config.deliver_subject) }
     }
