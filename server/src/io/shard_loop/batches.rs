@@ -8,18 +8,16 @@ use std::io;
 
 /// Batches taken from each other shard per turn, so that none starves the sockets.
 const BATCHES_PER_TURN: usize = 64;
-/// A short turn's extra time for batches once its steps are spent.
-const BATCHES_NANOS: u64 = 100_000;
 
 impl<P: Platform> ShardLoop<P> {
     pub(super) fn receive_batches(&mut self, now: Nanos) -> io::Result<bool> {
-        let (mut worked, mut since) = (false, None);
+        let mut worked = false;
         for from in self.mesh.poll_order() {
             let (mut taken, mut had_messages) = (0, false);
             // Each shard gets at least one batch processed, and the rest wait in the link. The first shard
             // gets one with messages, which a steady flow of interest updates would otherwise starve.
             while taken < BATCHES_PER_TURN
-                && (taken == 0 || !worked && !had_messages || self.has_time_for_batch(now, &mut since))
+                && (taken == 0 || !worked && !had_messages || !self.shard.is_spent(now))
                 && let Some(batch) = self.mesh.endpoint().receive(from)
             {
                 self.handle(now, Event::Mesh(from, &batch))?;
@@ -32,16 +30,6 @@ impl<P: Platform> ShardLoop<P> {
             }
         }
         Ok(worked)
-    }
-
-    /// Whether the turn may take another batch. A short turn has extra time, counted from the first call over
-    /// budget: accepted messages go before new input, which keeps the links short.
-    fn has_time_for_batch(&mut self, now: Nanos, since: &mut Option<Nanos>) -> bool {
-        !self.shard.is_spent(now)
-            || self.turn_mode.is_short() && {
-                let now = self.platform.now();
-                now.since(*since.get_or_insert(now)) < BATCHES_NANOS
-            }
     }
 
     pub(super) fn send_batches(&mut self, now: Nanos) -> io::Result<()> {

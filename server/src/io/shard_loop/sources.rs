@@ -117,11 +117,8 @@ impl<P: Platform> Source<P> for DeferredWork {
 
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
         let is_pending = self.is_due(state, now);
-        if state.timers.schedule_deferred(now, is_pending, state.sends.have_backlog()) {
+        if state.timers.schedule_deferred(is_pending, state.sends.have_backlog()) {
             state.handle(now, Event::Continue)?;
-            if state.turn_mode.is_short() {
-                state.timers.pause_deferred(now, state.platform.now());
-            }
         }
         Ok(is_pending)
     }

@@ -11,9 +11,6 @@ use ringbolt_shard::{Nanos, TICK_NANOS};
 const STALL_NANOS: u64 = TICK_NANOS + 500_000_000;
 /// How long clients have to catch up after a stall.
 const GRACE_NANOS: u64 = 500_000_000;
-/// The time a nearby client needs to reply: on a fast machine, and on a slow or busy one.
-const PAUSE_NANOS_MIN: u64 = 250_000;
-const PAUSE_NANOS_MAX: u64 = 1_000_000;
 
 #[derive(Default)]
 pub struct Timers {
@@ -22,7 +19,6 @@ pub struct Timers {
     may_postpone_tick: bool,
     /// The previous turn was assigned to deferred work.
     ran_deferred: bool,
-    deferred_paused_until: Nanos,
 }
 
 impl Timers {
@@ -57,16 +53,8 @@ impl Timers {
     /// Deferred work runs in every other turn, so that new requests are answered in between. It runs in every
     /// turn while sends are backlogged: replies would wait anyway, and each send would carry less.
     #[inline]
-    pub fn schedule_deferred(&mut self, now: Nanos, is_pending: bool, has_send_backlog: bool) -> bool {
+    pub fn schedule_deferred(&mut self, is_pending: bool, has_send_backlog: bool) -> bool {
         self.ran_deferred = is_pending && (!self.ran_deferred || has_send_backlog);
-        self.ran_deferred && now >= self.deferred_paused_until
-    }
-
-    /// Pauses deferred work after a long operation, so that a request and its reply do not both wait for one.
-    pub fn pause_deferred(&mut self, began: Nanos, ended: Nanos) {
-        let pause = ended.since(began) / 2;
-        if pause > PAUSE_NANOS_MIN {
-            self.deferred_paused_until = Nanos(ended.0 + pause.min(PAUSE_NANOS_MAX));
-        }
+        self.ran_deferred
     }
 }
