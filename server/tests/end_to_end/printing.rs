@@ -18,7 +18,13 @@ fn print<'a>(arguments: &[&'a str]) -> &'a str {
     assert_eq!(code, Some(1), "{arguments:?}: {stderr}");
     assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
     let closed = std::io::pipe().expect("a pipe").1;
-    assert_eq!(told(closed.into()), (Some(0), String::new()), "{arguments:?}");
+    let (code, stderr) = told(closed.into());
+    if arguments.ends_with(&["replay", "--all"]) {
+        assert!(stderr.contains("dead letters remain") && !stderr.contains("standard output"), "{stderr}");
+    } else {
+        assert_eq!(stderr, "", "{arguments:?}");
+    }
+    assert_eq!(code, Some(0), "{arguments:?}");
     arguments[0]
 }
 
