@@ -338,12 +338,6 @@ impl Streams {
         self.engine.is_backlogged(id, &self.common)
     }
 
-    /// The stream that an ack subject belongs to.
-    pub fn stream_of_ack(&self, account: &str, subject: &str) -> Option<StreamId> {
-        let target = subject.starts_with("$JS.ACK.").then(|| subjects::read(subject))??;
-        self.find(account, target.stream)
-    }
-
     pub fn gauges(&self) -> Gauges {
         let (engine, here) = (&self.engine, self.engine.usage.all.here);
         let sum = |of: fn(&crate::store::volume::Volume) -> u64| engine.volumes.values().map(of).sum();
