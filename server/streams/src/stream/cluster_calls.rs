@@ -19,7 +19,7 @@ impl Stream {
         let targets = &self.machine.replication.targets.voters;
         self.group().map_or(*targets == [turn.common.network.node], |group| {
             let members = &group.consensus.members;
-            !members.is_joint()
+            group.outgoing_voters().is_none()
                 && members.voters.len() == targets.len()
                 && targets.iter().all(|&node| members.voters.values().any(|&own| own == node))
         })

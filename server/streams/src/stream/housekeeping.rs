@@ -2,6 +2,7 @@
 
 use super::log::Waiter;
 use super::state::Stream;
+use crate::cluster::records::Phase;
 use crate::config::stream::Retention;
 use crate::machine::command::Command;
 use crate::scheduler::earliest;
@@ -47,12 +48,15 @@ impl Stream {
         if expiry.take_if(|due| *due <= now).is_some() {
             self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
         }
-        earliest([
-            expiry,
-            progress,
-            releases,
-            self.copies.ask([self.id, self.key], (&self.machine, &self.log), self.has_room, turn),
-        ])
+        earliest([expiry, progress, releases, self.request_copies(turn)])
+    }
+
+    /// A work queue removes what is copied, so a stream whose creation may still fail must not copy.
+    fn request_copies(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        if self.record().is_some_and(|record| record.phase == Phase::Creating) {
+            return None;
+        }
+        self.copies.ask([self.id, self.key], (&self.machine, &self.log), self.has_room, turn)
     }
 
     /// On a full disk the log does not grow: it is used once a second, and at last not at all.

@@ -56,7 +56,8 @@ impl Replicator<'_> {
         let replica_on = |node| Some((group.replica_on(node)?, node));
         let mut learners: BTreeMap<_, _> =
             targets.all().filter_map(replica_on).filter(|own| !members.voters.contains_key(&own.0)).collect();
-        if members.is_joint() || learners != members.learners {
+        // The configuration after a joint one is logged twice, unless another entry has followed it.
+        if group.outgoing_voters().is_some() || learners != members.learners {
             return Some(Members { voters: members.voters.clone(), outgoing: BTreeMap::new(), learners });
         }
         // Of two voters none can be spared, so one that is only in memory is recopied as a learner.

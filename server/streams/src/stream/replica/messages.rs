@@ -134,6 +134,10 @@ impl Replicator<'_> {
         if self.has_applied_base() && !self.group.base.is_partial {
             let (applied, consensus) = (self.applied(), &mut self.group.consensus);
             if consensus.members != self.machine.replication.members {
+                if consensus.is_leader() && consensus.members.is_joint() {
+                    self.group.leading.left_joint =
+                        Some((consensus.members.outgoing.clone(), consensus.last().index));
+                }
                 consensus.set_members(&self.machine.replication.members);
                 self.group.leading.needs_review = true;
                 self.log.flush_commit();

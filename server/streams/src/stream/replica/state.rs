@@ -70,6 +70,8 @@ pub struct Leading {
     pub throttles: bool,
     /// The number of the last proposed membership change.
     pub change: u64,
+    /// The outgoing voters of the last joint configuration, and the last index when this leader left it.
+    pub left_joint: Option<(BTreeMap<ReplicaId, NodeId>, u64)>,
     pub recopying: Option<ReplicaId>,
     pub successor: Option<ReplicaId>,
     pub transfer_at: u64,
@@ -202,12 +204,22 @@ impl Group {
             .map(|member| member.0)
     }
 
+    /// On the leader: the former voters, while an election may still need a quorum of them.
+    ///
+    /// A follower leaves a joint configuration only when it hears that the change is committed. Each later
+    /// entry carries that news, so a quorum has stored it once such an entry is committed.
+    pub fn outgoing_voters(&self) -> Option<&BTreeMap<ReplicaId, NodeId>> {
+        let members = &self.consensus.members;
+        let left = self.leading.left_joint.as_ref().filter(|(_, index)| self.consensus.commit() <= *index);
+        left.map(|(voters, _)| voters).or(members.is_joint().then_some(&members.outgoing))
+    }
+
     /// On the leader: whether a node has a current replica whose vote counts.
     pub fn has_current_voter(&self, node: NodeId, view: &View) -> bool {
         let members = &self.consensus.members;
         let votes = |replica| {
             members.voters.contains_key(&replica)
-                && (!members.is_joint() || members.outgoing.contains_key(&replica))
+                && self.outgoing_voters().is_none_or(|voters| voters.contains_key(&replica))
         };
         self.replica_on(node).is_some_and(|replica| votes(replica) && self.is_current(replica, view))
     }

@@ -102,7 +102,7 @@ impl Replicator<'_> {
             && leading.catch_up.is_none()
             && leading.successor.is_none()
             && leading.wanted_round <= group.consensus.confirmed_round
-            && !members.is_joint()
+            && group.outgoing_voters().is_none()
             && members.has_quorum(|replica| group.is_reachable(replica, view))
             && members.all().all(|(replica, node)| has_all(replica) || !view.is_reachable(node))
             && self

@@ -89,6 +89,36 @@ fn s10_replica_changes_complete_across_partitions() {
 }
 
 #[test]
+fn s10_new_replicas_survive_their_leader_as_soon_as_they_are_reported() {
+    each_seed(12, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        let mut stored = Messages::new();
+        if seed % 3 > 0 {
+            cluster.create("S", replicas(1));
+            stored = cluster.fill(0, "S", 3);
+        }
+        let inbox =
+            cluster.call(0, if seed % 3 > 0 { "STREAM.UPDATE.S" } else { "STREAM.CREATE.S" }, replicas(3));
+        if seed % 3 < 2 {
+            assert!(is_success(&cluster.json_answer(&inbox)));
+        } else {
+            let is_current = |info: Value| {
+                [0, 1].map(|at| info["cluster"]["replicas"][at]["current"] == true) == [true; 2]
+            };
+            assert!((0..10_000).any(|_| {
+                cluster.pass(MILLISECOND / 10);
+                is_current(cluster.api(0, "STREAM.INFO.S", json!({})))
+            }));
+        }
+        let [leader, one, other] = cluster.roles("S");
+        cluster.wipe(leader);
+        [one, other].into_iter().for_each(|node| cluster.lose_power(node));
+        cluster.form();
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
 fn s10_a_minority_changes_no_membership() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 5, json!({}));
@@ -252,5 +282,28 @@ fn s12_a_delete_survives_the_death_of_the_metadata_leader_at_each_step() {
         cluster.create("S", replicas(3));
         cluster.assert_holds("S", 3, &Messages::new());
         !is_confirmed || operations < 3
+    });
+}
+
+#[test]
+fn s12_a_create_that_fails_takes_nothing_from_its_origins() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        let ([leader, _, hung], stored) = (cluster.roles(META), cluster.fill(0, "S", 3));
+        cluster.move_leader("S", leader);
+        cluster.nodes[hung].is_disk_hung = true;
+        let sources = json!([{ "name": "S" }, { "name": "Q", "external": { "api": "far" } }]);
+        let config = stream_config("T", json!({ "sources": sources, "num_replicas": 3 }));
+        let inbox = cluster.call(leader, "STREAM.CREATE.T", config.clone());
+        cluster.pass(20 * SECOND);
+        assert!(error_code(&cluster.json_answer(&inbox)).is_some());
+        let has_asked = |it: &Cluster| it.env.inboxes.keys().any(|to| to.starts_with("far.CONSUMER.CREATE"));
+        assert!(!has_asked(&cluster));
+        cluster.form();
+        cluster.assert_holds("S", 3, &stored);
+        cluster.retry(leader, "STREAM.CREATE.T", config);
+        cluster.pass(SECOND);
+        cluster.assert_holds("T", 3, &stored);
+        assert!(has_asked(&cluster));
     });
 }
