@@ -1,9 +1,14 @@
 //! Rewrites the chunks that still hold the bodies of erased messages.
 
+use super::chunk::Chunk;
 use super::messages::Messages;
 use super::pager::{Load, Part};
 use crate::budget::Budget;
 use std::task::{Poll, ready};
+
+fn has_removed_rows(chunk: &Chunk) -> bool {
+    chunk.summary.live_rows < chunk.summary.rows
+}
 
 impl Messages {
     /// Rewrites the chunk of one erased message. Returns false if none is left.
@@ -13,8 +18,8 @@ impl Messages {
         };
         ready!(budget.take(1));
         if let Some((key, chunk)) = self.chunks.at_most(sequence).filter(|own| sequence < own.1.summary.end) {
-            let (page, load) = (ready!(self.pager.page(key, chunk)), Load::new(key, chunk, Part::Bodies));
-            let has_body = page.sequence(page.rank(sequence)) == sequence;
+            ready!(self.pager.page(key, chunk));
+            let (has_body, load) = (has_removed_rows(chunk), Load::new(key, chunk, Part::Bodies));
             if has_body && chunk.has_all_bodies() {
                 self.rewrite(key, None, budget);
             } else if has_body {
@@ -37,5 +42,14 @@ impl Messages {
     pub fn erase(&mut self, sequence: u64) {
         self.erasing.extend(self.chunks.is_durable.then_some(sequence));
         self.erasing_from = 0;
+    }
+
+    /// Has the bodies of all removed messages taken out of the files.
+    pub fn erase_all_removed(&mut self, budget: &mut Budget) {
+        budget.charge(self.chunks.all().len());
+        let chunks = self.chunks.all().iter().filter(|(_, chunk)| has_removed_rows(chunk));
+        self.erasing.extend(chunks.map(|(&key, _)| key));
+        // No chunk has this sequence. It stands for the chunks that are gone as a whole.
+        self.erase(0);
     }
 }

@@ -1,7 +1,7 @@
 //! Each command to its effect.
 
 use super::command::{Command, Outcome, Purge};
-use super::state::{CLOCK_STEP_MAX, Chore, Counters, Machine};
+use super::state::{CLOCK_STEP_MAX, Chore, Counters, ERASURES, Machine};
 use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
@@ -137,6 +137,9 @@ impl Machine {
     fn erase(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Outcome> {
         let entry = ready!(self.messages.get(sequence));
         entry.inspect(|_| self.messages.erase(sequence));
+        if entry.is_some() && self.replication.base.is_some() {
+            self.counters.positions.entry(ERASURES.to_owned()).or_default().sequence += 1;
+        }
         if entry.is_some() && sequence == self.counters.last && !self.counters.last_id.is_empty() {
             self.counters.last_id = self.erased_id(&self.counters.last_id);
         }

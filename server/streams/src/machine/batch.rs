@@ -7,6 +7,7 @@ use crate::budget::Budget;
 use crate::config::stream::Discard;
 use crate::error::{Error, Result, refuse};
 use crate::time::SECOND;
+use std::ops::Bound;
 use std::task::{Poll, ready};
 
 const STOPPED: &str = " batch ";
@@ -143,7 +144,9 @@ impl Machine {
 
     pub fn has_stopped(&self, batch: u64) -> bool {
         let positions = &self.counters.positions;
-        !positions.is_empty() && positions.contains_key(&format!("{STOPPED}{batch}"))
+        let first = positions.range::<str, _>((Bound::Included(STOPPED), Bound::Unbounded)).next();
+        first.is_some_and(|(key, _)| key.starts_with(STOPPED))
+            && positions.contains_key(&format!("{STOPPED}{batch}"))
     }
 
     pub(super) fn forget_batch(&mut self, batch: u64) {

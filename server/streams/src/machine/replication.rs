@@ -2,7 +2,7 @@
 
 use super::command::{ClusterCommand, Command};
 use super::snapshot::{Record, invalid};
-use super::state::{Handover, Machine};
+use super::state::{ERASURES, Handover, Machine};
 use crate::budget::Budget;
 use crate::error::Result;
 use std::task::{Poll, ready};
@@ -65,6 +65,10 @@ impl Machine {
                 self.counters.lost.retain(|lost| !counters.lost.contains(lost));
                 let differs = self.counters.lost.is_empty() && self.messages.count != *messages;
                 invalid("the copy differs").when(differs || !Command::Configure(config).is_well_formed())?;
+                // The leader does not remember which of the removed messages were erased.
+                if counters.positions.get(ERASURES) != self.counters.positions.get(ERASURES) {
+                    self.messages.erase_all_removed(budget);
+                }
                 self.configure(config, 0, &mut Budget::unbounded());
                 (self.chore, self.handover, self.counters.copied) =
                     (None, Handover::default(), counters.copied.clone());

@@ -24,6 +24,8 @@ use std::ops::Range;
 /// A wall clock that goes back by less than this is waited for; by more, it is followed.
 pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
 const LOST_SHOWN_MAX: usize = 1024;
+/// The bookmark whose sequence counts the secure erases of a replicated stream.
+pub(super) const ERASURES: &str = " erasures";
 
 /// What does not follow from the messages that are there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use ringbolt_streams::{FileKind, FileName, Keys, Mode};
 use ringbolt_testkit::seeds;
 use serde_json::json;
 
-fn files_with(disk: &Disk, text: &str) -> Vec<FileName> {
+pub fn files_with(disk: &Disk, text: &str) -> Vec<FileName> {
     let files = disk.files.iter().filter(|(_, file)| String::from_utf8_lossy(&file.seen).contains(text));
     files.map(|(&name, _)| name).collect()
 }

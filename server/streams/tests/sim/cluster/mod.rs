@@ -5,6 +5,7 @@ mod adoption;
 mod basics;
 mod client;
 mod consumer_features;
+mod erasure;
 mod faults;
 mod frames;
 mod history;
