@@ -178,6 +178,11 @@ pub trait Host {
 
     fn reach(&mut self, to: Address<'_>) -> Reach;
 
+    /// Whether a subscription that does not start with a wildcard matches the subject.
+    fn has_named_interest(&mut self, _account: &str, _subject: &str) -> bool {
+        true
+    }
+
     /// Steps that the host has taken since it was last asked.
     fn steps(&mut self) -> usize;
 

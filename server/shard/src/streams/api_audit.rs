@@ -1,4 +1,4 @@
-//! Publishes the API audit advisory. The requester's shard does it, because only that shard knows the client
+//! Builds the API audit advisory. The requester's shard does it, because only that shard knows the client
 //! and sees both the request and the response. Nothing is kept unless the advisory has a subscriber.
 
 use super::envelope::publisher_of;

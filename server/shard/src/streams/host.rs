@@ -1,6 +1,6 @@
 //! The shard's side of [`Host`]: resolves the engine's addresses and reports whether their receivers keep up.
 
-use super::api_audit::{AUDIT_SUBJECT, Audit, Audits};
+use super::api_audit::Audits;
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
@@ -26,8 +26,8 @@ use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 use ringbolt_streams::{
-    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
-    Operation, Outgoing, Reach, Response, StreamId,
+    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Lane, NodeId, Operation,
+    Outgoing, Reach, Response, StreamId,
 };
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -116,47 +116,6 @@ impl<'a> Destination<'a> {
 impl ShardHost<'_, '_> {
     pub fn send_envelope(&mut self, shard: ShardId, envelope: &Envelope<'_>) {
         self.state.envelopes.send(shard, envelope, &mut self.bus.sinks, self.turn);
-    }
-
-    /// Begins the audit advisory of a request under `$JS.API`.
-    #[inline(never)]
-    pub fn audit(&mut self, incoming: &Incoming<'_>) {
-        let to = Address { group: ADVISED, ..Address::new(incoming.account, AUDIT_SUBJECT) };
-        if let Some(kind) = ringbolt_streams::response_kind(incoming.subject)
-            && self.reach(to) != Reach::Nobody
-        {
-            let audit = Audit::new((incoming, kind), self.clients, self.bus, self.turn);
-            if incoming.reply.is_empty() {
-                return self.publish_audit(&audit);
-            }
-            self.state.audits.insert(audit);
-            self.publish_overdue_audits();
-        }
-    }
-
-    pub fn publish_overdue_audits(&mut self) {
-        while let Some(audit) = self.state.audits.pop_overdue(self.turn.now) {
-            self.publish_audit(&audit);
-        }
-    }
-
-    #[cold]
-    fn audit_response(&mut self, Output { to, message, content }: &Output<'_>) {
-        if let Content::Response(Response { error, .. }) = *content
-            && let Some(audit) =
-                self.state.audits.answered(*to, &message.whole[message.header_bytes..], error > 0)
-        {
-            self.publish_audit(&audit);
-        }
-    }
-
-    fn publish_audit(&mut self, Audit { account, advisory, .. }: &Audit) {
-        let text = advisory.to_string();
-        self.turn.charge(steps_of_text(8 * text.len()));
-        self.send(
-            Address::new(account, AUDIT_SUBJECT),
-            Outgoing { whole: text.as_bytes(), ..Outgoing::default() },
-        );
     }
 
     /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
@@ -489,6 +448,15 @@ impl Host for ShardHost<'_, '_> {
             let (here, elsewhere) = self.reach_of(there, to.group);
             best.max(here).max(elsewhere)
         })
+    }
+
+    fn has_named_interest(&mut self, account: &str, subject: &str) -> bool {
+        let Some(found) = self.resolve(Address::new(account, subject)) else { return false };
+        let importers = self.importers(&found);
+        importers
+            .iter()
+            .chain([&found])
+            .any(|to| self.bus.has_named_interest(to.account, &to.subject, self.turn))
     }
 
     fn steps(&mut self) -> usize {

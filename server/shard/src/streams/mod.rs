@@ -6,6 +6,7 @@
 //! back to the fan-out.
 
 mod api_audit;
+mod audit_output;
 pub mod bridge;
 pub mod dead_letters;
 mod durable_groups;

@@ -149,6 +149,19 @@ impl Consumer {
         format!("Nats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}\r\n{stalled}")
     }
 
+    /// A subscriber of `>` only observes. It must not use up the messages of a client that is away.
+    fn has_receiver(&self, account: &str, turn: &mut Turn<'_>) -> bool {
+        match turn.reach(self.address(account)) {
+            Reach::Nobody => false,
+            // The creator's subscription may still be on its way from another node.
+            Reach::Full if self.relay.is_some() => true,
+            _ => {
+                !self.config.deliver_group.is_empty()
+                    || turn.host.has_named_interest(account, &self.config.deliver_subject)
+            }
+        }
+    }
+
     /// Finds out who still listens, and sends the heartbeats that are due.
     pub fn look(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
         let (now, account) = (turn.clock.now, origin.account);
@@ -161,7 +174,7 @@ impl Consumer {
             return self.pulls.sweep(supply, &self.heartbeat(), account, turn);
         }
         let was_bound = self.is_bound;
-        self.is_bound = turn.reach(self.address(account)) != Reach::Nobody;
+        self.is_bound = self.has_receiver(account, turn);
         // The client may return on another node.
         self.relay.take_if(|_| was_bound && !self.is_bound);
         if !(was_bound && self.is_bound) {
