@@ -28,3 +28,9 @@ fn an_external_source_continues_under_each_leader() {
     }
     await_state(&mut origin, "Q", "messages", 0);
 }
+
+#[test]
+fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
+    let Some(python) = ringbolt_testkit::python() else { return };
+    run_script(&python, "external.py", &Cluster::start(3, ACCOUNTS).node(0).nats, 3);
+}

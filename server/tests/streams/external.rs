@@ -1,5 +1,6 @@
 //! Mirrors and sources across accounts and domains. The same checks run on nats-server and on mixed pairs.
 
+use super::clients::run_script;
 use super::wire::{INBOX, Nats};
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::server::await_some;
@@ -82,6 +83,15 @@ fn streams_are_copied_from_another_account_as_in_nats_server() {
         Some(copy_streams(&mut origin, &mut copy, &json!({ "api": "far", "deliver": "copies" }), true))
     });
     assert!(theirs.is_none() || ours == theirs, "{ours:?} and {theirs:?}");
+}
+
+#[test]
+fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
+    let Some(python) = ringbolt_testkit::python() else { return };
+    let conf = format!("jetstream {{ store_dir: store }}\n{ACCOUNTS}");
+    for node in [RINGBOLT, Kind::Nats].into_iter().filter_map(|kind| Node::start(kind, &conf)) {
+        run_script(&python, "external.py", &node.nats, 1);
+    }
 }
 
 #[test]

@@ -7,11 +7,13 @@
 mod known;
 mod make;
 mod play;
+mod replicated;
 mod view;
 mod words;
 
 use super::wire::{Store, ours, theirs};
 use crate::harness::server::Server;
+use crate::replication::support::{Cluster, RINGBOLT};
 use make::Maker;
 use play::Play;
 use std::collections::BTreeMap;
@@ -29,26 +31,50 @@ struct Failure {
     difference: Difference,
 }
 
+enum Ringbolt {
+    Standalone(Server),
+    Replicated(Cluster),
+}
+
 /// Both servers, with an account for each player.
 struct Stage {
-    servers: [Server; 2],
+    ours: Ringbolt,
+    theirs: Server,
     _stores: [Store; 2],
     /// How many sequences have ended early, by the known difference that ended them.
     excused: Mutex<BTreeMap<&'static str, usize>>,
 }
 
 impl Stage {
-    fn new() -> Option<Stage> {
+    fn new(is_replicated: bool) -> Option<Stage> {
         let account =
             |n| format!("a{n} {{ jetstream: enabled, users: [{{ user: u{n}, password: u{n} }}] }}\n");
         let conf = format!("accounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
         let (theirs, stores) = (theirs()?, [Store::in_memory(), Store::in_memory()]);
-        let servers = [stores[0].start(ours(2), &conf), stores[1].start(theirs, &conf)];
-        Some(Stage { servers, _stores: stores, excused: Mutex::default() })
+        let ours = if is_replicated {
+            let cluster = Cluster::start_in(Store::in_memory().0, RINGBOLT, 3, &conf);
+            cluster.await_nodes(3);
+            Ringbolt::Replicated(cluster)
+        } else {
+            Ringbolt::Standalone(stores[0].start(ours(2), &conf))
+        };
+        Some(Stage {
+            ours,
+            theirs: stores[1].start(theirs, &conf),
+            _stores: stores,
+            excused: Mutex::default(),
+        })
+    }
+
+    fn play(&self, user: &str, rest: Duration) -> Play {
+        match &self.ours {
+            Ringbolt::Standalone(server) => Play::new([server, &self.theirs], false, user, rest),
+            Ringbolt::Replicated(cluster) => Play::new([cluster.node(0), &self.theirs], true, user, rest),
+        }
     }
 
     fn seed(&self, user: &str, rest: Duration, seed: u64) -> Option<Failure> {
-        let (mut play, mut maker) = (Play::new(&self.servers, user, rest), Maker::new(seed, rest * 120));
+        let (mut play, mut maker) = (self.play(user, rest), Maker::new(seed, rest * 120));
         let mut steps = Vec::new();
         loop {
             let step = maker.step()?;
@@ -67,7 +93,7 @@ impl Stage {
     }
 
     fn script(&self, user: &str, rest: Duration, name: &str, steps: &[String]) -> Option<Failure> {
-        let mut play = Play::new(&self.servers, user, rest);
+        let mut play = self.play(user, rest);
         steps.iter().enumerate().find_map(|(place, step)| {
             let difference = play.step(step).err()?;
             Some(Failure { name: name.to_owned(), steps: steps[..=place].to_vec(), difference })
@@ -113,6 +139,7 @@ fn lasting<J: Send>(
         (failures, jobs) =
             share(jobs, users, |user, job| Some((play(user, rest, &job)?, job))).into_iter().unzip();
         println!("with rests of {millis} ms, {} of {played} differ", jobs.len());
+        failures.iter().for_each(|own: &Failure| println!("{}\n{}", own.name, own.difference.detail));
     }
     failures
 }
@@ -124,7 +151,17 @@ fn transcript(failure: &Failure) -> String {
 
 #[test]
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
-    let Some(stage) = Stage::new() else { return };
+    play_random_sequences(false);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn random_sequences_behave_the_same_with_three_replicas() {
+    play_random_sequences(true);
+}
+
+fn play_random_sequences(is_replicated: bool) {
+    let Some(stage) = Stage::new(is_replicated) else { return };
     let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
     for failure in lasting(ringbolt_testkit::seeds::range(30).collect(), |user, rest, seed| {
         stage.seed(user, rest, *seed)
@@ -142,21 +179,31 @@ fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
 
 #[test]
 fn scripts_get_the_answers_and_deliveries_of_nats_server() {
-    play_scripts("scripts.txt");
+    play_scripts("scripts.txt", false);
 }
 
 #[test]
 fn consumer_options_behave_as_in_nats_server() {
-    play_scripts("consumers.txt");
+    play_scripts("consumers.txt", false);
 }
 
 #[test]
 fn batches_counters_schedules_and_sources_behave_as_in_nats_server() {
-    play_scripts("publishing.txt");
+    play_scripts("publishing.txt", false);
 }
 
-fn play_scripts(file: &str) {
-    let Some(stage) = Stage::new() else { return };
+#[test]
+fn consumer_options_behave_the_same_with_three_replicas() {
+    play_scripts("consumers.txt", true);
+}
+
+#[test]
+fn batches_counters_schedules_and_sources_behave_the_same_with_three_replicas() {
+    play_scripts("publishing.txt", true);
+}
+
+fn play_scripts(file: &str, is_replicated: bool) {
+    let Some(stage) = Stage::new(is_replicated) else { return };
     let text =
         std::fs::read_to_string(format!("{}/tests/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
     let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));

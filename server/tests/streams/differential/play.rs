@@ -9,6 +9,7 @@
 //! - `mark`: from here on `MARK` is the time of this step.
 
 use super::known::Known;
+use super::replicated::{as_standalone, with_replicas};
 use super::view::{Difference, difference, view};
 use crate::harness::server::Server;
 use crate::streams::wire::{INBOX, Nats};
@@ -23,12 +24,14 @@ pub struct Play {
     /// Where flow control last asked for an answer.
     flow: [String; 2],
     pub known: Known,
+    /// ringbolt is a cluster, and its streams get three replicas.
+    is_replicated: bool,
 }
 
 impl Play {
     /// In the account of this user, which is emptied first.
-    pub fn new(servers: &[Server; 2], user: &str, rest: Duration) -> Play {
-        let clients = servers.each_ref().map(|server| {
+    pub fn new(servers: [&Server; 2], is_replicated: bool, user: &str, rest: Duration) -> Play {
+        let clients = servers.map(|server| {
             let mut client = Nats::connect(server, user);
             // Answers to the last player may still come.
             client.subscribe("clean");
@@ -47,6 +50,7 @@ impl Play {
             mark: jiff::Timestamp::now(),
             flow: Default::default(),
             known: Known::default(),
+            is_replicated,
         }
     }
 
@@ -60,6 +64,10 @@ impl Play {
                 send(client, "", &format!("{to} {words}"));
             }),
             "wait" => std::thread::sleep(Duration::from_millis(words.parse().expect("milliseconds"))),
+            "api" if self.is_replicated => {
+                act(&mut self.clients[0], verb, &with_replicas(words));
+                act(&mut self.clients[1], verb, words);
+            }
             _ => self.clients.iter_mut().for_each(|client| act(client, verb, words)),
         }
         let mut heard = [json!({}), json!({})];
@@ -69,6 +77,9 @@ impl Play {
             let is_late = Instant::now() > limit;
             std::thread::sleep(self.rest);
             self.listen(false, &mut heard);
+            if self.is_replicated {
+                heard.iter_mut().for_each(|heard| as_standalone(&step, heard));
+            }
             self.known.learn(&step, &heard[1]);
             let [ours, theirs] = self.known.pardon(&step, heard.clone());
             match difference(&ours, &theirs) {

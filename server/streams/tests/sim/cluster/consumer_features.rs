@@ -1,8 +1,9 @@
-//! Pauses, resets, pins and the lanes of durable groups, across failovers.
+//! Consumer options, and the priorities and deadlines of durable groups, across failovers.
 
 use super::client::status;
 use super::world::{Cluster, each_seed};
 use crate::world::{SECOND, Sent};
+use ringbolt_streams::Time;
 use serde_json::json;
 
 /// Returns a node that has stayed up.
@@ -68,5 +69,77 @@ fn a_new_leader_delivers_the_overtaken_jobs_of_a_group() {
             assert_eq!(job.payload, priority);
             assert!(cluster.acknowledge(node, &job));
         }
+    });
+}
+
+#[test]
+fn a_new_leader_orders_and_expires_jobs_by_their_deadlines() {
+    each_seed(3, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        cluster.publish(0, "S.a", "", "patient");
+        let info = cluster.must(0, "STREAM.INFO.S", json!({}));
+        let Time(now) = serde_json::from_value(info["ts"].clone()).expect("a time");
+        for (job, seconds) in [("late", 7200), ("soon", 3600), ("waiting", 21), ("running", 20)] {
+            cluster.publish(0, "S.a", &format!("Ringbolt-Deadline: {}", Time(now + seconds * SECOND)), job);
+        }
+        cluster.consume("S", json!({ "deliver_subject": "$GROUP.w", "max_ack_pending": 1 }));
+        assert_eq!(cluster.answer("$GROUP.w").expect("a job").payload, "running");
+        cluster.pass(SECOND);
+        let node = fail_over(&mut cluster);
+        cluster.pass(40 * SECOND);
+        let mut letters = cluster.take("$DLQ.expired.S.a");
+        letters.sort_by(|one, other| one.payload.cmp(&other.payload));
+        letters.dedup_by(|one, other| one.payload == other.payload);
+        assert_eq!(Vec::from_iter(letters.iter().map(|own| &own.payload)), ["running", "waiting"]);
+        for letter in letters {
+            cluster.send(node, &letter.reply, "", r#"{"stream":"DEAD_LETTERS","seq":1}"#);
+        }
+        for expected in ["soon", "late", "patient"] {
+            let job = cluster.take("$GROUP.w").pop().expect("a job");
+            assert_eq!(job.payload, expected);
+            assert!(cluster.acknowledge(node, &job));
+            cluster.pass(SECOND);
+        }
+        cluster.assert_holds("S", 3, &Default::default());
+    });
+}
+
+#[test]
+fn a_new_leader_keeps_to_the_rate_limit() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "max_msg_size": 1000 }));
+        (0..80).for_each(|_| drop(cluster.publish(0, "S.a", "", &"x".repeat(950))));
+        cluster.consume("S", json!({ "deliver_subject": "d", "ack_policy": "none", "rate_limit_bps": 8000 }));
+        for _ in 0..2 {
+            cluster.take("d");
+            cluster.pass(10 * SECOND);
+            let count = cluster.take("d").len();
+            assert!((9..=12).contains(&count), "{count} deliveries of 1 kB in 10 s");
+            fail_over(&mut cluster);
+        }
+    });
+}
+
+#[test]
+fn flow_control_acknowledges_under_each_leader() {
+    each_seed(3, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        let mut stored = cluster.fill(0, "S", 6);
+        cluster.consume(
+            "S",
+            json!({ "deliver_subject": "d", "ack_policy": "flow_control", "max_ack_pending": 2 }),
+        );
+        for last in [2, 4, 6] {
+            cluster.pass(SECOND);
+            let node = fail_over(&mut cluster);
+            cluster.pass(3 * SECOND);
+            cluster.assert_holds("S", 3, &stored);
+            let request = cluster.take("d").into_iter().rfind(|sent| sent.reply.starts_with("$JS.FC."));
+            let lines = format!("Nats-Last-Stream: {last}\r\nNats-Last-Consumer: {last}");
+            cluster.send(node, &request.expect("a flow control request").reply, &lines, "");
+            stored.retain(|&sequence, _| sequence > last);
+        }
+        cluster.pass(SECOND);
+        cluster.assert_holds("S", 3, &stored);
     });
 }
