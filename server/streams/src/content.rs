@@ -67,6 +67,7 @@ pub struct Status {
 }
 
 impl Status {
+    pub(crate) const CONSUMER_DELETED: Status = Status::new(409, "Consumer Deleted");
     pub const HEARTBEAT: Status = Status::new(100, "Idle Heartbeat");
 
     pub const fn new(code: u16, description: &'static str) -> Status {

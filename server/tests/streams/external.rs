@@ -88,7 +88,7 @@ fn streams_are_copied_from_another_account_as_in_nats_server() {
 #[test]
 fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
     let Some(python) = ringbolt_testkit::python() else { return };
-    let conf = format!("jetstream {{ store_dir: store }}\n{ACCOUNTS}");
+    let conf = format!("jetstream {{ store_dir: store, key: secret }}\n{ACCOUNTS}");
     for node in [RINGBOLT, Kind::Nats].into_iter().filter_map(|kind| Node::start(kind, &conf)) {
         run_script(&python, "external.py", &node.nats, 1);
     }

@@ -53,6 +53,17 @@ async def streams(js):
     await refused(errors.NotFoundError, js.stream_info("S"))
 
 
+async def transformed(js):
+    transform = api.SubjectTransform(src="z.*", dest="{{partition(1,1)}}.{{split(1,-)}}")
+    info = await js.add_stream(
+        name="Z", subjects=["z.*"], compression="s2", subject_transform=transform, num_replicas=REPLICAS
+    )
+    await js.publish("z.a-b", b"x" * 1000)
+    message = await js.get_msg("Z", 1)
+    assert (info.config.compression, message.subject, message.data) == ("s2", "0.a.b", b"x" * 1000)
+    await js.delete_stream("Z")
+
+
 async def bucket(js):
     kv = await js.create_key_value(bucket="B", history=3, limit_marker_ttl=1, replicas=REPLICAS)
     assert await kv.create("a", b"1") == 1
@@ -100,7 +111,7 @@ async def objects(js):
 
 async def main():
     client = await nats.connect(sys.argv[1], allow_reconnect=False)
-    for flow in [streams, bucket, objects]:
+    for flow in [streams, transformed, bucket, objects]:
         await asyncio.wait_for(flow(client.jetstream()), 30)
     assert (await client.jetstream().account_info()).streams == 0
     await client.close()

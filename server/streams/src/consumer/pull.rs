@@ -113,6 +113,9 @@ impl Pull {
 
     /// Tells its client why it ends, and what it has not got.
     pub fn end(&self, status: &Status, account: &str, turn: &mut Turn<'_>) {
+        if *status == Status::CONSUMER_DELETED {
+            return turn.status(self.reply.within(account), status);
+        }
         let (messages, bytes) = (self.messages_left, self.bytes_left.unwrap_or(0));
         let headers = format_args!("Nats-Pending-Messages: {messages}\r\nNats-Pending-Bytes: {bytes}\r\n");
         turn.status_with(self.reply.within(account), status, headers);

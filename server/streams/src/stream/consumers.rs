@@ -288,7 +288,7 @@ impl Stream {
     pub fn dismissed(&mut self, consumer: &mut Consumer, turn: &mut Turn<'_>) {
         turn.budget.charge(consumer.bytes() / 512);
         while let Some(pull) = consumer.pulls.pop() {
-            turn.status(pull.reply.within(self.account()), &Status::new(409, "Consumer Deleted"));
+            pull.end(&Status::CONSUMER_DELETED, self.account(), turn);
         }
         if !self.machine.is_deleted || self.cluster.as_ref().is_none_or(|own| own.announces_deletion) {
             self.announce(consumer, ("DELETED", "delete"), turn);

@@ -257,10 +257,7 @@ impl Stream {
             self.copies.end();
         }
         self.clustered().announces_deletion |= is_deleted && self.is_serving();
-        self.stop_serving(
-            &if is_deleted { Status::new(409, "Consumer Deleted") } else { LEADERSHIP_CHANGE },
-            turn,
-        );
+        self.stop_serving(&if is_deleted { Status::CONSUMER_DELETED } else { LEADERSHIP_CHANGE }, turn);
         if self.is_read_only && !is_deleted || std::mem::replace(&mut self.clustered().is_discarded, true) {
             return;
         }

@@ -26,6 +26,8 @@ struct Past {
 
 #[derive(Default)]
 pub struct Known {
+    /// ringbolt is a cluster, and its streams get three replicas.
+    pub is_replicated: bool,
     stream: Value,
     consumers: BTreeMap<String, Past>,
     /// Consumers decide, or have decided, what it keeps.
@@ -57,6 +59,10 @@ pub fn deliveries(heard: &Value) -> impl Iterator<Item = &str> {
 }
 
 impl Known {
+    pub fn new(is_replicated: bool) -> Known {
+        Known { is_replicated, ..Known::default() }
+    }
+
     fn limits(&self, key: &str) -> bool {
         self.stream[key].as_i64() > Some(0)
     }
@@ -68,7 +74,7 @@ impl Known {
             return;
         }
         if step == "api STREAM.DELETE.S" {
-            *self = Known::default();
+            *self = Known::new(self.is_replicated);
         } else if let Some(name) = step.strip_prefix("api CONSUMER.DELETE.S.") {
             self.consumers.remove(name);
         } else if answer["config"]["name"] == "S" {
@@ -181,6 +187,7 @@ impl Known {
         let kind = difference.kind.as_str();
         let is_of_consumers = !kind.starts_with('[') && (step.contains("CONSUMER") || !kind.contains(INBOX));
         match kind {
+            _ if kind.ends_with("Some(10074)]") && self.is_replicated => Some("only ringbolt is a cluster"),
             "[Some(10099), None]" | "[Some(10099), Some(10012)]" if self.consumers.len() > 1 => {
                 Some("a worker drops its filter")
             }

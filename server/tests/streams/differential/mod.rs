@@ -31,6 +31,13 @@ struct Failure {
     difference: Difference,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Setup {
+    Plain,
+    Encrypted,
+    Replicated,
+}
+
 enum Ringbolt {
     Standalone(Server),
     Replicated(Cluster),
@@ -46,12 +53,13 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(is_replicated: bool) -> Option<Stage> {
+    fn new(setup: Setup) -> Option<Stage> {
         let account =
             |n| format!("a{n} {{ jetstream: enabled, users: [{{ user: u{n}, password: u{n} }}] }}\n");
-        let conf = format!("accounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
+        let key = if setup == Setup::Encrypted { "jetstream { key: secret }" } else { "" };
+        let conf = format!("{key}\naccounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
         let (theirs, stores) = (theirs()?, [Store::in_memory(), Store::in_memory()]);
-        let ours = if is_replicated {
+        let ours = if setup == Setup::Replicated {
             let cluster = Cluster::start_in(Store::in_memory().0, RINGBOLT, 3, &conf);
             cluster.await_nodes(3);
             Ringbolt::Replicated(cluster)
@@ -151,17 +159,17 @@ fn transcript(failure: &Failure) -> String {
 
 #[test]
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
-    play_random_sequences(false);
+    play_random_sequences(Setup::Plain);
 }
 
 #[test]
 #[ignore = "long tier"]
 fn random_sequences_behave_the_same_with_three_replicas() {
-    play_random_sequences(true);
+    play_random_sequences(Setup::Replicated);
 }
 
-fn play_random_sequences(is_replicated: bool) {
-    let Some(stage) = Stage::new(is_replicated) else { return };
+fn play_random_sequences(setup: Setup) {
+    let Some(stage) = Stage::new(setup) else { return };
     let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
     for failure in lasting(ringbolt_testkit::seeds::range(30).collect(), |user, rest, seed| {
         stage.seed(user, rest, *seed)
@@ -179,31 +187,36 @@ fn play_random_sequences(is_replicated: bool) {
 
 #[test]
 fn scripts_get_the_answers_and_deliveries_of_nats_server() {
-    play_scripts("scripts.txt", false);
+    play_scripts("scripts.txt", Setup::Plain);
 }
 
 #[test]
 fn consumer_options_behave_as_in_nats_server() {
-    play_scripts("consumers.txt", false);
+    play_scripts("consumers.txt", Setup::Plain);
 }
 
 #[test]
 fn batches_counters_schedules_and_sources_behave_as_in_nats_server() {
-    play_scripts("publishing.txt", false);
+    play_scripts("publishing.txt", Setup::Plain);
 }
 
 #[test]
 fn consumer_options_behave_the_same_with_three_replicas() {
-    play_scripts("consumers.txt", true);
+    play_scripts("consumers.txt", Setup::Replicated);
 }
 
 #[test]
 fn batches_counters_schedules_and_sources_behave_the_same_with_three_replicas() {
-    play_scripts("publishing.txt", true);
+    play_scripts("publishing.txt", Setup::Replicated);
 }
 
-fn play_scripts(file: &str, is_replicated: bool) {
-    let Some(stage) = Stage::new(is_replicated) else { return };
+#[test]
+fn encrypted_streams_behave_as_in_nats_server() {
+    play_scripts("publishing.txt", Setup::Encrypted);
+}
+
+fn play_scripts(file: &str, setup: Setup) {
+    let Some(stage) = Stage::new(setup) else { return };
     let text =
         std::fs::read_to_string(format!("{}/tests/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
     let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));

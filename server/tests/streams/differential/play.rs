@@ -9,7 +9,7 @@
 //! - `mark`: from here on `MARK` is the time of this step.
 
 use super::known::Known;
-use super::replicated::{as_standalone, with_replicas};
+use super::replicated::{as_standalone, extra_rest, with_replicas};
 use super::view::{Difference, difference, view};
 use crate::harness::server::Server;
 use crate::streams::wire::{INBOX, Nats};
@@ -24,8 +24,6 @@ pub struct Play {
     /// Where flow control last asked for an answer.
     flow: [String; 2],
     pub known: Known,
-    /// ringbolt is a cluster, and its streams get three replicas.
-    is_replicated: bool,
 }
 
 impl Play {
@@ -49,8 +47,7 @@ impl Play {
             rest,
             mark: jiff::Timestamp::now(),
             flow: Default::default(),
-            known: Known::default(),
-            is_replicated,
+            known: Known::new(is_replicated),
         }
     }
 
@@ -64,11 +61,14 @@ impl Play {
                 send(client, "", &format!("{to} {words}"));
             }),
             "wait" => std::thread::sleep(Duration::from_millis(words.parse().expect("milliseconds"))),
-            "api" if self.is_replicated => {
+            "api" if self.known.is_replicated => {
                 act(&mut self.clients[0], verb, &with_replicas(words));
                 act(&mut self.clients[1], verb, words);
             }
             _ => self.clients.iter_mut().for_each(|client| act(client, verb, words)),
+        }
+        if self.known.is_replicated {
+            std::thread::sleep(extra_rest(&step, self.rest));
         }
         let mut heard = [json!({}), json!({})];
         self.listen(matches!(verb, "api" | "ask"), &mut heard);
@@ -77,7 +77,7 @@ impl Play {
             let is_late = Instant::now() > limit;
             std::thread::sleep(self.rest);
             self.listen(false, &mut heard);
-            if self.is_replicated {
+            if self.known.is_replicated {
                 heard.iter_mut().for_each(|heard| as_standalone(&step, heard));
             }
             self.known.learn(&step, &heard[1]);

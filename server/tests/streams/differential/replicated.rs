@@ -2,6 +2,7 @@
 
 use crate::streams::wire::INBOX;
 use serde_json::Value;
+use std::time::Duration;
 
 const REPLICAS: &str = r#""num_replicas":3,"#;
 
@@ -15,6 +16,16 @@ pub fn with_replicas(words: &str) -> String {
         &format!(r#"{{{REPLICAS}""#),
         (configures(words) && !words.contains("num_replicas")).into(),
     )
+}
+
+/// How much longer a cluster needs for a step that has no response.
+pub fn extra_rest(step: &str, rest: Duration) -> Duration {
+    match step {
+        // A leader gives the inbox of another node's pull two seconds to appear.
+        "unsub p" => Duration::from_secs(2),
+        _ if step.contains(".$FI ") => 4 * rest,
+        _ => Duration::ZERO,
+    }
 }
 
 /// Removes what only a cluster shows from the messages that followed a step.
