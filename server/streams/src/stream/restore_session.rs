@@ -28,7 +28,8 @@ pub struct RestoreSession {
     unanswered: Vec<Reply>,
     unanswered_bytes: usize,
     last: Option<Reply>,
-    has_ended: bool,
+    /// The sender of the last chunk, once the end of the restore was requested from the catalogue.
+    ended: Option<Reply>,
     received_bytes: usize,
     began: Time,
     pub deadline: u64,
@@ -48,7 +49,7 @@ impl RestoreSession {
             unanswered: Vec::new(),
             unanswered_bytes: 0,
             last: None,
-            has_ended: false,
+            ended: None,
             received_bytes: 0,
             began: Time(turn.clock.unix),
             deadline: turn.clock.now + SILENCE_NANOS,
@@ -66,7 +67,7 @@ impl RestoreSession {
     }
 
     pub fn take_chunk(&mut self, id: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-        if id != self.marker.id || self.last.is_some() || self.has_ended {
+        if id != self.marker.id || self.last.is_some() || self.ended.is_some() {
             return;
         }
         self.deadline = turn.clock.now + SILENCE_NANOS;
@@ -88,7 +89,7 @@ impl RestoreSession {
 
     /// The next records to import, which are none if the turn is over. Returns `None` if all input is used.
     pub fn decode(&mut self, turn: &mut Turn<'_>) -> Option<Vec<u8>> {
-        let decoder = self.decoder.as_mut().ok().filter(|_| !self.has_ended)?;
+        let decoder = self.decoder.as_mut().ok().filter(|_| self.ended.is_none())?;
         // A step may add two records, and each must begin within the batch size.
         while decoder.records.out.len() < BATCH_BYTES / 2 {
             match decoder.step(self.last.is_some(), &mut turn.budget) {
@@ -131,7 +132,7 @@ impl RestoreSession {
                 (Verb::Delete, format!("{ABORT_KIND}{why}"), Vec::new())
             }
         };
-        if !std::mem::replace(&mut self.has_ended, true) {
+        if self.ended.is_none() {
             let fields = json!({
                 "stream": name, "start": self.began, "end": Time(turn.clock.unix),
                 "bytes": self.received_bytes, "client": { "acc": account },
@@ -140,8 +141,9 @@ impl RestoreSession {
                 fields
             });
         }
-        let (reply, [account, stream, rest]) =
-            (self.last.take().unwrap_or_default(), [account, name, &self.marker.id].map(String::clone));
+        // If the request is lost with the metadata leader, the deletion that follows answers the client.
+        let reply = self.ended.get_or_insert(self.last.take().unwrap_or_default()).clone();
+        let [account, stream, rest] = [account, name, &self.marker.id].map(String::clone);
         Note::Submit(Call { account, reply, verb, kind, stream, rest, payload }).send(0, turn);
     }
 }

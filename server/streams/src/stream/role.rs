@@ -274,6 +274,11 @@ impl Stream {
         }
         if self.log.is_replicated() {
             let mut commands = Vec::new();
+            // The leader may have confirmed these erases before this replica heard of their commit.
+            turn.budget.charge_bytes(self.log.bytes);
+            self.log
+                .pending_erasures()
+                .for_each(|sequence| put_local(Command::Erase(sequence), &mut commands));
             put_local(Command::Delete, &mut commands);
             self.log.put_local(commands);
         } else {

@@ -36,3 +36,15 @@ fn a_replica_that_missed_an_erase_overwrites_the_message_after_its_catch_up() {
         }
     });
 }
+
+#[test]
+fn deleting_the_stream_right_after_an_erase_leaves_no_copy() {
+    each_seed(6, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        cluster.publish(0, "S.secret", "", "secret");
+        cluster.must(0, "STREAM.MSG.DELETE.S", json!({ "seq": 1 }));
+        cluster.must(0, "STREAM.DELETE.S", json!({}));
+        cluster.pass(30 * SECOND);
+        cluster.nodes.iter().for_each(|node| assert_eq!(files_with(&node.disk, "secret"), []));
+    });
+}

@@ -307,3 +307,22 @@ fn s12_a_create_that_fails_takes_nothing_from_its_origins() {
         assert!(has_asked(&cluster));
     });
 }
+
+#[test]
+fn s12_a_restore_is_answered_although_the_metadata_leader_dies_at_its_end() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        let begun = cluster.must(0, "STREAM.RESTORE.S", json!({ "config": replicas(3) }));
+        let leader = cluster.leader("S");
+        if cluster.leader(META) == leader {
+            cluster.must(leader, "$CLUSTER.STEPDOWN", json!({}));
+        }
+        cluster.pass(SECOND);
+        let victim = cluster.leader(META);
+        assert_ne!(victim, leader);
+        cluster.nodes[victim].is_paused = true;
+        let inbox = cluster.send(leader, begun["deliver_subject"].as_str().expect("a subject"), "", "");
+        cluster.pass(20 * SECOND);
+        assert_eq!(error_code(&cluster.json_answer(&inbox)), Some(10062));
+    });
+}
