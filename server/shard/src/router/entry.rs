@@ -61,6 +61,15 @@ impl Entry {
         matches!(self, Entry::Nobody)
     }
 
+    /// Whether something here takes a consumer's deliveries. Of streams, only mirrors and sources do.
+    pub(super) fn has_receiver(&self, counts_peers: bool) -> bool {
+        let Entry::Many(interest) = self else { return !self.is_empty() };
+        let Interest { plain, remote, groups, streams, peers } = &**interest;
+        !(plain.is_empty() && remote.is_empty() && groups.is_empty())
+            || counts_peers && !peers.is_empty()
+            || streams.as_deref().unwrap_or_default().iter().any(|own| matches!(own, StreamTarget::Inbox(_)))
+    }
+
     pub(super) fn add_local(&mut self, group: Option<&str>, target: Target) -> u32 {
         if self.is_empty() && group.is_none() {
             *self = Entry::One(target);

@@ -99,8 +99,18 @@ impl Router {
 
     /// Whether a pattern that does not start with a wildcard matches, and the number of trie nodes visited.
     pub fn has_named_interest(&self, subject: Subject<'_>) -> (bool, usize) {
-        let (is_found, nodes) = self.wildcards.has_named_match(subject).unwrap_or_default();
+        let (is_found, nodes) =
+            self.wildcards.has_named_match(subject, |entry| !entry.is_empty()).unwrap_or_default();
         (is_found || self.has_exact(subject.as_str()), nodes)
+    }
+
+    /// Like [`Router::has_named_interest`], for a consumer's deliveries. If the subject `is_exported`, the
+    /// wildcards of other servers do not count, because they announce an importer's `>` as the exported pattern.
+    pub fn has_named_receiver(&self, subject: Subject<'_>, is_exported: bool) -> (bool, usize) {
+        if self.exact.get(subject.as_str()).is_some_and(|entry| entry.has_receiver(true)) {
+            return (true, 1);
+        }
+        self.wildcards.has_named_match(subject, |entry| entry.has_receiver(!is_exported)).unwrap_or_default()
     }
 
     /// Computes a subject's match set, replacing the previous contents. If it returns true, subjects that

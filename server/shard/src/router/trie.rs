@@ -186,12 +186,15 @@ impl Trie {
     }
 
     /// Whether a pattern with a literal first token matches, and the number of nodes visited.
-    pub(super) fn has_named_match(&self, subject: Subject<'_>) -> Option<(bool, usize)> {
+    pub(super) fn has_named_match(
+        &self,
+        subject: Subject<'_>,
+        counts: impl Fn(&Entry) -> bool,
+    ) -> Option<(bool, usize)> {
         let (first, rest) = subject.as_str().split_once('.')?;
         let child = *self.nodes[ROOT as usize].literals.as_ref()?.nodes.get(first)?;
         let mut is_found = false;
-        let nodes =
-            self.match_below(&self.nodes[child as usize], rest, |entry| is_found |= !entry.is_empty());
+        let nodes = self.match_below(&self.nodes[child as usize], rest, |entry| is_found |= counts(entry));
         Some((is_found, nodes))
     }
 

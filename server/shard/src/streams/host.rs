@@ -453,10 +453,16 @@ impl Host for ShardHost<'_, '_> {
     fn has_named_interest(&mut self, account: &str, subject: &str) -> bool {
         let Some(found) = self.resolve(Address::new(account, subject)) else { return false };
         let importers = self.importers(&found);
-        importers
-            .iter()
-            .chain([&found])
-            .any(|to| self.bus.has_named_interest(to.account, &to.subject, self.turn))
+        importers.iter().chain([&found]).any(|to| {
+            let subject = Subject::relaxed(to.subject.as_bytes()).ok();
+            let Some((subject, namespace)) = subject.zip(self.bus.accounts.known_namespace(to.account))
+            else {
+                return false;
+            };
+            let (is_found, nodes) = namespace.router.has_named_receiver(subject, !importers.is_empty());
+            self.turn.charge(nodes + steps_of_text(to.subject.len()));
+            is_found
+        })
     }
 
     fn steps(&mut self) -> usize {

@@ -37,7 +37,7 @@ impl Bus {
             && !self.has_named_interest(account, subject, turn)
     }
 
-    pub(crate) fn has_named_interest(
+    pub(super) fn has_named_interest(
         &mut self,
         account: AccountId,
         subject: &str,
