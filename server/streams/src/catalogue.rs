@@ -427,7 +427,7 @@ impl Catalogue {
         });
         let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
         refuse! {
-            before.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
+            counted.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
                 => 10027, "maximum number of streams reached";
             limits.max_bytes_required && own.reserved == 0
                 => 10113, "account requires a stream config to have max bytes set";

@@ -61,6 +61,8 @@ fn dead_letters_are_replicated_and_cluster_changes_are_announced() {
     (1..3).for_each(|other| cluster.kill(other));
     assert_eq!(event(&mut operator, lost)["account"], "A");
     assert_eq!(event(&mut client, stalled)["type"], "io.nats.jetstream.advisory.v1.consumer_quorum_lost");
+    let (code, list, _) = dlq(cluster.node(0), &["list"]);
+    assert!(code != Some(0) && list.is_empty(), "unreachable dead letters must not look like none");
 }
 
 #[test]
@@ -72,4 +74,26 @@ fn the_removal_of_a_node_is_announced() {
     (1..3).for_each(|other| await_interest(cluster.node(other), cluster.node(0), "s"));
     operator.publish("$JS.API.SERVER.REMOVE", INBOX, &[], r#"{"peer":"n2"}"#);
     assert_eq!(event(&mut operator, subject)["server"], "n2");
+}
+
+#[test]
+fn a_subscriber_of_everything_binds_no_push_consumer() {
+    let cluster = Cluster::start(3, crate::streams::external::ACCOUNTS);
+    let mut client = Nats::connect(cluster.node(0), "origin");
+    client.api("STREAM.CREATE.S", r#"{"name":"S","num_replicas":3}"#);
+    client.api("STREAM.CREATE.T", r#"{"name":"T","subjects":["stored.>"]}"#);
+    move_leader(&mut client, "S", 0);
+    client.request("S", "job");
+    for (user, name, pattern) in [("copy", "copies", "copies.a"), ("origin", "stored", "stored.*")] {
+        let [mut observer, mut receiver] = [user; 2].map(|user| Nats::connect(cluster.node(1), user));
+        observer.subscribe(">");
+        observer.drain();
+        [user, "origin"].iter().for_each(|user| await_interest(cluster.node(0), cluster.node(1), user));
+        let config = json!({ "durable_name": name, "deliver_subject": format!("{name}.a") });
+        let request = json!({ "stream_name": "S", "config": config }).to_string();
+        let info = client.api(&format!("CONSUMER.CREATE.S.{name}"), &request);
+        assert!(info["name"] == name && info["push_bound"].is_null(), "{info}");
+        receiver.subscribe(pattern);
+        assert_eq!(receiver.message(pattern).payload, b"job");
+    }
 }

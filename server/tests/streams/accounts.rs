@@ -228,9 +228,10 @@ fn each_tier_limits_only_its_own_streams() {
         (("CREATE", "C", 3, 9000), 0),
         (("CREATE", "D", 3, 2000), 10047),
         (("CREATE", "E", 3, 0), 0),
+        (("UPDATE", "C", 1, 9000), 10047),
         (("CREATE", "F", 1, 0), 0),
         (("CREATE", "G", 1, 0), 10027),
-        (("UPDATE", "C", 1, 9000), 10047),
+        (("UPDATE", "E", 1, 0), 10027),
         (("UPDATE", "A", 2, 0), 10120),
     ] {
         assert_eq!(configure(client, change), expected, "{change:?}");
@@ -259,5 +260,24 @@ fn each_tier_limits_only_its_own_streams() {
         let is_full = code(client, "C", &"x".repeat(2000)) == 10002;
         assert_eq!(code(client, "$JS.API.STREAM.PURGE.C", ""), 0);
         is_full.then_some(())
+    });
+}
+
+#[test]
+fn dead_letters_are_stored_within_the_tiers_of_their_account() {
+    let (conf, creds) = with_tiers(&json!({ "R1": { "disk_storage": 1 << 20 } }));
+    let cluster = Cluster::start(3, &format!("{conf}\nringbolt {{ dead_letters: stream }}"));
+    let options = |nonce: &str| {
+        let mut options = creds.options(nonce);
+        options["headers"] = true.into();
+        options
+    };
+    let connect = |index| JwtClient::knock(1, cluster.node(index), options).admitted().expect("a login");
+    let [client, ..] = &mut [0, 1, 2].map(connect);
+    let block = "NATS/1.0\r\nRingbolt-Unroutable: dead-letter\r\n\r\n";
+    client.say(format!("HPUB job {0} {0}\r\n{block}\r\n", block.len()));
+    await_some("the stored dead letter", || {
+        (client.request("$JS.API.STREAM.INFO.DEAD_LETTERS", "").json()["state"]["messages"] == 1)
+            .then_some(())
     });
 }

@@ -2,6 +2,7 @@
 
 use super::wire::{Nats, Store, ours};
 use crate::end_to_end::dead_letters::dlq;
+use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::server::await_some;
 use serde_json::json;
 
@@ -67,4 +68,58 @@ fn each_failure_leaves_a_dead_letter_even_in_a_small_account() {
         }
         assert_eq!(letters(&mut client), Some(4));
     }
+}
+
+#[test]
+fn a_shrunken_stream_refuses_dead_letters_instead_of_discarding_them() {
+    let store = Store::in_memory();
+    let server = store.start(
+        ours(1),
+        "accounts { A { jetstream { disk_max_stream_bytes: 100KB }, users: [{user: a, pass: a}] } }",
+    );
+    let mut client = Nats::connect(&server, "a");
+    client.api("STREAM.CREATE.S", r#"{"name":"S","max_bytes":90000}"#);
+    (0..2).for_each(|_| drop(client.request("S", &"x".repeat(20_000))));
+    fail(&mut client, "S");
+    client.subscribe("$DLQ.>");
+    let job = client.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "");
+    client.request(&job.reply, "+TERM");
+    client.message("$DLQ.>");
+    client.request("S", "follows the dead letter in the log");
+    assert_eq!(client.api("STREAM.INFO.DEAD_LETTERS", "")["state"]["first_seq"], 1);
+    assert_eq!(client.api("CONSUMER.INFO.S.C", "")["num_ack_pending"], 1);
+}
+
+#[test]
+fn a_message_id_does_not_choose_the_stream_of_a_replay() {
+    let hub = Node::hub(Kind::Ringbolt(1), "").expect("ringbolt");
+    let leaf = Node::leaf(Kind::Ringbolt(1), &hub, "jetstream { store_dir: store }").expect("ringbolt");
+    let [mut publisher, mut client] = [&hub, &leaf].map(|node| Nats::connect(node, ""));
+    client.api("STREAM.CREATE.DEAD_LETTERS", r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"]}"#);
+    client.api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    await_interest(&hub, &leaf, "");
+    publisher.publish("job", "", &["Ringbolt-Unroutable: dead-letter", "Nats-Msg-Id: S.C:1:1:1"], "x");
+    await_some("the dead letter", || letters(&mut client).filter(|&count| count == 1));
+    client.subscribe("job");
+    client.drain();
+    assert_eq!(dlq(&leaf, &["replay", "--all"]).1, "1 replayed\n");
+    assert_eq!(client.api("STREAM.INFO.S", "")["state"]["messages"], 0);
+    assert_eq!(client.message("job").payload, b"x");
+}
+
+#[test]
+fn a_repeated_replay_stores_each_job_once() {
+    let store = Store::in_memory();
+    let server = store.start(ours(2), "");
+    let mut client = Nats::connect(&server, "");
+    // Dead letters that cannot be deleted stay, as they do after an interrupted replay.
+    client.api(
+        "STREAM.CREATE.DEAD_LETTERS",
+        r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"],"deny_delete":true}"#,
+    );
+    client.api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    client.request("S", "job");
+    fail(&mut client, "S");
+    (0..2).for_each(|_| drop(dlq(&server, &["replay", "--all"])));
+    assert_eq!(client.api("STREAM.INFO.S", "")["state"]["last_seq"], 2);
 }

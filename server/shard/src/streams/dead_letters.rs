@@ -8,7 +8,7 @@ use crate::limits::Limits;
 use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ringbolt_protocol::headers::{self, MESSAGE_ID, REPLY, UNROUTABLE};
+use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, REASON, REPLY, UNROUTABLE};
 use ringbolt_streams::{Host, Incident, Incoming, without_headers};
 use serde_json::{Value, json};
 
@@ -26,6 +26,13 @@ pub fn creation(limits: &Limits, replicas: u8) -> (String, Value) {
     (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
 }
 
+/// The number of replicas for in-memory groups: three if the cluster and the account's tiers allow it.
+pub fn default_replicas(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> u8 {
+    let tiers = host.bus.accounts.access().account(account.0).and_then(|own| host.tiers(&own.name));
+    let fits = |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
+    [3, 5, 4, 1, 2].into_iter().find(fits).unwrap_or(1)
+}
+
 /// The request that gives the stream enough replicas, from the response to a request for its info.
 pub fn provision(info: &Value, limits: &Limits, replicas: u8) -> Option<(String, Value)> {
     let mut config = info["config"].clone();
@@ -41,15 +48,19 @@ pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<
     let (code, bytes) = (answer["error"]["err_code"].as_u64()?, config["max_bytes"].as_u64()? / 8);
     // A dead letter that does not fit must be refused. Otherwise it would be confirmed and discarded at once.
     (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
+    // The configured retention does not allow discarding so early.
+    config["discard"] = "new".into();
     (subject.contains(".CREATE.") && NO_ROOM.contains(&code) && bytes >= BYTES_MIN)
         .then_some((subject, config))
 }
 
-/// An overlap is no failure: the account has its own stream for dead letters.
+/// A conflict is no failure: the account already has a stream for dead letters.
 pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
-    const OVERLAP: u64 = 10065;
+    const CONFLICTS: [u64; 2] = [10058, 10065];
     let error = &answer["error"];
-    if let Some(why) = error["description"].as_str().filter(|_| error["err_code"] != OVERLAP) {
+    if let Some(why) =
+        error["description"].as_str().filter(|_| CONFLICTS.iter().all(|&code| error["err_code"] != code))
+    {
         host.report(Incident::Refused, format_args!("cannot set up stream {DEAD_LETTERS_STREAM}: {why}"));
     }
 }
@@ -71,11 +82,14 @@ impl Returned {
     /// Returns `None` for a group's dead letter, whose id does not begin with `STREAM.CONSUMER`.
     pub fn of(letter: &Value) -> Option<Returned> {
         let (block, subject) = (part(letter, "hdrs")?, letter["subject"].as_str()?.splitn(3, '.').nth(2)?);
+        // Only servers write these headers. An in-memory group writes both, and keeps the publisher's id.
+        headers::find(&block, REASON).filter(|_| headers::find(&block, DELIVERED).is_none())?;
         let (stream, _) = str::from_utf8(headers::find(&block, MESSAGE_ID)?).ok()?.split_once('.')?;
         Some(Returned {
             stream: stream.to_owned(),
             subject: format!("{}{subject}", Incoming::REPLAYED),
-            headers: without_headers(&headers::without_owned(&block)?, &[MESSAGE_ID, UNROUTABLE]),
+            // The dead letter's id keeps a repeated replay from storing the message twice.
+            headers: without_headers(&headers::without_owned(&block)?, &[UNROUTABLE]),
             payload: part(letter, "data")?,
         })
     }

@@ -30,7 +30,7 @@ const BACKGROUND_MAX: usize = 1024;
 enum Pending {
     Join(DurableJoin, Stage),
     /// Creating the stream for this dead letter, then storing it.
-    Prepare(u64),
+    Prepare(u64, (String, Value)),
     File(u64),
     /// Looking whether consumers' dead letters have a stream with so many replicas, then providing it.
     Inspect(u8),
@@ -171,7 +171,13 @@ impl InternalClient {
                 Some(smaller) => self.ask(account, smaller.clone(), Pending::Provide(smaller), host),
                 None => dead_letters::report_failure(answer, host),
             },
-            Pending::Prepare(number) => self.file(number, false, streams, host),
+            Pending::Prepare(number, request) => match dead_letters::shrink(request, answer) {
+                Some(smaller) => self.ask(account, smaller.clone(), Pending::Prepare(number, smaller), host),
+                None => {
+                    dead_letters::report_failure(answer, host);
+                    self.file(number, false, streams, host);
+                }
+            },
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
@@ -286,13 +292,9 @@ impl InternalClient {
                 (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
             self.request = Some(Request { ticket, account, stream, subject, headers, payload });
         } else if prepares {
-            let replicas = if streams.available_nodes() >= 3 { 3 } else { 1 };
-            self.ask(
-                account,
-                dead_letters::creation(host.bus.limits(), replicas),
-                Pending::Prepare(number),
-                host,
-            );
+            let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);
+            let request = dead_letters::creation(host.bus.limits(), replicas);
+            self.ask(account, request.clone(), Pending::Prepare(number, request), host);
         }
     }
 }

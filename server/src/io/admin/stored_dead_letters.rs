@@ -1,7 +1,7 @@
 //! Dead letters stored in streams. Their ids have the form `sACCOUNT-SEQUENCE`.
 
-use super::shard_queries::{request, response};
-use super::state::{AdminState, Response};
+use super::shard_queries::{self, request};
+use super::state::{AdminState, Response, TEXT};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringbolt_protocol::headers::{
@@ -10,6 +10,7 @@ use ringbolt_protocol::headers::{
 use ringbolt_shard::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
+use std::sync::mpsc::Receiver;
 
 /// Concurrent requests.
 const AT_ONCE: usize = 64;
@@ -29,6 +30,20 @@ pub(super) enum Action {
 
 fn at(verb: &str) -> String {
     format!("STREAM.{verb}.{DEAD_LETTERS_STREAM}")
+}
+
+/// A stream without a leader must not look like an empty one.
+async fn response(answers: Receiver<Vec<u8>>) -> Result<Value, Response> {
+    const NO_LEADER: u64 = 10008;
+    let answer = shard_queries::response(answers).await?;
+    if answer["error"]["err_code"] == NO_LEADER {
+        return Err((
+            503,
+            TEXT,
+            "stored dead letters are unavailable: the cluster has no leader for them\n".to_owned(),
+        ));
+    }
+    Ok(answer)
 }
 
 impl StoredRange {

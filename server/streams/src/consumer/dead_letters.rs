@@ -10,7 +10,9 @@ use crate::host::Address;
 use crate::index::messages::{Stored, Unread};
 use crate::time::{MILLISECOND, SECOND, Time};
 use crate::turn::{Turn, put_headers, without_headers};
-use ringbolt_protocol::headers::{ACCEPTED, CLASS, DEADLINE, DELIVERIES, MESSAGE_ID, REASON, SUBJECT};
+use ringbolt_protocol::headers::{
+    ACCEPTED, CLASS, DEADLINE, DELIVERED, DELIVERIES, MESSAGE_ID, REASON, SUBJECT,
+};
 
 impl Death {
     fn reason_and_class(self) -> (&'static str, &'static str) {
@@ -98,7 +100,7 @@ fn write(message: Stored<'_>, id: &str, (pending, death): (Pending, Death), out:
          {CLASS}: {class}\r\n{DELIVERIES}: {deliveries}\r\n{ACCEPTED}: {}",
         Time(time)
     );
-    put_headers(out, &without_headers(block, &["Nats-", DEADLINE]), lines);
+    put_headers(out, &without_headers(block, &["Nats-", DEADLINE, DELIVERED]), lines);
     let header_bytes = out.len();
     out.extend_from_slice(payload);
     header_bytes
