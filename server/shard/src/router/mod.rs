@@ -105,7 +105,7 @@ impl Router {
     }
 
     /// Like [`Router::has_named_interest`], for a consumer's deliveries. If the subject `is_exported`, the
-    /// wildcards of other servers do not count, because they announce an importer's `>` as the exported pattern.
+    /// wildcards of other servers do not count: they announce an importer's `>` as the exported pattern.
     pub fn has_named_receiver(&self, subject: Subject<'_>, is_exported: bool) -> (bool, usize) {
         if self.exact.get(subject.as_str()).is_some_and(|entry| entry.has_receiver(true)) {
             return (true, 1);
