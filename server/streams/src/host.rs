@@ -179,7 +179,7 @@ pub trait Host {
     fn reach(&mut self, to: Address<'_>) -> Reach;
 
     /// Whether a subscription that does not start with a wildcard matches the subject.
-    fn has_named_interest(&mut self, _account: &str, _subject: &str) -> bool {
+    fn has_named_receiver(&mut self, _account: &str, _subject: &str) -> bool {
         true
     }
 

@@ -48,7 +48,7 @@ pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<
     let (code, bytes) = (answer["error"]["err_code"].as_u64()?, config["max_bytes"].as_u64()? / 8);
     // A dead letter that does not fit must be refused. Otherwise it would be confirmed and discarded at once.
     (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
-    // The configured retention does not allow discarding so early.
+    // Discarding old dead letters would keep fewer than the operator has configured.
     config["discard"] = "new".into();
     (subject.contains(".CREATE.") && NO_ROOM.contains(&code) && bytes >= BYTES_MIN)
         .then_some((subject, config))

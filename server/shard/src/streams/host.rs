@@ -450,7 +450,7 @@ impl Host for ShardHost<'_, '_> {
         })
     }
 
-    fn has_named_interest(&mut self, account: &str, subject: &str) -> bool {
+    fn has_named_receiver(&mut self, account: &str, subject: &str) -> bool {
         let Some(found) = self.resolve(Address::new(account, subject)) else { return false };
         let importers = self.importers(&found);
         importers.iter().chain([&found]).any(|to| {

@@ -29,12 +29,12 @@ const BACKGROUND_MAX: usize = 1024;
 #[derive(Debug)]
 enum Pending {
     Join(DurableJoin, Stage),
-    /// Creating the stream for this dead letter, then storing it.
-    Prepare(u64, (String, Value)),
+    /// Storing this dead letter.
     File(u64),
-    /// Looking whether consumers' dead letters have a stream with so many replicas, then providing it.
+    /// Looking whether consumers' dead letters have a stream with so many replicas.
     Inspect(u8),
-    Provide((String, Value)),
+    /// Creating or updating the stream with this request. A dead letter may be waiting for it.
+    Provide((String, Value), Option<u64>),
     /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
@@ -164,18 +164,16 @@ impl InternalClient {
             Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
             Pending::Inspect(replicas) => {
                 if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
-                    self.ask(account, request.clone(), Pending::Provide(request), host);
+                    self.ask(account, request.clone(), Pending::Provide(request, None), host);
                 }
             }
-            Pending::Provide(request) => match dead_letters::shrink(request, answer) {
-                Some(smaller) => self.ask(account, smaller.clone(), Pending::Provide(smaller), host),
-                None => dead_letters::report_failure(answer, host),
-            },
-            Pending::Prepare(number, request) => match dead_letters::shrink(request, answer) {
-                Some(smaller) => self.ask(account, smaller.clone(), Pending::Prepare(number, smaller), host),
+            Pending::Provide(request, letter) => match dead_letters::shrink(request, answer) {
+                Some(smaller) => self.ask(account, smaller.clone(), Pending::Provide(smaller, letter), host),
                 None => {
                     dead_letters::report_failure(answer, host);
-                    self.file(number, false, streams, host);
+                    if let Some(number) = letter {
+                        self.file(number, false, streams, host);
+                    }
                 }
             },
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
@@ -294,7 +292,7 @@ impl InternalClient {
         } else if prepares {
             let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);
             let request = dead_letters::creation(host.bus.limits(), replicas);
-            self.ask(account, request.clone(), Pending::Prepare(number, request), host);
+            self.ask(account, request.clone(), Pending::Provide(request, Some(number)), host);
         }
     }
 }

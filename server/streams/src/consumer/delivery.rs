@@ -157,7 +157,7 @@ impl Consumer {
             Reach::Full if self.relay.is_some() => true,
             _ => {
                 !self.config.deliver_group.is_empty()
-                    || turn.host.has_named_interest(account, &self.config.deliver_subject)
+                    || turn.host.has_named_receiver(account, &self.config.deliver_subject)
             }
         }
     }

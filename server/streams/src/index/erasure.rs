@@ -44,7 +44,7 @@ impl Messages {
         self.erasing_from = 0;
     }
 
-    /// Has the bodies of all removed messages taken out of the files.
+    /// Schedules the overwriting of every removed message.
     pub fn erase_all_removed(&mut self, budget: &mut Budget) {
         budget.charge(self.chunks.all().len());
         let chunks = self.chunks.all().iter().filter(|(_, chunk)| has_removed_rows(chunk));

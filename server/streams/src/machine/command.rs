@@ -188,9 +188,13 @@ pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
     postcard::take_from_bytes(bytes).ok().filter(|((_, command), _): &Decoded<'_>| command.is_well_formed())
 }
 
+/// The commands of an entry, up to the first that does not decode.
+pub fn read_all(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
+    std::iter::successors(try_read(commands), |(_, rest)| try_read(rest)).map(|((_, command), _)| command)
+}
+
 pub fn add_messages(commands: &[u8]) -> bool {
-    std::iter::successors(try_read(commands), |(_, rest)| try_read(rest))
-        .any(|((_, command), _)| command.stores_messages() || matches!(command, Command::Import(_)))
+    read_all(commands).any(|command| command.stores_messages() || matches!(command, Command::Import(_)))
 }
 
 pub fn are_valid(mut commands: &[u8]) -> bool {

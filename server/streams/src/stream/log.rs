@@ -242,12 +242,8 @@ impl Log {
 
     /// The sequences that unapplied commands erase.
     pub fn pending_erasures(&self) -> impl Iterator<Item = u64> {
-        let commands = self.batches.iter().flat_map(|batch| {
-            std::iter::successors(command::try_read(&batch.commands), |(_, rest)| command::try_read(rest))
-        });
-        commands.filter_map(
-            |((_, own), _)| if let Command::Erase(sequence) = own { Some(sequence) } else { None },
-        )
+        let commands = self.batches.iter().flat_map(|batch| command::read_all(&batch.commands));
+        commands.filter_map(|own| if let Command::Erase(sequence) = own { Some(sequence) } else { None })
     }
 
     pub fn has_sealed_messages(&self) -> bool {
