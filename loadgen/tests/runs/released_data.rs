@@ -1,10 +1,8 @@
-//! A `run.json` written by version 0.1.0 loads with every field and can be compared.
+//! A `run.json` written by a released version loads with every field and can be compared.
 
 use crate::support::loadgen;
 use ringbolt_loadgen::result::RunResult;
 use serde_json::Value;
-
-const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1.0/run.json");
 
 /// Later versions may add fields to an object.
 fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
@@ -23,12 +21,18 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 
 #[test]
 fn run_file_loads_whole_and_can_be_compared() {
-    let recorded = serde_json::from_slice(&std::fs::read(RUN).expect("the fixture")).expect("JSON");
-    let run = RunResult::load(RUN.as_ref()).expect("the run loads");
+    for version in ["0.1.0", "0.2.0"] {
+        assert_run_loads(&format!("{}/tests/fixtures/{version}/run.json", env!("CARGO_MANIFEST_DIR")));
+    }
+}
+
+fn assert_run_loads(path: &str) {
+    let recorded = serde_json::from_slice(&std::fs::read(path).expect("the fixture")).expect("JSON");
+    let run = RunResult::load(path.as_ref()).expect("the run loads");
     assert_contains(&serde_json::to_value(&run).expect("JSON"), &recorded, "");
     assert_eq!(run.latency.decode().expect("histograms").response.len(), 200);
 
-    let finished = loadgen(&["compare", &format!("before={RUN}"), &format!("after={RUN}")]);
+    let finished = loadgen(&["compare", &format!("before={path}"), &format!("after={path}")]);
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     assert!(finished.stdout.contains("p99"), "{}", finished.stdout);
 }

@@ -1,4 +1,4 @@
-//! The flags and library entry points of version 0.1.0 still exist.
+//! The flags and library entry points of the released versions still exist.
 
 use ringbolt_testkit::released::assert_flags_accepted;
 
@@ -12,4 +12,5 @@ const _: fn() -> std::process::ExitCode = ringbolt_loadgen::cli::main;
 #[test]
 fn released_flags_are_accepted() {
     assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.1.0/flags.txt"));
+    assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.2.0/flags.txt"));
 }

@@ -35,6 +35,12 @@ fn command_reference_page_is_current() {
 }
 
 #[test]
+fn released_flags_are_accepted() {
+    let recorded = include_str!("fixtures/0.2.0/flags.txt");
+    ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
+}
+
+#[test]
 fn man_page_and_completions_cover_subcommands() {
     assert!(run("ringbolt man").contains("RINGBOLT KV PUT"));
     for shell in ["bash", "zsh", "fish"] {

@@ -1,5 +1,7 @@
 //! Runs `ringbolt-mcp` under the official Python client, and the example, against real servers.
 
+mod released_interface;
+
 use ringbolt_testkit::{Server, python};
 use std::process::Command;
 

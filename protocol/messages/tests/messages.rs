@@ -2,6 +2,7 @@
 
 mod envelopes;
 mod fuzz;
+mod released_api;
 mod support;
 mod transfers;
 mod types;

@@ -1,7 +1,7 @@
-//! The flags, settings, metrics, HTTP routes and library entry points of version 0.1.0 still exist.
+//! The flags, settings, metrics, HTTP routes and library entry points of the released versions still exist.
 
 use crate::harness::http;
-use crate::harness::server::{Server, program, scratch};
+use crate::harness::server::{Server, await_some, program, scratch};
 use ringbolt_server::config::{Config, ConfigError, Sources};
 use ringbolt_server::io::{Reload, runtime};
 use ringbolt_shard::access::Access;
@@ -10,8 +10,21 @@ use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-const SETTINGS: &str = include_str!("../fixtures/0.1.0/settings.toml");
+/// Each recorded line of that file, once.
+fn recorded(name: &str) -> String {
+    let texts = ["0.1.0", "0.2.0"].map(|version| read_fixture(version, name));
+    let lines: BTreeSet<&str> = texts.iter().flat_map(|text| text.lines()).collect();
+    Vec::from_iter(lines).join("\n")
+}
+
+fn read_fixture(version: &str, name: &str) -> String {
+    let path = format!("{}/tests/fixtures/{version}/{name}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(&path).expect(&path)
+}
+
 const TOKEN: &str = "a-token-for-the-admin-api-test";
+const LINKS: &str = "--name n0 --cluster 127.0.0.1:0 --cluster-name test --cluster-expected-nodes 1 \
+                     --tls-cluster off --leaf 127.0.0.1:0";
 
 #[allow(unused_imports, deprecated, reason = "the imports are the check")]
 mod root_exports {
@@ -40,7 +53,7 @@ const _: fn(&mut Shard, Nanos, Event<'_>, &mut Effects) = Shard::handle;
 
 #[test]
 fn released_flags_are_accepted() {
-    ringbolt_testkit::released::assert_flags_accepted(program, include_str!("../fixtures/0.1.0/flags.txt"));
+    ringbolt_testkit::released::assert_flags_accepted(program, &recorded("flags.txt"));
 }
 
 #[test]
@@ -48,9 +61,12 @@ fn released_settings_are_read_from_files_and_the_environment() {
     let directory = scratch();
     let file = directory.path().join("settings.toml");
     let print_config = |command: &mut Command| command.arg("print-config").output().expect("the server runs");
-    std::fs::write(&file, SETTINGS).expect("a writable directory");
-    let output = program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
-    assert!(output.status.success(), "{output:?}");
+    for version in ["0.1.0", "0.2.0"] {
+        std::fs::write(&file, read_fixture(version, "settings.toml")).expect("a writable directory");
+        let output =
+            program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
+        assert!(output.status.success(), "{output:?}");
+    }
 
     let is_key = |key: &str| Sources::defaults().add_toml(&format!("{key} = \"1\""), &file).is_ok();
     let is_variable = |key: &str| {
@@ -59,13 +75,15 @@ fn released_settings_are_read_from_files_and_the_environment() {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("marker")
     };
     assert!(!is_key("no_such_setting") && !is_variable("no_such_setting"));
-    let keys = SETTINGS.lines().filter_map(|line| line.trim_start_matches("# ").split(' ').next());
-    let missing: Vec<&str> = keys.filter(|key| !is_key(key) || !is_variable(key)).collect();
+    let settings = recorded("settings.toml");
+    let keys: BTreeSet<&str> =
+        settings.lines().filter_map(|line| line.trim_start_matches("# ").split(' ').next()).collect();
+    let missing: Vec<&str> = keys.into_iter().filter(|key| !is_key(key) || !is_variable(key)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
 /// A server with streams, TLS and the demo page, which all add metrics or routes.
-fn start() -> Server {
+fn start(more_flags: &str) -> Server {
     let directory = scratch();
     let certificates = program().arg("dev-certs").arg(directory.path()).output();
     assert!(certificates.expect("the server runs").status.success());
@@ -75,7 +93,11 @@ fn start() -> Server {
     let flags = "--shards 1 --log off --streams-directory store --admin-token-file token \
                  --tls-cert-file server.pem --tls-key-file server-key.pem \
                  --websocket 127.0.0.1:0 --tls-websocket off --websocket-demo yes";
-    Server::start_in(directory, command, &flags.split(' ').collect::<Vec<_>>())
+    Server::start_in(
+        directory,
+        command,
+        &flags.split(' ').chain(more_flags.split_whitespace()).collect::<Vec<_>>(),
+    )
 }
 
 fn admin(server: &Server, request: &str) -> http::Response {
@@ -84,21 +106,31 @@ fn admin(server: &Server, request: &str) -> http::Response {
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
-    let page = admin(&start(), "GET /metrics").body;
+    assert_metrics_exist("0.1.0", &start(""));
+    assert_metrics_exist("0.2.0", &start(LINKS));
+}
+
+fn assert_metrics_exist(version: &str, server: &Server) {
+    let page = admin(server, "GET /metrics").body;
     let series = page.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0));
     let present: BTreeSet<&str> = series.chain(page.lines()).collect();
-    let released = include_str!("../fixtures/0.1.0/metrics.txt").lines();
-    let missing: Vec<&str> = released.filter(|line| !present.contains(line)).collect();
+    let released = read_fixture(version, "metrics.txt");
+    let missing: Vec<&str> = released.lines().filter(|line| !present.contains(line)).collect();
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]
 fn released_http_routes_respond() {
-    let server = start();
+    let server = start("");
     let pages = "/ /healthz /readyz /metrics /varz /connz /subsz /subscriptionsz /accountz /accstatz \
-                 /routez /gatewayz /leafz /jsz /dead-letters";
+                 /routez /gatewayz /leafz /jsz /dead-letters /live /shards /subjects /stalls /hints /overview";
     for path in pages.split(' ') {
         assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
+    }
+    let tables =
+        "connections closed shards subjects drops stalls hints nodes agents streams consumers dead-letters";
+    for table in tables.split(' ') {
+        assert_eq!(admin(&server, &format!("GET /overview/{table}")).status, 200, "{table}");
     }
     for path in ["/reload", "/dead-letters/replay?all=1", "/dead-letters/purge?all=1"] {
         assert_eq!(admin(&server, &format!("POST {path}")).status, 200, "{path}");
@@ -106,5 +138,26 @@ fn released_http_routes_respond() {
     assert!(admin(&server, "POST /kick?cid=999").body.contains("no such client"));
     for path in ["/demo", "/demo.css", "/demo.js", "/ringbolt.js"] {
         assert_eq!(http::get(&server.websocket, path).status, 200, "{path}");
+    }
+}
+
+#[test]
+fn released_cluster_and_backup_routes_respond() {
+    let server = start(LINKS);
+    let request = |line: &str| admin(&server, line);
+    await_some("the cluster", || (request("GET /cluster").json()["current"] == true).then_some(()));
+    for path in ["/cluster", "/cluster/streams"] {
+        assert_eq!(request(&format!("GET {path}")).status, 200, "{path}");
+    }
+    for operation in ["step-down", "remove", "balance", "recover"] {
+        let response = request(&format!("POST /cluster/{operation}?colour=red"));
+        assert_eq!(
+            (response.status, response.body.trim()),
+            (400, "unknown parameter 'colour'"),
+            "{operation}"
+        );
+    }
+    for path in ["/streams/backup", "/streams/restore"] {
+        assert_eq!(request(&format!("GET {path}")).status, 405, "{path}");
     }
 }

@@ -68,7 +68,17 @@ fn standalone_store_is_raised_to_three_replicas_and_outlives_its_node() {
 
 #[test]
 fn stores_of_a_killed_cluster_open_whole() {
-    let cluster = Cluster::start_in(unpack("cluster-1/stores-killed"), RINGBOLT, 3, "include access.conf");
+    assert_cluster_opens("cluster-1/stores-killed", "include access.conf");
+}
+
+#[test]
+fn encrypted_stores_of_a_killed_0_2_0_cluster_open_whole() {
+    let configuration = "include access.conf\nringbolt { streams_key: fixture }";
+    assert_cluster_opens("0.2.0/cluster-encrypted-killed", configuration);
+}
+
+fn assert_cluster_opens(fixture: &str, configuration: &str) {
+    let cluster = Cluster::start_in(unpack(fixture), RINGBOLT, 3, configuration);
     cluster.await_nodes(3);
     await_recorded_replicas(&cluster);
     assert_recorded_answers(cluster.node(2), cluster.folder.path());

@@ -1,5 +1,6 @@
-//! Stores and audit logs written by version 0.1.0, and stores of later formats, open with all their contents.
+//! Stores, backups and audit logs written by released versions open with all their contents.
 
+use super::snapshots::restore;
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
 use serde_json::Value;
@@ -121,20 +122,71 @@ fn format_2_store_opens_whole() {
     assert_store_opens("format-2/store-killed", &["A", "B", "C"], assert_work_resumes);
 }
 
+fn assert_features_resume(client: &mut Nats, tag: &str) {
+    client.publish(&format!("COUNTERS_{tag}.total"), INBOX, &["Nats-Incr: +1"], "");
+    assert_eq!(client.message(INBOX).json()["val"], 10_u128.pow(30).to_string());
+    let next = client.request(&format!("$JS.API.CONSUMER.MSG.NEXT.BATCHES_{tag}.reset"), "1");
+    assert!(next.reply.contains(".reset.1.100.1."), "{next:?}");
+    assert_eq!(client.api(&format!("CONSUMER.INFO.BATCHES_{tag}.paused"), "")["paused"], true);
+}
+
 #[test]
 fn store_with_batches_counters_schedules_pauses_and_resets_opens_whole() {
-    assert_store_opens("commands-1/store-killed", &["A", "B"], |client, tag| {
-        client.publish(&format!("COUNTERS_{tag}.total"), INBOX, &["Nats-Incr: +1"], "");
-        assert_eq!(client.message(INBOX).json()["val"], 10_u128.pow(30).to_string());
-        let next = client.request(&format!("$JS.API.CONSUMER.MSG.NEXT.BATCHES_{tag}.reset"), "1");
-        assert!(next.reply.contains(".reset.1.100.1."), "{next:?}");
-        assert_eq!(client.api(&format!("CONSUMER.INFO.BATCHES_{tag}.paused"), "")["paused"], true);
+    assert_store_opens("commands-1/store-killed", &["A", "B"], assert_features_resume);
+}
+
+#[test]
+fn store_of_a_killed_0_2_0_server_opens_whole() {
+    assert_store_opens("0.2.0/store-killed", &["A", "B"], |client, tag| {
+        assert_work_resumes(client, tag);
+        assert_features_resume(client, tag);
     });
 }
 
 #[test]
+fn backup_of_0_2_0_is_restored_whole() {
+    let directory = unpack("0.2.0/backup");
+    let directory = directory.path();
+    let server = start(directory, "--access-file access.conf --streams-directory store --shards 2");
+    assert_exit_code(directory, &format!("streams restore all --admin {}", server.admin), 0);
+    assert_recorded_answers(&server, directory);
+    let mut client = Nats::connect(&server, "shop");
+    assert_work_resumes(&mut client, "A");
+    assert_features_resume(&mut client, "A");
+}
+
+#[test]
+fn snapshot_of_0_2_0_is_restored_with_its_messages_and_consumers() {
+    let directory = unpack("0.2.0/backup");
+    let read = |name| std::fs::read(directory.path().join(name)).expect(name);
+    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    let mut client = Nats::connect(&server, "shop");
+    let request = serde_json::from_slice(&read("snapshot.json")).expect("JSON");
+    assert_eq!(restore(&mut client, &(request, read("snapshot.s2")))["state"]["messages"], 21);
+
+    let mut compared = 0;
+    for record in serde_json::Deserializer::from_slice(&read("answers.jsonl")).into_iter::<Value>() {
+        let record = record.expect("JSON");
+        let call = record["call"].as_str().expect("a call");
+        let is_content = call == "STREAM.MSG.GET.ORDERS_A" || call.starts_with("CONSUMER.INFO.ORDERS_A.");
+        if record["user"] == "shop" && is_content {
+            let request =
+                if record["request"].is_null() { String::new() } else { record["request"].to_string() };
+            assert_contains(&client.api(call, &request), &record["answer"], call);
+            compared += 1;
+        }
+    }
+    assert_eq!(compared, 24);
+}
+
+#[test]
 fn audit_log_verifies_and_can_be_continued() {
-    let directory = unpack("0.1.0/audit");
+    assert_audit_log_continues("0.1.0/audit");
+    assert_audit_log_continues("0.2.0/audit");
+}
+
+fn assert_audit_log_continues(fixture: &str) {
+    let directory = unpack(fixture);
     let (directory, verify) = (directory.path(), "audit verify --key first.key audit.log");
     let log = directory.join("audit.log");
     let recorded = std::fs::read_to_string(&log).expect("the log");

@@ -1,4 +1,4 @@
-//! The commands, flags and profiles of version 0.1.0 still exist.
+//! The commands, flags and profiles of the released versions still exist.
 
 use crate::fake::FakeHost;
 use ringbolt_testkit::released::assert_flags_accepted;
@@ -7,6 +7,7 @@ use ringbolt_testkit::released::assert_flags_accepted;
 fn released_commands_flags_and_profiles_are_accepted() {
     let host = FakeHost::plain();
     assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.1.0/flags.txt"));
+    assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.2.0/flags.txt"));
     // An unknown command prints the general help.
     let general = host.run(&["--help"]).text;
     for command in ["show", "plan", "apply", "revert", "verify", "explain", "irq"] {

@@ -6,6 +6,7 @@ mod fuzz;
 mod logins;
 mod messaging;
 mod outages;
+mod released_api;
 mod simulation;
 mod storage;
 mod support;

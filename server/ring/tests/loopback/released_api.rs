@@ -1,5 +1,6 @@
-//! Compiles only while every public item of version 0.1.0 exists with its released shape.
+//! Compiles only while every public item of the released versions exists with its released shape.
 
 #![allow(unused, deprecated, clippy::all, clippy::pedantic, reason = "generated code that is never run")]
 
 include!("../fixtures/0.1.0/api.rs");
+include!("../fixtures/0.2.0/api.rs");

@@ -3,6 +3,8 @@
 mod dice;
 mod disk;
 mod inspect;
+#[cfg(test)]
+mod released_frames;
 mod replicas;
 
 pub use crate::engine::METADATA_ID as METADATA;

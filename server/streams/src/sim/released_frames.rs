@@ -1,0 +1,155 @@
+//! The values that version 0.2.0 sends to other nodes keep their encoding, so both versions can share a cluster.
+//!
+//! A line of the fixture has a kind, the release's bytes in hexadecimal, and the value as JSON. A renamed field or
+//! variant needs a `#[serde(alias)]`, which postcard ignores.
+
+use crate::api::backup;
+use crate::cluster::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
+use crate::cluster::records::MetadataRecord;
+use crate::cluster::wire::{Message, RaftMessage};
+use crate::content::Content;
+use crate::error::Result;
+use crate::host::{Address, Asker, Host, Incident, Outgoing, Reach, StreamId};
+use crate::machine::command::Command;
+use crate::machine::snapshot::Record;
+use crate::node::{Lane, NodeId};
+use crate::settings::AccountLimits;
+use crate::store::disk::Operation;
+use crate::store::frame;
+use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
+
+const FRAMES: &str = include_str!("fixtures/0.2.0/frames.txt");
+
+fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+}
+
+fn unhex(text: &str) -> Vec<u8> {
+    let byte = |start| u8::from_str_radix(&text[start..start + 2], 16).expect("hexadecimal");
+    (0..text.len()).step_by(2).map(byte).collect()
+}
+
+/// Returns the current encoding if it, or the decoding of the released bytes, differs.
+fn difference<'a, T: Debug + Serialize + Deserialize<'a>>(
+    json: &'a str,
+    released: &'a [u8],
+) -> Option<String> {
+    let value: T = serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"));
+    let encoded = frame::encode(&value);
+    // The release ignores bytes after a heartbeat, so later versions may put optional fields there.
+    let is_readable = encoded == released || json.starts_with(r#"{"Beat""#) && encoded.starts_with(released);
+    let is_read =
+        postcard::from_bytes::<T>(released).is_ok_and(|read| format!("{read:?}") == format!("{value:?}"));
+    (!is_readable || !is_read).then(|| hexadecimal(&encoded))
+}
+
+#[test]
+fn released_values_keep_their_encoding() {
+    let mut changed = Vec::new();
+    for line in FRAMES.lines() {
+        let (kind, rest) = line.split_once(' ').expect("a kind");
+        let (bytes, json) = rest.split_once(' ').expect("bytes");
+        let bytes = &unhex(bytes);
+        let current = match kind {
+            "message" => difference::<Message<'_>>(json, bytes),
+            "output" => difference::<(Address<'_>, Outgoing<'_>, Content<'_>)>(json, bytes),
+            "command" => difference::<(u64, Command<'_>)>(json, bytes),
+            "metadata" => difference::<MetadataRecord>(json, bytes),
+            "snapshot" => difference::<Record<'_>>(json, bytes),
+            "backup-request" => difference::<backup::Request<'_>>(json, bytes),
+            "backup-answer" => difference::<Result<backup::Answer<'_>>>(json, bytes),
+            "gossip-header" => difference::<foca::Header<(NodeId, u64)>>(json, bytes),
+            "gossip-member" => difference::<foca::Member<(NodeId, u64)>>(json, bytes),
+            _ => panic!("unknown kind {kind}"),
+        };
+        changed.extend(current.map(|current| format!("{kind} {current} {json}")));
+    }
+    assert!(FRAMES.lines().count() > 100);
+    assert!(changed.is_empty(), "these values are now encoded as follows:\n{}\n", changed.join("\n"));
+}
+
+/// JSON cannot express a map whose keys are tuples.
+#[test]
+fn released_handover_keeps_its_encoding() {
+    let copier = (StreamId { volume: 2, number: 3 }, "a".to_owned());
+    let command = Command::Handover(vec![1], [(copier, 4)].into());
+    assert_eq!(hexadecimal(&frame::encode(&command)), "0e0101010203016104");
+}
+
+#[test]
+fn released_raft_kinds_keep_their_numbers() {
+    let numbers = |has_kind: fn(&RaftMessage<'_>) -> bool| -> Vec<u8> {
+        let message = |kind| [kind, 1, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0];
+        (0..9).filter(|&kind| has_kind(&postcard::from_bytes(&message(kind)).expect("valid"))).collect()
+    };
+    assert_eq!(numbers(|message| message.is_append()), [0]);
+    assert_eq!(numbers(|message| message.is_heartbeat()), [2]);
+    assert_eq!(numbers(|message| message.answers_heartbeat()), [3]);
+    assert_eq!(numbers(|message| message.is_campaign()), [4, 6]);
+}
+
+/// A host that only collects frames.
+#[derive(Default)]
+struct Frames(Vec<Vec<u8>>);
+
+impl Host for Frames {
+    fn send(&mut self, _: Address<'_>, _: Outgoing<'_>) {}
+
+    fn reach(&mut self, _: Address<'_>) -> Reach {
+        Reach::Nobody
+    }
+
+    fn steps(&mut self) -> usize {
+        0
+    }
+
+    fn listen(&mut self, _: &str, _: &str, _: StreamId, _: bool) {}
+
+    fn tell(&mut self, _: u16, _: &[u8]) {}
+
+    fn disk(&mut self, _: Operation) {}
+
+    fn slow_down(&mut self, _: Asker, _: usize) {}
+
+    fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
+        None
+    }
+
+    fn report(&mut self, _: Incident, _: std::fmt::Arguments<'_>) {}
+
+    fn send_to_node(&mut self, _: NodeId, _: Lane, frame: Vec<u8>) {
+        self.0.push(frame);
+    }
+}
+
+#[test]
+fn released_frame_keeps_its_head_and_items() {
+    const GROUP: u64 = (1 << 63) + 5;
+    let released = unhex(concat!("01", "0201000000000000", "0500000000000080", "03000000", "070304"));
+    let message = Message::Leads { term: 3, tenure: 4 };
+    let mut network = Network::default();
+    let mut frames = Frames::default();
+    network.view.cluster = 0x102;
+    network.push((NodeId(1), Lane::Control), GROUP, &message, &mut frames);
+    network.flush(&mut frames);
+    assert_eq!(frames.0, [&released[..]]);
+
+    let (cluster, mut items) = open_frame(&released).expect("a known version");
+    let (group, item) = take_item(&mut items).expect("an item");
+    assert_eq!((cluster, group, &item[ITEM_HEAD_BYTES..]), (0x102, GROUP, &frame::encode(&message)[..]));
+    assert!(items.is_empty());
+}
+
+#[test]
+fn released_reply_subject_of_a_remote_asker_keeps_its_prefix() {
+    let released = "\x01\x02\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\0inbox";
+    let mut asker = Asker { shard: 1, ..Asker::default() };
+    let mut marked = String::new();
+    Ingress { node: NodeId(0x101), interest_due: 3 }.mark(&mut asker, "inbox", &mut marked);
+    assert_eq!((asker.shard, &*marked), (0x8001, released));
+
+    let address = Address { asker: Some(asker), ..Address::new("A", released) };
+    let (ingress, address) = Ingress::split(address).expect("a remote address");
+    assert_eq!((ingress.node, ingress.interest_due, address.subject), (NodeId(0x101), 3, "inbox"));
+}
