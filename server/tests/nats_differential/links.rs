@@ -4,6 +4,8 @@
 //! After each step, clients exchange markers. A marker follows its sender's messages and interest over the
 //! link, so the results do not depend on timing.
 
+mod options;
+
 use crate::harness::cluster::{Kind, Node, await_interest, cluster};
 use crate::harness::dice::Dice;
 use crate::harness::raw_nats::{RawNats, Received};
@@ -57,6 +59,11 @@ impl Player {
                 vec![Node::leaf(kinds[1], &hub, "")?, hub]
             }
         };
+        Some(Player::on(nodes, topology))
+    }
+
+    /// For a leaf link, the leaf node comes first.
+    fn on(nodes: Vec<Node>, topology: Topology) -> Player {
         let connect = |number: usize| {
             let (node, account, headers) = (number % 2, ["A", "B", "A"][number / 2], number != 5);
             let options = serde_json::json!({
@@ -72,7 +79,7 @@ impl Player {
         for (from, user) in [(0, "A"), (0, "B"), (1, "A"), (1, "B")] {
             await_interest(&nodes[from], &nodes[1 - from], user);
         }
-        Some(Player { topology, clients, results: Vec::new(), _nodes: nodes })
+        Player { topology, clients, results: Vec::new(), _nodes: nodes }
     }
 
     /// Returns each step with its sorted results.

@@ -109,7 +109,7 @@ impl LinkClient {
             bus.tell_coordinator(Report::HubUrls { ticket, urls }, turn);
         }
         match self.phase {
-            Phase::Info if info.client_id == 0 || info.leafnode_urls.is_empty() || !info.info_on_connect => {
+            Phase::Info if info.client_id == 0 || !info.info_on_connect => {
                 return Err("the peer's port is not a leaf node port".into());
             }
             Phase::Info
