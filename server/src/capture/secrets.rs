@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 
 /// Options of a `CONNECT` that prove something.
-pub const SECRETS: &[&str] = &["pass", "auth_token", "sig", "jwt"];
+pub const SECRETS: &[&str] = &["pass", "auth_token", "sig", "proxy_sig", "jwt"];
 /// Those that the server heeds besides.
 const HEEDED: &[&str] = &[
     "verbose",

@@ -220,3 +220,10 @@ fn deny_imports_stops_the_same_messages_as_in_nats_server() {
         Some(())
     });
 }
+
+#[test]
+fn protocol_trace_omits_the_signature_of_a_proxy() {
+    let hub = Node::hub(RINGBOLT, "trace: true").expect("ringbolt");
+    let _leaf = RawNats::connect(&hub.leaf_address(), r#"{"name":"l","proxy_sig":"s3cret"}"#);
+    assert!(!hub.await_log("[CONNECT").contains("s3cret"));
+}

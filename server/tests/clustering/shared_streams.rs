@@ -131,6 +131,24 @@ fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
 }
 
 #[test]
+fn protocol_trace_omits_replication_frames() {
+    let certificates = Certificates::new();
+    for options in [String::new(), certificates.block("")] {
+        let nodes = start([&options, "", "trace: true, max_traced_msg_len: 4"]);
+        let mut client = Nats::connect(create(&nodes, ""), "");
+        assert_eq!(client.request("S", "four\nconfidential\n").json()["seq"], 1);
+        for node in &nodes {
+            await_some("the replica", || (node.page("/jsz")["messages"] == 1).then_some(()));
+            // The log is written in order.
+            Nats::connect(node, "").publish("last", "", &[], "");
+            node.await_log("[PUB last");
+            let log = node.log().to_lowercase();
+            assert!(log.contains("[rs+ ") && !log.contains("confidential") && !log.contains("\\u{0}"));
+        }
+    }
+}
+
+#[test]
 fn nodes_load_the_account_jwts_of_their_streams_without_a_login() {
     let (operator, account) = (Operator::new(), nkeys::KeyPair::new_account());
     let limits = json!({ "subs": -1, "conn": -1, "payload": -1, "disk_storage": -1 });

@@ -30,6 +30,12 @@ impl Shard {
         self.state.clients.get(id).is_some_and(|client| client.sender().principal.is_dismissed)
     }
 
+    /// Whether the connection carries the frames of clustered streams in place of NATS operations.
+    #[doc(hidden)]
+    pub fn is_channel(&self, id: ConnectionId) -> bool {
+        matches!(self.state.clients.get(id), Some(Client::Link(link)) if link.is_channel())
+    }
+
     /// The connection's name in the log, in the format of nats-server:
     ///
     /// `192.0.2.1:4711 - cid:5 - "v2.1:python3:orders" - "$G/user:joe"`

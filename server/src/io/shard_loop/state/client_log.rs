@@ -44,10 +44,13 @@ impl ClientLog {
         log_limited(&mut self.layer_errors, now, format_args!("{client} - {error}"));
     }
 
-    /// Logs the operations that end in these bytes.
+    /// Logs the operations that end in these bytes. The frames of a channel are binary and hold stored data.
     #[cold]
     #[inline(never)]
     pub fn trace(&mut self, shard: &Shard, id: ConnectionId, direction: Direction, bytes: &[u8]) {
+        if shard.is_channel(id) {
+            return;
+        }
         self.traces.feed(id, direction, bytes, |text| {
             tracing::trace!(target: TRACED, "{} - {text}", shard.who(id));
         });
