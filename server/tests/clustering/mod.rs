@@ -2,6 +2,7 @@
 
 mod bad_peers;
 mod credentials;
+mod domains;
 mod jetstream;
 mod local;
 mod migration;

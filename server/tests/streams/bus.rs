@@ -1,6 +1,7 @@
 //! Streams among accounts, permissions, shards and slow readers.
 
 use super::wire::{INBOX, Nats, Store, ours};
+use crate::harness::raw_nats::RawNats;
 use crate::harness::server::Server;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -108,7 +109,9 @@ fn neither_a_domain_nor_a_stream_asks_what_its_client_may_not() {
     let (server, _store, mut free) = start("");
     let mut bound = Nats::connect(&server, "bound");
     free.subscribe("$DLQ.>");
-    bound.publish("$JS.hub.API.STREAM.DELETE.S", "", &[], "");
+    let mut refused = RawNats::connect(&server.nats, r#"{"user":"bound","pass":"bound"}"#);
+    refused.say("PUB $JS.hub.API.STREAM.DELETE.S 0\r\n\r\n");
+    assert!(refused.settle().contains("Permissions Violation for Publish"));
     for (name, dest) in [("T", "$JS.API.STREAM.DELETE.S"), ("U", "$DLQ.rejected.a")] {
         create(&mut bound, name, json!({ "republish": { "src": format!("{name}.a"), "dest": dest } }));
         free.request(&format!("{name}.a"), "");

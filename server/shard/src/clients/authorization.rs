@@ -1,5 +1,6 @@
 //! Permission checks for both dialects, and permission changes on connected clients.
 
+use super::domain::Domain;
 use super::principal::{PermissionCache, Rechecked};
 use super::rate_limit::{Load, Meter, Metered};
 use super::sender::{Sender, Stage};
@@ -34,9 +35,9 @@ impl Sender {
     /// Checks publish permission by text, which need not be a valid subject.
     #[cold]
     pub fn may_publish_to(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
-        let Some(permissions) = self.principal.permissions() else { return true };
-        turn.charge(steps_of_rules(permissions.publish.count(), text.len()));
-        std::str::from_utf8(text).is_ok_and(|text| permissions.may_publish(text))
+        let Some(rights) = &self.principal.rights else { return true };
+        turn.charge(steps_of_rules(rights.permissions.publish.count(), text.len()));
+        std::str::from_utf8(text).is_ok_and(|text| rights.may_publish(text))
     }
 
     /// Whether a publish is certain to be refused. Such a publish must not consume a shared rate limit.
@@ -152,7 +153,12 @@ impl Sender {
     /// Counts and logs a publish violation. `what` is `Subject` or `Reply`.
     #[cold]
     pub fn deny_publish(&mut self, what: &str, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        let log_line = || format!("Publish Violation - {what} {}", incidents::quoted(subject));
+        let rights = self.principal.rights.as_ref().zip(str::from_utf8(subject).ok());
+        let local = rights.and_then(|(rights, text)| rights.denied_mapping(text));
+        let log_line = || {
+            let mapped = local.map(|local| format!(", mapped to {}", incidents::quoted(local.as_bytes())));
+            format!("Publish Violation - {what} {}{}", incidents::quoted(subject), mapped.unwrap_or_default())
+        };
         self.deny(Action::Publish, subject, log_line, bus, turn);
     }
 
@@ -276,7 +282,11 @@ impl Sender {
             }
         }
         self.update_delivery_checks(permissions.as_ref(), bus);
-        self.principal.rights = permissions.map(PermissionCache::new);
+        self.principal.rights = permissions.map(|permissions| {
+            let name = bus.stream_hooks.as_ref().map(|hooks| &hooks.domain).filter(|name| !name.is_empty());
+            let is_leaf = bus.sinks.links.connections.contains(&self.id);
+            PermissionCache::new(permissions, name.map(|name| Domain::new(name, is_leaf)))
+        });
         self.weigh(bus);
     }
 

@@ -3,6 +3,7 @@
 mod account_limits;
 pub mod authentication;
 mod authorization;
+mod domain;
 pub mod link;
 pub mod native;
 pub mod nats;

@@ -1,5 +1,6 @@
 //! A client's identity and permissions, independent of dialect.
 
+use super::domain::Domain;
 use super::rate_limit::Meter;
 use crate::auth::account_policy::ClientLimits;
 use crate::auth::{Grant, Method, Permissions};
@@ -63,11 +64,26 @@ pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
     /// A direct-mapped cache of the stamps of permitted subjects.
     allowed: [u64; CACHE_ENTRIES],
+    domain: Option<Box<Domain>>,
 }
 
 impl PermissionCache {
-    pub fn new(permissions: Rc<Permissions>) -> Box<PermissionCache> {
-        Box::new(PermissionCache { permissions, allowed: [u64::MAX; CACHE_ENTRIES] })
+    pub fn new(permissions: Rc<Permissions>, domain: Option<Box<Domain>>) -> Box<PermissionCache> {
+        Box::new(PermissionCache { permissions, allowed: [u64::MAX; CACHE_ENTRIES], domain })
+    }
+
+    /// Checks a subject without the cache.
+    pub fn may_publish(&self, text: &str) -> bool {
+        match &self.domain {
+            Some(domain) => domain.may_publish(&self.permissions, text),
+            None => self.permissions.may_publish(text),
+        }
+    }
+
+    /// The local subject for which a permitted subject of the domain is refused.
+    pub fn denied_mapping(&self, text: &str) -> Option<String> {
+        let local = self.domain.as_ref()?.local_subject(text)?;
+        (self.permissions.may_publish(text) && !self.may_publish(text)).then_some(local)
     }
 
     /// Whether the client may publish to a subject.
@@ -87,7 +103,7 @@ impl PermissionCache {
     fn look_at(&mut self, subjects: &Subjects, subject: SubjectId, turn: &mut Turn<'_>) -> bool {
         let (stamp, text) = (subjects.stamp(subject), subjects.text(subject));
         turn.charge(steps_of_rules(self.permissions.publish.count(), text.len()));
-        let may = self.permissions.may_publish(text);
+        let may = self.may_publish(text);
         if may {
             self.allowed[stamp as usize % CACHE_ENTRIES] = stamp;
         }
@@ -132,6 +148,7 @@ impl Principal {
     pub fn weigh(&self) -> usize {
         let boxes = [
             self.rights.as_deref().map(size_of_val),
+            self.rights.as_ref().and_then(|rights| rights.domain.as_deref()).map(Domain::bytes),
             self.account_limits.as_deref().map(size_of_val),
             self.meter.as_deref().map(size_of_val),
             self.grant.as_deref().map(|&(_, bytes)| bytes),
