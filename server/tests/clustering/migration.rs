@@ -5,6 +5,7 @@
 
 use super::support::{RINGBOLT, private_host};
 use crate::harness::cluster::{Kind, Node, await_interest};
+use crate::harness::http;
 use crate::harness::server::await_some;
 use async_nats::{Client, ConnectOptions, Event};
 use futures_util::StreamExt;
@@ -176,4 +177,30 @@ fn cluster_is_replaced_under_load_and_back() {
         assert!(reconnects >= 2 * NODES, "each client has left both kinds of server");
     };
     runtime.block_on(runtime.spawn_blocking(replace)).expect("the migration succeeds");
+}
+
+#[test]
+fn no_stream_cluster_forms_beside_a_nats_server_with_jetstream() {
+    let hosts = [121, 122, 123].map(private_host);
+    let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));
+    let start = |kind, index: usize, extra: &str| {
+        let listen = &hosts[index];
+        Node::start(
+            kind,
+            &format!("cluster {{ name: m, listen: \"{listen}:16222\", routes: {routes:?} }}\n{extra}"),
+        )
+    };
+    let streams = "jetstream { store_dir: store }";
+    let Some(last) = start(Kind::Nats, 2, streams) else { return };
+    let nodes = [0, 1].map(|index| start(RINGBOLT, index, streams).expect("ringbolt"));
+    for node in &nodes {
+        node.await_log(&format!("route peer \"{}\" is a nats-server with JetStream", last.name));
+        node.await_peers(2);
+        assert_eq!(http::get(&node.admin, "/healthz").status, 503);
+    }
+    drop(last);
+    let _without_streams = start(Kind::Nats, 2, "");
+    for node in &nodes {
+        await_some("a cluster", || (http::get(&node.admin, "/healthz").status == 200).then_some(()));
+    }
 }

@@ -7,6 +7,7 @@ use super::notes::{Dismissal, Gossip, Nodes, Order, Peer, Report, Urls, View};
 use super::settings::{LinkSettings, Url};
 use crate::base::ids::{Nanos, ShardId};
 use crate::base::random::Random;
+use crate::monitoring::incidents::quoted;
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,6 +28,7 @@ const FAILURES_PER_LINE: u32 = 60;
 struct Member {
     peer: Peer,
     routes: BTreeMap<Place, LinkId>,
+    is_jetstream_logged: bool,
 }
 
 #[derive(Debug)]
@@ -249,7 +251,11 @@ impl Coordinator {
         self.links.insert(link, Registration { ticket, name: peer.id.clone(), is_route: true });
         let is_new = !self.members.contains_key(&peer.id);
         let member = self.members.entry(peer.id.clone());
-        let member = member.or_insert_with(|| Member { peer: peer.clone(), routes: BTreeMap::new() });
+        let member = member.or_insert_with(|| Member {
+            peer: peer.clone(),
+            routes: BTreeMap::new(),
+            is_jetstream_logged: false,
+        });
         member.peer.pool_size = peer.pool_size;
         if member.routes.insert(place.clone(), link).is_none() && peer.gossip != Gossip::Never {
             match place {
@@ -274,7 +280,7 @@ impl Coordinator {
     fn gossip(&mut self, peer: &Peer, ticket: Option<u64>, account: &str) {
         let configured = self.dialler.targets.values().filter(|target| !target.is_discovered());
         let configured: BTreeSet<&str> = configured.filter_map(|target| target.peer.as_deref()).collect();
-        for Member { peer: other, routes } in self.members.values() {
+        for Member { peer: other, routes, .. } in self.members.values() {
             // nats-server dials a pinned route only when it hears of one.
             let is_wanted = account.is_empty() || !other.is_ringbolt && other.pool_size > 0;
             let Some(link) = routes.values().next().filter(|_| is_wanted && other.id != peer.id) else {
@@ -388,6 +394,7 @@ impl Coordinator {
 
     /// Tells all shards if the peers with clustered streams, or their addresses, have changed.
     pub fn publish_nodes(&mut self) {
+        self.log_jetstream_peers();
         let Some(routes) = &self.settings.routes else { return };
         let mut nodes = Nodes { have_all_routes_answered: true, ..Nodes::default() };
         let mut add = |peer: &Peer, url: Option<Url>| {
@@ -406,9 +413,26 @@ impl Coordinator {
             add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
         }
         nodes.have_all_routes_answered &= nodes.addresses.len() + 1 >= routes.expected_nodes;
+        // The new cluster would be empty and healthy, and hide the streams that the peer stores.
+        nodes.have_all_routes_answered &= !self.members.values().any(|member| member.peer.has_jetstream);
         if nodes != self.nodes {
             self.orders.extend((0..self.shards).map(|shard| (shard, Order::Nodes(nodes.clone()))));
             self.nodes = nodes;
+        }
+    }
+
+    fn log_jetstream_peers(&mut self) {
+        for member in self.members.values_mut() {
+            if member.peer.has_jetstream && !member.is_jetstream_logged {
+                member.is_jetstream_logged = true;
+                let line = format!(
+                    "Streams: route peer {} is a nats-server with JetStream, and ringbolt cannot share or \
+                     take over its streams. No new stream cluster forms while that route is up. Disable \
+                     streams on this node, or start a separate cluster and run `ringbolt migrate`",
+                    quoted(member.peer.name.as_bytes())
+                );
+                self.orders.push((COORDINATOR, Order::Log(line)));
+            }
         }
     }
 

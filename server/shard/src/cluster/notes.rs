@@ -56,6 +56,8 @@ pub struct Peer {
     pub is_ringbolt: bool,
     /// Set if its streams are clustered.
     pub node: Option<NodeId>,
+    /// It is a nats-server with JetStream.
+    pub has_jetstream: bool,
     pub is_leaving: bool,
     pub requires_auth: bool,
     pub pool_size: u16,
@@ -110,6 +112,7 @@ pub struct View {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Nodes {
     pub addresses: BTreeMap<NodeId, NodeAddress>,
+    /// A new cluster may form: every configured route has led to a server, and no peer has JetStream.
     pub have_all_routes_answered: bool,
 }
 

@@ -225,6 +225,7 @@ fn peer_of(info: &Info) -> Peer {
         endpoint: Endpoint::parse(&info.ip),
         is_ringbolt: !info.ringbolt.is_empty(),
         node: info.stream_node.map(NodeId),
+        has_jetstream: info.jetstream && info.ringbolt.is_empty(),
         is_leaving: info.ldm,
         requires_auth: info.auth_required,
         pool_size: info.route_pool_size.clamp(0, POOL_SIZE_MAX) as u16,
