@@ -12,6 +12,7 @@ mod registry;
 mod settings;
 mod shared_streams;
 mod sourcing_consumers;
+mod supercluster;
 mod support;
 mod topology;
 mod transports;

@@ -46,6 +46,8 @@ pub enum Holder {
     Import,
     /// A peer, and the leaf cluster that has the subscribers if there is one.
     Peer(Rc<Link>, Option<Rc<str>>),
+    /// The same for a requester beyond a gateway, whose peer may not have announced it yet.
+    Requester(Rc<Link>, Option<Rc<str>>),
 }
 
 impl Holder {
@@ -55,7 +57,7 @@ impl Holder {
         match self {
             Holder::Clients(_) | Holder::Stream(_) => true,
             Holder::Server | Holder::Import => false,
-            Holder::Peer(link, _) => !link.is_route(),
+            Holder::Peer(link, _) | Holder::Requester(link, _) => !link.is_route(),
         }
     }
 
@@ -67,8 +69,9 @@ impl Holder {
             Holder::Stream(StreamTarget::Inbox(_)) => return topic.group.is_none().then_some(""),
             Holder::Stream(_) if to.shares_streams => return None,
             Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
+            Holder::Import if topic.group.is_some() && to.streams_group.is_none() => return None,
             Holder::Import => return (!to.is_route()).then_some(""),
-            Holder::Peer(from, origin) => (from, origin.as_deref()),
+            Holder::Peer(from, origin) | Holder::Requester(from, origin) => (from, origin.as_deref()),
         };
         let detects_loops = topic.pattern.starts_with(LOOP_PREFIX);
         if let Framing::Route { unsubscribes_by_origin, .. } = to.framing {

@@ -26,6 +26,10 @@ pub fn is_streams_group(name: &str) -> bool {
 /// To leaf nodes and nats-server peers, the agent registry appears as this queue group.
 pub const REGISTRY_GROUP: &str = "$RB.registry";
 
+/// Followed by a gateway's prefix, this group marks the reply subject of a request that had the prefix. It
+/// exists only within a server, whose links announce it as plain interest.
+pub const REPLY_GROUP: &str = "$RB.reply.";
+
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 

@@ -19,6 +19,8 @@ pub struct Source<'a> {
     pub queues: &'a [u8],
     /// The message came through a stream import. It crosses routes only in the exporting account.
     pub is_imported: bool,
+    /// A mapping has changed the subject, so the peer could not choose the queue groups.
+    pub serves_all_groups: bool,
     pub importers: Option<&'a ImportingGroups>,
 }
 
@@ -33,8 +35,14 @@ pub struct ImportingGroup {
 }
 
 impl Source<'_> {
-    pub const LOCAL: Source<'static> =
-        Source { link: None, origin: b"", queues: b"", is_imported: false, importers: None };
+    pub const LOCAL: Source<'static> = Source {
+        link: None,
+        origin: b"",
+        queues: b"",
+        is_imported: false,
+        serves_all_groups: false,
+        importers: None,
+    };
 
     #[inline]
     pub fn is_route(&self) -> bool {
@@ -44,13 +52,19 @@ impl Source<'_> {
     /// Whether this server must find a member of the group.
     #[inline]
     pub fn serves(&self, group: &str) -> bool {
-        (self.link.is_none() || words(self.queues).any(|name| name == group.as_bytes()))
+        (self.link.is_none() || self.names(group) || self.serves_all_groups)
             && self.importing(group).is_none_or(|group| !group.went_elsewhere.get())
+    }
+
+    #[inline]
+    fn names(&self, group: &str) -> bool {
+        words(self.queues).any(|name| name == group.as_bytes())
     }
 
     /// Whether this server's streams store the message.
     pub fn is_stored(&self) -> bool {
-        self.link.and_then(|link| link.streams_group.as_deref()).is_none_or(|group| self.serves(group))
+        let group = self.link.and_then(|link| link.streams_group.as_deref());
+        group.is_none_or(|group| self.names(group) && self.serves(group))
     }
 
     #[inline]

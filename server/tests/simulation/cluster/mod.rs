@@ -1,6 +1,8 @@
 //! Clusters and leaf nodes on a simulated network.
 
 mod features;
+mod gateway_replies;
+mod mappings;
 mod peers;
 mod random;
 mod registry;

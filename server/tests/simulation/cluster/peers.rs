@@ -6,11 +6,12 @@ use ringbolt_shard::auth::{Credential, Permissions, Rule, Rules, Secret, User, V
 use ringbolt_shard::cluster::{LinkSettings, Url};
 use ringbolt_shard::metrics::Counter;
 
-const ROUTE_LOGIN: &str = "CONNECT {}\r\nINFO {\"server_id\":\"F\",\"headers\":true,\"ringbolt\":\"1\"}\r\n";
-const LEAF_LOGIN: &str =
+pub const ROUTE_LOGIN: &str =
+    "CONNECT {}\r\nINFO {\"server_id\":\"F\",\"headers\":true,\"ringbolt\":\"1\"}\r\n";
+pub const LEAF_LOGIN: &str =
     "CONNECT {\"name\":\"f\",\"headers\":true,\"user\":\"u\",\"pass\":\"p\",\"ringbolt\":\"1\"}\r\n";
 
-fn fake_peer(world: &mut World, port: u16, text: &str) -> Socket {
+pub fn fake_peer(world: &mut World, port: u16, text: &str) -> Socket {
     let socket = world.connect(0, port);
     world.say(socket, text);
     socket
@@ -58,7 +59,9 @@ fn invalid_input_is_logged_and_closes_only_its_link() {
 
 #[test]
 fn frames_with_random_arguments_harm_nobody() {
-    const WORDS: [&str; 18] = [
+    const WORDS: [&str; 20] = [
+        "_GR_.aaaaaa.bbbbbb.s",
+        "_GR_.aaaaaa.bbbbbb.$JS.ACK.a.b.1.2.3.4.5@t",
         "s",
         "s",
         "s.*",

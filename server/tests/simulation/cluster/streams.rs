@@ -114,6 +114,21 @@ fn a_message_is_stored_once_wherever_it_enters() {
 }
 
 #[test]
+fn a_hubs_message_is_stored_once_after_a_mapping_of_the_leaf_cluster() {
+    for mut world in World::each(2) {
+        world.start(6, &hub(6));
+        world.map("old.*", "s.$1");
+        world.start_nodes(|host| leaf(node(host), 6));
+        world.create("", 3);
+        let member = world.client(0, "", "SUB s.* q 1\r\n");
+        for sequence in 1..=3 {
+            assert_eq!(world.call((6, ""), "old.x", "")["seq"], sequence);
+        }
+        world.exactly(3, member);
+    }
+}
+
+#[test]
 fn imported_messages_and_requests_are_handled_once() {
     for mut world in World::each(3) {
         world.access = accounts(&["A", "B"]);
@@ -405,5 +420,27 @@ fn a_node_without_its_hub_hands_over_its_streams() {
         }
         world.run(5 * SECOND);
         assert_eq!(leader_of(&world.info((0, ""), "S")), 2);
+    }
+}
+
+#[test]
+fn no_cluster_forms_while_a_route_leads_to_a_nats_server_with_jetstream() {
+    for mut world in World::each(2) {
+        world.disks.entry(0).or_default();
+        world.start(0, &node(0));
+        let peer = world.connect(0, ROUTE_PORT);
+        world.say(
+            peer,
+            "CONNECT {}\r\nINFO {\"server_id\":\"F\",\"server_name\":\"f\",\"jetstream\":true}\r\n",
+        );
+        for host in [1, 2] {
+            world.disks.entry(host).or_default();
+            world.start(host, &node(host));
+        }
+        world.run(8 * SECOND);
+        assert_eq!(NODES.map(|host| world.count(host, Counter::ClusterMetadataCurrent)), [0; 3]);
+        assert_eq!(world.logged("route peer \"f\" is a nats-server with JetStream"), 1);
+        world.close(peer);
+        world.await_nodes();
     }
 }

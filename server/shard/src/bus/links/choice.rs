@@ -5,7 +5,7 @@ use crate::base::random::Random;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, SLOW_GROUP, STREAMS_GROUP, is_streams_group};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, REPLY_GROUP, SLOW_GROUP, STREAMS_GROUP, is_streams_group};
 use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
@@ -16,6 +16,9 @@ use smallvec::SmallVec;
 
 /// Limit on the queue names of one frame, which leaves room for its subjects.
 const QUEUES_BYTES_MAX: usize = LINE_BYTES_MAX / 4 * 3;
+
+/// The links that get a message, each with one queue group or with an empty name for plain interest.
+pub(super) type Chosen<'m> = SmallVec<[(&'m Link, &'m str); 8]>;
 
 impl FanOut<'_> {
     /// Sends to streams, queue groups and other servers, if the message came over a link or may go over one.
@@ -62,7 +65,8 @@ impl FanOut<'_> {
             }
             all => turn.charge(all.iter().map(|peer| 1 + peer.link.outgoing.steps()).sum()),
         }
-        let mut chosen: SmallVec<[(&Link, &str); 8]> = SmallVec::new();
+        let mut chosen = Chosen::new();
+        let mut is_gateway_reply = false;
         for alike in peers.all().chunk_by(|one, other| one.group == other.group) {
             let reached = alike.iter().filter(|peer| source.reaches(peer, message.subject));
             let Some(name) = alike[0].group.as_deref() else {
@@ -70,6 +74,10 @@ impl FanOut<'_> {
                 continue;
             };
             turn.charge(MEMBER_STEPS + steps_of_text(source.queues.len()));
+            if name.starts_with(REPLY_GROUP) {
+                is_gateway_reply = true;
+                continue;
+            }
             if !source.serves(name) || name == SLOW_GROUP {
                 continue;
             }
@@ -90,6 +98,9 @@ impl FanOut<'_> {
             }
             importing.inspect(|group| group.went_elsewhere.set(link.is_some()));
             chosen.extend(link.zip(Some(name)));
+        }
+        if is_gateway_reply {
+            taken |= self.send_gateway_replies(match_set, &mut chosen, local, message, turn);
         }
         taken | self.send_to_chosen(&mut chosen, local, message, turn)
     }

@@ -7,7 +7,7 @@ use crate::base::reserved::SERVER_INBOX;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::{Bus, system_requests};
 use crate::cluster::ledger::{Holder, Topic};
-use crate::cluster::link::{Link, Place};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ impl Bus {
                 exceeds(link, self.limits().outbox_bytes_max / 4 * 3)
             }
             Job::Watch(link) => exceeds(link, self.sinks.congestion_bytes() / 2),
-            Job::Withdraw(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
+            Job::Withdraw(_) | Job::Expire(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
             Job::UnmarkSlow(reader, _) => {
                 let reader = self.sinks.delivery.receivers.get(*reader).filter(|reader| reader.open);
                 reader.is_some_and(|reader| reader.outbox.queued_bytes() > self.sinks.congestion_bytes() / 2)
@@ -117,6 +117,7 @@ impl Bus {
                 let port = self.sinks.links.ports.remove(&id)?;
                 self.tell_all_shards(Note::Gone(port.link.id), turn);
             }
+            Job::Expire(id) => return self.expire_gateway_reply(id, turn).then_some(job),
             Job::Adopt(id, account, after) => {
                 let is_of_account = |key: &str| key.split(' ').next() == Some(links.name_of(account));
                 let (key, weight) =
@@ -185,6 +186,10 @@ impl Bus {
         for ((pattern, holder), count) in ended.chain(now.iter().map(|interest| (interest, 1))) {
             turn.charge(MEMBER_STEPS);
             self.record_interest(&Topic::new(account, pattern, None), holder, count, turn);
+            // A mapping may lead to a stream, so the hub of a leaf cluster must choose the node that stores.
+            if *holder == Holder::Import && self.sinks.links.channels.node.is_some() {
+                self.record_interest(&Topic::new(account, pattern, Some(STREAMS_GROUP)), holder, count, turn);
+            }
         }
         self.sinks.links.server_interest.insert(account, now);
     }

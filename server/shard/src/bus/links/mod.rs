@@ -3,6 +3,7 @@
 mod announce;
 mod channels;
 mod choice;
+mod gateway_replies;
 mod inbound;
 mod jetstream;
 mod jobs;

@@ -13,7 +13,6 @@ use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 use crate::metrics::Counter;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 fn encoded(note: &Note) -> Vec<u8> {
@@ -86,8 +85,7 @@ impl Bus {
         self.tell_all_shards(Note::Up(Box::new(link)), turn);
         let links = &mut self.sinks.links;
         let link = Rc::clone(&links.directory[&id]);
-        let port = Port { link: Rc::clone(&link), interest: BTreeMap::new(), bytes: 0, requests: 0 };
-        links.ports.insert(id.connection, port);
+        links.ports.insert(id.connection, Port::new(Rc::clone(&link)));
         links.by_place.entry(link.place.clone()).or_default().push(Rc::clone(&link));
         *links.count_of(&link) += 1;
         self.announce_all(&link);

@@ -7,7 +7,7 @@ use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{
-    Link, LinkId, Place, REGISTRY_GROUP, RESERVED_GROUPS, SLOW_GROUP, is_streams_group,
+    Link, LinkId, Place, REGISTRY_GROUP, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, is_streams_group,
 };
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 /// Memory of an entry of a port, excluding its text.
-const ENTRY_BYTES: usize = 64;
+pub(super) const ENTRY_BYTES: usize = 64;
 
 /// Limit on a leaf node's queue groups per pattern, since each message visits them all in one turn.
 const GROUPS_MAX: usize = 4096;
@@ -69,7 +69,8 @@ impl Bus {
             // The routers and the ledger take several times what the port does.
             let has_memory =
                 may_have(4 * port.bytes, more, self.interest_taken(), self.limits().interest_bytes_max());
-            let has_room = has_memory && port.interest.len() < count_max;
+            let announced = port.interest.len().saturating_sub(port.gateway_replies.len());
+            let has_room = has_memory && announced < count_max;
             let limited = account.filter(|_| !link.is_trusted);
             let width =
                 limited.and_then(|account| self.accounts.namespace(account).router.widened_by(pattern, None));
@@ -148,12 +149,15 @@ impl Bus {
         let [pattern, group, origin] = [(); 3].map(|()| parts.next().filter(|part| !part.is_empty()));
         let (pattern, origin) = (pattern.expect("a key has a pattern"), origin.map(Rc::from));
         let link = Rc::clone(&self.sinks.links.directory[&link]);
-        let holder = Holder::Peer(Rc::clone(&link), origin.clone());
+        let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
+        let holder = if is_reply { Holder::Requester } else { Holder::Peer };
+        let holder = holder(Rc::clone(&link), origin.clone());
         let (interest, mut listed) = (PeerInterest { group: group.map(Rc::from), link, origin, weight }, 0);
         self.edit_router(account, pattern, turn, |router, pattern| {
             listed = router.set_peer(pattern, interest);
         });
         turn.charge(listed / 4);
+        let group = group.filter(|_| !is_reply);
         // A server with a registry has announced that group to its own leaf nodes for good.
         if group != Some(REGISTRY_GROUP) || self.registry.settings.is_none() {
             self.record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);

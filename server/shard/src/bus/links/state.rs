@@ -71,6 +71,23 @@ pub struct Port {
     pub bytes: usize,
     /// The peer's `$SYS` requests that the control plane is answering.
     pub requests: u32,
+    /// The keys of `interest` that stand for requesters beyond a gateway, each with its expiry, oldest first.
+    pub gateway_replies: VecDeque<(Nanos, Box<str>)>,
+    /// A [`Job::Expire`] is queued.
+    pub is_expiring: bool,
+}
+
+impl Port {
+    pub fn new(link: Rc<Link>) -> Port {
+        Port {
+            link,
+            interest: BTreeMap::new(),
+            bytes: 0,
+            requests: 0,
+            gateway_replies: VecDeque::new(),
+            is_expiring: false,
+        }
+    }
 }
 
 /// Work that proceeds by one item at a time. Each job holds its cursor.
@@ -82,6 +99,8 @@ pub enum Job {
     Registry(Rc<Link>, AccountId),
     /// Withdraws the interest of a closed link.
     Withdraw(ConnectionId),
+    /// Withdraws the expired interest of requesters beyond a gateway.
+    Expire(ConnectionId),
     /// Updates the server's own interest in an account, and starts the next two jobs.
     Account {
         account: AccountId,

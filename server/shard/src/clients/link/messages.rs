@@ -1,5 +1,6 @@
 //! Publishes the messages that arrive on a link.
 
+use super::gateway_prefix::{hides_denied_subject, split_gateway_reply};
 use super::{ADDED_HEADER_BYTES, LinkClient};
 use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::AccountId;
@@ -19,6 +20,17 @@ use ringbolt_protocol::nats::link::{Head, split_delivery_reply};
 use ringbolt_protocol::nats::{ParseLimits, SPAN_END_BYTES, scan_run};
 use ringbolt_protocol::swar;
 
+/// A message as it arrives on a link.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival<'a> {
+    pub link: &'a Link,
+    pub head: &'a Head<'a>,
+    pub payload: &'a [u8],
+    pub backing: Option<&'a Bytes>,
+    /// See [`Source::serves_all_groups`].
+    pub serves_all_groups: bool,
+}
+
 impl LinkClient {
     /// Publishes the message in `frame`, and any run of like messages at the start of `rest`. Returns the
     /// length of that run.
@@ -31,21 +43,57 @@ impl LinkClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> usize {
-        if !bus.accounts.mappings.is_empty() && self.publish_mapped(head, (payload, backing), bus, turn) {
-            return 0;
-        }
         self.count(1, payload.len(), turn);
         let link = &*self.link.clone().expect("the link is established");
-        let Some((account, subject)) = self.look_up(link, head, bus, turn) else {
-            turn.counters.add(if bus.draining { Counter::DropsDraining } else { Counter::DropsLink }, 1);
+        let arrival = Arrival { link, head, payload, backing, serves_all_groups: false };
+        if let Some((prefix, reply)) = split_gateway_reply(head.reply) {
+            self.publish_from_gateway(
+                Arrival { head: &Head { reply, ..*head }, ..arrival },
+                prefix,
+                bus,
+                turn,
+            );
             return 0;
+        }
+        let Some((account, subject)) = self.admit(arrival, bus, turn) else { return 0 };
+        if !bus.accounts.mappings.is_empty() && self.publish_mapped(arrival, account, bus, turn) {
+            return 0;
+        }
+        self.publish(arrival, (account, subject), (frame, rest), bus, turn)
+    }
+
+    /// Checks a message with the subject that it has on the wire. A refused message is counted.
+    #[inline(always)]
+    pub(super) fn admit(
+        &mut self,
+        Arrival { link, head, payload, .. }: Arrival<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<(AccountId, SubjectId)> {
+        let Some(found) = self.look_up(link, head, bus, turn) else {
+            turn.counters.add(if bus.draining { Counter::DropsDraining } else { Counter::DropsLink }, 1);
+            return None;
         };
         if !link.is_trusted && !self.screen(link, head, &payload[head.header_bytes..], bus, turn) {
             turn.counters.add(Counter::DropsLink, 1);
-            return 0;
+            return None;
         }
+        Some(found)
+    }
+
+    /// Publishes an admitted message. Returns the length of the run that followed it.
+    #[inline(always)]
+    pub(super) fn publish(
+        &mut self,
+        Arrival { link, head, payload, backing, serves_all_groups }: Arrival<'_>,
+        (account, subject): (AccountId, SubjectId),
+        (frame, rest): (&[u8], &[u8]),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> usize {
         let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
-        let source = &Source { link: Some(link), origin, queues: head.queues, ..Source::LOCAL };
+        let source =
+            &Source { link: Some(link), origin, queues: head.queues, serves_all_groups, ..Source::LOCAL };
         let reply = Some(head.reply).filter(|reply| !reply.is_empty());
         let publication = &Publication {
             publisher: link.id,
@@ -80,23 +128,6 @@ impl LinkClient {
         if is_run { self.run(start, rest, publication, bus, turn) } else { 0 }
     }
 
-    /// Handles a leaf node's message if a mapping matches it. A route's peer has applied the mappings itself.
-    #[cold]
-    #[inline(never)]
-    fn publish_mapped(
-        &mut self,
-        head: &Head<'_>,
-        payload: (&[u8], Option<&Bytes>),
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let Some(account) = self.account.filter(|_| !self.sender.is_route) else { return false };
-        bus.with_mapping(account, head.subject, turn, |subject, bus, turn| match subject {
-            Some(subject) => _ = self.message(&Head { subject, ..*head }, payload, (b"", b""), bus, turn),
-            None => self.count(1, payload.0.len(), turn),
-        })
-    }
-
     #[inline]
     fn count(&mut self, messages: u64, payload_bytes: usize, turn: &mut Turn<'_>) {
         self.sender.count(messages, payload_bytes, turn);
@@ -120,6 +151,10 @@ impl LinkClient {
             let line =
                 || format!("Message to {} exceeds max_payload or max_control_line", quoted(head.subject));
             self.complain(line, bus, turn);
+            return false;
+        }
+        if hides_denied_subject(link, head.subject, turn) {
+            self.sender.deny_publish("Subject", head.subject, bus, turn);
             return false;
         }
         let is_refused = exceeds_rights(link, head, body);

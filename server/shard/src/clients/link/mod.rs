@@ -1,11 +1,13 @@
 //! The input side of a connection to another server.
 
 mod channel;
+mod gateway_prefix;
 mod leaf;
 mod login;
 mod messages;
 mod proxy;
 mod receive;
+mod rewriting;
 mod route;
 
 use super::sender::{Sender, Stage};
@@ -97,6 +99,8 @@ pub struct LinkClient {
     frame_reader: FrameReader,
     /// The coordinator knows this link.
     has_reported: bool,
+    /// The peer of this route is part of a supercluster.
+    has_gateways: bool,
     /// The link ended with an error that an early reconnect would repeat.
     is_fatal: bool,
     /// The account and subject of the last message. On a route, the account is valid if it has this name.
@@ -122,6 +126,7 @@ impl LinkClient {
             nonce,
             frame_reader: FrameReader::default(),
             has_reported: false,
+            has_gateways: false,
             is_fatal: false,
             account: None,
             last_subject: SubjectId::NONE,
@@ -278,6 +283,7 @@ impl LinkClient {
 
     /// Enforces the timeouts. Pings are sent whatever the traffic, and any input answers them.
     pub fn tick(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        bus.expire_gateway_replies(self.sender.id, turn.now);
         let (liveness, id) = (self.liveness(&bus.sinks.links.settings), self.sender.id);
         let Some(receiver) = bus.sinks.delivery.receivers.get(id).filter(|receiver| receiver.open) else {
             return;

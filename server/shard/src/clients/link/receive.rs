@@ -1,5 +1,6 @@
 //! Splits a peer's input into operations, and passes each to the phase that expects it.
 
+use super::route::names_gateway;
 use super::{Fault, LinkClient, Outcome, Phase};
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
@@ -192,6 +193,7 @@ impl LinkClient {
                 let info: Info = serde_json::from_slice(json).map_err(|_| "INFO is not valid JSON")?;
                 check_names(&info.cluster, [&info.server_name, &info.server_id, &info.remote_account])?;
                 return if self.sender.is_route {
+                    self.has_gateways |= self.phase == Phase::Info && names_gateway(json);
                     self.on_route_info(info, bus, turn)
                 } else {
                     self.on_hub_info(info, bus, turn)

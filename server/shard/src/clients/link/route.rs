@@ -11,14 +11,18 @@ use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
 use crate::cluster::{Endpoint, Role, RouteSettings};
 use crate::event::Transport;
 use crate::event::turn::Turn;
-use crate::monitoring::incidents::quoted;
+use crate::monitoring::incidents::{Severity, quoted};
 use ringbolt_protocol::nats::link::{Connect, Framing, Info};
 use ringbolt_streams::NodeId;
+use serde::Deserialize;
 use std::cell::Cell;
 
 /// Limits on what one peer announces.
 const POOL_SIZE_MAX: i32 = 1024;
 const URLS_MAX: usize = 64;
+
+const GATEWAYS: &str = "The peer has gateways, and passes no message of a route to them. Messages and \
+    replies of this node do not reach the other clusters: connect it as a leaf node instead";
 
 impl LinkClient {
     /// `jetstream` stays unset, or nats-server would count this server in its Raft group.
@@ -184,7 +188,11 @@ impl LinkClient {
             is_up: Cell::new(true),
             is_congested: Cell::new(false),
         };
+        let is_first = matches!(link.place, Place::Only | Place::Pooled(0));
         self.establish(link, bus, turn);
+        if self.has_gateways && is_first {
+            bus.incidents.report(self.sender.id, Severity::Warning, true, || GATEWAYS.to_owned(), turn);
+        }
         // The name may have changed during the handshake, and nats-server heeds `ldm` only in a later `INFO`.
         if bus.sinks.links.is_leaving || bus.sinks.links.view.name.text != self.info.cluster {
             self.send_update(bus, turn);
@@ -209,6 +217,15 @@ impl LinkClient {
         };
         self.send_info(&info, bus, turn);
     }
+}
+
+/// Whether the JSON of a route's `INFO` has the address of a gateway listener.
+pub(super) fn names_gateway(info: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Gateway {
+        gateway_url: String,
+    }
+    serde_json::from_slice(info).is_ok_and(|info: Gateway| !info.gateway_url.is_empty())
 }
 
 fn route_url(endpoint: &Endpoint) -> String {
