@@ -1,5 +1,6 @@
 //! Publish and subscribe permissions.
 
+use crate::base::reserved::{DEAD_LETTERS, denies_subject_or_original};
 use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -62,6 +63,14 @@ impl Rule {
 
     fn matches(&self, text: &str) -> bool {
         matches(&self.pattern, text)
+    }
+
+    /// Whether some subject matches both, or `pattern` matches a dead letter of one of the rule's subjects.
+    fn overlaps(&self, pattern: &str) -> bool {
+        let overlaps_dead_letters = |original: &str| overlap(&format!("{DEAD_LETTERS}*.{original}"), pattern);
+        overlap(&self.pattern, pattern)
+            || pattern.starts_with(['$', '*', '>'])
+                && (overlaps_dead_letters(&self.pattern) || overlaps_dead_letters("$DLQ.*.>"))
     }
 }
 
@@ -150,14 +159,13 @@ impl Permissions {
 
     /// Whether deliveries must be filtered, because the wildcard overlaps a deny rule.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
-        pattern.has_wildcard()
-            && self.subscribe.deny.iter().any(|rule| overlap(&rule.pattern, pattern.as_str()))
+        pattern.has_wildcard() && self.subscribe.deny.iter().any(|rule| rule.overlaps(pattern.as_str()))
     }
 
-    /// Whether no deny rule matches a subscription or a delivery.
+    /// Whether no deny rule matches a subscription or a delivery, or the original subject of a dead letter.
     pub fn may_receive(&self, subject: &str, group: Option<&str>) -> bool {
         !self.subscribe.deny.iter().any(|rule| {
-            rule.matches(subject)
+            denies_subject_or_original(subject, |text| rule.matches(text))
                 && match (&rule.group, group) {
                     (None, _) => true,
                     (Some(wanted), Some(name)) => matches(wanted, name),
@@ -280,5 +288,18 @@ mod tests {
         for wrong in ["", "a..b", "a b c"] {
             assert_eq!(Rule::parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn deny_rules_apply_to_the_original_subject_of_a_dead_letter() {
+        let permissions =
+            Permissions { subscribe: rules(None, &["secret.>", "b q"]), ..Permissions::default() };
+        let filters = |text: &str| permissions.filters(Pattern::new(text.as_bytes()).expect("a pattern"));
+        assert!(["$DLQ.>", "*.*.secret.x", "$DLQ.*.$DLQ.*.secret.x"].into_iter().all(filters));
+        assert!(!["$DLQ.*.open.>", "*.open", "open.>"].into_iter().any(filters));
+        assert!(!permissions.may_subscribe("$DLQ.expired.secret.x", None));
+        assert!(!permissions.may_receive("$DLQ.rejected.$DLQ.expired.secret.x", None));
+        assert!(permissions.may_receive("$DLQ.rejected.b", None));
+        assert!(!permissions.may_receive("$DLQ.rejected.b", Some("q")));
     }
 }

@@ -4,6 +4,8 @@
 const KEPT: [&[u8]; 2] = [b"_GR_.", b"$GR."];
 /// The prefix of dead letters, followed by the reason and the original subject.
 pub const DEAD_LETTERS: &str = "$DLQ.";
+/// Bounds the work of a permission check.
+const DEAD_LETTER_LEVELS_MAX: usize = 8;
 /// The prefix of the server's advisories.
 const EVENTS: &str = "$EVENTS.";
 /// The system prefix, and the parts of it that only the server publishes to.
@@ -47,6 +49,23 @@ pub fn is_server_only(subject: &[u8]) -> bool {
         || is_below(subject, EVENTS.as_bytes())
         || SYSTEM_EVENTS.iter().any(|prefix| is_below(subject, prefix))
         || subject == CALLOUT.as_bytes()
+}
+
+/// Whether `is_denied` holds for the subject or, if that is a dead letter's, for the original subject. A
+/// durable group makes dead letters of dead letters, and those count as denied beyond a few levels.
+#[inline]
+pub fn denies_subject_or_original(subject: &str, is_denied: impl Fn(&str) -> bool) -> bool {
+    let mut subject = subject;
+    for _ in 0..DEAD_LETTER_LEVELS_MAX {
+        if is_denied(subject) {
+            return true;
+        }
+        match subject.strip_prefix(DEAD_LETTERS).and_then(|rest| rest.split_once('.')) {
+            Some((_reason, original)) => subject = original,
+            None => return false,
+        }
+    }
+    true
 }
 
 /// Whether a subject is forbidden as a reply subject.

@@ -2,7 +2,7 @@
 
 use super::reports::Role;
 use crate::auth::{Rule, Rules};
-use crate::base::reserved::LOOP_PREFIX;
+use crate::base::reserved::{LOOP_PREFIX, denies_subject_or_original};
 use ringbolt_protocol::nats::link::SubjectPermission;
 use ringbolt_protocol::subject::{covers, matches, overlap};
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ impl Filter {
     fn allows_by_rules(&self, subject: &str) -> bool {
         let applies = |rule: &Rule| matches(&rule.pattern, subject);
         self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(applies))
-            && !self.0.deny.iter().any(|rule| rule.group.is_none() && applies(rule))
+            && !self.0.deny.iter().any(|rule| rule.group.is_none() && denies(rule, subject))
             || EXEMPT_SUBJECTS.iter().any(|prefix| subject.starts_with(prefix))
     }
 
@@ -57,7 +57,7 @@ impl Filter {
     pub fn allows_strictly(&self, subject: &str, group: Option<&str>) -> bool {
         let applies = |rule: &Rule| matches(&rule.pattern, subject) && names_group(rule, group);
         self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(applies))
-            && !self.0.deny.iter().any(applies)
+            && !self.0.deny.iter().any(|rule| denies(rule, subject) && names_group(rule, group))
     }
 
     /// As in nats-server, a leaf link also carries interest that is wider than its permissions.
@@ -72,6 +72,10 @@ impl Filter {
 
 fn parse(texts: &[String]) -> impl Iterator<Item = Rule> {
     texts.iter().filter_map(|text| Rule::parse(text))
+}
+
+fn denies(rule: &Rule, subject: &str) -> bool {
+    denies_subject_or_original(subject, |text| matches(&rule.pattern, text))
 }
 
 fn names_group(rule: &Rule, group: Option<&str>) -> bool {
