@@ -23,6 +23,8 @@ pub mod nats;
 pub mod proxy;
 pub mod subject;
 pub mod swar;
+#[doc(hidden)]
+pub mod text;
 pub mod transform;
 pub mod varint;
 pub mod websocket;

@@ -3,6 +3,7 @@
 use crate::failure::{Failure, Result, Status};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_client::Message;
+use ringbolt_protocol::text;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -26,7 +27,7 @@ impl Output {
         if self.json {
             write(json_line(value))
         } else if io::stdout().is_terminal() {
-            write(escape(payload.strip_suffix(b"\n").unwrap_or(payload), "\n\t") + "\n")
+            write(text::lines(payload.strip_suffix(b"\n").unwrap_or(payload)) + "\n")
         } else {
             write([payload, end].concat())
         }
@@ -82,7 +83,7 @@ impl Output {
     }
 
     fn format(self, value: &Value, text: &[u8]) -> String {
-        if self.json { json_line(value) } else { escape(text, "") + "\n" }
+        if self.json { json_line(value) } else { text::line(text) + "\n" }
     }
 }
 
@@ -128,46 +129,17 @@ pub fn cell(value: &Value) -> String {
         Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     };
-    if text.is_empty() { "-".to_owned() } else { escape(text.as_bytes(), "") }
+    if text.is_empty() { "-".to_owned() } else { text::line(text) }
 }
 
 fn fields(prefix: &str, object: &Value) -> String {
-    let line = |(key, value): (&String, &Value)| match escape(key.as_bytes(), "") {
+    let line = |(key, value): (&String, &Value)| match text::line(key) {
         key if value.is_object() => fields(&format!("{prefix}{key}."), value),
         key => format!("{prefix}{key}: {}\n", cell(value)),
     };
     object.as_object().into_iter().flatten().map(line).collect()
 }
 
-/// Control characters, line separators, and the characters that override the direction of text.
-fn controls_terminal(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-fn escape(bytes: &[u8], allowed: &str) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            if controls_terminal(character) && !allowed.contains(character) {
-                text.extend(character.escape_default());
-            } else {
-                text.push(character);
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
-}
-
-/// JSON itself escapes only the characters below a space.
 fn json_line(value: &Value) -> String {
-    let mut line = String::new();
-    for character in value.to_string().chars() {
-        if controls_terminal(character) {
-            line += &format!("\\u{:04x}", u32::from(character));
-        } else {
-            line.push(character);
-        }
-    }
-    line + "\n"
+    format!("{}\n", text::json(&value.to_string()))
 }

@@ -54,6 +54,16 @@ fn control_characters_never_reach_a_terminal() {
 }
 
 #[test]
+fn tag_characters_are_escaped_in_listings_and_exact_in_raw_output() {
+    let shell = Shell::start(&[]);
+    let listeners = ["", "--json", "--raw"].map(|flag| shell.listen(&format!("ringbolt sub a -n 1 {flag}")));
+    shell.run("ringbolt pub a 'x\u{e0041}'");
+    let [listed, json, raw] = listeners.map(|listener| listener.exits(0));
+    assert_eq!([listed.as_str(), raw.as_str()], ["a x\\u{e0041}\n", "x\u{e0041}\n"]);
+    assert!(json.contains(r#""x\udb40\udc41""#), "{json}");
+}
+
+#[test]
 fn jobs_are_acknowledged_only_once_printed() {
     let shell = Shell::start(&[]);
     // The second job is delivered only after the first is acknowledged.

@@ -1,8 +1,9 @@
-//! The results of tools, bounded so that they fit a model's context.
+//! The results of tools, escaped, and bounded so that they fit a model's context.
 
 use ringbolt_cli::failure::{Failure, Status};
 use ringbolt_cli::output::{message_json, with_bytes};
 use ringbolt_client::Message;
+use ringbolt_protocol::text;
 use rmcp::ErrorData;
 use rmcp::handler::server::tool::IntoCallToolResult;
 use rmcp::model::{CallToolResponse, CallToolResult};
@@ -29,13 +30,13 @@ impl<E: Into<Failure>> From<E> for Problem {
 
 impl IntoCallToolResult for Reply {
     fn into_call_tool_result(self) -> Result<CallToolResponse, ErrorData> {
-        Ok(CallToolResult::structured(fit(self.0)).into())
+        Ok(CallToolResult::structured(fit(escaped(self.0))).into())
     }
 }
 
 impl IntoCallToolResult for Problem {
     fn into_call_tool_result(self) -> Result<CallToolResponse, ErrorData> {
-        Ok(CallToolResult::structured_error(fit(json!({ "error": self.0 }))).into())
+        Ok(CallToolResult::structured_error(fit(escaped(json!({ "error": self.0 })))).into())
     }
 }
 
@@ -65,6 +66,26 @@ pub fn message(message: &Message, bytes_max: usize) -> Value {
     let mut object = message_json(&Message { payload: Default::default(), ..message.clone() });
     object.as_object_mut().expect("an object").remove("payload");
     with_payload(object, &message.payload, bytes_max)
+}
+
+/// Changes the values themselves, because a host decodes JSON's escapes before a model reads them.
+fn escaped(result: Value) -> Value {
+    let mut shown = escape(&result);
+    if shown != result {
+        shown["escaped"] = true.into();
+    }
+    shown
+}
+
+fn escape(value: &Value) -> Value {
+    match value {
+        Value::String(string) => text::lines(string).into(),
+        Value::Array(items) => items.iter().map(escape).collect(),
+        Value::Object(members) => {
+            members.iter().map(|(key, member)| (text::line(key), escape(member))).collect()
+        }
+        other => other.clone(),
+    }
 }
 
 /// Drops items from the end of the result's longest list. If one item is still too large, clips its parts.

@@ -142,6 +142,16 @@ async def bucket_is_read(mcp: Client, bus: Bus) -> None:
     await fails("no key", mcp, "kv_get", bucket="settings", key="c")
 
 
+async def invisible_characters_are_spelled_out(mcp: Client, bus: Bus) -> None:
+    bucket = await bus.jetstream(timeout=PATIENCE).key_value("settings")
+    readable = "é \U0001f469\u200d\U0001f680\n"
+    await bucket.put("note", f"{readable}\U000e0041\u202e\x1b".encode())
+    result = await call(mcp, "kv_get", bucket="settings", key="note")
+    assert result["payload"] == readable + r"\u{e0041}\u{202e}\u{1b}" and result["escaped"], result
+    await bucket.put("note", ("\U000e0041" * 2500).encode())
+    assert (await call(mcp, "kv_get", bucket="settings", key="note"))["truncated"]
+
+
 async def sampling_takes_nothing_from_workers(reader: Client, writer: Client, bus: Bus) -> None:
     worker = await bus.subscribe("notes.*", queue="workers")
     await bus.flush(PATIENCE)
@@ -197,6 +207,7 @@ async def main(token: str) -> None:
         await agent_is_called_by_capability(writer, bus)
         await stream_is_read_in_bounded_pages(reader, writer, bus)
         await bucket_is_read(reader, bus)
+        await invisible_characters_are_spelled_out(reader, bus)
         await sampling_takes_nothing_from_push_consumers(reader, bus)
         await sampling_takes_nothing_from_workers(reader, writer, bus)
         await lost_connection_is_replaced(reader, token)

@@ -98,6 +98,7 @@ impl Chain {
         });
         (state.sequence, *lines) = (state.sequence + 1, *lines + 1);
         let (time, Event { kind, data, .. }, sequence) = (timestamp::text(now), event, state.sequence);
+        let data = ringbolt_protocol::text::json(&data.to_string()).into_owned();
         let vouched = format!(
             "{{\"time\":\"{time}\",\"type\":\"{TYPES}{kind}\",\"data\":{data},\"specversion\":\"1.0\",\
              \"source\":\"{}\",\"id\":\"{sequence}\",\"seq\":{sequence},\"epoch\":{},\"prev\":{}",

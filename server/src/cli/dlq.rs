@@ -1,14 +1,17 @@
 //! `ringbolt-server dlq`: the dead letters of a running server, over its admin address.
 
 use super::admin_client::ask;
-use super::words::{EXIT_HOST, complain, say};
+use super::words::{EXIT_HOST, complain, say, write_exactly};
 use crate::config::Config;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
-use ringbolt_protocol::headers::one_line;
+use ringbolt_protocol::text;
 use serde_json::Value;
+use std::io::IsTerminal;
 use std::process::ExitCode;
+
+const RAW_HELP: &str = "Print only the payload: its exact bytes, unless the output is a terminal";
 
 pub fn command() -> Command {
     let id = || Arg::new("id").value_name("ID").help("ID of a dead letter, as shown by `dlq list`");
@@ -25,7 +28,8 @@ pub fn command() -> Command {
         .subcommand(
             Command::new("show")
                 .about("Show a dead letter with its headers and payload")
-                .arg(id().required(true)),
+                .arg(id().required(true))
+                .arg(Arg::new("raw").long("raw").action(ArgAction::SetTrue).help(RAW_HELP)),
         )
         .subcommand(some("replay", "Publish dead letters again; any without a subscriber are kept"))
         .subcommand(some("purge", "Delete dead letters"))
@@ -36,7 +40,9 @@ pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
         unreachable!("clap wants one of them");
     };
     match run(name, matches, config) {
-        Ok(text) => say(&text),
+        Ok(Output::Text(text)) => say(&text),
+        Ok(Output::Payload(bytes)) if std::io::stdout().is_terminal() => say(&(text::lines(bytes) + "\n")),
+        Ok(Output::Payload(bytes)) => write_exactly(&bytes),
         Err(error) => {
             complain(error);
             ExitCode::from(EXIT_HOST)
@@ -44,7 +50,12 @@ pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
     }
 }
 
-fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, String> {
+enum Output {
+    Text(String),
+    Payload(Vec<u8>),
+}
+
+fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<Output, String> {
     let which = || match matches.get_one::<String>("id") {
         Some(id) => format!("id={id}"),
         None => "all=1".to_owned(),
@@ -54,8 +65,15 @@ fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, Stri
         return Err("invalid dead letter ID: use an ID shown by `dlq list`".to_owned());
     }
     match name {
-        "list" => ask(config, "GET", "/dead-letters").map(|letters| list(&letters)),
-        "show" => ask(config, "GET", &format!("/dead-letters?{}", which())).map(|letter| show(&letter)),
+        "list" => ask(config, "GET", "/dead-letters").map(|letters| Output::Text(list(&letters))),
+        "show" => {
+            let letter = ask(config, "GET", &format!("/dead-letters?{}", which()))?;
+            Ok(if matches.get_flag("raw") {
+                Output::Payload(payload(&letter))
+            } else {
+                Output::Text(show(&letter))
+            })
+        }
         _ => {
             let answer = ask(config, "POST", &format!("/dead-letters/{name}?{}", which()))?;
             if let Some(id) = matches.get_one::<String>("id").filter(|_| answer["count"] == 0) {
@@ -73,7 +91,7 @@ fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<String, Stri
                 report_remaining(config);
             }
             let word = if name == "replay" { "replayed" } else { "purged" };
-            Ok(format!("{} {word}\n", answer["count"]))
+            Ok(Output::Text(format!("{} {word}\n", answer["count"])))
         }
     }
 }
@@ -91,17 +109,17 @@ fn report_remaining(config: &Config) {
     }
 }
 
-fn text(value: &Value) -> String {
+/// Subjects and errors come from clients, and must not begin a line of their own.
+fn line(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => text::line(text),
         other => other.to_string(),
     }
 }
 
-/// Like [`text`], without control characters: subjects and errors come from clients.
-fn line(value: &Value) -> String {
-    one_line(&text(value)).into_owned()
+fn payload(letter: &Value) -> Vec<u8> {
+    STANDARD.decode(letter["payload_base64"].as_str().unwrap_or_default()).unwrap_or_default()
 }
 
 fn list(letters: &Value) -> String {
@@ -142,9 +160,11 @@ fn show(letter: &Value) -> String {
         let label = if name == "buried" { "failed" } else { name };
         told += &format!("{label:<10}  {}\n", line(&letter[name]));
     }
-    told += &format!("\n{}", text(&letter["headers"]));
-    let payload = STANDARD.decode(text(&letter["payload_base64"])).unwrap_or_default();
-    told += &String::from_utf8_lossy(&payload);
+    told.push('\n');
+    for header in letter["headers"].as_str().unwrap_or_default().lines() {
+        told += &format!("{}\n", text::line(header));
+    }
+    told += &text::lines(payload(letter));
     if !told.ends_with('\n') {
         told.push('\n');
     }
@@ -160,9 +180,9 @@ mod tests {
     fn control_characters_from_clients_are_not_printed() {
         let letter = json!({ "subject": "a\u{1b}[2J\u{9b}b\rc", "error": "no\nid  0-1", "headers": "" });
         for told in [list(&json!([letter])), show(&letter)] {
-            assert!(told.contains("a [2J b c\n"), "{told}");
+            assert!(told.contains("a\\u{1b}[2J\\u{9b}b\\rc\n"), "{told}");
             assert!(!told.chars().any(|letter| letter.is_control() && letter != '\n'), "{told:?}");
         }
-        assert!(show(&letter).contains("error       no id  0-1\n"));
+        assert!(show(&letter).contains("error       no\\nid  0-1\n"));
     }
 }

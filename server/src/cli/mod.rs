@@ -49,7 +49,7 @@ pub fn main() -> ExitCode {
     }
     let (sources, errors) = sources(&matches);
     if matches.subcommand_name() == Some("print-config") {
-        let told = say(&print_config(&sources));
+        let told = words::write_exactly(print_config(&sources).as_bytes());
         if told != ExitCode::SUCCESS {
             return told;
         }

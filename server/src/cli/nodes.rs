@@ -3,7 +3,7 @@
 use super::admin_client::ask;
 use crate::config::Config;
 use clap::{Arg, ArgMatches, Command, arg};
-use ringbolt_protocol::headers::one_line;
+use ringbolt_protocol::text;
 use serde_json::Value;
 
 const RECOVER_WARNING: &str = "recovery makes this node's replica the only one, and loses every acknowledged \
@@ -55,9 +55,13 @@ pub fn main((name, matches): (&str, &ArgMatches), config: &Config) -> Result<Str
     };
     let answer = ask(config, method, &target).map_err(|body| {
         let refusal: Value = serde_json::from_str(&body).unwrap_or_default();
-        refusal["error"]["description"].as_str().map_or(body, |text| one_line(text).into_owned())
+        refusal["error"]["description"].as_str().map_or(body, text::line)
     })?;
-    Ok(if matches.get_flag("json") { format!("{answer:#}\n") } else { render(&answer) })
+    Ok(if matches.get_flag("json") {
+        text::json(&format!("{answer:#}\n")).into_owned()
+    } else {
+        render(&answer)
+    })
 }
 
 fn query(matches: &ArgMatches) -> String {
@@ -114,11 +118,11 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Names come from clients, so control characters are removed.
+/// Names come from clients, so they are escaped.
 fn text(value: &Value) -> String {
     let text = match value {
         Value::Null => String::new(),
-        Value::String(text) => one_line(text).into_owned(),
+        Value::String(text) => text::line(text),
         Value::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     };
@@ -150,9 +154,9 @@ mod tests {
         let led = json!({ "account": "A", "name": "S", "messages": 9, "replicas": 3, "cluster": cluster });
         assert_eq!(
             streams(&json!({ "streams": [led], "missing": [{ "account": "A", "name": "T\u{1b}[2J" }] })),
-            "account  stream  messages  replicas  leader  followers\n\
-             A        S       9         3         a       b (lag 7), c (down)\n\
-             A        T [2J   -         -         (none)  -\n"
+            "account  stream      messages  replicas  leader  followers\n\
+             A        S           9         3         a       b (lag 7), c (down)\n\
+             A        T\\u{1b}[2J  -         -         (none)  -\n"
         );
     }
 }

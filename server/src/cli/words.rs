@@ -1,5 +1,6 @@
-//! Exit statuses, and output that tolerates a closed pipe.
+//! Exit statuses, and output that is escaped and tolerates a closed pipe.
 
+use ringbolt_protocol::text;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
 use std::process::ExitCode;
@@ -14,10 +15,15 @@ pub(super) const EXIT_CONFIG: u8 = 2;
 /// How long writing an error message may block.
 const COMPLAINT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Writes to standard output. A closed pipe is not an error.
+/// Writes escaped text to standard output. A closed pipe is not an error.
 pub(super) fn say(text: &str) -> ExitCode {
+    write_exactly(text::lines(text).as_bytes())
+}
+
+/// Like [`say`], without escaping.
+pub(super) fn write_exactly(bytes: &[u8]) -> ExitCode {
     let mut output = stdout().lock();
-    printed(output.write_all(text.as_bytes()).and_then(|()| output.flush()), ExitCode::SUCCESS)
+    printed(output.write_all(bytes).and_then(|()| output.flush()), ExitCode::SUCCESS)
 }
 
 /// Returns `status`, unless printing failed.
@@ -34,7 +40,7 @@ pub(super) fn printed(result: io::Result<()>, status: ExitCode) -> ExitCode {
 
 /// Writes a line to standard error. Gives up if that blocks, so that the program can still exit.
 pub(super) fn complain(message: impl Display) {
-    let line = format!("ringbolt-server: {message}\n");
+    let line = text::lines(format!("ringbolt-server: {message}\n"));
     let (written, end) = mpsc::channel();
     let write = move || {
         let _ = stderr().write_all(line.as_bytes());

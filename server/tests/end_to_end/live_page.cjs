@@ -51,7 +51,7 @@ async function plantProblems() {
   for (let count = 0; count < 300; count++) bus.publish(`jobs.${MARKUP}`);
   const traffic = setInterval(() => bus.publish(`ticks.${MARKUP}`), 10);
   const slow = net.connect(4222, "127.0.0.1");
-  slow.write(`CONNECT {"name":"${MARKUP}\u202e","verbose":false}\r\nSUB prices 1\r\n`);
+  slow.write(`CONNECT {"name":"${MARKUP}\u202e\u{e0041}","verbose":false}\r\nSUB prices 1\r\n`);
   slow.write(`PUB prices 100000\r\n${" ".repeat(100000)}\r\n`.repeat(200));
   return () => {
     clearInterval(traffic);
@@ -61,7 +61,7 @@ async function plantProblems() {
 }
 
 async function findProblems(page) {
-  await see(page, "tr.alert:first-child", `${MARKUP}\\u{202e}`);
+  await see(page, "tr.alert:first-child", `${MARKUP}\\u{202e}\\u{e0041}`);
   await see(page, "#figures div:first-child strong", /[1-9]/);
   await see(page, "tr:has-text('shop') td:nth-child(4)", /[1-9]/);
   await page.keyboard.type("/SHOP");

@@ -3,6 +3,8 @@
 
 mod admin;
 mod bursts;
+mod client_text;
+mod dead_letters;
 mod gate;
 mod lifecycle;
 pub mod peers;

@@ -2,7 +2,7 @@
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos};
-use ringbolt_protocol::nats::encode;
+use ringbolt_protocol::text;
 use std::time::Duration;
 
 /// Lines per second for a shard, and for one open connection.
@@ -128,13 +128,13 @@ impl LogLimiter {
 pub fn bare(text: &[u8]) -> String {
     let beginning = &text[..text.len().min(TEXT_BYTES_MAX)];
     let more = if beginning.len() < text.len() { "..." } else { "" };
-    format!("{}{more}", String::from_utf8_lossy(beginning).escape_debug())
+    format!("{}{more}", text::line(beginning))
 }
 
 /// Escapes, truncates and quotes client-supplied text.
 pub fn quoted(text: &[u8]) -> String {
     match text.get(..TEXT_BYTES_MAX) {
-        Some(beginning) if text.len() > TEXT_BYTES_MAX => format!("{}...", encode::quoted(beginning)),
-        _ => encode::quoted(text),
+        Some(beginning) if text.len() > TEXT_BYTES_MAX => format!("{}...", text::quoted(beginning)),
+        _ => text::quoted(text),
     }
 }

@@ -21,10 +21,9 @@ use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::durable_name;
 use crate::router::{MatchSet, Target};
 use bytes::Bytes;
-use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
-use ringbolt_protocol::swar;
+use ringbolt_protocol::{swar, text};
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Lane, NodeId, Operation,
     Outgoing, Reach, Response, StreamId,
@@ -388,7 +387,7 @@ impl Host for ShardHost<'_, '_> {
             }
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
                 let answer = (asker.correlation_id, message.whole.to_vec());
-                if to.subject == INTERNAL_INBOX {
+                if to.subject.starts_with(INTERNAL_INBOX) {
                     self.state.answers.push_back(answer);
                 } else {
                     self.turn.effects.stream_answers.push(answer);
@@ -519,7 +518,7 @@ impl Host for ShardHost<'_, '_> {
 
     fn log(&mut self, is_warning: bool, words: std::fmt::Arguments<'_>) {
         let severity = if is_warning { Severity::Warning } else { Severity::Notice };
-        let words = format!("Streams: {}", headers::one_line(&words.to_string()));
+        let words = format!("Streams: {}", text::line(words.to_string()));
         self.turn.effects.incidents.push(incidents::Incident { connection: None, severity, words });
     }
 

@@ -1,5 +1,9 @@
 //! Minimal HTTP/1.1 for requests without bodies, on top of httparse.
 
+use super::state::{JSON, TEXT};
+use ringbolt_protocol::text;
+use std::borrow::Cow;
+
 /// The limit on the request line and headers.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
@@ -154,6 +158,12 @@ pub(super) fn response(
         .map(|origin| format!("Access-Control-Allow-Origin: {origin}\r\nVary: Origin\r\n"))
         .unwrap_or_default();
     let connection = if keep_alive { "keep-alive" } else { "close" };
+    // Metrics and HTML pages contain no text from clients.
+    let body = match *content_type {
+        JSON => text::json(body),
+        TEXT => Cow::Owned(text::lines(body)),
+        _ => Cow::Borrowed(body.as_str()),
+    };
     let length = body.len();
     let mut response = format!(
         "HTTP/1.1 {status} {reason}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n\

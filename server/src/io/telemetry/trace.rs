@@ -3,6 +3,7 @@
 use crate::capture::SECRETS;
 use ringbolt_protocol::nats::encode::quoted;
 use ringbolt_protocol::nats::{ParseLimits, Parsed, client, parse};
+use ringbolt_protocol::text;
 use ringbolt_shard::ConnectionId;
 use ringbolt_shard::internal::reserved::{CALLOUT, SERVER_INBOX};
 use serde_json::{Value, json};
@@ -135,26 +136,17 @@ fn format_line(line: &[u8]) -> String {
     // The options of CONNECT may follow without a space, or on their own line.
     let ends = |byte: &u8| byte.is_ascii_whitespace() || *byte == b'{';
     let (verb, rest) = line.split_at(line.iter().position(ends).unwrap_or(line.len()));
-    let verb = printable(verb).to_uppercase();
+    let verb = text::line(verb).to_uppercase();
     let rest = rest.trim_ascii_start();
     let rest = match verb.as_str() {
-        "INFO" => printable(rest),
+        "INFO" => text::line(rest),
         _ if verb == "CONNECT" || rest.starts_with(b"{") => without_secrets(rest),
         // Shown without its quotes.
-        "-ERR" => printable(rest).trim_matches('\'').to_owned(),
-        _ => printable(rest),
+        "-ERR" => text::line(rest).trim_matches('\'').to_owned(),
+        _ => text::line(rest),
     };
     let verb = verb.trim_start_matches('+');
     if rest.is_empty() { format!("[{verb}]") } else { format!("[{verb} {rest}]") }
-}
-
-/// Escapes control characters, which could forge a log line or move the cursor.
-fn printable(text: &[u8]) -> String {
-    let mut shown = String::new();
-    for character in String::from_utf8_lossy(text).chars() {
-        if character.is_control() { shown.extend(character.escape_default()) } else { shown.push(character) }
-    }
-    shown
 }
 
 /// Redacts the credentials in the options of a `CONNECT`.

@@ -16,9 +16,14 @@ let selection;
 
 // Leaves unchanged text alone, so that it stays selected.
 function setText(element, text) {
-  const controls = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
-  const visible = text.replace(controls, (letter) => `\\u{${letter.codePointAt(0).toString(16)}}`);
-  if (element.textContent !== visible) element.textContent = visible;
+  if (element.textContent !== text) element.textContent = text;
+}
+
+// The server writes exactly the characters that must not be shown as JSON escapes. This keeps them spelled out.
+function parseVisibly(json) {
+  const spell = (character) => `\\\\u{${character.codePointAt(0).toString(16)}}`;
+  const keep = (escapes) => [...JSON.parse(`"${escapes}"`)].map(spell).join("");
+  return JSON.parse(json.replace(/((?:\\u[0-9a-f]{4}|\\[bfnrt])+)|\\./g, (all, run) => (run ? keep(run) : all)));
 }
 
 // Gives `parent` one copy of a template per item. Reusing them keeps focus and scroll positions.
@@ -156,7 +161,7 @@ async function get(url) {
   const headers = token ? { Authorization: `Bearer ${token}` } : {};
   try {
     const answer = await fetch(url, { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (answer.ok) return { data: await answer.json() };
+    if (answer.ok) return { data: parseVisibly(await answer.text()) };
     return { status: answer.status, problem: (await answer.text()).trim().slice(0, 300) };
   } catch {
     return { problem: "the server does not respond" };

@@ -7,6 +7,7 @@ pub use limiter::LogLimiter;
 
 use crate::config::{Config, LogFormat};
 use queue::{Output, Queue, Reports};
+use ringbolt_protocol::text;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::io::{self, Write};
@@ -35,7 +36,8 @@ pub fn set_up(config: &Config) -> io::Result<()> {
     let _ = QUEUE.set(Queue::start(output, REPORTS)?);
     report_panics();
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&config.log)).with_target(false);
-    let builder = builder.with_writer(Line).with_ansi(false);
+    let line = Line { is_json: matches!(config.log_format, LogFormat::Json) };
+    let builder = builder.with_writer(line).with_ansi(false).with_ansi_sanitization(false);
     match config.log_format {
         LogFormat::Text => {
             let builder = builder.with_filter_reloading();
@@ -112,22 +114,33 @@ pub fn flush() {
 fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = Backtrace::capture();
-        match backtrace.status() {
-            BacktraceStatus::Captured => tracing::error!("{panic}\n{backtrace}"),
-            _ => tracing::error!("{panic}"),
+        tracing::error!("{panic}");
+        if backtrace.status() == BacktraceStatus::Captured {
+            for frame in backtrace.to_string().lines() {
+                tracing::error!("{frame}");
+            }
         }
         flush();
     }));
 }
 
-/// Writes to the log queue, which drops and counts lines that do not fit.
-#[derive(Debug)]
-struct Line;
+/// Writes to the log queue, which drops and counts lines that do not fit. Each write is one event. It is
+/// escaped here, so that no caller can pass on a client's text unescaped.
+#[derive(Clone, Copy, Debug)]
+struct Line {
+    is_json: bool,
+}
 
 impl Write for Line {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(queue) = QUEUE.get() {
-            queue.push(bytes);
+            let event = bytes.strip_suffix(b"\n").unwrap_or(bytes);
+            let mut line = match str::from_utf8(event) {
+                Ok(document) if self.is_json => text::json(document).into_owned(),
+                _ => text::line(event),
+            };
+            line.push('\n');
+            queue.push(line.as_bytes());
         }
         Ok(bytes.len())
     }
@@ -141,7 +154,7 @@ impl<'a> MakeWriter<'a> for Line {
     type Writer = Line;
 
     fn make_writer(&'a self) -> Line {
-        Line
+        *self
     }
 }
 
