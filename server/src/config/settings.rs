@@ -460,8 +460,8 @@ settings! {
              `streams_directory`. Durable groups always use that stream.";
         dead_letters_bytes_max: "SIZE" = "16MiB",
             "Maximum size of dead letters in memory per shard, capped at 1/16 of the shard's memory. At the \
-             limit, the oldest are discarded. 0 keeps none in memory. Also the size limit with which the \
-             DEAD_LETTERS stream is created.";
+             limit, the largest account loses its oldest, unroutable messages first. 0 keeps none in \
+             memory. Also the size limit with which the DEAD_LETTERS stream is created.";
     }
     "Agent registry" {
         registry: "yes|no" = "yes",

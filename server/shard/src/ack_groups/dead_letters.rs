@@ -1,6 +1,6 @@
 //! The in-memory store of dead letters, for listing, replay and purging.
 
-use crate::base::ids::{ConnectionId, Nanos};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::timestamp;
 use crate::budget::step_check;
 use crate::message::dead_letter_reason::DeadLetterReason;
@@ -17,12 +17,30 @@ pub struct DeadLetter {
     pub task: Box<Task>,
 }
 
-/// A shard's dead letters by number. The oldest are evicted at the limit.
+/// A shard's dead letters by number. At the limit, the account that uses the most memory loses its oldest
+/// unroutable message or, if it has none, its oldest failed job.
 #[derive(Debug, Default)]
 pub struct DeadLetters {
     kept: BTreeMap<u64, DeadLetter>,
     numbers: u64,
     bytes: usize,
+    shares: BTreeMap<AccountId, Share>,
+    /// The accounts in `shares`, by their bytes.
+    by_size: BTreeSet<(usize, AccountId)>,
+}
+
+/// One account's dead letters.
+#[derive(Debug, Default)]
+struct Share {
+    bytes: usize,
+    unroutable: BTreeSet<u64>,
+    failed: BTreeSet<u64>,
+}
+
+impl Share {
+    fn numbers(&mut self, reason: DeadLetterReason) -> &mut BTreeSet<u64> {
+        if reason == DeadLetterReason::Unroutable { &mut self.unroutable } else { &mut self.failed }
+    }
 }
 
 /// Dead letters that wait to be published, and the clients paused because of them.
@@ -117,22 +135,31 @@ pub struct DeadLetterReport {
 impl DeadLetters {
     /// Stores a dead letter within `bytes_max`. Returns the number evicted, which may include this one.
     pub fn keep(&mut self, letter: DeadLetter, bytes_max: usize) -> u64 {
-        let needed = letter.task.weight();
-        if needed > bytes_max {
+        if letter.task.weight() > bytes_max {
             return 1;
         }
+        self.numbers += 1;
+        self.put_back(self.numbers, letter);
         let mut forgotten = 0;
-        while self.bytes + needed > bytes_max
-            && let Some((&oldest, _)) = self.kept.first_key_value()
-        {
-            self.take(oldest);
+        while self.bytes > bytes_max {
+            let &(_, largest) = self.by_size.last().expect("an account has dead letters");
+            let share = &self.shares[&largest];
+            let &number = share.unroutable.first().or(share.failed.first()).expect("a share is not empty");
+            self.take(number);
             forgotten += 1;
         }
-        self.numbers += 1;
-        self.bytes += needed;
-        self.kept.insert(self.numbers, letter);
-        assert!(self.bytes <= bytes_max, "memory limit exceeded");
         forgotten
+    }
+
+    fn change_share(&mut self, account: AccountId, change: impl FnOnce(&mut Share)) {
+        let share = self.shares.entry(account).or_default();
+        self.by_size.remove(&(share.bytes, account));
+        change(share);
+        if share.bytes == 0 {
+            self.shares.remove(&account);
+        } else {
+            self.by_size.insert((share.bytes, account));
+        }
     }
 
     pub fn get(&self, number: u64) -> Option<&DeadLetter> {
@@ -144,6 +171,10 @@ impl DeadLetters {
         let letter = self.kept.remove(&number)?;
         assert!(letter.task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= letter.task.weight();
+        self.change_share(letter.task.account, |share| {
+            share.bytes -= letter.task.weight();
+            share.numbers(letter.reason).remove(&number);
+        });
         Some(letter)
     }
 
@@ -151,6 +182,10 @@ impl DeadLetters {
     pub fn put_back(&mut self, number: u64, letter: DeadLetter) {
         debug_assert!(number <= self.numbers, "the number was not issued");
         self.bytes += letter.task.weight();
+        self.change_share(letter.task.account, |share| {
+            share.bytes += letter.task.weight();
+            share.numbers(letter.reason).insert(number);
+        });
         let other = self.kept.insert(number, letter);
         debug_assert!(other.is_none(), "duplicate id");
     }
@@ -160,6 +195,15 @@ impl DeadLetters {
         let bytes = self.kept.values().map(|letter| letter.task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of dead letters");
         assert!(self.kept.keys().all(|&number| number <= self.numbers), "the number was not issued");
+        let mut count = 0;
+        for (&account, share) in &self.shares {
+            let numbers = share.unroutable.iter().chain(&share.failed);
+            let bytes = numbers.map(|number| self.kept[number].task.weight()).sum::<usize>();
+            assert_eq!(share.bytes, bytes, "bytes of an account's dead letters");
+            assert!(self.by_size.contains(&(bytes, account)), "the account is not ranked");
+            count += share.unroutable.len() + share.failed.len();
+        }
+        assert_eq!((count, self.by_size.len()), (self.kept.len(), self.shares.len()), "index entries");
     }
 
     /// The first stored number in a range.

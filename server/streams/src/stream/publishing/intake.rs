@@ -1,5 +1,6 @@
 //! Directs a message to the feature that it uses, and ends batches whose publishers have gone.
 
+use super::eviction::evicts_unroutable;
 use super::state::Publishing;
 use crate::content::Content;
 use crate::error::Result;
@@ -21,7 +22,8 @@ impl Stream {
         let config = &self.machine.config;
         let (atomic, counts) = (config.allow_atomic, config.allow_msg_counter);
         self.log.needs_totals = counts;
-        if atomic || counts || config.allow_batched || config.allow_msg_schedules {
+        if atomic || counts || config.allow_batched || config.allow_msg_schedules || evicts_unroutable(config)
+        {
             self.publishing();
         }
         if let Some(publishing) = self.publishing.as_mut().filter(|_| !atomic) {
@@ -50,7 +52,10 @@ impl Stream {
         }
         match (headers::find(incoming.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
             (Some(id), checked) => self.publish_atomic(id, incoming, checked, turn),
-            (None, Ok(message)) => self.propose_message(message, self.reply_to(incoming), turn),
+            (None, Ok(message)) => match self.make_room(message, turn) {
+                Ok(()) => self.propose_message(message, self.reply_to(incoming), turn),
+                Err(error) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+            },
             (None, Err(error)) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
         }
     }
@@ -79,7 +84,12 @@ impl Stream {
     /// Returns when there is more to do.
     #[inline(never)]
     pub fn tend_publishing(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        earliest([self.supply_totals(turn), self.time_out_batches(turn), self.fire_schedules(turn)])
+        earliest([
+            self.supply_totals(turn),
+            self.time_out_batches(turn),
+            self.fire_schedules(turn),
+            self.find_unroutable(turn),
+        ])
     }
 
     fn time_out_batches(&mut self, turn: &mut Turn<'_>) -> Option<u64> {

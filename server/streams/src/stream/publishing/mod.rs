@@ -1,6 +1,7 @@
-//! The leader's part in atomic batches, fast batches, counters and message schedules.
+//! The leader's part in atomic batches, fast batches, counters, message schedules and the dead-letter stream.
 
 mod atomic;
+mod eviction;
 mod fast;
 mod intake;
 mod schedules;

@@ -1,5 +1,6 @@
-//! What a leader holds for batches, counters and schedules. None of it is stored or replicated.
+//! What a leader holds for batches, counters, schedules and dead letters. None of it is stored or replicated.
 
+use super::eviction::Candidates;
 use crate::counter::Totals;
 use crate::host::Reply;
 use crate::index::search::SubjectCursor;
@@ -20,11 +21,15 @@ pub struct Publishing {
     pub timeouts_due: u64,
     pub lookup: Lookup,
     pub timetable: Timetable,
+    pub unroutable: Candidates,
 }
 
 impl Publishing {
     pub fn bytes(&self) -> usize {
-        self.staged_bytes + 512 * (self.atomic.len() + self.fast.len()) + 96 * self.timetable.timers.len()
+        self.staged_bytes
+            + 512 * (self.atomic.len() + self.fast.len())
+            + 96 * self.timetable.timers.len()
+            + self.unroutable.bytes()
     }
 
     pub fn take_atomic(&mut self, id: &[u8]) -> Option<AtomicBatch> {

@@ -1,0 +1,126 @@
+//! Makes room in the dead-letter stream by removing unroutable messages, so that failed jobs are discarded
+//! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
+
+use crate::config::stream::{Discard, StreamConfig};
+use crate::error::{Error, Result};
+use crate::filter::Filter;
+use crate::index::messages::Messages;
+use crate::machine::command::{Command, Message, Purge};
+use crate::stream::log::Waiter;
+use crate::stream::state::Stream;
+use crate::time::SECOND;
+use crate::turn::Turn;
+use std::collections::VecDeque;
+use std::task::{Poll, ready};
+
+const STREAM: &str = "DEAD_LETTERS";
+const UNROUTABLE: &str = "$DLQ.unroutable.";
+const ALL_UNROUTABLE: &str = "$DLQ.unroutable.>";
+const CANDIDATES_MAX: usize = 16 << 10;
+
+/// The stream's oldest unroutable messages. They are found in advance, because a publish cannot wait for the
+/// disk.
+#[derive(Debug, Default)]
+pub struct Candidates {
+    /// Sequences and sizes, oldest first.
+    oldest: VecDeque<(u64, u64)>,
+    /// The search continues at this sequence.
+    searched: u64,
+    /// The number of the last command that stores an unroutable message.
+    proposed: u64,
+}
+
+impl Candidates {
+    pub fn bytes(&self) -> usize {
+        self.oldest.capacity() * size_of::<(u64, u64)>()
+    }
+
+    fn search(&mut self, messages: &Messages, end: u64, turn: &mut Turn<'_>) -> Poll<()> {
+        while self.oldest.front().is_some_and(|&(sequence, _)| is_gone(sequence, messages)) {
+            ready!(turn.budget.take(1));
+            self.oldest.pop_front();
+        }
+        let filter = Filter::new([ALL_UNROUTABLE]);
+        while self.searched < end && self.oldest.len() < CANDIDATES_MAX {
+            ready!(turn.budget.take(1));
+            let mut range = self.searched..end;
+            let found = messages.next(&filter, &mut range, &mut turn.budget);
+            self.searched = range.start;
+            self.oldest.extend(ready!(found).map(|entry| (entry.sequence, messages.size_of(entry))));
+        }
+        Poll::Ready(())
+    }
+
+    /// Takes candidates until they free `needed` bytes or none is left. Returns them and their total size.
+    fn take(&mut self, needed: u64, messages: &Messages, turn: &mut Turn<'_>) -> (Vec<(u64, u64)>, u64) {
+        let mut taken = Vec::new();
+        let mut freed = 0;
+        while freed < needed
+            && let Some((sequence, size)) = self.oldest.pop_front()
+        {
+            turn.budget.charge(1);
+            if !is_gone(sequence, messages) {
+                taken.push((sequence, size));
+                freed += size;
+            }
+        }
+        (taken, freed)
+    }
+}
+
+/// An administrator may have replayed or purged a candidate.
+fn is_gone(sequence: u64, messages: &Messages) -> bool {
+    messages.contains(sequence) == Poll::Ready(false)
+}
+
+pub(super) fn evicts_unroutable(config: &StreamConfig) -> bool {
+    config.name == STREAM && config.discard == Discard::Old && config.max_bytes > 0 && !config.sealed
+}
+
+impl Stream {
+    /// Returns when to continue.
+    pub(super) fn find_unroutable(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        if !evicts_unroutable(&self.machine.config) || !self.is_serving() {
+            return None;
+        }
+        let candidates = &mut self.publishing.get_or_insert_default().unroutable;
+        if candidates.search(&self.machine.messages, self.machine.end(), turn).is_ready() {
+            return None;
+        }
+        Some(if turn.budget.is_spent() { 0 } else { turn.clock.now + SECOND })
+    }
+
+    /// Call this directly before proposing `message`. An unroutable message that could displace a failed job
+    /// is refused.
+    pub(super) fn make_room(&mut self, message: Message<'_>, turn: &mut Turn<'_>) -> Result<()> {
+        let (config, messages) = (&self.machine.config, &self.machine.messages);
+        if !evicts_unroutable(config) {
+            return Ok(());
+        }
+        let size = messages.size(message.subject, true, message.headers.len() + message.payload.len());
+        // The log's size is an upper bound of what it will add. A message that frees its own size always fits.
+        let excess = (messages.bytes + self.log.bytes as u64 + size).saturating_sub(config.max_bytes as u64);
+        let needed = excess.min(size);
+        let candidates = &mut self.publishing.get_or_insert_default().unroutable;
+        let (taken, freed) = candidates.take(needed, messages, turn);
+        let is_unroutable = message.subject.starts_with(UNROUTABLE);
+        if freed < needed && is_unroutable {
+            candidates.oldest = taken.into();
+            return Err(Error::new(10077, "maximum bytes exceeded"));
+        }
+        let knows_all =
+            candidates.searched >= self.machine.end() && self.log.has_applied(candidates.proposed);
+        if freed < needed && !knows_all {
+            let purge = Purge { filter: ALL_UNROUTABLE.to_owned(), ..Purge::default() };
+            self.log.propose(turn.clock.unix, &Command::Purge(purge), Waiter::Nobody);
+            *candidates = Candidates { searched: self.machine.end(), ..Candidates::default() };
+        } else if !taken.is_empty() {
+            let sequences = taken.into_iter().map(|(sequence, _)| sequence).collect();
+            self.log.propose(turn.clock.unix, &Command::Release(sequences), Waiter::Nobody);
+        }
+        if is_unroutable {
+            candidates.proposed = self.log.proposed + 1;
+        }
+        Ok(())
+    }
+}
