@@ -22,6 +22,33 @@ fn nats_js_pauses_resets_and_pins() {
 }
 
 #[test]
+fn replays_from_every_node_and_after_a_leader_change_run_a_job_once() {
+    let cluster = Cluster::start(3, "");
+    let mut client = Nats::connect(cluster.node(0), "");
+    // Dead letters that cannot be deleted stay, as they do after an interrupted replay.
+    let config = r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"],"deny_delete":true,"num_replicas":3}"#;
+    client.api("STREAM.CREATE.DEAD_LETTERS", config);
+    await_replicas(&mut client, "DEAD_LETTERS", 3);
+    client.subscribe("jobs w;ack;durable;replicas=3");
+    await_replicas(&mut client, "GROUP_w", 3);
+    client.request("jobs", "job");
+    let job = client.message("jobs");
+    client.request(&job.reply, "+TERM");
+    await_some("the dead letter", || {
+        (client.api("STREAM.INFO.DEAD_LETTERS", "")["state"]["messages"] == 1).then_some(())
+    });
+    for leader in [1, 2] {
+        move_leader(&mut client, "GROUP_w", leader);
+        std::thread::scope(|scope| {
+            for node in [0, 1, 2].map(|index| cluster.node(index)) {
+                scope.spawn(move || dlq(node, &["replay", "--all"]));
+            }
+        });
+        assert_eq!(client.api("STREAM.INFO.GROUP_w", "")["state"]["last_seq"], 2);
+    }
+}
+
+#[test]
 fn dead_letters_are_replicated_and_cluster_changes_are_announced() {
     let mut cluster = Cluster::start(3, ACCOUNTS);
     let [mut client, mut operator] = ["a", "s"].map(|user| Nats::connect(cluster.node(0), user));

@@ -3,7 +3,7 @@
 use super::wire::{Nats, Store, ours};
 use crate::end_to_end::dead_letters::dlq;
 use crate::harness::cluster::{Kind, Node, await_interest};
-use crate::harness::server::await_some;
+use crate::harness::server::{Server, await_some};
 use serde_json::json;
 
 /// Terminates the next message of the consumer `C`, and waits until its dead letter is stored.
@@ -122,4 +122,114 @@ fn a_repeated_replay_stores_each_job_once() {
     fail(&mut client, "S");
     (0..2).for_each(|_| drop(dlq(&server, &["replay", "--all"])));
     assert_eq!(client.api("STREAM.INFO.S", "")["state"]["last_seq"], 2);
+}
+
+const UNROUTABLE: &str = "Ringbolt-Unroutable: dead-letter";
+
+/// Publishes a job to a group that the client is a member of, and rejects it.
+fn reject(client: &mut Nats, subject: &str, payload: &str) {
+    client.publish(subject, "", &[], payload);
+    let job = client.message(subject);
+    client.request(&job.reply, "+TERM");
+}
+
+/// How many listed dead letters have this subject.
+fn listed(server: &Server, subject: &str) -> usize {
+    dlq(server, &["list"]).1.lines().filter(|line| line.ends_with(&format!(" {subject}"))).count()
+}
+
+#[test]
+fn a_durable_group_runs_a_job_once_however_often_it_is_replayed() {
+    let store = Store::in_memory();
+    let server = store.start(ours(2), "");
+    let mut client = Nats::connect(&server, "");
+    // Dead letters that cannot be deleted stay, as they do after an interrupted replay.
+    let config = r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"],"deny_delete":true}"#;
+    client.api("STREAM.CREATE.DEAD_LETTERS", config);
+    client.subscribe("jobs w;ack;durable");
+    let mut config = client.api("STREAM.INFO.GROUP_w", "")["config"].take();
+    config["duplicate_window"] = 100_000_000.into();
+    assert!(client.api("STREAM.UPDATE.GROUP_w", &config.to_string())["error"].is_null());
+    reject(&mut client, "jobs", "same");
+    reject(&mut client, "jobs", "same");
+    await_some("dead letters", || letters(&mut client).filter(|&count| count == 2));
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| dlq(&server, &["replay", "--all"]));
+        }
+    });
+    for _ in 0..2 {
+        let job = client.message("jobs");
+        assert_eq!((job.headers.as_str(), &job.payload[..]), ("", &b"same"[..]));
+        client.request(&job.reply, "+ACK");
+    }
+    assert_eq!(client.api("STREAM.INFO.GROUP_w", "")["state"]["last_seq"], 4);
+    drop(server);
+
+    let server = store.start(ours(2), "");
+    dlq(&server, &["replay", "--all"]);
+    assert_eq!(Nats::connect(&server, "").api("STREAM.INFO.GROUP_w", "")["state"]["last_seq"], 4);
+}
+
+#[test]
+fn a_flood_evicts_the_largest_account_and_unroutable_messages_first() {
+    let accounts = "A { users: [{ user: a, pass: a }] }, B { users: [{ user: b, pass: b }] }";
+    let place = crate::identity::wire::Place::with(&format!("accounts {{ {accounts} }}"));
+    let flags = ["--shards", "1", "--dead-letters-bytes-max", "64KiB", "--access-file"];
+    let conf = place.0.path().join("conf");
+    let server = Server::start(&[&flags[..], &[conf.to_str().expect("UTF-8")]].concat());
+    let [mut small, mut large] = ["a", "b"].map(|user| Nats::connect(&server, user));
+    small.publish("small", "", &[UNROUTABLE], "x");
+    small.drain();
+    large.subscribe("jobs w;ack");
+    reject(&mut large, "jobs", "job");
+    for _ in 0..100 {
+        large.publish("flood", "", &[UNROUTABLE], &"x".repeat(2000));
+    }
+    large.drain();
+    assert_eq!(["small", "jobs"].map(|subject| listed(&server, subject)), [1, 1]);
+    assert!(listed(&server, "flood") > 20);
+    for _ in 0..40 {
+        reject(&mut large, "jobs", &"x".repeat(2000));
+    }
+    assert_eq!(["small", "flood"].map(|subject| listed(&server, subject)), [1, 0]);
+}
+
+#[test]
+fn stored_unroutable_messages_are_evicted_before_failed_jobs() {
+    let store = Store::in_memory();
+    let start = || {
+        let flags = ["--shards", "2", "--dead-letters", "stream", "--streams-directory"];
+        Server::start(&[&flags[..], &[store.0.path().to_str().expect("UTF-8")]].concat())
+    };
+    let stored = |client: &mut Nats, subject: &str| {
+        let request = json!({ "subjects_filter": subject }).to_string();
+        client.api("STREAM.INFO.DEAD_LETTERS", &request)["state"]["subjects"][subject].as_u64().unwrap_or(0)
+    };
+    let (server, payload) = (start(), "x".repeat(2000));
+    let mut client = Nats::connect(&server, "");
+    let config = r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"],"max_bytes":65536}"#;
+    client.api("STREAM.CREATE.DEAD_LETTERS", config);
+    client.subscribe("jobs w;ack;durable");
+    reject(&mut client, "jobs", "first");
+    await_some("the dead letter", || letters(&mut client).filter(|&count| count == 1));
+    for _ in 0..100 {
+        client.publish("flood", "", &[UNROUTABLE], &payload);
+    }
+    // The burst may exceed the stream. Once that is over, a new unroutable message replaces an old one.
+    await_some("the newest message", || {
+        client.publish("last", "", &[UNROUTABLE], &payload);
+        (stored(&mut client, "$DLQ.unroutable.last") > 0).then_some(())
+    });
+    assert_eq!(stored(&mut client, "$DLQ.rejected.jobs"), 1);
+    drop(server);
+
+    let server = start();
+    let mut client = Nats::connect(&server, "");
+    client.subscribe("jobs w;ack;durable");
+    for count in 2..=20 {
+        reject(&mut client, "jobs", &payload);
+        await_some("the failed job", || (stored(&mut client, "$DLQ.rejected.jobs") == count).then_some(()));
+    }
+    assert!(letters(&mut client) > Some(20), "unroutable messages stay while there is room");
 }

@@ -162,7 +162,7 @@ impl Bridge {
                 {
                     if let Some(&account) = dispatcher.host.state.accounts.get(account) {
                         let which = serde_json::from_slice(payload).unwrap_or_default();
-                        dispatcher.internal_client.replay(account, (ticket, which), &dispatcher.host);
+                        dispatcher.internal_client.replay(account, (ticket, which), &mut dispatcher.host);
                         dispatcher.send_internal_request();
                     }
                 }
@@ -263,13 +263,11 @@ impl Dispatcher<'_, '_> {
     fn send_internal_request(&mut self) {
         // A draining shard starts no new requests.
         let request = self.internal_client.request.take().filter(|_| !self.host.bus.draining);
-        if let Some(Request { ticket, account, stream, subject, headers, payload }) = &request {
+        if let Some(Request { ticket, account, stream, subject, reply, headers, payload }) = &request {
             let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(*ticket));
             let target = stream.map_or(StreamTarget::Api, StreamTarget::Stream);
-            self.dispatch(
-                target,
-                Incoming { account, asker, subject, reply: INTERNAL_INBOX, headers, payload },
-            );
+            let reply = reply.as_deref().unwrap_or(INTERNAL_INBOX);
+            self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
         }
     }
 

@@ -4,6 +4,7 @@ use super::envelope::{ADMINISTRATOR, INTERNAL_INBOX};
 use super::host::ShardHost;
 use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved::{self, DEAD_LETTERS};
+use crate::base::timestamp;
 use crate::limits::Limits;
 use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
@@ -69,11 +70,18 @@ fn part(letter: &Value, name: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok()
 }
 
+/// The reply subject by which a stream recognises a repeated replay of this dead letter.
+fn replay_reply(letter: &Value) -> Option<String> {
+    let time = timestamp::parse(letter["time"].as_str()?.as_bytes())?;
+    Some(Incoming::replay_reply(INTERNAL_INBOX, letter["seq"].as_u64()?, time))
+}
+
 /// The message in a consumer's dead letter. It returns to its stream directly, because after a transform or
 /// a source its subject may lead elsewhere.
 pub struct Returned {
     pub stream: String,
     pub subject: String,
+    pub reply: String,
     pub headers: Vec<u8>,
     pub payload: Vec<u8>,
 }
@@ -88,7 +96,8 @@ impl Returned {
         Some(Returned {
             stream: stream.to_owned(),
             subject: format!("{}{subject}", Incoming::REPLAYED),
-            // The dead letter's id keeps a repeated replay from storing the message twice.
+            reply: replay_reply(letter)?,
+            // The id stays, because a leader of an earlier version recognises a repeated replay only by that.
             headers: without_headers(&headers::without_owned(&block)?, &[UNROUTABLE]),
             payload: part(letter, "data")?,
         })
@@ -106,15 +115,16 @@ pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardH
     let is_stored = !host.state.match_set.streams().is_empty();
     let block = part(letter, "hdrs")?;
     let own = headers::without_owned(&block)?;
-    let own = without_headers(&own, &[MESSAGE_ID, UNROUTABLE]);
+    let own = without_headers(&own, &["Nats-", UNROUTABLE]);
     let whole = [&own[..], &part(letter, "data")?].concat();
     let header_options = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
     let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));
+    let inbox = replay_reply(letter)?;
     let publication = Publication {
         account,
         flags: header_options.flags,
         correlation_id: if is_stored { ticket } else { header_options.correlation_id },
-        reply: if is_stored { Some(INTERNAL_INBOX.as_bytes()) } else { reply },
+        reply: if is_stored { Some(inbox.as_bytes()) } else { reply },
         header_options: &header_options,
         header_bytes: own.len() as u32,
         payload: Payload::Copied(&whole),

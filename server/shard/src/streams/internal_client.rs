@@ -12,7 +12,7 @@ use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
 use ringbolt_streams::{StreamId, Streams, without_headers};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request or its answer may be dropped between shards.
 const TIMEOUT_NANOS: u64 = 8_000_000_000;
@@ -51,6 +51,8 @@ pub struct Request {
     pub account: AccountId,
     pub stream: Option<StreamId>,
     pub subject: String,
+    /// Replaces the internal client's usual reply subject.
+    pub reply: Option<String>,
     pub headers: Vec<u8>,
     pub payload: Vec<u8>,
 }
@@ -60,6 +62,8 @@ pub struct InternalClient {
     /// Requests by ticket, with their timeouts.
     outstanding: BTreeMap<u64, (Nanos, AccountId, Pending)>,
     tickets: u64,
+    /// The dead letters that are being replayed, by sequence. Subscribers cannot detect a second replay.
+    replaying: BTreeSet<(AccountId, Option<u64>)>,
     /// The last dead letter for which storing was attempted.
     filed: u64,
     /// The next request for the bridge to dispatch.
@@ -121,7 +125,10 @@ impl InternalClient {
         true
     }
 
-    pub fn replay(&mut self, account: AccountId, replay: Replay, host: &ShardHost<'_, '_>) {
+    pub fn replay(&mut self, account: AccountId, replay: Replay, host: &mut ShardHost<'_, '_>) {
+        if !self.replaying.insert((account, replay.1["seq"].as_u64())) {
+            return answer_replay(replay.0, false, host);
+        }
         let request = (format!("$JS.API.STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), replay.1.clone());
         self.ask(account, request, Pending::Read(replay), host);
     }
@@ -192,17 +199,15 @@ impl InternalClient {
                 }
             }
             Pending::Publish(replay) if is_done => {
-                host.turn.counters.add(Counter::DeadLettersReplayed, 1);
+                host.turn.counters.add(Counter::DeadLettersReplayed, u64::from(answer["duplicate"] != true));
                 let mut request =
                     (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
                 request.1["no_erase"] = true.into();
                 self.ask(account, request, Pending::Delete(replay), host);
             }
-            Pending::Publish((ticket, _)) | Pending::Delete((ticket, _)) => {
-                host.turn
-                    .effects
-                    .stream_answers
-                    .push((ticket, json!({ "success": is_done }).to_string().into()));
+            Pending::Publish((ticket, which)) | Pending::Delete((ticket, which)) => {
+                self.replaying.remove(&(account, which["seq"].as_u64()));
+                answer_replay(ticket, is_done, host);
             }
         }
     }
@@ -211,7 +216,7 @@ impl InternalClient {
         &mut self,
         account: AccountId,
         replay: Replay,
-        Returned { stream, subject, headers, payload }: Returned,
+        Returned { stream, subject, reply, headers, payload }: Returned,
         streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
@@ -221,7 +226,8 @@ impl InternalClient {
             return self.on_response(account, Pending::Publish(replay), &Value::Null, streams, host);
         }
         let ticket = self.begin(account, Pending::Publish(replay), host);
-        self.request = Some(Request { ticket, account, stream, subject, headers, payload });
+        self.request =
+            Some(Request { ticket, account, stream, subject, reply: Some(reply), headers, payload });
     }
 
     /// Admits a member at once if its stream is known, because a client gives up on a reconnect that stalls.
@@ -288,11 +294,15 @@ impl InternalClient {
             );
             let (ticket, payload) =
                 (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
-            self.request = Some(Request { ticket, account, stream, subject, headers, payload });
+            self.request = Some(Request { ticket, account, stream, subject, reply: None, headers, payload });
         } else if prepares {
             let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);
             let request = dead_letters::creation(host.bus.limits(), replicas);
             self.ask(account, request.clone(), Pending::Provide(request, Some(number)), host);
         }
     }
+}
+
+fn answer_replay(ticket: u64, success: bool, host: &mut ShardHost<'_, '_>) {
+    host.turn.effects.stream_answers.push((ticket, json!({ "success": success }).to_string().into()));
 }

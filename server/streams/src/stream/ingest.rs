@@ -44,7 +44,7 @@ impl Stream {
             return self.publish_with_features(&incoming, Err(error), turn);
         }
         if incoming.subject.starts_with(Incoming::REPLAYED) {
-            return self.replay(&incoming, turn);
+            return self.take_back(&incoming, turn);
         }
         let mapped = self.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
         let stripped = headers::find(incoming.headers, REQUEST_INFO)
@@ -52,20 +52,13 @@ impl Stream {
         let (subject, headers) =
             (mapped.as_deref().unwrap_or(incoming.subject), stripped.as_deref().unwrap_or(incoming.headers));
         let message = Message { subject, headers, payload: incoming.payload };
+        if incoming.is_replay() && self.replay(message, &incoming, turn) {
+            return;
+        }
         if self.publishing.is_some() || incoming.is_fast_batch() {
             return self.publish_with_features(&incoming, Ok(message), turn);
         }
         self.propose_message(message, self.reply_to(&incoming), turn);
-    }
-
-    #[cold]
-    fn replay(&mut self, incoming: &Incoming<'_>, turn: &mut Turn<'_>) {
-        let Incoming { subject, headers, payload, .. } = *incoming;
-        if self.machine.config.mirror.is_some() {
-            let error = Error::new(10003, "a mirror stores only the messages of its origin");
-            return self.confirm(&incoming.reply(), 0, &Err(error), turn);
-        }
-        self.propose_message(Message { subject: &subject[1..], headers, payload }, incoming.reply(), turn);
     }
 
     #[inline(always)]

@@ -18,6 +18,7 @@ mod publishing;
 mod reads;
 mod release;
 mod remote;
+mod replay;
 pub mod replica;
 mod restore_session;
 mod role;

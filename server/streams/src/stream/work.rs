@@ -134,6 +134,7 @@ impl Stream {
                 self.confirm(&reply, 0, &Ok(Some(first)), turn);
             }
             (Waiter::Publisher(reply), Outcome::Refused(error)) => self.confirm(&reply, 0, &Err(error), turn),
+            (Waiter::Publisher(reply), Outcome::Done) => self.confirm_replay(&reply, turn),
             (Waiter::Publisher(reply), Outcome::Counted(sequence, value)) => {
                 self.confirm_with(
                     reply.within(self.account()),
