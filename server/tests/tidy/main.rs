@@ -57,7 +57,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/shm", &[]),
     ("protocol/client", &["ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/messages", &["ringbolt-client"]),
-    ("protocol/cli", &["ringbolt-client"]),
+    ("protocol/cli", &["ringbolt-client", "ringbolt-protocol"]),
     ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-protocol"]),
     ("protocol/bindings", &["ringbolt-client"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),

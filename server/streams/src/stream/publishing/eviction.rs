@@ -1,6 +1,7 @@
 //! Makes room in the dead-letter stream by removing unroutable messages, so that failed jobs are discarded
 //! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
 
+use super::state::Candidates;
 use crate::config::stream::{Discard, StreamConfig};
 use crate::error::{Error, Result};
 use crate::filter::Filter;
@@ -10,7 +11,6 @@ use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use crate::time::SECOND;
 use crate::turn::Turn;
-use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
 const STREAM: &str = "DEAD_LETTERS";
@@ -18,23 +18,7 @@ const UNROUTABLE: &str = "$DLQ.unroutable.";
 const ALL_UNROUTABLE: &str = "$DLQ.unroutable.>";
 const CANDIDATES_MAX: usize = 16 << 10;
 
-/// The stream's oldest unroutable messages. They are found in advance, because a publish cannot wait for the
-/// disk.
-#[derive(Debug, Default)]
-pub struct Candidates {
-    /// Sequences and sizes, oldest first.
-    oldest: VecDeque<(u64, u64)>,
-    /// The search continues at this sequence.
-    searched: u64,
-    /// The number of the last command that stores an unroutable message.
-    proposed: u64,
-}
-
 impl Candidates {
-    pub fn bytes(&self) -> usize {
-        self.oldest.capacity() * size_of::<(u64, u64)>()
-    }
-
     fn search(&mut self, messages: &Messages, end: u64, turn: &mut Turn<'_>) -> Poll<()> {
         while self.oldest.front().is_some_and(|&(sequence, _)| is_gone(sequence, messages)) {
             ready!(turn.budget.take(1));
@@ -98,7 +82,7 @@ impl Stream {
             return Ok(());
         }
         let size = messages.size(message.subject, true, message.headers.len() + message.payload.len());
-        // The log's size is an upper bound of what it will add. A message that frees its own size always fits.
+        // The log's size is an upper bound of what it will add. A message that frees its own size fits.
         let excess = (messages.bytes + self.log.bytes as u64 + size).saturating_sub(config.max_bytes as u64);
         let needed = excess.min(size);
         let candidates = &mut self.publishing.get_or_insert_default().unroutable;

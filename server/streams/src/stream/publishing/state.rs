@@ -1,11 +1,10 @@
 //! What a leader holds for batches, counters, schedules and dead letters. None of it is stored or replicated.
 
-use super::eviction::Candidates;
 use crate::counter::Totals;
 use crate::host::Reply;
 use crate::index::search::SubjectCursor;
 use crate::machine::command::Position;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 pub const BATCH_ID_BYTES_MAX: usize = 64;
@@ -116,5 +115,23 @@ impl Timetable {
             self.timers.insert(timer, subject);
             self.by_subject.insert(subject, timer);
         }
+    }
+}
+
+/// The dead-letter stream's oldest unroutable messages. They are found in advance, because a publish cannot
+/// wait for the disk.
+#[derive(Debug, Default)]
+pub struct Candidates {
+    /// Sequences and sizes, oldest first.
+    pub oldest: VecDeque<(u64, u64)>,
+    /// The search continues at this sequence.
+    pub searched: u64,
+    /// The number of the last command that stores an unroutable message.
+    pub proposed: u64,
+}
+
+impl Candidates {
+    pub fn bytes(&self) -> usize {
+        self.oldest.capacity() * size_of::<(u64, u64)>()
     }
 }
