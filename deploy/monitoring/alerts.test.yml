@@ -297,6 +297,15 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_cluster_unsupported{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_unsupported{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltIncompatibleVersion",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_cluster_elections_won_total{instance="good"}', values: '0+1x80'}
       - {series: 'ringbolt_cluster_elections_won_total{instance="bad"}', values: '0+1x80'}
       - {series: 'ringbolt_cluster_replicas{instance="good"}', values: '20+0x80'}

@@ -248,6 +248,14 @@ groups:
           summary: "{{ $labels.instance }} leads under-replicated streams"
           runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
 
+      - alert: RingboltIncompatibleVersion
+        expr: sum by (job, instance) (ringbolt_cluster_unsupported) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot decode what other nodes send"
+          runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
+
       - alert: RingboltFrequentElections
         expr: |
           sum by (job, instance) (increase(ringbolt_cluster_elections_won_total[10m]))

@@ -292,6 +292,10 @@ counters! {
             "Replicas that are being copied from their leader." => ClusterCatchingUp;
         Gauge "cluster_under_replicated",
             "Streams led here that have fewer current replicas than configured." => ClusterUnderReplicated;
+        Gauge "cluster_replicas_missing",
+            "Replicas that this node should have and that are absent or behind." => ClusterReplicasMissing;
+        Gauge "cluster_unsupported",
+            "Records and recent frames that this version of the server cannot decode." => ClusterUnsupported;
         Counter "cluster_elections_won", "Elections won." => ClusterElectionsWon;
         Counter "cluster_catch_ups", "Replica copies from a leader." => ClusterCatchUps;
         Counter "cluster_forwarded",

@@ -39,6 +39,15 @@ pub fn parse_optional<T: DeserializeOwned + Default>(text: &[u8], strict: bool) 
     if matches!(text.trim_ascii_start(), [b'{' | b'[', ..]) { parse(text, strict) } else { Ok(T::default()) }
 }
 
+/// The path of the first member of a stored configuration that `T` does not have.
+pub fn unknown_member<T: DeserializeOwned>(text: &str) -> Option<String> {
+    let mut unknown = None;
+    let note = |path: serde_ignored::Path<'_>| _ = unknown.get_or_insert_with(|| path.to_string());
+    let parsed: Option<T> =
+        serde_ignored::deserialize(&mut serde_json::Deserializer::from_str(text), note).ok();
+    parsed.and(unknown)
+}
+
 pub fn is_empty(text: &[u8]) -> bool {
     text.is_empty() || matches!(text.trim_ascii(), [b'{', inner @ .., b'}'] if inner.trim_ascii().is_empty())
 }

@@ -37,6 +37,7 @@ mod tiers;
 mod time;
 mod transform;
 mod turn;
+mod wall_clock;
 
 pub use api::native::NativeBody;
 pub use api::subjects::{is_request, response_kind};

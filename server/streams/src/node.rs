@@ -73,6 +73,12 @@ pub struct ClusterGauges {
     pub catching_up: u64,
     /// Led streams with fewer current replicas than they should have.
     pub under_replicated: u64,
+    /// Replicas that this node should have and that are absent or behind, including that of the metadata.
+    #[doc(hidden)]
+    pub missing: u64,
+    /// Records that this version cannot decode, plus one if it has just received such a frame or command.
+    #[doc(hidden)]
+    pub unsupported: u64,
     /// Totals since the start.
     pub elections_won: u64,
     pub catch_ups: u64,

@@ -233,6 +233,8 @@ pub enum ClusterNote {
     Balance,
     Recover(GroupId, Call),
     Conflict(GroupId, String),
+    /// For shard 0: the replicas of these groups have become current, or ceased to be.
+    Current(Vec<(GroupId, bool)>),
 }
 
 impl Note {

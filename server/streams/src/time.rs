@@ -8,6 +8,7 @@ pub use ringbolt_protocol::duration::parse_duration;
 
 pub const MILLISECOND: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MILLISECOND;
+pub const DAY: u64 = 86_400 * SECOND;
 
 /// Waits go by the monotonic clock; stamps and expiry of messages by the wall clock.
 #[derive(Clone, Copy, Debug, Default)]

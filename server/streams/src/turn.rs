@@ -10,6 +10,7 @@ use crate::json;
 use crate::node::Lane;
 use crate::settings::{BatchLimits, Settings};
 use crate::time::{Clock, Time};
+use crate::wall_clock::WallClock;
 use ringbolt_protocol::headers::first_line;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ pub struct Common {
     /// The last checkpoint is being written.
     pub is_stopping: bool,
     pub network: Network,
+    pub wall_clock: WallClock,
     pub batch_limits: BatchLimits,
     /// Each open batch holds a clone.
     pub atomic_batches: Arc<()>,
@@ -101,6 +103,11 @@ impl Turn<'_> {
         let result = work(&mut budget);
         self.budget.0 -= granted - budget.0;
         result
+    }
+
+    /// The Unix time by which something may expire, or 0 while this node cannot trust its clock.
+    pub fn expiry_time(&self) -> u64 {
+        if self.common.wall_clock.is_unknown() { 0 } else { self.clock.unix }
     }
 
     pub fn random(&mut self) -> u64 {

@@ -6,5 +6,6 @@ mod consumer_features;
 mod discovery;
 mod operations;
 mod publishing;
+mod replacement;
 mod stored_data;
 pub mod support;

@@ -31,6 +31,8 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::ClusterQuiesced, cluster.quiesced),
         (Counter::ClusterCatchingUp, cluster.catching_up),
         (Counter::ClusterUnderReplicated, cluster.under_replicated),
+        (Counter::ClusterReplicasMissing, cluster.missing),
+        (Counter::ClusterUnsupported, cluster.unsupported),
         (Counter::ClusterElectionsWon, cluster.elections_won),
         (Counter::ClusterCatchUps, cluster.catch_ups),
         (Counter::ClusterForwarded, cluster.forwarded),

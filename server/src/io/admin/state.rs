@@ -28,10 +28,11 @@ use std::time::{Instant, SystemTime};
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
-const STREAM_PROBLEMS: [(Counter, &str); 5] = [
+const STREAM_PROBLEMS: [(Counter, &str); 6] = [
     (Counter::StreamVolumesFailed, "stream volumes that are damaged or on a failed disk"),
     (Counter::StreamVolumesFull, "stream volumes whose disk is full"),
     (Counter::StreamMessagesLost, "lost stream messages"),
+    (Counter::ClusterUnsupported, "records and frames of other nodes that this version cannot decode"),
     (Counter::ClusterLeaderless, "stream replicas without a leader"),
     (Counter::ClusterCatchingUp, "stream replicas that are catching up"),
 ];
@@ -238,10 +239,12 @@ impl AdminState {
             return Some("streams are being recovered".to_owned());
         }
         let sum = self.sum();
+        let missing = sum.get(Counter::ClusterReplicasMissing);
         let found = STREAM_PROBLEMS.iter().find(|(counter, _)| sum.get(*counter) > 0);
         found
             .map(|(counter, text)| format!("{text}: {}", sum.get(*counter)))
             .or_else(|| self.metadata_problem())
+            .or_else(|| (missing > 0).then(|| format!("replicas that are absent or behind: {missing}")))
     }
 
     /// Status, content type and body of a path.
@@ -255,6 +258,9 @@ impl AdminState {
             ),
             "/healthz" => self.health(liveness),
             "/readyz" if self.draining.load(Ordering::Relaxed) => (503, TEXT, "draining\n".to_owned()),
+            "/readyz" if self.sum().get(Counter::ClusterUnsupported) > 0 => {
+                (503, TEXT, "incompatible\n".to_owned())
+            }
             "/readyz" if self.has_started() => (200, TEXT, "ready\n".to_owned()),
             "/readyz" => (503, TEXT, "starting\n".to_owned()),
             "/metrics" => {

@@ -1,5 +1,6 @@
 //! The parts of replication that need neither a stream nor the engine. See `docs/internals/replication.md`.
 
+pub mod clocks;
 pub mod consensus;
 pub mod detector;
 pub mod members;
@@ -7,6 +8,7 @@ pub mod network;
 pub mod peers;
 pub mod placement;
 pub mod records;
+pub mod release;
 pub mod route;
 pub mod tail;
 pub mod wire;

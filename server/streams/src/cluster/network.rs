@@ -5,11 +5,15 @@
 
 use super::members::GroupId;
 use super::records::Profile;
+use super::release::{Features, Release};
 use crate::host::{Address, Asker, Host, Reply};
 use crate::node::{ClusterGauges, ClusterSettings, Lane, NodeId};
 use crate::store::frame;
+use crate::time::SECOND;
+use crate::wall_clock::Agreement;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt::Arguments;
 
 pub const VERSION: u8 = 1;
 /// In place of a group id: the item is output for a client of the receiving node.
@@ -18,6 +22,9 @@ pub const ITEM_HEAD_BYTES: usize = 12;
 /// A frame is sent when it reaches this length, which bounds the receiver's work per event.
 const FRAME_BYTES: usize = 64 << 10;
 pub const ELECTION_TICKS: usize = 6;
+/// Input that cannot be decoded makes the node not ready for this long. A sender that needs it repeats it.
+const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
+const WARNING_NANOS: u64 = 10 * SECOND;
 /// Set in [`Asker::shard`] if the asker is a client of another node.
 const REMOTE: u16 = 1 << 15;
 
@@ -43,12 +50,16 @@ pub struct View {
     pub cluster: u64,
     /// Identifies this start of this node.
     pub boot: u64,
-    /// Every shard knows all that this node's copy of the metadata held at the start.
+    /// Every shard knows all that this node's copy of the metadata held at the start, and the node has had
+    /// the time to compare its clock.
     pub is_loaded: bool,
     /// This node is in contact with the metadata leader and has caught up with it.
     pub is_current: bool,
     pub leads_metadata: bool,
     pub available_nodes: usize,
+    /// The features that every node has.
+    pub features: Features,
+    pub clock: Option<Agreement>,
     /// Including this one.
     pub nodes: BTreeMap<NodeId, NodeView>,
 }
@@ -80,12 +91,39 @@ pub struct Network {
     pub gauges: ClusterGauges,
     /// The bytes in the Raft tails of this shard.
     pub tail_bytes: usize,
+    /// What this node advertises. Simulations remove it to act as version 0.2.0.
+    pub release: Option<Release>,
+    /// The node is not ready until then, because it has received input that it cannot decode.
+    pub unsupported_until: Option<u64>,
+    warning_at: u64,
     frames: BTreeMap<(NodeId, Lane), Vec<u8>>,
 }
 
 impl Network {
     pub fn new(node: NodeId, settings: ClusterSettings) -> Network {
-        Network { is_enabled: true, node, settings, ..Network::default() }
+        Network { is_enabled: true, node, settings, release: Some(Release::current()), ..Network::default() }
+    }
+
+    /// Whether this server may use a feature.
+    pub fn has(&self, feature: Features) -> bool {
+        !self.is_enabled || self.view.features.has(feature)
+    }
+
+    /// Counts and logs input that this version cannot decode. Returns until when the node is not ready.
+    pub fn refuse_input(&mut self, from: NodeId, what: Arguments<'_>, now: u64, host: &mut dyn Host) -> u64 {
+        self.gauges.invalid_frames += 1;
+        if self.warning_at <= now {
+            self.warning_at = now + WARNING_NANOS;
+            let name = self.view.name(from);
+            host.log(
+                true,
+                format_args!(
+                    "cannot decode {what} from server {name:?}; this server is not ready while that lasts, and \
+                     may need an upgrade"
+                ),
+            );
+        }
+        *self.unsupported_until.insert(now + UNSUPPORTED_NANOS)
     }
 
     pub fn tick_nanos(&self) -> u64 {

@@ -1,6 +1,8 @@
 //! What heartbeats tell about a node: whether it is reachable, and whether it is healthy.
 
-use super::wire::Beat;
+use super::clocks::ClockReport;
+use super::release::Release;
+use super::wire::{Advertisement, Beat};
 use crate::time::SECOND;
 
 /// A node that misses this many heartbeats is unreachable. Counting them instead of measuring time keeps a
@@ -12,10 +14,18 @@ const SUCCESSES_MIN: u32 = 5;
 const STABLE_CHECKS: u32 = 30;
 const QUEUED_BYTES_MAX: u64 = 256 << 20;
 const BUSY_PERCENT: u8 = 95;
+/// A heartbeat with a longer round trip says too little about its sender's clock.
+const CLOCK_RTT_MAX: u64 = 2 * SECOND;
 
 #[derive(Debug, Default)]
 pub struct Peer {
     pub beat: Beat,
+    pub release: Release,
+    /// Its clock, as epochs of this node's monotonic clock.
+    pub clock: Option<ClockReport>,
+    /// The nanoseconds by which its system clock is ahead of the majority's, and whether that is too much.
+    pub clock_offset: Option<i64>,
+    pub has_wrong_clock: bool,
     pub cluster: u64,
     pub heard_at: u64,
     pub rtt: u64,
@@ -29,11 +39,19 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn hear(&mut self, cluster: u64, beat: Beat, now: u64) {
+    pub fn hear(&mut self, cluster: u64, beat: Beat, advertisement: Option<Advertisement>, now: u64) {
         if beat.boot != self.beat.boot {
             (self.changes, self.successes) = (self.changes + 1, 0);
+            self.clock = None;
         }
         self.rtt = beat.echo.map_or(self.rtt, |echo| now.saturating_sub(echo));
+        if let Some(advertisement) =
+            advertisement.as_ref().filter(|_| beat.echo.is_some() && self.rtt <= CLOCK_RTT_MAX)
+        {
+            let ahead = beat.time.wrapping_add(self.rtt / 2).wrapping_sub(now) as i64;
+            self.clock = Some(advertisement.clock.shifted(ahead));
+        }
+        self.release = advertisement.map(|advertisement| advertisement.release).unwrap_or_default();
         (self.beat, self.cluster, self.heard_at, self.missed) = (beat, cluster, now, 0);
     }
 
@@ -67,6 +85,7 @@ impl Peer {
         let checks = [
             (!self.is_reachable, "it is unreachable"),
             (self.beat.has_disk_fault, "its disk has failed"),
+            (self.has_wrong_clock, "its clock differs from the majority's"),
             (load.memory_percent >= BUSY_PERCENT, "its memory is full"),
             (load.queued_bytes > QUEUED_BYTES_MAX, "its send queues are long"),
             // A shard that spins uses a whole core, so CPU use alone says nothing.

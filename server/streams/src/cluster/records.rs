@@ -1,7 +1,9 @@
 //! The values in the metadata stream. These types are part of the storage and wire formats.
 
 use super::members::{Assignment, GroupId};
+use super::release::Release;
 use crate::config::stream::StreamConfig;
+use crate::json;
 use crate::node::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +85,17 @@ impl StreamRecord {
         serde_json::from_str(&self.assignment.config).unwrap_or_default()
     }
 
+    /// Describes what this version does not know in the configuration.
+    pub fn unsupported_part(&self) -> Option<String> {
+        let text = &self.assignment.config;
+        let part = match serde_json::from_str::<StreamConfig>(text) {
+            _ if self.phase == Phase::Deleted => return None,
+            Ok(_) => format!("option {:?}", json::unknown_member::<StreamConfig>(text)?),
+            Err(error) => format!("configuration ({error})"),
+        };
+        Some(format!("stream {:?} of account {:?} has an unknown {part}", self.name, self.account))
+    }
+
     pub fn set_config(&mut self, config: &StreamConfig) {
         self.assignment.config = config.to_json().to_string();
         self.replicas = config.num_replicas.max(1) as usize;
@@ -98,12 +111,15 @@ impl StreamRecord {
 pub enum MetadataRecord {
     Node(NodeId, NodeRecord),
     Stream(GroupId, StreamRecord),
+    /// What a member last advertised. Version 0.2.0 skips this record.
+    Release(NodeId, Release),
 }
 
 impl MetadataRecord {
     pub fn key(&self) -> String {
         match self {
             MetadataRecord::Node(node, _) => format!("node.{node}"),
+            MetadataRecord::Release(node, _) => format!("release.{node}"),
             MetadataRecord::Stream(group, _) => format!("stream.{group:x}"),
         }
     }

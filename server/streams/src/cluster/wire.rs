@@ -1,7 +1,9 @@
-//! What nodes send each other. A change to these types needs a new [`super::network::VERSION`].
+//! What nodes send each other. Variants may be appended, and sent once a [feature](super::release) allows it.
 
-use super::members::{GroupId, Members, Point, ReplicaId};
+use super::clocks::ClockReport;
+use super::members::{GroupId, METADATA, Members, Point, ReplicaId};
 use super::records::{Profile, StreamRecord};
+use super::release::Release;
 use crate::api::requests::Call;
 use crate::error::Result;
 use crate::host::Incoming;
@@ -104,6 +106,14 @@ pub struct Beat {
     pub replicas: u64,
 }
 
+/// Follows a [`Beat`] in its item. A decoder ignores the bytes after the value that it knows, so version
+/// 0.2.0 ignores this, and later versions can append to it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Advertisement {
+    pub release: Release,
+    pub clock: ClockReport,
+}
+
 /// Work for the leader of a stream or of the metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request<'a> {
@@ -147,6 +157,10 @@ pub enum ReplicaMessage<'a> {
     Recopy(ReplicaId, u64),
     /// Answers a catch-up of an earlier term. A former member gets no Raft message that it could reject.
     LaterTerm(u64),
+    /// A follower asks whether it is a voter that keeps up. Needs `Features::CURRENT_REPLICAS`.
+    AskCurrent(ReplicaId),
+    /// The leader of this term confirms that.
+    Current(ReplicaId, u64),
 }
 
 /// A *tenure* is a random number that names one period in which a node serves a stream.
@@ -181,7 +195,17 @@ pub enum Message<'a> {
     Conflict(&'a str),
 }
 
-impl Message<'_> {
+impl<'a> Message<'a> {
+    /// Decodes the value of an item. Only a heartbeat has an advertisement.
+    pub fn decode(bytes: &'a [u8]) -> Option<(Message<'a>, Option<Advertisement>)> {
+        match postcard::take_from_bytes(bytes).ok()? {
+            (message @ Message::Beat(_), rest @ [_, ..]) => {
+                Some((message, Some(postcard::from_bytes(rest).ok()?)))
+            }
+            (message, _) => Some((message, None)),
+        }
+    }
+
     /// Returns the encoded length.
     pub fn send(&self, node: NodeId, group: GroupId, turn: &mut Turn<'_>) -> usize {
         let lane = match self {
@@ -207,6 +231,19 @@ impl Message<'_> {
         for node in turn.common.network.reachable_peers() {
             self.send(node, group, turn);
         }
+    }
+}
+
+impl Beat {
+    pub fn send(self, advertisement: Option<&Advertisement>, node: NodeId, turn: &mut Turn<'_>) {
+        let message = Message::Beat(Box::new(self));
+        let (network, to) = (&mut turn.common.network, (node, Lane::Control));
+        let bytes = match advertisement {
+            _ if node == network.node => 0,
+            Some(advertisement) => network.push(to, METADATA, &(message, advertisement), turn.host),
+            None => network.push(to, METADATA, &message, turn.host),
+        };
+        turn.budget.charge_bytes(bytes);
     }
 }
 

@@ -119,7 +119,7 @@ impl Lanes {
         if progress.exhausted.count() == 0 {
             return Poll::Ready(unparked);
         }
-        let unix = turn.clock.unix;
+        let unix = turn.expiry_time();
         for lane in &mut self.parked {
             while let Some((gone, deadline)) =
                 lane.first(unix).filter(|first| !progress.exhausted.contains(first.0))

@@ -66,7 +66,7 @@ impl Consumer {
     }
 
     fn expire(&mut self, lanes: &mut Lanes, turn: &mut Turn<'_>) -> Poll<()> {
-        let (now, unix) = (turn.clock.now, turn.clock.unix);
+        let (now, unix) = (turn.clock.now, turn.expiry_time());
         let parked = lanes.parked.iter_mut().map(|lane| (&mut lane.by_deadline, CONDEMNED_MAX));
         let mut next = None;
         for (deadlines, most) in parked.chain([(&mut lanes.in_flight, usize::MAX)]) {

@@ -86,7 +86,7 @@ impl Streams {
             Some((cluster, items)) if turn.common.network.is_enabled => {
                 engine.take_items(from, cluster, items, turn);
             }
-            _ => turn.common.network.gauges.invalid_frames += 1,
+            _ => engine.refuse_input(from, None, format_args!("a frame"), turn),
         })
     }
 
@@ -121,6 +121,13 @@ impl Streams {
             nodes_unhealthy: members.filter(is_unhealthy).count() as u64,
             metadata_current: (self.common.shard == 0 && network.view.is_current).into(),
             metadata_leader: (self.common.shard == 0 && network.view.leads_metadata).into(),
+            missing: if self.common.shard == 0 && network.is_enabled {
+                self.engine.missing_replicas(network.node)
+            } else {
+                0
+            },
+            unsupported: cluster.unsupported_records.len() as u64
+                + u64::from(network.unsupported_until.is_some()),
             ..network.gauges
         }
     }

@@ -6,12 +6,14 @@ use crate::cluster::members::{GroupId, METADATA};
 use crate::cluster::peers::Peer;
 use crate::cluster::placement::Assigned;
 use crate::cluster::records::{NodeRecord, StreamRecord};
+use crate::cluster::release::Release;
 use crate::cluster::route::Route;
+use crate::engine::cluster::readiness::Readiness;
 use crate::host::StreamId;
 use crate::node::{NodeId, NodeLoad};
 use crate::scheduler::Agenda;
 use crate::tiers::StoredByTier;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub const METADATA_ID: StreamId = StreamId { volume: 0, number: METADATA };
@@ -30,6 +32,8 @@ pub struct Nodes {
     pub agreed_beats: u32,
     pub orphaned_beats: u32,
     pub is_view_stale: bool,
+    /// The epoch of the system clock when the peers' clocks were last compared with it.
+    pub system_epoch: i64,
     pub usage: BTreeMap<NodeId, Vec<(String, StoredByTier)>>,
     pub counts: BTreeMap<u16, [u64; 2]>,
 }
@@ -42,6 +46,7 @@ pub struct Metadata {
     pub applied: u64,
     pub is_loaded: bool,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
+    pub releases: BTreeMap<NodeId, Release>,
     pub streams: BTreeMap<GroupId, StreamRecord>,
     pub assigned: BTreeMap<NodeId, Assigned>,
     /// Sequences and groups.
@@ -107,8 +112,13 @@ pub struct ClusterState {
     pub early_catch_ups: BTreeMap<GroupId, (NodeId, Vec<u8>)>,
     pub replicas_created: u64,
     pub told_counts: [u64; 2],
+    /// Replicas that have become current or ceased to be, until shard 0 is told.
+    pub current_changes: Vec<(GroupId, bool)>,
+    /// The groups of this shard whose record this version cannot decode.
+    pub unsupported_records: BTreeSet<GroupId>,
     pub reply: String,
-    /// These three are used only on shard 0.
+    /// These four are used only on shard 0.
+    pub readiness: Readiness,
     pub nodes: Nodes,
     pub metadata: Metadata,
     pub controller: Option<Controller>,

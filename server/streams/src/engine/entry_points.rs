@@ -143,6 +143,10 @@ impl Streams {
         self.engine.settle_credit();
         self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
         let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
+        match turn.common.wall_clock.read(clock) {
+            Some(corrected) => turn.clock = corrected,
+            None => self.engine.update_clock(clock, &mut turn),
+        }
         act(&mut self.engine, &mut turn);
         self.due = Some(0);
         (steps - turn.budget.0) as usize
@@ -156,7 +160,9 @@ impl Streams {
         host: &mut dyn Host,
         clock: Clock,
     ) -> usize {
-        if let Some(stream) = self.engine.use_credit(id, incoming) {
+        if let Some(clock) = self.common.wall_clock.read(clock)
+            && let Some(stream) = self.engine.use_credit(id, incoming)
+        {
             let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
             stream.publish(incoming, Ok(()), &mut turn);
             return (INTAKE_STEPS - turn.budget.0) as usize;
@@ -176,6 +182,7 @@ impl Streams {
         // Like messages, consecutive acknowledgements are counted together.
         if matches!(target.asks, Asks::Acknowledge(_))
             && incoming.headers.is_empty()
+            && let Some(clock) = self.common.wall_clock.read(clock)
             && let Some((stream, _)) = self.engine.credit.and_then(|(id, _)| self.engine.streams.get_mut(&id))
             && stream.machine.config.name == target.stream
             && stream.account() == incoming.account

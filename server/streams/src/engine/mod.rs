@@ -4,6 +4,7 @@ mod admission;
 mod backpressure;
 mod backup;
 mod cache;
+mod clock;
 mod cluster;
 mod cluster_entry_points;
 mod cluster_state;

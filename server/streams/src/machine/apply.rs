@@ -1,7 +1,7 @@
 //! Each command to its effect.
 
 use super::command::{Command, Outcome, Purge};
-use super::state::{CLOCK_STEP_MAX, Chore, Counters, ERASURES, Machine};
+use super::state::{Chore, Counters, ERASURES, Machine};
 use crate::budget::Budget;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
@@ -30,11 +30,6 @@ impl Machine {
             self.consumers.purged(self.first(), budget);
         }
         Poll::Ready(self.outcome.take().expect("it was begun"))
-    }
-
-    /// Whether that time is long before the last message's.
-    pub fn has_stepped_back(&self, time: u64) -> bool {
-        self.aged((self.counters.last, self.counters.last_time), 0) > time + CLOCK_STEP_MAX
     }
 
     fn begin(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
@@ -69,6 +64,7 @@ impl Machine {
             }
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
             Command::Expire => self.chore = Some(Chore::Expire(time)),
+            Command::Clock { reached } => self.follow_clock(time, reached),
             Command::Create(..) => {}
             Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),

@@ -9,6 +9,7 @@ use crate::consumer::state::{Consumer, Definition};
 use crate::counter::Totals;
 use crate::error::Error;
 use crate::host::StreamId;
+use crate::json;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -103,6 +104,11 @@ pub enum Command<'a> {
     },
     /// Removes a message, and has each replica overwrite its bytes.
     Erase(u64),
+    /// The clock has stepped, or may have. If it may still be behind, `reached` is the time that it had
+    /// reached before, or 0. Needs `Features::CLOCKS`.
+    Clock {
+        reached: Option<u64>,
+    },
 }
 
 /// The first two are replicated. The others are only in local entries, which Raft does not see.
@@ -173,6 +179,25 @@ impl<'a> Command<'a> {
             _ => true,
         }
     }
+
+    /// The first option in the command's configuration that this version does not know.
+    fn unknown_option(&self) -> Option<String> {
+        match self {
+            Command::Create(_, config) | Command::Configure(config) => {
+                json::unknown_member::<StreamConfig>(config)
+            }
+            Command::Define(definition) | Command::Reset(definition) => {
+                json::unknown_member::<ConsumerConfig>(&definition.config)
+            }
+            Command::Cluster(command) => match &**command {
+                ClusterCommand::Assign(assignment) => {
+                    json::unknown_member::<StreamConfig>(&assignment.config)
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 /// A command with its time, and the bytes after it.
@@ -202,4 +227,16 @@ pub fn are_valid(mut commands: &[u8]) -> bool {
         commands = rest;
     }
     commands.is_empty()
+}
+
+/// Checks the commands of another node. The error names what this version cannot carry out.
+pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {
+    while !commands.is_empty() {
+        let ((_, command), rest) = try_read(commands).ok_or("a log command")?;
+        if let Some(option) = command.unknown_option() {
+            return Err(format!("the option {option:?}"));
+        }
+        commands = rest;
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 //! The result of a command depends only on that state and the command: not on a clock, a setting, another
 //! stream, what is cached or how many steps a turn has. A replay of the log therefore reaches the same state.
 
+pub mod ages;
 mod apply;
 mod batch;
 pub mod command;

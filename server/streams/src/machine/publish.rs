@@ -1,7 +1,8 @@
 //! A message is checked, in the order of nats-server, and stored.
 
+use super::ages::CLOCK_STEP_MAX;
 use super::command::{Message, Outcome, Position};
-use super::state::{CLOCK_STEP_MAX, Chore, Machine};
+use super::state::{Chore, Machine};
 use crate::budget::Budget;
 use crate::config::stream::{Discard, Retention};
 use crate::counter;

@@ -14,15 +14,13 @@ use crate::index::pager::Load;
 use crate::index::sequences::Sequences;
 use crate::index::tally::Tally;
 use crate::json::without_empty;
-use crate::time::{SECOND, Time};
+use crate::time::Time;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A wall clock that goes back by less than this is waited for; by more, it is followed.
-pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
 const LOST_SHOWN_MAX: usize = 1024;
 /// The bookmark whose sequence counts the secure erases of a replicated stream.
 pub(super) const ERASURES: &str = " erasures";
@@ -35,7 +33,7 @@ pub struct Counters {
     pub last: u64,
     pub last_time: u64,
     pub last_id: Vec<u8>,
-    /// The last sequence before the clock went back, and the time it went to: those age from there.
+    /// The last sequence before the clock stepped, and the time after the step. See [`super::ages`].
     pub stepped: (u64, u64),
     /// What was last copied from each origin. Keys that begin with a space are the stream's own bookmarks.
     pub positions: BTreeMap<String, Position>,
@@ -231,12 +229,6 @@ impl Machine {
             + self.duplicates.bytes()
             + self.handover.held.heap_bytes()
             + self.consumers.bytes
-    }
-
-    /// When a message with that stamp is so old.
-    pub(super) fn aged(&self, (sequence, time): (u64, u64), age: i64) -> u64 {
-        let (last, stepped_to) = self.counters.stepped;
-        (if sequence <= last { time.min(stepped_to) } else { time }).saturating_add(age as u64)
     }
 
     pub(super) fn remove(&mut self, entry: Entry, budget: &mut Budget) {

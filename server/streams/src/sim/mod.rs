@@ -12,7 +12,7 @@ pub use crate::store::flush::{HardState, Record};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
 pub use inspect::{check, describe, log_bounds, records, replicate, reseal_flush};
-pub use replicas::{ReplicaView, describe_frame, replica};
+pub use replicas::{ReplicaView, describe_frame, hide_release, replica};
 
 use crate::engine::Streams;
 use crate::settings::Settings;

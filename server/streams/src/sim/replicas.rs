@@ -46,13 +46,17 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
     })
 }
 
+/// Makes a node advertise nothing, like one of version 0.2.0.
+pub fn hide_release(streams: &mut Streams) {
+    streams.common.network.release = None;
+}
+
 /// A line per item.
 pub fn describe_frame(frame: &[u8]) -> String {
     let mut items = open_frame(frame).unwrap_or_default().1;
-    let describe =
-        |(group, item): (u64, &[u8])| match postcard::from_bytes::<Message<'_>>(&item[ITEM_HEAD_BYTES..]) {
-            Ok(message) if group != OUTPUT => format!("{group:x} {message:?}\n"),
-            _ => format!("{group:x} {} bytes\n", item.len()),
-        };
+    let describe = |(group, item): (u64, &[u8])| match Message::decode(&item[ITEM_HEAD_BYTES..]) {
+        Some((message, _)) if group != OUTPUT => format!("{group:x} {message:?}\n"),
+        _ => format!("{group:x} {} bytes\n", item.len()),
+    };
     std::iter::from_fn(|| take_item(&mut items)).map(describe).collect()
 }

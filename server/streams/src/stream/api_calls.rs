@@ -157,12 +157,16 @@ impl Stream {
             self.answer(Ok(config.to_json()), turn);
             return Ok(());
         }
-        self.log_consumers_for(&config, turn);
+        self.prepare_to_configure(&config, turn);
         self.order(&Command::Configure(&text), turn)
     }
 
-    /// Logs all consumers if they decide what is stored under a new configuration.
-    pub fn log_consumers_for(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
+    /// Logs what decides which messages a new configuration keeps: the clock, and possibly all consumers.
+    pub fn prepare_to_configure(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
+        // The backup may have been taken while the clock was behind.
+        if self.machine.is_restoring {
+            self.log_clock(super::clock_steps::ClockEvent::Step, turn);
+        }
         let all = self.machine.consumers.names.values().map(|&key| &self.machine.consumers.all[key]);
         for consumer in all.filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits) {
             self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);

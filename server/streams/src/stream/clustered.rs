@@ -41,6 +41,11 @@ pub struct Clustered {
     pub lacks_room: bool,
     pub lacks_account: bool,
     pub is_backlogged: bool,
+    pub has_unsupported_record: bool,
+    /// Until then the stream is not served, because another node has sent it input that it cannot decode.
+    pub unsupported_until: u64,
+    /// What shard 0 was last told: the replica is current.
+    pub is_reported_current: bool,
     /// What the gauges last counted of this stream.
     pub counted: [u64; 7],
 }
@@ -49,6 +54,11 @@ impl Clustered {
     /// Whether this node decides for the stream, though it may not serve it yet.
     pub fn leads(&self) -> bool {
         !self.is_discarded && self.group.as_ref().is_none_or(|group| group.is_leader())
+    }
+
+    /// Whether the stream needs a later version of the server.
+    pub fn is_unsupported(&self, now: u64) -> bool {
+        self.has_unsupported_record || now < self.unsupported_until
     }
 
     pub fn term(&self) -> u64 {

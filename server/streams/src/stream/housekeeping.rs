@@ -1,5 +1,6 @@
 //! Proposes the commands that no client asks for: releases, consumer progress and expiry.
 
+use super::clock_steps::ClockEvent;
 use super::log::Waiter;
 use super::state::Stream;
 use crate::cluster::records::Phase;
@@ -26,6 +27,9 @@ impl Stream {
             return None;
         }
         let (now, unix) = (turn.clock.now, turn.clock.unix);
+        if !self.clock.is_checked {
+            self.log_clock(ClockEvent::Start, turn);
+        }
         if self.is_full && self.spares_log(now) {
             return Some(now + SECOND / 2);
         }
@@ -41,8 +45,9 @@ impl Stream {
             return releases;
         }
         let (last, at) = self.expiring;
+        let may_expire = self.log.has_applied(last) && !turn.common.wall_clock.is_unknown();
         // The wall clock may be set meanwhile.
-        let expiry = self.machine.expiry().filter(|_| self.log.has_applied(last));
+        let expiry = self.machine.expiry().filter(|_| may_expire);
         let mut expiry =
             expiry.map(|time| (now + time.saturating_sub(unix).min(60 * SECOND)).max(at + EXPIRY_NANOS));
         if expiry.take_if(|due| *due <= now).is_some() {

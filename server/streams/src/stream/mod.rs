@@ -2,6 +2,7 @@
 
 mod api_calls;
 mod backup;
+pub mod clock_steps;
 mod cluster_advisories;
 mod cluster_calls;
 pub mod clustered;

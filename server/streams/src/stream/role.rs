@@ -1,5 +1,6 @@
 //! A stream's turn in a cluster: it starts and stops serving, and follows its record in the metadata.
 
+use super::clock_steps::ClockEvent;
 use super::clustered::Clustered;
 use super::log::Waiter;
 use super::replica::state::{Group, Replicator, put_local};
@@ -41,6 +42,7 @@ impl Stream {
             is_wanted: cluster.record.as_ref().is_none_or(|record| record.assignment.targets.contains(node)),
             is_full: cluster.lacks_room,
             is_backlogged: cluster.is_backlogged,
+            unsupported_until: &mut cluster.unsupported_until,
         })
     }
 
@@ -76,7 +78,8 @@ impl Stream {
             ticks = ticks.or(replicator.group.quiesced.is_none().then_some(0));
         }
         let has_more = self.advise_changes(turn) || progress(self) != before;
-        earliest([due, reports, calls, ticks, has_more.then_some(0)])
+        let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
+        earliest([due, reports, calls, ticks, resumes, has_more.then_some(0)])
     }
 
     fn propose_or_hand_over(&mut self, turn: &mut Turn<'_>) {
@@ -142,7 +145,10 @@ impl Stream {
 
     fn check_health(&mut self, turn: &Turn<'_>) {
         let is_full = self.is_full || self.key.number != METADATA && self.clustered().lacks_room;
-        let is_unable = turn.common.is_leaving || self.clustered().lacks_account;
+        let is_unable = turn.common.is_leaving
+            || turn.common.wall_clock.error().is_some()
+            || self.clustered().lacks_account
+            || self.clustered().is_unsupported(turn.clock.now);
         let (is_on_disk, now) = (self.is_on_disk(), turn.clock.now);
         let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
         let is_stalled = group.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS);
@@ -166,6 +172,15 @@ impl Stream {
         }
     }
 
+    /// Whether this replica has all that the stream has committed, and counts in its quorum.
+    pub fn is_current_replica(&self) -> bool {
+        let is_current = match self.group() {
+            Some(group) => group.is_confirmed && group.health <= Health::Unfit && group.has_full_vote(),
+            None => self.is_serving(),
+        };
+        is_current && !self.machine.is_deleted
+    }
+
     fn is_only_target(&self, turn: &Turn<'_>) -> bool {
         self.record().is_some_and(|record| record.assignment.targets.voters == [turn.common.network.node])
     }
@@ -186,7 +201,10 @@ impl Stream {
             }
         };
         leads
-            && self.cluster.as_ref().is_some_and(|own| !own.is_discarded)
+            && self
+                .cluster
+                .as_ref()
+                .is_some_and(|own| !own.is_discarded && !own.is_unsupported(turn.clock.now))
             && (self.key.number == METADATA || self.has_current_record(turn))
     }
 
@@ -204,6 +222,7 @@ impl Stream {
         (cluster.tenure, cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
         cluster.group.iter_mut().for_each(|group| group.leading.needs_review = true);
         Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
+        self.log_clock(ClockEvent::Start, turn);
         self.advise_election(turn);
     }
 
@@ -329,7 +348,7 @@ impl Stream {
                 .and(Some(0));
         }
         if self.is_serving() && record.assignment.revision > self.clustered().proposed_revision {
-            self.log_consumers_for(&record.config(), turn);
+            self.prepare_to_configure(&record.config(), turn);
             self.assign(record.assignment.clone(), turn);
         }
         if record.phase == Phase::Creating
@@ -345,7 +364,8 @@ impl Stream {
 
     pub fn assign(&mut self, assignment: Assignment, turn: &Turn<'_>) {
         self.clustered().proposed_revision = assignment.revision;
-        self.log.propose(turn.clock.unix, &ClusterCommand::Assign(assignment).into(), Waiter::Assigner);
+        // A new configuration expires messages by the command's time.
+        self.log.propose(turn.expiry_time(), &ClusterCommand::Assign(assignment).into(), Waiter::Assigner);
     }
 
     fn ask_for_adoption(&mut self, turn: &mut Turn<'_>) -> Option<u64> {

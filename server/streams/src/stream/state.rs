@@ -1,5 +1,6 @@
 //! All that a shard has of one stream.
 
+use super::clock_steps::ClockState;
 use super::clustered::Clustered;
 use super::details::Listed;
 use super::export_session::ExportSession;
@@ -83,6 +84,7 @@ pub struct Stream {
     pub progress_due: Option<u64>,
     /// The last command to expire messages, and when it was proposed.
     pub expiring: (u64, u64),
+    pub clock: ClockState,
     /// Consumers that wait for the disk.
     pub cold: BTreeSet<usize>,
     pub is_read_only: bool,
@@ -127,6 +129,7 @@ impl Stream {
             acknowledgers: Vec::new(),
             progress_due: None,
             expiring: (0, 0),
+            clock: ClockState::default(),
             cold: BTreeSet::new(),
             is_read_only: false,
             is_full: false,
@@ -149,6 +152,13 @@ impl Stream {
         self.copies.follow(config);
         self.releases.sweep_anew();
         self.configure_publishing();
+    }
+
+    pub fn wake_consumers(&mut self) {
+        let consumers = &mut self.machine.consumers;
+        for &key in consumers.names.values() {
+            consumers.agenda.wake(key);
+        }
     }
 
     pub fn account(&self) -> &str {

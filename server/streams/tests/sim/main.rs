@@ -6,6 +6,7 @@ mod at_rest;
 mod backup;
 mod bounds;
 mod client;
+mod clock_steps;
 mod cluster;
 mod consumer_features;
 mod copiers;

@@ -3,6 +3,7 @@
 use crate::cluster::members::{Assignment, GroupId, METADATA, Targets};
 use crate::cluster::placement::{Assigned, Candidate, place};
 use crate::cluster::records::{MetadataRecord, NodeRecord, NodeState, Phase, StreamRecord};
+use crate::cluster::release::Release;
 use crate::engine::cluster_state::{Controller, METADATA_ID};
 use crate::engine::state::Engine;
 use crate::json;
@@ -62,6 +63,7 @@ impl Engine {
         }
         self.assign_metadata(turn);
         self.record_nodes(turn);
+        self.record_releases(turn);
         self.remove_tombstones(turn);
         self.controller().is_stirred = turn.share(i64::MAX, |turn| self.sweep(turn));
         self.controller().is_stirred.then_some(0)
@@ -140,6 +142,23 @@ impl Engine {
             }
         }
         updates.into_iter().for_each(|(node, record)| _ = self.write_node(node, record, turn));
+    }
+
+    /// The records tell a starting node the features of the members that it cannot reach.
+    fn record_releases(&mut self, turn: &mut Turn<'_>) {
+        let (metadata, unrecorded) = (&self.cluster.metadata, Release::default());
+        let is_member =
+            |node| metadata.nodes.get(node).is_some_and(|record| record.state == NodeState::Member);
+        let changed = self.cluster.nodes.peers.iter().filter(|(node, peer)| {
+            peer.is_reachable
+                && is_member(node)
+                && peer.release != *metadata.releases.get(node).unwrap_or(&unrecorded)
+        });
+        let records: Vec<MetadataRecord> =
+            changed.map(|(&node, peer)| MetadataRecord::Release(node, peer.release.clone())).collect();
+        for record in records {
+            self.controller().node_written = self.write(&record, turn);
+        }
     }
 
     /// The members, with the proposed records counted in.
@@ -248,7 +267,18 @@ impl Engine {
             .iter()
             .any(|tag| tag.to_lowercase().starts_with(&settings.unique_tag.to_lowercase()));
         let unique_tag = if is_pinned || config.num_replicas == 1 { "" } else { &settings.unique_tag };
-        place(&candidates, &record.assignment.targets.voters, config.num_replicas as usize, unique_tag)
+        let voters = &record.assignment.targets.voters;
+        let kept: Vec<NodeId> = voters.iter().map(|&node| self.successor_of(node).unwrap_or(node)).collect();
+        place(&candidates, &kept, config.num_replicas as usize, unique_tag)
+    }
+
+    /// The new store of a replaced node. It takes the old one's replicas, so that its health covers them.
+    fn successor_of(&self, node: NodeId) -> Option<NodeId> {
+        let records = &self.cluster.metadata.nodes;
+        let old = records.get(&node).filter(|record| record.state == NodeState::Replaced)?;
+        let is_successor =
+            |record: &NodeRecord| record.state == NodeState::Member && record.profile == old.profile;
+        records.iter().find(|(_, record)| is_successor(record)).map(|(&node, _)| node)
     }
 
     /// What the streams of removed accounts have reserved on a node. Other streams may use it.

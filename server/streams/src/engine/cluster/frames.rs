@@ -2,7 +2,7 @@
 
 use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::cluster::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
-use crate::cluster::wire::{Message, ReplicaMessage};
+use crate::cluster::wire::{Advertisement, Message, ReplicaMessage};
 use crate::content::Content;
 use crate::engine::state::Engine;
 use crate::host::{Address, Outgoing};
@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 impl Engine {
     /// Handles the items of a frame that are for this shard, and passes on the others.
     pub fn take_items(&mut self, from: NodeId, cluster: u64, mut items: &[u8], turn: &mut Turn<'_>) {
-        let (mut elsewhere, mut is_valid) = (BTreeMap::<u16, Vec<u8>>::new(), true);
+        let mut elsewhere = BTreeMap::<u16, Vec<u8>>::new();
+        let mut is_valid = true;
         while let Some((group, item)) = take_item(&mut items) {
             turn.budget.charge_bytes(item.len());
             match (group, self.cluster.home_shard(group)) {
@@ -24,16 +25,18 @@ impl Engine {
                 (_, shard) if shard != turn.common.shard => {
                     elsewhere.entry(shard).or_default().extend_from_slice(item);
                 }
-                _ => match postcard::from_bytes(&item[ITEM_HEAD_BYTES..]) {
-                    Ok(message) => self.take_message((from, cluster), group, message, turn),
-                    Err(_) => is_valid = false,
+                _ => match Message::decode(&item[ITEM_HEAD_BYTES..]) {
+                    Some(decoded) => self.take_message((from, cluster), group, decoded, turn),
+                    None => self.refuse_input(from, Some(group), format_args!("a message"), turn),
                 },
             }
         }
         for (shard, items) in elsewhere {
             Note::Cluster(ClusterNote::Items(from, cluster, items.into())).send(shard, turn);
         }
-        turn.common.network.gauges.invalid_frames += u64::from(!is_valid || !items.is_empty());
+        if !is_valid || !items.is_empty() {
+            self.refuse_input(from, None, format_args!("a frame"), turn);
+        }
         self.settle_credit();
     }
 
@@ -41,7 +44,7 @@ impl Engine {
         &mut self,
         (from, cluster): (NodeId, u64),
         group: GroupId,
-        message: Message<'_>,
+        (message, advertisement): (Message<'_>, Option<Advertisement>),
         turn: &mut Turn<'_>,
     ) {
         let own = if turn.common.shard == 0 { self.cluster_id() } else { turn.common.network.view.cluster };
@@ -52,7 +55,7 @@ impl Engine {
             && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
         match message {
             _ if turn.common.is_stopping || from == turn.common.network.node => {}
-            Message::Beat(beat) => self.hear_beat(from, cluster, *beat, turn),
+            Message::Beat(beat) => self.hear_beat((from, cluster), *beat, advertisement, turn),
             _ if cluster != own && !invites && !lacks_metadata => {}
             Message::Gossip(packet) => {
                 self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn));
@@ -78,6 +81,7 @@ impl Engine {
                 self.cluster.nodes.counts.insert(shard, counts);
                 return;
             }
+            ClusterNote::Current(changes) => return self.on_current_replicas(&changes, turn),
             ClusterNote::Recover(group, call) => return self.recover(group, &call, turn),
             ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
             ClusterNote::Record(group, ref record, ref listing) => {
@@ -100,6 +104,7 @@ impl Engine {
 
     pub(super) fn set_view(&mut self, view: View, turn: &mut Turn<'_>) {
         turn.common.network.view = view;
+        self.update_clock(turn.common.wall_clock.uncorrected(turn.clock), turn);
         turn.budget.charge(self.streams.len());
         for (&id, (stream, _)) in &mut self.streams {
             self.agenda.wake(id);
@@ -146,8 +151,11 @@ impl Engine {
         if std::mem::replace(&mut self.cluster.told_counts, counts) != counts {
             Note::Cluster(ClusterNote::Counts(turn.common.shard, counts)).send(0, turn);
         }
-        turn.common.network.flush(turn.host);
-        earliest([due, self.cluster.busy_routes.due()])
+        self.report_current_replicas(turn);
+        let network = &mut turn.common.network;
+        network.flush(turn.host);
+        network.unsupported_until.take_if(|until| *until <= now);
+        earliest([due, self.cluster.busy_routes.due(), network.unsupported_until])
     }
 }
 

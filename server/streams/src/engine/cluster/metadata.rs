@@ -34,6 +34,7 @@ impl Engine {
         let Some(stream) = self.metadata_stream() else {
             if before > 0 {
                 (self.cluster.metadata, self.cluster.nodes.is_view_stale) = (Metadata::default(), true);
+                self.cluster.readiness.forget_records();
                 Note::Cluster(ClusterNote::Applied(0)).send_round(turn);
             }
             return None;
@@ -65,19 +66,30 @@ impl Engine {
         let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1))
             .map_or(machine.counters.last, |own| own.sequence);
         let record = match machine.messages.read(sequence, true) {
-            Ok(message) => postcard::from_bytes(message.whole).ok(),
+            Ok(message) => Some(postcard::from_bytes(message.whole)),
             Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
             Err(Unread::Absent | Unread::Lost) => None,
         };
         let metadata = &mut self.cluster.metadata;
         metadata.read = sequence;
         match record {
-            Some(MetadataRecord::Node(node, record)) => {
+            Some(Err(_)) => {
+                let problem =
+                    format!("the cluster's metadata has an unknown record with sequence {sequence}");
+                self.check_record(METADATA, Some(problem), turn);
+            }
+            Some(Ok(MetadataRecord::Release(node, release))) => {
+                metadata.releases.insert(node, release);
+                self.cluster.nodes.is_view_stale = true;
+            }
+            Some(Ok(MetadataRecord::Node(node, record))) => {
                 metadata.nodes.insert(node, record);
+                self.find_predecessors(turn);
                 self.cluster.nodes.is_view_stale = true;
                 self.cluster.controller.iter_mut().for_each(|controller| controller.needs_sweep = true);
             }
-            Some(MetadataRecord::Stream(group, record)) if group > METADATA => {
+            Some(Ok(MetadataRecord::Stream(group, record))) if group > METADATA => {
+                self.cluster.readiness.update(group, Some(&record), turn.common.network.node);
                 turn.budget.charge(json::steps(record.assignment.config.len()));
                 let before = metadata.streams.insert(group, record.clone());
                 for (record, sign) in before.iter().map(|before| (before, -1)).chain([(&record, 1)]) {
@@ -105,6 +117,7 @@ impl Engine {
         if sequence == 0 {
             // Streams must not take the missing listings for deleted mirrors.
             self.cluster.records.clear();
+            self.cluster.unsupported_records.clear();
             for (&id, (stream, _)) in &mut self.streams {
                 stream.forget_record(turn);
                 self.agenda.wake(id);

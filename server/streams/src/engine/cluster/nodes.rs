@@ -1,10 +1,11 @@
 //! Heartbeats, the view that follows from them, and the forming of a new cluster.
 
+use crate::cluster::clocks::ClockReport;
 use crate::cluster::detector::Detector;
 use crate::cluster::members::{METADATA, Point};
 use crate::cluster::network::{NodeView, View};
 use crate::cluster::records::{NodeState, Profile};
-use crate::cluster::wire::{Beat, Health, Message};
+use crate::cluster::wire::{Advertisement, Beat, Health, Message};
 use crate::engine::cluster_state::METADATA_ID;
 use crate::engine::state::Engine;
 use crate::engine::usage::add_to;
@@ -22,6 +23,8 @@ const AGREED_BEATS_MIN: u32 = 3;
 const ORPHANED_BEATS_MAX: u32 = 100;
 /// A node that was heard more recently is not down, whatever the gossip says.
 const SILENCE_NANOS: u64 = 4 * SECOND;
+/// A starting node waits this long for the majority's time before it serves its streams.
+const CLOCK_WAIT_NANOS: u64 = SECOND;
 const FORGET_NANOS: u64 = 60 * SECOND;
 const METADATA_CONFIG: &str =
     r#"{"name":"$METADATA","max_msgs_per_subject":1,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1}"#;
@@ -81,15 +84,27 @@ impl Engine {
             leaders: nodes.counts.values().map(|[leaders, _]| leaders).sum(),
             replicas: nodes.counts.values().map(|[_, replicas]| replicas).sum(),
         };
+        let agreement = common.network.view.clock.filter(|agreement| !agreement.is_disputed);
+        let clock = ClockReport {
+            system: common.wall_clock.system_epoch(),
+            agreed: agreement.map(|agreement| agreement.epoch),
+        };
+        let advertisement = common.network.release.clone().map(|release| Advertisement { release, clock });
         for &node in &nodes.linked {
             let echo = nodes.peers.get(&node).and_then(|peer| peer.echo(now));
-            Message::Beat(Box::new(Beat { echo, ..beat.clone() })).send(node, METADATA, turn);
+            Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
         }
-        self.cluster.nodes.peers.entry(own).or_default().hear(0, beat, now);
+        self.cluster.nodes.peers.entry(own).or_default().hear(0, beat, advertisement, now);
         self.cluster.nodes.is_view_stale = true;
     }
 
-    pub(super) fn hear_beat(&mut self, from: NodeId, cluster: u64, beat: Beat, turn: &mut Turn<'_>) {
+    pub(super) fn hear_beat(
+        &mut self,
+        (from, cluster): (NodeId, u64),
+        beat: Beat,
+        advertisement: Option<Advertisement>,
+        turn: &mut Turn<'_>,
+    ) {
         let (own, stored) =
             (self.cluster_id(), self.metadata_stream().map_or(0, |stream| stream.machine.counters.last));
         let peer = self.cluster.nodes.peers.entry(from).or_default();
@@ -97,7 +112,7 @@ impl Engine {
             (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
         let has_news = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.is_heard() || peer.beat.boot != beat.boot;
-        peer.hear(cluster, beat, turn.clock.now);
+        peer.hear(cluster, beat, advertisement, turn.clock.now);
         self.cluster.nodes.is_view_stale |= has_news;
         let name = &peer.beat.profile.name;
         if is_new && *name == turn.common.settings.server_name {
@@ -179,15 +194,29 @@ impl Engine {
             .filter(|_| !has_lost_it)
     }
 
+    fn has_current_metadata(&self, view: &View, was_current: bool, own: NodeId) -> bool {
+        let follows = self
+            .metadata_stream()
+            .and_then(|stream| stream.group())
+            .is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
+        let leader = self.metadata_leader(view, own).and_then(|leader| self.cluster.nodes.peers.get(&leader));
+        follows
+            && view.is_loaded
+            && leader.is_some_and(|leader| was_current || self.cluster.metadata.applied >= leader.beat.stored)
+    }
+
     fn update_view(&mut self, turn: &mut Turn<'_>) {
         let (cluster, now, own) = (self.cluster_id(), turn.clock.now, turn.common.network.node);
         self.cluster.nodes.peers.values_mut().for_each(|peer| peer.update_reachability(cluster));
+        let clock = self.agree_on_time(turn);
         let (nodes, metadata, before) =
             (&self.cluster.nodes, &self.cluster.metadata, &turn.common.network.view);
         let mut view = View {
             cluster,
             boot: before.boot,
-            is_loaded: metadata.is_loaded,
+            is_loaded: metadata.is_loaded && (clock.is_some() || now >= nodes.started_at + CLOCK_WAIT_NANOS),
+            features: self.shared_features(),
+            clock,
             leads_metadata: self.tenure(METADATA).is_some(),
             ..View::default()
         };
@@ -225,14 +254,7 @@ impl Engine {
                 );
             }
         }
-        let follows = self
-            .metadata_stream()
-            .and_then(|stream| stream.group())
-            .is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
-        let leader = self.metadata_leader(&view, own).and_then(|leader| nodes.peers.get(&leader));
-        view.is_current = follows
-            && metadata.is_loaded
-            && leader.is_some_and(|leader| before.is_current || metadata.applied >= leader.beat.stored);
+        view.is_current = self.has_current_metadata(&view, before.is_current, own);
         let has_changed = view != *before;
         if let Some(controller) = &mut self.cluster.controller {
             (controller.is_stirred, controller.needs_sweep) = (true, controller.needs_sweep || has_changed);
@@ -262,7 +284,12 @@ impl Engine {
                 .filter(|own| !own.is_alive(node))
                 .for_each(|own| own.announce(node, turn));
         }
-        if turn.common.network.view.cluster == 0 && (now - nodes.started_at) / SECOND % 30 == 5 {
+        if (now - nodes.started_at) / SECOND % 30 != 5 {
+            return;
+        }
+        if turn.common.network.view.is_loaded {
+            self.warn_without_agreed_time(turn);
+        } else if turn.common.network.view.cluster == 0 {
             let why = "a new cluster forms only when all configured routes have answered";
             turn.host.log(true, format_args!("streams are unavailable: {why}"));
         }

@@ -150,6 +150,8 @@ impl Engine {
                 "current": is_current && self.metadata_leader(view, network.node).is_some(),
                 "active": turn.clock.now - peer.heard_at.max(self.cluster.nodes.started_at),
                 "rtt": peer.rtt,
+                "version": self.release_of(*id).map(|release| &release.version).filter(|text| !text.is_empty()),
+                "clock_offset": peer.clock_offset,
                 "replicas": replicas,
                 "leaders": if node.is_reachable { peer.beat.leaders } else { 0 },
                 "cpu_percent": peer.beat.load.cpu_percent,
@@ -164,6 +166,7 @@ impl Engine {
             "server": turn.common.settings.server_name,
             "leader": self.metadata_leader(view, network.node).map(|node| view.name(node)),
             "current": view.is_current,
+            "features": view.features.names(),
             "nodes": nodes,
         })
     }

@@ -7,6 +7,7 @@ use crate::engine::cluster_state::key_of;
 use crate::engine::state::Engine;
 use crate::error::{Result, SERVER_FULL, TOO_MANY};
 use crate::host::StreamId;
+use crate::json;
 use crate::machine::command::{Birth, Command};
 use crate::machine::state::Machine;
 use crate::node::NodeId;
@@ -109,6 +110,8 @@ impl Engine {
         if self.cluster.home_shard(group) != turn.common.shard {
             return;
         }
+        turn.budget.charge(json::steps(record.assignment.config.len()));
+        self.check_record(group, record.unsupported_part(), turn);
         let (id, record) = (self.cluster.home(group), Arc::new(record.clone()));
         let (before, early) =
             (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
@@ -127,7 +130,12 @@ impl Engine {
                 stream.discard(false, turn);
             }
         });
-        if !exists && is_founder && before.is_none_or(|before| before.founder != record.founder) {
+        let is_supported = !self.cluster.unsupported_records.contains(&group);
+        if !exists
+            && is_founder
+            && is_supported
+            && before.is_none_or(|before| before.founder != record.founder)
+        {
             self.found(group, &record, turn);
         }
         if let Some((from, bytes)) = early {
@@ -217,6 +225,8 @@ impl Engine {
             || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
         if let Some((stream, _)) = self.streams.get_mut(&id) {
             (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
+            stream.clustered().has_unsupported_record =
+                self.cluster.unsupported_records.contains(&stream.key.number);
             let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
             stream.clustered().lacks_account = stream.key.number != METADATA
                 && (is_avoided || turn.host.allowance(stream.account()).is_none());
@@ -262,6 +272,10 @@ impl Engine {
         ];
         sums.into_iter().enumerate().for_each(|(place, sum)| *sum = *sum + now[place] - before[place]);
         network.tail_bytes = network.tail_bytes + now[6] as usize - before[6] as usize;
+        let is_current = stream.is_current_replica();
+        if std::mem::replace(&mut stream.clustered().is_reported_current, is_current) != is_current {
+            self.cluster.current_changes.push((key, is_current));
+        }
         if let Some(route) = self.cluster.routes.get_mut(&key).filter(|_| is_serving) {
             route.leader = None;
             if !route.is_idle() {

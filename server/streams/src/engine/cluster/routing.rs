@@ -51,7 +51,7 @@ impl Engine {
                 .send(shard, turn);
         }
         let is_served = self.tenure(group).is_some();
-        if self.reads_locally(group, &request) {
+        if self.reads_locally(group, &request, turn.clock.now) {
             return self.execute(group, request, turn);
         } else if is_served && self.cluster.routes.get(&group).is_none_or(Route::is_idle) {
             return self.accept(group, request, turn);
@@ -81,12 +81,13 @@ impl Engine {
         route.waiting.push_back((deadline(turn), bytes));
     }
 
-    fn reads_locally(&self, group: GroupId, request: &Request<'_>) -> bool {
+    fn reads_locally(&self, group: GroupId, request: &Request<'_>, now: u64) -> bool {
         let Request::Direct(incoming) = request else { return false };
         self.streams.get(&self.cluster.home(group)).is_some_and(|(stream, _)| {
             stream.machine.config.has_local_reads()
                 && matches!(asks(incoming), Some(Asks::Direct))
                 && !stream.machine.replication.is_partial()
+                && stream.cluster.as_ref().is_some_and(|cluster| !cluster.is_unsupported(now))
                 && stream.group().is_some_and(|group| group.health <= Health::Unfit)
         })
     }

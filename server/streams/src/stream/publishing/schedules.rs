@@ -6,13 +6,14 @@ use crate::filter::Filter;
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::index::page::{Entry, HAS_HEADERS};
 use crate::index::search::SubjectCursor;
+use crate::machine::ages::Ages;
 use crate::machine::command::{Command, Message, Position};
-use crate::machine::state::CLOCK_STEP_MAX;
 use crate::schedule::Schedule;
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use crate::time::SECOND;
 use crate::turn::Turn;
+use crate::wall_clock::RETURN_NANOS_MAX;
 use std::task::{Poll, ready};
 
 /// A due schedule's message, and the schedule's next time.
@@ -30,29 +31,40 @@ fn read(messages: &mut Messages, sequence: u64) -> Poll<Option<Stored<'_>>> {
     }
 }
 
+/// The time from which a schedule's intervals count.
+fn start_of(sequence: u64, timestamp: u64, ages: Ages) -> u64 {
+    ages.start(sequence, timestamp).max(timestamp)
+}
+
 impl Timetable {
-    fn catch_up(&mut self, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+    fn catch_up(&mut self, messages: &mut Messages, ages: Ages, budget: &mut Budget) -> Poll<()> {
         while let Scan::Subjects(cursor, found) = &mut self.scan {
             if found.is_none() {
                 *found = ready!(messages.next_last(&Filter::default(), 0..self.scanned, cursor, budget));
             }
             let (cursor, Some(sequence)) = (*cursor, *found) else { break };
             if let Some(entry) = ready!(messages.get(sequence)) {
-                ready!(self.examine(entry, messages, budget));
+                ready!(self.examine(entry, messages, ages, budget));
             }
             self.scan = Scan::Subjects(cursor, None);
         }
         self.scan = Scan::Sequences;
         while let Some(entry) = ready!(messages.at_least(self.scanned)) {
             ready!(budget.take(2));
-            ready!(self.examine(entry, messages, budget));
+            ready!(self.examine(entry, messages, ages, budget));
             self.scanned = entry.sequence + 1;
         }
         Poll::Ready(())
     }
 
     /// Each message replaces or ends the schedule of its subject.
-    fn examine(&mut self, entry: Entry, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+    fn examine(
+        &mut self,
+        entry: Entry,
+        messages: &mut Messages,
+        ages: Ages,
+        budget: &mut Budget,
+    ) -> Poll<()> {
         let message =
             if entry.flags & HAS_HEADERS == 0 { None } else { ready!(read(messages, entry.sequence)) };
         let due = message.and_then(|message| Schedule::stored(message.parts().0)).and_then(|schedule| {
@@ -63,7 +75,10 @@ impl Timetable {
             } else {
                 0
             };
-            schedule.next(entry.time, fired.max(entry.time))
+            // A shifted schedule may have fired at any time before the correction.
+            let corrected = if ages.is_shifted(entry.sequence) { ages.stepped_at() } else { 0 };
+            let start = start_of(entry.sequence, entry.time, ages);
+            schedule.next(start, fired.max(corrected).max(start))
         });
         self.set(entry.subject, due.map(|due| (due, entry.sequence)));
         Poll::Ready(())
@@ -86,8 +101,12 @@ impl Stream {
         if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_leaving {
             return None;
         }
-        let table = &mut self.publishing.get_or_insert_default().timetable;
-        let has_stepped_back = |fired_to: Position| fired_to.time > unix + CLOCK_STEP_MAX;
+        if turn.common.wall_clock.is_unknown() {
+            return None;
+        }
+        let (table, ages) = (&mut self.publishing.get_or_insert_default().timetable, self.machine.ages());
+        // After a smaller step back, schedules wait for the clock instead of repeating their times.
+        let has_stepped_back = |fired_to: Position| fired_to.time > unix + RETURN_NANOS_MAX;
         if matches!(table.scan, Scan::New) || has_stepped_back(table.fired_to) {
             *table = Timetable { scan: Scan::After(self.log.proposed), ..Timetable::default() };
         }
@@ -99,7 +118,7 @@ impl Stream {
                 table.fired_to.time = unix;
             }
         }
-        if table.catch_up(&mut self.machine.messages, &mut turn.budget).is_pending()
+        if table.catch_up(&mut self.machine.messages, ages, &mut turn.budget).is_pending()
             || self.fire_due(turn).is_pending()
         {
             return Some(if turn.budget.is_spent() { 0 } else { now + SECOND / 4 });
@@ -134,6 +153,7 @@ impl Stream {
 
     /// `None`: the schedule has ended.
     fn output_of(&mut self, sequence: u64, unix: u64, budget: &mut Budget) -> Poll<Option<Output>> {
+        let ages = self.machine.ages();
         let messages = &mut self.machine.messages;
         let Some(own) = ready!(read(messages, sequence)) else { return Poll::Ready(None) };
         let (subject, stored, header_bytes) = (own.subject.to_owned(), own.time, own.header_bytes);
@@ -148,7 +168,7 @@ impl Stream {
         }
         budget.charge(schedule.steps() + parts.0.len() / 8);
         budget.charge_bytes(whole.len() + 2 * parts.1.len());
-        let next = schedule.next(stored, unix).filter(|_| schedule.repeats());
+        let next = schedule.next(start_of(sequence, stored, ages), unix).filter(|_| schedule.repeats());
         let headers = schedule.produce(&subject, parts.0, next);
         Poll::Ready(Some(Output {
             target: schedule.target.to_owned(),

@@ -6,7 +6,7 @@ use super::state::{Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put
 use crate::budget::Budget;
 use crate::cluster::members::Assignment;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
-use crate::machine::command::{self, ClusterCommand, Command};
+use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::{Machine, Removals};
 use crate::node::NodeId;
@@ -243,7 +243,7 @@ impl Replicator<'_> {
                     .group
                     .incoming
                     .is_some_and(|own| (own.node, own.ticket.wrapping_add(1)) == (node, ticket));
-                (&commands[..], is_last, follows && base.is_partial && command::are_valid(commands))
+                (&commands[..], is_last, follows && base.is_partial && self.supports(node, commands, turn))
             }
         };
         if term < self.group.consensus.term() {

@@ -35,6 +35,7 @@ impl Replicator<'_> {
                 let agrees =
                     consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
                 if agrees && self.group.health <= Health::Unfit && consensus.learn_commit(last) {
+                    self.group.is_confirmed |= self.group.has_full_vote();
                     self.quiesce(turn);
                 }
             }
@@ -46,6 +47,17 @@ impl Replicator<'_> {
                     consensus.follow(term, 0);
                     self.group.wake(now);
                 }
+            }
+            ReplicaMessage::AskCurrent(replica) => {
+                let term = consensus.term();
+                let is_current = self.group.replica_on(from) == Some(replica)
+                    && self.group.has_current_voter(from, &turn.common.network.view);
+                if self.is_serving && is_current {
+                    ReplicaMessage::Current(replica, term).send(from, id, turn);
+                }
+            }
+            ReplicaMessage::Current(replica, term) => {
+                self.group.is_confirmed |= replica == own && term == consensus.term();
             }
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
@@ -72,12 +84,27 @@ impl Replicator<'_> {
         }
     }
 
+    /// Whether this version can apply another node's commands. If not, it stops serving the stream.
+    pub(super) fn supports(&mut self, from: NodeId, commands: &[u8], turn: &mut Turn<'_>) -> bool {
+        let Err(unknown) = command::check_supported(commands) else { return true };
+        let what = format_args!("{unknown} of stream {:?}", self.machine.config.name);
+        *self.unsupported_until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
+        false
+    }
+
     fn step(&mut self, from: NodeId, message: RaftMessage<'_>, turn: &mut Turn<'_>) {
         self.note(message.from, from, message.health, turn.clock.now);
         turn.budget.charge(16);
-        let (group, mut entries) = (&mut *self.group, message.entries.iter());
-        if !entries.clone().all(|&(term, commands)| term > 0 && command::are_valid(commands)) {
+        let mut entries = message.entries.iter();
+        if entries.clone().any(|&(term, _)| term == 0) {
             return turn.common.network.gauges.invalid_frames += 1;
+        }
+        if !entries.clone().all(|&(_, commands)| self.supports(from, commands, turn)) {
+            return;
+        }
+        let group = &mut *self.group;
+        if message.is_append() && message.log.index > group.consensus.last().index {
+            group.is_confirmed = false;
         }
         if !message.answers_heartbeat() {
             group.wake(turn.clock.now);

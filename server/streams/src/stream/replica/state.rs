@@ -108,6 +108,8 @@ pub struct Group {
     pub ahead: Option<(NodeId, u64)>,
     /// The leader has allowed this replica to be deleted.
     pub is_dismissed: bool,
+    /// The leader has confirmed that this replica is a current voter, and it has missed nothing since.
+    pub is_confirmed: bool,
 }
 
 impl Group {
@@ -160,6 +162,7 @@ impl Group {
             is_chosen: false,
             ahead: None,
             is_dismissed: false,
+            is_confirmed: false,
         }
     }
 
@@ -224,6 +227,12 @@ impl Group {
         self.replica_on(node).is_some_and(|replica| votes(replica) && self.is_current(replica, view))
     }
 
+    /// Whether this replica votes, in both halves of a joint configuration.
+    pub fn has_full_vote(&self) -> bool {
+        let (members, own) = (&self.consensus.members, &self.base.replica);
+        members.voters.contains_key(own) && (!members.is_joint() || members.outgoing.contains_key(own))
+    }
+
     pub fn wake(&mut self, now: u64) {
         self.idle_ticks = 0;
         if self.quiesced.take().is_some() {
@@ -251,6 +260,7 @@ pub struct Replicator<'a> {
     /// The disk or the memory is too full for more messages, or must first take those that are pending.
     pub is_full: bool,
     pub is_backlogged: bool,
+    pub unsupported_until: &'a mut u64,
 }
 
 impl Replicator<'_> {

@@ -3,6 +3,7 @@
 use super::state::Replicator;
 use crate::cluster::members::METADATA;
 use crate::cluster::network::View;
+use crate::cluster::release::Features;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
 use crate::time::SECOND;
 use crate::turn::Turn;
@@ -72,6 +73,7 @@ impl Replicator<'_> {
         if self.group.ticks.is_multiple_of(SLOW_TICKS) {
             self.offer_trim(turn);
         }
+        self.confirm_current(turn);
         let group = &*self.group;
         if !self.is_wanted && group.ticks.is_multiple_of(4 * SLOW_TICKS) {
             Message::Replica(ReplicaMessage::Stray(group.base.replica)).broadcast(group.id, turn);
@@ -85,6 +87,25 @@ impl Replicator<'_> {
             self.group
                 .consensus
                 .tick(is_eligible && self.group.ticks >= self.group.abstains_until, turn.random());
+        }
+    }
+
+    /// A follower cannot tell how far the log reaches, so it asks the leader whether it is current.
+    fn confirm_current(&mut self, turn: &mut Turn<'_>) {
+        let (group, network) = (&mut *self.group, &turn.common.network);
+        let Some(leader) = group.consensus.leader().and_then(|own| group.consensus.members.node_of(own))
+        else {
+            return group.is_confirmed = false;
+        };
+        if group.is_confirmed || group.health > Health::Unfit || !group.has_full_vote() {
+            return;
+        }
+        if group.is_leader() {
+            group.is_confirmed = self.is_serving && group.has_current_voter(network.node, &network.view);
+        } else if network.has(Features::CURRENT_REPLICAS) {
+            ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
+        } else {
+            group.is_confirmed = network.view.is_current;
         }
     }
 

@@ -30,11 +30,14 @@ impl Cluster {
             let volumes = volumes.extract_if(.., |it| it.volume() % own.shard_count == shard).collect();
             let (settings, place) = (own.settings.clone(), (shard, own.shard_count));
             let seed = dice.below(usize::MAX) as u64;
-            let streams = if is_clustered {
+            let mut streams = if is_clustered {
                 Streams::clustered((settings, own.cluster.clone()), place, seed, volumes, listings.clone())
             } else {
                 Streams::new(settings, place, seed, volumes, listings.clone())
             };
+            if own.is_old {
+                ringbolt_streams::sim::hide_release(&mut streams);
+            }
             own.listeners.extend(streams.patterns(ACCOUNT).map(|(text, id)| (shard, text.to_owned(), id)));
             own.shards.push(streams);
         }

@@ -37,6 +37,9 @@ fn damage(original: &[u8], dice: &mut Dice) -> Vec<u8> {
     let item =
         |bytes: &[u8]| [&original[head..length.start], &(bytes.len() as u32).to_le_bytes(), bytes].concat();
     let is_output = original[head..length.start] == [0; 8];
+    let is_undecodable = |bytes: &[u8]| {
+        sim::describe_frame(&[&original[..FRAME_HEAD], &item(bytes)].concat()).ends_with(" bytes\n")
+    };
     match dice.below(12) {
         0 => frame[0] ^= 1 + dice.below(255) as u8,
         1 => frame.truncate(dice.below(FRAME_HEAD)),
@@ -45,26 +48,35 @@ fn damage(original: &[u8], dice: &mut Dice) -> Vec<u8> {
         4 => frame[length.start - 1] = 1 + dice.below(127) as u8,
         5..10 if !is_output => {
             let mut bytes = original[body.clone()].to_vec();
-            while !sim::describe_frame(&[&original[..FRAME_HEAD], &item(&bytes)].concat())
-                .ends_with(" bytes\n")
-            {
+            while !is_undecodable(&bytes) {
                 // Trailing bytes are not decoded, so a growing item is ever harder to damage.
                 bytes.truncate(4 * body.len() + 256);
                 scramble(&mut bytes, dice);
             }
             frame.splice(head..body.end, item(&bytes));
         }
-        _ => drop(frame.splice(head..body.end, item(&original[body.start..][..dice.below(body.len())]))),
+        _ => {
+            let mut bytes = &original[body.start..][..dice.below(body.len())];
+            // A heartbeat without its advertisement is valid.
+            if !is_undecodable(bytes) {
+                bytes = &bytes[..bytes.len() - 1];
+            }
+            frame.splice(head..body.end, item(bytes));
+        }
     }
     frame
 }
 
-/// Damages the next frame of some link and delivers it. Returns whether there was one.
-fn deliver_damaged(cluster: &mut Cluster) -> bool {
+/// Drops the next frame of some link, or damages and delivers it. Returns whether it delivered one.
+fn spoil_frame(cluster: &mut Cluster, drops: bool) -> bool {
     let (queues, dice) = (&mut cluster.env.network.queues, &mut cluster.env.dice);
     let choice = dice.below(queues.len() + 1);
     let Some((&(node, channel), queue)) = queues.iter_mut().nth(choice) else { return false };
     let Event::Frame(_, frame) = &mut queue[0].1 else { return false };
+    if drops {
+        cluster.env.network.pop(node, channel);
+        return false;
+    }
     *frame = damage(frame, dice);
     cluster.deliver(node, channel);
     true
@@ -80,7 +92,8 @@ fn run(seed: u64) -> u64 {
             workload.act(&mut cluster);
         }
         cluster.steps(10);
-        damaged += u64::from(deliver_damaged(&mut cluster));
+        // Damage stops a stream for a while, so the first rounds only lose frames.
+        damaged += u64::from(spoil_frame(&mut cluster, round < 1100));
         workload.collect(&mut cluster);
     }
     cluster.pass(MILLISECOND);

@@ -301,6 +301,8 @@ fn s09_a_returning_leader_skips_no_work_and_undoes_no_ack() {
         cluster.pass(2 * SECOND);
         work(&mut cluster, second, 3);
         cluster.heal();
+        // A node whose clock differs from the majority's would hand over again.
+        cluster.nodes[first].skew.unix = cluster.nodes[second].skew.unix;
         cluster.move_leader("S", first);
         cluster.wait_for("all work to be done", |cluster| work(cluster, first, 1));
         cluster.assert_holds("S", 3, &Messages::new());

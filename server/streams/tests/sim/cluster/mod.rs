@@ -4,6 +4,7 @@
 mod adoption;
 mod basics;
 mod client;
+mod clocks;
 mod consumer_features;
 mod erasure;
 mod faults;
@@ -19,5 +20,7 @@ mod operations;
 mod publishing;
 mod random;
 mod recovery;
+mod replacement;
+mod versions;
 mod workload;
 mod world;

@@ -32,6 +32,8 @@ pub struct Node {
     pub disk_operations: u64,
     pub is_disk_hung: bool,
     pub is_paused: bool,
+    /// From its next start on, the node advertises no version and no features.
+    pub is_old: bool,
     /// How far the node's clocks are ahead of simulated time.
     pub skew: Clock,
 }
@@ -97,6 +99,7 @@ impl Cluster {
             disk_operations: 0,
             is_disk_hung: false,
             is_paused: false,
+            is_old: false,
             skew: Clock { now: 0, unix: 1_800_000_000 * SECOND + dice.below(2000) as u64 * MILLISECOND },
         });
         node

@@ -1,0 +1,46 @@
+//! The version and the features that a node advertises. These types are part of the storage and wire formats.
+//!
+//! A node uses a feature only while every node has it. To add a log command, a message between nodes or a
+//! stream option, give it the next bit here and check [`Features::has`] before writing it.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Features(u64);
+
+impl Features {
+    /// Heartbeats report clocks, and logs may hold `Command::Clock`.
+    pub const CLOCKS: Features = Features(1);
+    /// A leader answers `ReplicaMessage::AskCurrent`.
+    pub const CURRENT_REPLICAS: Features = Features(1 << 1);
+
+    const NAMES: [(Features, &str); 2] =
+        [(Features::CLOCKS, "clocks"), (Features::CURRENT_REPLICAS, "current_replicas")];
+    pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
+
+    pub fn has(self, feature: Features) -> bool {
+        self.0 & feature.0 == feature.0
+    }
+
+    pub fn shared_with(self, other: Features) -> Features {
+        Features(self.0 & other.0)
+    }
+
+    /// The names of the features that this version knows.
+    pub fn names(self) -> Vec<&'static str> {
+        Features::NAMES.iter().filter(|(feature, _)| self.has(*feature)).map(|&(_, name)| name).collect()
+    }
+}
+
+/// The default stands for version 0.2.0, which advertises nothing.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Release {
+    pub version: String,
+    pub features: Features,
+}
+
+impl Release {
+    pub fn current() -> Release {
+        Release { version: env!("CARGO_PKG_VERSION").to_owned(), features: Features::ALL }
+    }
+}

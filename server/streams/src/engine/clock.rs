@@ -1,0 +1,57 @@
+//! Keeps a shard's wall clock up to date, and passes its steps to the streams.
+
+use super::state::Engine;
+use crate::host::StreamId;
+use crate::stream::clock_steps::ClockEvent;
+use crate::time::{Clock, SECOND, duration_text};
+use crate::turn::Turn;
+
+impl Engine {
+    /// Takes a reading of the system clock after it was set, or after the view has changed.
+    #[cold]
+    pub(super) fn update_clock(&mut self, system: Clock, turn: &mut Turn<'_>) {
+        let common = &mut *turn.common;
+        let before = common.wall_clock;
+        let has_stepped =
+            common.wall_clock.update(system, common.network.is_enabled, common.network.view.clock);
+        turn.clock = common.wall_clock.corrected(system);
+        let error = common.wall_clock.error();
+        let has_new_error = error.is_some() != before.error().is_some();
+        if has_new_error && common.shard == 0 {
+            log_error(error, turn);
+        }
+        let start = (!before.has_started()).then_some(ClockEvent::Start);
+        let event = has_stepped.then_some(ClockEvent::Step).or(start);
+        if event.is_none() && !has_new_error {
+            return;
+        }
+        turn.budget.charge(self.streams.len());
+        for id in self.streams.keys().copied().collect::<Vec<StreamId>>() {
+            self.rouse(id, |stream| {
+                if let Some(event) = event {
+                    stream.log_clock(event, turn);
+                }
+                // Consumers have set their timers for deadlines and pauses by the old time.
+                if has_stepped {
+                    stream.wake_consumers();
+                }
+            });
+        }
+    }
+}
+
+/// `error` is the time by which the system clock is behind.
+fn log_error(error: Option<i64>, turn: &mut Turn<'_>) {
+    let Some(error) = error else {
+        return turn.host.log(false, format_args!("this server's clock agrees with the majority's again"));
+    };
+    let amount = duration_text((error.unsigned_abs() + SECOND / 2) / SECOND * SECOND);
+    let direction = if error > 0 { "behind" } else { "ahead of" };
+    turn.host.log(
+        true,
+        format_args!(
+            "this server's clock is {amount} {direction} the majority's; until the clock is set, the server \
+             avoids leading streams and uses the majority's time for them"
+        ),
+    );
+}

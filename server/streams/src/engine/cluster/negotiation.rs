@@ -1,0 +1,84 @@
+//! What the nodes have in common: the features that all of them support, and the majority's time.
+
+use crate::cluster::clocks::{ClockReport, agree};
+use crate::cluster::records::NodeState;
+use crate::cluster::release::{Features, Release};
+use crate::engine::state::Engine;
+use crate::node::NodeId;
+use crate::turn::Turn;
+use crate::wall_clock::{Agreement, CLOCK_TOLERANCE};
+use std::collections::BTreeSet;
+
+impl Engine {
+    /// What a node has advertised since this one started, or else what the metadata says.
+    pub(super) fn release_of(&self, node: NodeId) -> Option<&Release> {
+        let advertised = self.cluster.nodes.peers.get(&node).map(|peer| &peer.release);
+        advertised.or(self.cluster.metadata.releases.get(&node))
+    }
+
+    fn features_of(&self, node: NodeId) -> Features {
+        self.release_of(node).map(|release| release.features).unwrap_or_default()
+    }
+
+    /// The members, and the nodes that are about to join.
+    fn participants(&self) -> BTreeSet<NodeId> {
+        let (records, cluster) = (&self.cluster.metadata.nodes, self.cluster_id());
+        let members = records.iter().filter(|(_, record)| record.state == NodeState::Member);
+        let joining = self.cluster.nodes.peers.iter().filter(|(node, peer)| {
+            peer.is_heard() && !peer.is_foreign(cluster) && !records.contains_key(node)
+        });
+        members.map(|(&node, _)| node).chain(joining.map(|(&node, _)| node)).collect()
+    }
+
+    pub(super) fn shared_features(&self) -> Features {
+        if !self.cluster.metadata.is_loaded {
+            return Features::default();
+        }
+        // A removed node keeps its replicas until they are moved.
+        let reachable = self.cluster.nodes.peers.iter().filter(|(_, peer)| peer.is_reachable);
+        let nodes = self.participants().into_iter().chain(reachable.map(|(&node, _)| node));
+        nodes.fold(Features::ALL, |shared, node| shared.shared_with(self.features_of(node)))
+    }
+
+    /// Compares the clocks of the nodes that report theirs.
+    pub(super) fn agree_on_time(&mut self, turn: &Turn<'_>) -> Option<Agreement> {
+        let (network, own_epoch) = (&turn.common.network, turn.common.wall_clock.system_epoch());
+        // If this machine was suspended, its monotonic clock stood still and the reports are out of date.
+        if std::mem::replace(&mut self.cluster.nodes.system_epoch, own_epoch) != own_epoch {
+            self.cluster.nodes.peers.values_mut().for_each(|peer| peer.clock = None);
+        }
+        let mut others = self.participants();
+        others.retain(|&node| node != network.node && self.features_of(node).has(Features::CLOCKS));
+        let heard = others.iter().filter_map(|node| self.cluster.nodes.peers.get(node));
+        let reports: Vec<ClockReport> =
+            heard.filter(|peer| peer.is_heard()).filter_map(|peer| peer.clock).collect();
+        // Without the metadata, the size of a majority is unknown.
+        let nodes = if self.cluster.metadata.is_loaded { others.len() + 1 } else { usize::MAX };
+        let agreement = agree(network.view.clock, own_epoch, &reports, nodes);
+
+        let agreed = agreement.filter(|agreement| !agreement.is_disputed);
+        for (&node, peer) in &mut self.cluster.nodes.peers {
+            let epoch =
+                if node == network.node { Some(own_epoch) } else { peer.clock.map(|clock| clock.system) };
+            peer.clock_offset = epoch.zip(agreed).map(|(epoch, agreed)| epoch.saturating_sub(agreed.epoch));
+            peer.has_wrong_clock =
+                peer.clock_offset.is_some_and(|offset| offset.unsigned_abs() > CLOCK_TOLERANCE);
+        }
+        agreement
+    }
+
+    pub(super) fn warn_without_agreed_time(&self, turn: &mut Turn<'_>) {
+        let consequence = match turn.common.network.view.clock {
+            Some(agreement) if !agreement.is_disputed => return,
+            Some(_) => "streams use the earlier of the clocks",
+            None => "no message expires and no schedule fires on this server",
+        };
+        turn.host.log(
+            true,
+            format_args!(
+                "no majority of the servers agrees on the time, so {consequence}; start the missing servers \
+                 or synchronise the clocks"
+            ),
+        );
+    }
+}

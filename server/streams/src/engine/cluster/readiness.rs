@@ -1,0 +1,98 @@
+//! Counts the replicas that this node should have and that are absent or behind.
+//!
+//! Each shard reports its replicas to shard 0, which compares them with the metadata. A new record therefore
+//! counts as missing before any shard has acted on it.
+
+use crate::cluster::members::{GroupId, METADATA};
+use crate::cluster::records::{Phase, StreamRecord};
+use crate::engine::state::Engine;
+use crate::node::NodeId;
+use crate::peer_message::{ClusterNote, Note};
+use crate::turn::Turn;
+use std::collections::BTreeSet;
+
+/// Shard 0 keeps it.
+#[derive(Debug, Default)]
+pub struct Readiness {
+    /// The earlier stores that had this node's name.
+    predecessors: BTreeSet<NodeId>,
+    /// The groups whose replica on this node is current.
+    current: BTreeSet<GroupId>,
+    /// The streams that need a replica on this node and have no current one.
+    missing: BTreeSet<GroupId>,
+}
+
+impl Readiness {
+    pub fn update(&mut self, group: GroupId, record: Option<&StreamRecord>, node: NodeId) {
+        let is_missing = record.filter(|record| record.phase == Phase::Active).is_some_and(|record| {
+            let targets = &record.assignment.targets;
+            // The only replica of a stream is lost with its store, and waiting does not bring it back.
+            let is_inherited =
+                targets.voters.len() > 1 && targets.all().any(|node| self.predecessors.contains(&node));
+            is_inherited || targets.contains(node) && !self.current.contains(&group)
+        });
+        if is_missing {
+            self.missing.insert(group);
+        } else {
+            self.missing.remove(&group);
+        }
+    }
+
+    /// The node has deleted its copy of the metadata.
+    pub fn forget_records(&mut self) {
+        self.predecessors.clear();
+        self.missing.clear();
+    }
+}
+
+impl Engine {
+    /// Follows a change to the records of the nodes.
+    pub(super) fn find_predecessors(&mut self, turn: &mut Turn<'_>) {
+        let (own, name) = (turn.common.network.node, &turn.common.settings.server_name);
+        let (metadata, readiness) = (&self.cluster.metadata, &mut self.cluster.readiness);
+        let others =
+            metadata.nodes.iter().filter(|(node, record)| **node != own && record.profile.name == *name);
+        let predecessors: BTreeSet<NodeId> = others.map(|(&node, _)| node).collect();
+        if predecessors != readiness.predecessors {
+            readiness.predecessors = predecessors;
+            turn.budget.charge(metadata.streams.len());
+            for (&group, record) in &metadata.streams {
+                readiness.update(group, Some(record), own);
+            }
+        }
+    }
+
+    pub(super) fn report_current_replicas(&mut self, turn: &mut Turn<'_>) {
+        if !self.cluster.current_changes.is_empty() {
+            let changes = std::mem::take(&mut self.cluster.current_changes);
+            Note::Cluster(ClusterNote::Current(changes)).send(0, turn);
+        }
+    }
+
+    pub(super) fn on_current_replicas(&mut self, changes: &[(GroupId, bool)], turn: &mut Turn<'_>) {
+        let (metadata, readiness) = (&self.cluster.metadata, &mut self.cluster.readiness);
+        turn.budget.charge(changes.len());
+        for &(group, is_current) in changes {
+            if is_current {
+                readiness.current.insert(group);
+            } else {
+                readiness.current.remove(&group);
+            }
+            readiness.update(group, metadata.streams.get(&group), turn.common.network.node);
+        }
+    }
+
+    /// On shard 0. The metadata counts as one replica.
+    pub fn missing_replicas(&self, own: NodeId) -> u64 {
+        let readiness = &self.cluster.readiness;
+        let has_metadata = self.metadata_stream().is_some_and(|stream| {
+            let replication = &stream.machine.replication;
+            let is_current =
+                readiness.current.contains(&METADATA) || !replication.targets.voters.contains(&own);
+            is_current
+                && self.cluster.metadata.nodes.contains_key(&own)
+                && replication.members.all().all(|(_, node)| !readiness.predecessors.contains(&node))
+        });
+        readiness.missing.len() as u64 + u64::from(!has_metadata)
+    }
+}

@@ -1,0 +1,38 @@
+//! Handles frames and records that this version cannot decode: the node logs them and is not ready.
+
+use crate::cluster::members::GroupId;
+use crate::engine::state::Engine;
+use crate::node::NodeId;
+use crate::turn::Turn;
+use std::fmt::Arguments;
+
+impl Engine {
+    /// The stream of `group`, if there is one, is not served while such input keeps arriving.
+    pub fn refuse_input(
+        &mut self,
+        from: NodeId,
+        group: Option<GroupId>,
+        what: Arguments<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
+        if let Some(group) = group {
+            self.rouse(self.cluster.home(group), |stream| stream.clustered().unsupported_until = until);
+        }
+    }
+
+    /// The stream of `group` is not served until its record is replaced. `problem` is `None` if it has been.
+    pub(super) fn check_record(&mut self, group: GroupId, problem: Option<String>, turn: &mut Turn<'_>) {
+        match problem {
+            Some(problem) if self.cluster.unsupported_records.insert(group) => turn.host.log(
+                true,
+                format_args!(
+                    "{problem}; this server is not ready and does not serve it until it is upgraded"
+                ),
+            ),
+            Some(_) => {}
+            None => _ = self.cluster.unsupported_records.remove(&group),
+        }
+        self.rouse(self.cluster.home(group), |_| ());
+    }
+}

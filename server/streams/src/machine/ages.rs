@@ -1,0 +1,116 @@
+//! Keeps the ages of messages when the clock steps back, and when it returns.
+//!
+//! A message ages from its timestamp, with two exceptions. After a step back, a message whose timestamp is in
+//! the future ages from the step. And messages that were stamped while the time was in *doubt* are shifted to
+//! the corrected time, as if no time had passed between the last of them and the correction.
+
+use super::command::Position;
+use super::state::Machine;
+use crate::time::SECOND;
+
+/// Timestamps keep rising while the clock is back by less than this. They follow a larger step.
+pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
+/// The bookmark of a [`Doubt`]. Its sequence is 0 once the doubt has ended.
+const DOUBT: &str = " clock";
+/// The bookmark of the shifted messages: their first and last sequence, and the nanoseconds.
+const SHIFT: &str = " clock shift";
+
+/// A period in which the clock may be behind.
+#[derive(Clone, Copy, Debug)]
+pub struct Doubt {
+    /// The time at its start.
+    pub since: u64,
+    pub first_sequence: u64,
+    /// The time that the clock had reached before it stepped back.
+    pub reached: u64,
+}
+
+/// The exceptions to ageing by timestamps.
+#[derive(Clone, Copy, Debug)]
+pub struct Ages {
+    /// The messages up to this sequence age from this time at the latest.
+    stepped: (u64, u64),
+    shift: Position,
+}
+
+impl Ages {
+    pub fn is_shifted(&self, sequence: u64) -> bool {
+        (self.shift.created..=self.shift.sequence).contains(&sequence)
+    }
+
+    /// The time from which a message with this timestamp ages.
+    pub fn start(&self, sequence: u64, time: u64) -> u64 {
+        let shift = if self.is_shifted(sequence) { self.shift.time } else { 0 };
+        if sequence <= self.stepped.0 { time.saturating_add(shift).min(self.stepped.1) } else { time }
+    }
+
+    /// The time of the last step or correction.
+    pub fn stepped_at(&self) -> u64 {
+        self.stepped.1
+    }
+}
+
+impl Machine {
+    pub fn ages(&self) -> Ages {
+        let shift = self.counters.positions.get(SHIFT).copied().unwrap_or_default();
+        Ages { stepped: self.counters.stepped, shift }
+    }
+
+    /// When a message with that timestamp reaches an age.
+    pub(super) fn aged(&self, (sequence, time): (u64, u64), age: i64) -> u64 {
+        let start = if sequence > self.counters.stepped.0 { time } else { self.ages().start(sequence, time) };
+        start.saturating_add(age as u64)
+    }
+
+    /// Whether that time is long before the last message's.
+    pub fn has_stepped_back(&self, time: u64) -> bool {
+        self.counters.last_time > time + CLOCK_STEP_MAX
+            && self.aged((self.counters.last, self.counters.last_time), 0) > time + CLOCK_STEP_MAX
+    }
+
+    pub fn doubt(&self) -> Option<Doubt> {
+        let &Position { created, sequence, time } = self.counters.positions.get(DOUBT)?;
+        (sequence > 0).then_some(Doubt { since: created, first_sequence: sequence, reached: time })
+    }
+
+    /// Whether a message may age from a step back instead of from its timestamp.
+    pub fn has_stepped_messages(&self) -> bool {
+        self.counters.stepped.0 >= self.first()
+    }
+
+    /// Whether the stream has ever applied a `Command::Clock`.
+    pub fn has_logged_clock(&self) -> bool {
+        self.counters.positions.contains_key(DOUBT)
+    }
+
+    /// Applies `Command::Clock`.
+    pub(super) fn follow_clock(&mut self, time: u64, reached: Option<u64>) {
+        let (last, doubt) = (self.counters.last, self.doubt());
+        if let Some(first) = doubt.map(|doubt| doubt.first_sequence).filter(|&first| first <= last) {
+            let nanos = time.saturating_sub(self.aged((last, self.counters.last_time), 0));
+            self.shift(Position { created: first, sequence: last, time: nanos });
+        }
+        self.counters.stepped = (last, time);
+        let bookmark = match (reached, doubt) {
+            (None, _) => Position::default(),
+            (Some(reached), None) => Position { created: time, sequence: last + 1, time: reached },
+            (Some(reached), Some(doubt)) => {
+                Position { created: doubt.since.min(time), sequence: doubt.first_sequence, time: reached }
+            }
+        };
+        self.counters.positions.insert(DOUBT.to_owned(), bookmark);
+    }
+
+    /// One range covers all shifted messages. Merging ranges can only delay their expiry.
+    fn shift(&mut self, mut new: Position) {
+        let old = self.ages().shift;
+        if old.sequence >= new.created {
+            new.time = new.time.saturating_add(old.time);
+            new.created = new.created.min(old.created);
+        } else if old.sequence >= self.first() {
+            new.time = new.time.max(old.time);
+            new.created = old.created;
+        }
+        self.counters.positions.insert(SHIFT.to_owned(), new);
+    }
+}

@@ -1,0 +1,77 @@
+//! Logs the steps of the clock, so that every replica keeps the ages of its messages.
+
+use super::log::Waiter;
+use super::state::Stream;
+use crate::cluster::release::Features;
+use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
+use crate::machine::command::Command;
+use crate::turn::Turn;
+use crate::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
+
+/// Why a stream looks at the clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClockEvent {
+    /// This node starts to serve the stream. The clock may have stepped since the last command.
+    Start,
+    /// The time has stepped, or a doubt about it has begun or ended.
+    Step,
+}
+
+/// What a stream remembers of the clock while this node serves it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClockState {
+    /// The stream has looked at the clock since the last event.
+    pub is_checked: bool,
+    /// The last proposed `Command::Clock` has a doubt.
+    has_doubt: bool,
+    /// The doubt began while this node served the stream, so the shard's clock knows when it ends.
+    has_seen_step: bool,
+}
+
+impl Stream {
+    /// Proposes a `Command::Clock` if the stream needs one. It must precede all commands with the new time.
+    pub fn log_clock(&mut self, event: ClockEvent, turn: &Turn<'_>) {
+        let machine = &self.machine;
+        self.clock.is_checked = self.is_serving()
+            && machine.counters.index > 0
+            && !machine.is_deleted
+            && !self.is_read_only
+            && turn.common.network.has(Features::CLOCKS);
+        if !self.clock.is_checked {
+            return;
+        }
+        let (unix, open) = (turn.clock.unix, machine.doubt());
+        if event == ClockEvent::Start || open.is_none() {
+            self.clock.has_seen_step = event == ClockEvent::Step;
+        }
+        // After a restart, a clock that has passed its earlier time may have returned, or may just have run on.
+        let may_return = |doubt: &Doubt| {
+            let is_recent = doubt.reached > 0 && unix < doubt.since.saturating_add(RETURN_NANOS_MAX);
+            doubt.reached > unix.saturating_add(CLOCK_TOLERANCE) || is_recent && !self.clock.has_seen_step
+        };
+        let reached = [
+            turn.common.wall_clock.doubt(turn.clock.now),
+            open.filter(may_return).map(|doubt| doubt.reached),
+            Some(machine.counters.last_time).filter(|&time| time > unix.saturating_add(CLOCK_STEP_MAX)),
+        ];
+        let reached = reached.into_iter().flatten().max();
+        // Each command delays expiry by the time since the last message, so a lasting doubt stops logging them.
+        let is_lasting = |doubt: Doubt| {
+            reached.is_some() && machine.ages().stepped_at() > doubt.since.saturating_add(RETURN_NANOS_MAX)
+        };
+        let is_needed = match open {
+            Some(doubt) => event == ClockEvent::Step || !is_lasting(doubt),
+            None => {
+                let may_be_stale = event == ClockEvent::Step || !machine.has_logged_clock();
+                reached.is_some() || self.clock.has_doubt || may_be_stale && machine.has_stepped_messages()
+            }
+        };
+        if is_needed {
+            self.clock.has_doubt = reached.is_some();
+            self.log.propose(unix, &Command::Clock { reached }, Waiter::Nobody);
+        }
+        if self.publishing.is_some() && (is_needed || event == ClockEvent::Step) {
+            self.restart_schedules();
+        }
+    }
+}
