@@ -6,6 +6,7 @@ use super::identity::{Identity, account_key};
 use super::jwt::token::{Token, is_key};
 use super::output::Output;
 use super::pending_logins::{PendingLogin, VerifiedLogin, WaitReason};
+use super::resolver_sync;
 use super::sessions::connections_max;
 use ringbolt_shard::auth::{Denial, Grant, Login};
 use ringbolt_shard::control::{ControlCommand, SystemMessage};
@@ -101,6 +102,12 @@ impl AuthService {
     /// Handles a message to the server's inbox. Only the account that got the request may respond.
     pub(super) fn handle_response(&mut self, message: &SystemMessage, now: u64) {
         let Some(key) = message.subject.strip_prefix(&self.server.inbox("")) else { return };
+        if let Some(token) = key.strip_prefix(resolver_sync::INBOX) {
+            if Some(message.account) == self.system_account {
+                self.handle_sync_reply(token, &message.payload, now);
+            }
+            return;
+        }
         // Several peers may answer, and the first need not have the newest JWT.
         let is_wanted = self.fetching.contains_key(key)
             || self.shares_accounts() && self.registry.account_jwt(key).is_some();

@@ -2,6 +2,8 @@
 //! it has one entry point and no clock or socket. `io/control_plane/` runs it on a thread.
 
 mod callout;
+mod copy_pass;
+mod deletions;
 mod identity;
 pub mod jwt;
 mod logins;
@@ -9,6 +11,7 @@ mod oidc;
 mod output;
 mod pending_logins;
 mod registry;
+mod resolver_sync;
 mod seats;
 mod server_keys;
 mod sessions;
@@ -21,6 +24,7 @@ pub use jwt::account_validation::AccountJwt;
 pub use oidc::Keys;
 pub use output::{Change, Output};
 pub use pending_logins::VerifiedLogin;
+pub use resolver_sync::Peers;
 pub use server_keys::ServerKeys;
 pub use store::Store;
 
@@ -31,8 +35,10 @@ pub use self::{
     jwt::claims, jwt::token,
 };
 
+use deletions::Deletions;
 use pending_logins::{PendingLogins, Source, WaitReason};
 use registry::Registry;
+use resolver_sync::ResolverSync;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::{ControlCommand, Request, Seat, Service};
 use ringbolt_shard::{AccountId, PublisherId, ShardId};
@@ -60,6 +66,8 @@ pub enum Input {
     Fetched(String, Result<Option<String>, String>),
     /// The location and the signing keys of the OpenID Connect provider.
     Keys(String, Keys),
+    /// A full resolver with links needs this several times per second.
+    Peers(Peers),
     /// Send this at [`AuthService::due`].
     Tick,
 }
@@ -85,6 +93,9 @@ pub struct AuthService {
     fetching: BTreeMap<String, (u64, Option<Source>)>,
     /// When accounts are next looked up on other nodes, and how many this round has covered.
     refresh: Option<(u64, usize)>,
+    /// Set for a full resolver with links.
+    sync: Option<ResolverSync>,
+    deletions: Deletions,
     /// The latest barrier, and the latest that each shard has reached.
     barrier: u64,
     reached: Vec<u64>,
@@ -107,6 +118,8 @@ impl AuthService {
             logins: 0,
             fetching,
             refresh: None,
+            sync: None,
+            deletions: Deletions::new(),
             barrier: 0,
             reached: vec![0; shards],
             pending_replies,
@@ -130,6 +143,7 @@ impl AuthService {
             Input::Request(request) => self.serve(&request, now),
             Input::StreamAccount(key) => self.load_stream_account(&key, now),
             Input::Fetched(key, jwt) => self.fetched(&key, jwt, now),
+            Input::Peers(peers) => self.tick_sync(peers, now),
             Input::Keys(from, keys)
                 if self.registry.trust.oidc.as_ref().is_some_and(|oidc| oidc.jwks == from) =>
             {

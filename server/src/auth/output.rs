@@ -23,6 +23,8 @@ pub enum Output {
     /// The audit record of a request to change accounts.
     Audit(serde_json::Value),
     Warning(String),
+    /// Why a resolver that started empty may still lack accounts. `None` once it has them all.
+    Incomplete(Option<String>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -91,6 +91,15 @@ impl Registry {
         })
     }
 
+    /// Whether a peer's JWT should replace the stored one. Equal times do not count, or two nodes would keep
+    /// exchanging their JWTs.
+    pub fn is_newer(&self, account_jwt: &AccountJwt, now: u64) -> bool {
+        let (issued, latest) = (account_jwt.token.iat, (now / SECOND) as i64 + CLOCK_SKEW_SECONDS);
+        let stored = self.stored(&account_jwt.token.sub).ok().flatten();
+        stored.is_none_or(|stored| issued != stored.token.iat && issued <= latest)
+            && !self.is_outdated(account_jwt, now)
+    }
+
     /// Whether an account is registered, or an import, a stream or a leaf remote refers to it.
     pub fn is_needed(&self, key: &str) -> bool {
         self.entries.contains_key(key)

@@ -9,6 +9,21 @@ pub trait Store {
     fn save(&mut self, key: &str, jwt: &str) -> Result<(), String>;
     fn remove(&mut self, key: &str) -> Result<(), String>;
     fn keys(&self) -> Result<Vec<String>, String>;
+
+    /// The deleted accounts whose JWTs were kept under another name, with the Unix time in nanoseconds.
+    fn renamed(&self) -> Vec<(String, u64)> {
+        Vec::new()
+    }
+
+    /// A text that a persistent store keeps beside the JWTs.
+    fn note(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// `None` removes the note.
+    fn set_note(&mut self, _name: &str, _text: Option<&str>) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 impl Store for BTreeMap<String, String> {

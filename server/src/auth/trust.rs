@@ -1,10 +1,12 @@
 //! The trust settings: operators, resolver, auth callout and OpenID Connect.
 
 use super::jwt::claims::Operator;
-use super::jwt::token::Token;
+use super::jwt::token::{SECOND, Token};
 use ringbolt_shard::auth::{Permissions, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+const RESOLVER_INTERVAL_NANOS: u64 = 60 * SECOND;
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Trust {
@@ -22,6 +24,9 @@ pub struct Trust {
     pub tags: Vec<String>,
     /// Other servers may have account JWTs that this one lacks.
     pub has_peers: bool,
+    pub has_routes: bool,
+    /// How often a full resolver compares its accounts with those of its peers. 0 selects the default.
+    pub resolver_interval_nanos: u64,
     /// The local accounts of leaf remotes, which are loaded without waiting for a login.
     pub remote_accounts: Vec<String>,
     /// The transports over which a user with `allowed_connection_types` may connect as a leaf node.
@@ -87,6 +92,13 @@ pub struct Role {
 }
 
 impl Trust {
+    /// `None` unless this is a full resolver with peers.
+    pub fn sync_interval_nanos(&self) -> Option<u64> {
+        let is_full = matches!(self.resolver, Resolver::Directory(Directory { is_cache: false, .. }));
+        let interval = Some(self.resolver_interval_nanos).filter(|&nanos| nanos > 0);
+        (is_full && self.has_peers).then(|| interval.unwrap_or(RESOLVER_INTERVAL_NANOS))
+    }
+
     /// The operator on whose behalf `key` may sign accounts.
     pub fn operator_of(&self, key: &str) -> Option<&Token<Operator>> {
         self.operators.iter().find(|Token { sub, nats, .. }| {

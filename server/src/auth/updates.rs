@@ -5,11 +5,12 @@ use super::jwt::claims::Deletion;
 use super::jwt::token::{SECOND, Token, is_key};
 use super::output::Output;
 use super::pending_logins::{Source, WaitReason};
+use super::resolver_sync::FROM_PEER;
 use super::trust::{Directory, Resolver};
 use super::{AuthService, Keys, Settings};
 use ringbolt_shard::AccountId;
 use ringbolt_shard::control::{ControlCommand, Request, SystemMessage};
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// Limits lookups for unauthenticated clients, which can invent any number of accounts.
@@ -35,6 +36,7 @@ impl AuthService {
         if before.oidc.map(|oidc| oidc.jwks) != trust.oidc.map(|oidc| oidc.jwks) {
             self.keys = Keys::default();
         }
+        self.start_sync();
         let is_memory = trust.resolver == Resolver::Memory;
         for key in before.preload.keys().filter(|key| is_memory && !trust.preload.contains_key(*key)) {
             self.registry.store.remove(key).unwrap_or_else(|cause| self.registry.warn(key, &cause));
@@ -93,7 +95,7 @@ impl AuthService {
     }
 
     /// Stores and applies an account JWT, which must match `key` if given. Returns the account's key.
-    fn update(&mut self, key: Option<&str>, jwt: &str, now: u64) -> Result<String, String> {
+    pub(super) fn update(&mut self, key: Option<&str>, jwt: &str, now: u64) -> Result<String, String> {
         let account_jwt = self.registry.check(key, jwt)?;
         if self.registry.is_outdated(&account_jwt, now) {
             return Err("the server already has a newer JWT for this account".to_owned());
@@ -105,6 +107,13 @@ impl AuthService {
             self.activate(account_jwt, now);
         }
         saved.map(|()| key)
+    }
+
+    /// An update by an administrator, which also undoes a deletion. Returns the data of the response.
+    fn push(&mut self, key: Option<&str>, jwt: &str, now: u64) -> Result<Value, String> {
+        let key = self.update(key, jwt, now)?;
+        self.undo_deletion(&key, now);
+        Ok(json!({ "account": key, "code": 200, "message": "jwt updated" }))
     }
 
     /// Whether other nodes may have JWTs that this one missed while it was down or cut off.
@@ -196,6 +205,7 @@ impl AuthService {
     pub(super) fn fetched(&mut self, key: &str, jwt: Result<Option<String>, String>, now: u64) {
         self.fetching.remove(key);
         match jwt {
+            Ok(Some(jwt)) if self.registry.check(Some(key), &jwt).is_ok_and(|old| self.is_deleted(&old)) => {}
             Ok(Some(jwt)) => {
                 if let Err(cause) = self.update(Some(key), &jwt, now) {
                     self.registry.warn(key, &cause);
@@ -234,7 +244,6 @@ impl AuthService {
         now: u64,
     ) -> Vec<Vec<u8>> {
         let text = &String::from_utf8_lossy(&request.payload);
-        let updated = |account| json!({ "account": account, "code": 200, "message": "jwt updated" });
         let keeps = matches!(self.registry.trust.resolver, Resolver::Directory(_));
         let outcome = match request.subject.split('.').collect::<Vec<&str>>()[2..] {
             ["ACCOUNT", key, _, _] if !is_key(key, "A") => {
@@ -243,7 +252,7 @@ impl AuthService {
             ["ACCOUNT", key, _, "UPDATE"]
                 if keeps || self.registry.store.load(key).is_ok_and(|jwt| jwt.is_some()) =>
             {
-                self.update(Some(key), text, now).map(updated)
+                self.push(Some(key), text, now)
             }
             _ if !keeps => Err("this request needs a resolver of type full or cache".to_owned()),
             ["ACCOUNT", key, _, "LOOKUP"] => {
@@ -255,7 +264,7 @@ impl AuthService {
                     .map(|jwt| jwt.unwrap_or_default().into())
                     .collect();
             }
-            ["CLAIMS", "UPDATE"] => self.update(None, text, now).map(updated),
+            ["CLAIMS", "UPDATE"] => self.push(None, text, now),
             ["CLAIMS", "LIST"] => self.registry.store.keys().map(|keys| json!(keys)),
             ["CLAIMS", "PACK"] => match self.pack(&request.payload) {
                 Ok(all) => return all,
@@ -267,15 +276,17 @@ impl AuthService {
             }),
             _ => return Vec::new(),
         };
-        if !outcome.as_ref().is_ok_and(serde_json::Value::is_array) {
+        let is_for_peer = request.subject.ends_with(".LIST") && text == FROM_PEER;
+        if !is_for_peer && !outcome.as_ref().is_ok_and(Value::is_array) {
             self.registry.outputs.push(Output::Audit(json!({
                 "path": request.subject, "about": outcome.as_ref().ok().map(|data| &data["account"]),
                 "status": if outcome.is_ok() { 200 } else { 500 }, "why": outcome.as_ref().err(),
                 "account": client.account, "user": client.user, "address": client.peer.map(|peer| peer.ip()),
             })));
         }
-        let members = match outcome {
+        let mut members = match outcome {
             Ok(data) => json!({ "data": data }),
+            Err(cause) if is_for_peer => json!({ "error": { "code": 500, "description": cause } }),
             Err(cause) => {
                 self.registry
                     .outputs
@@ -283,19 +294,33 @@ impl AuthService {
                 json!({ "error": { "code": 500, "description": cause } })
             }
         };
+        if is_for_peer {
+            self.describe_contents(&mut members);
+        }
         vec![self.server.encode_message(members, now)]
     }
 
-    /// Returns `KEY|JWT` for each account, then an empty message. If the XOR of the digests equals `theirs`,
+    /// Returns `KEY|JWT` for each account, then an empty message. If the digest equals `theirs`,
     /// returns only the empty message.
     fn pack(&self, theirs: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-        let (store, mut ours, mut all) = (&self.registry.store, [0; 32], Vec::new());
+        let (store, mut all) = (&self.registry.store, Vec::new());
+        if self.digest()? != theirs {
+            for key in store.keys()? {
+                all.extend(store.load(&key)?.map(|jwt| format!("{key}|{jwt}").into_bytes()));
+            }
+        }
+        all.push(Vec::new());
+        Ok(all)
+    }
+
+    /// The XOR of the digests of all stored JWTs.
+    pub(super) fn digest(&self) -> Result<[u8; 32], String> {
+        let (store, mut sum) = (&self.registry.store, [0; 32]);
         for key in store.keys()? {
             let Some(jwt) = store.load(&key)? else { continue };
-            ours.iter_mut().zip(Sha256::digest(&jwt)).for_each(|(sum, byte)| *sum ^= byte);
-            all.push(format!("{key}|{jwt}").into_bytes());
+            sum.iter_mut().zip(Sha256::digest(&jwt)).for_each(|(sum, byte)| *sum ^= byte);
         }
-        Ok(all.into_iter().filter(|_| ours != theirs).chain([Vec::new()]).collect())
+        Ok(sum)
     }
 
     fn delete(&mut self, jwt: &str, now: u64) -> Result<Vec<String>, String> {
@@ -321,6 +346,7 @@ impl AuthService {
         if let Some((_, message)) = rules.iter().find(|(holds, _)| !holds) {
             return Err((*message).to_owned());
         }
+        self.record_deletions(keys, now);
         keys.iter().try_for_each(|key| self.remove(key, now))?;
         Ok(deletion.nats.accounts)
     }

@@ -83,6 +83,8 @@ pub fn submit_to(
     turn.counters.add(Counter::SystemRequests, 1);
     let bytes_max = match service {
         Service::Claims => 1 << 20,
+        // Resolvers answer with an account JWT, or with the keys of all their accounts.
+        Service::Inbox if bus.accounts.access().system_account == Some(account.0) => 4 << 20,
         Service::Inbox => 64 << 10,
         Service::Server | Service::Own => 4 << 10,
     };

@@ -42,4 +42,9 @@ pub struct ClusterStatus {
     /// The URLs that clients are told.
     pub connect_urls: Vec<String>,
     pub websocket_urls: Vec<String>,
+    #[doc(hidden)]
+    pub peer_ids: std::collections::BTreeSet<String>,
+    /// The expected number of nodes, or else every configured route, is connected. Set only with an operator.
+    #[doc(hidden)]
+    pub is_whole: bool,
 }

@@ -45,6 +45,8 @@ pub enum ControlCommand {
     Policy(u16, Box<AccountPolicy>),
     /// Grants or refuses a seat, or takes it from a connected client.
     Seat(ConnectionId, bool),
+    /// Sets the cluster name that a server without links reports.
+    ClusterName(String),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Events and reports of links to other servers, and the coordinator's connection to the shards.
 
 use super::{Shard, ShardState};
+use crate::auth::Delegation;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::budget::memory_accounting::MemoryKind;
@@ -43,9 +44,17 @@ impl Shard {
         let links = &self.state.bus.sinks.links;
         let up = links.directory.values().filter(|link| link.is_up.get());
         let (routes, leaves): (Vec<_>, Vec<_>) = up.partition(|link| link.is_route());
+        let peer_ids: BTreeSet<String> = routes.iter().map(|link| link.server_id.clone()).collect();
+        let expected = links.settings.routes.as_ref().map_or(0, |routes| routes.expected_nodes);
         ClusterStatus {
+            is_whole: if expected > 1 {
+                peer_ids.len() + 1 >= expected
+            } else {
+                self.state.have_all_routes_answered
+            },
             name: links.view.name.text.clone(),
-            peers: routes.iter().map(|link| &link.server_id).collect::<BTreeSet<_>>().len(),
+            peers: peer_ids.len(),
+            peer_ids,
             routes: routes.len(),
             leaves: leaves.len(),
             connect_urls: links.connect_urls(false, links.is_leaving),
@@ -205,7 +214,9 @@ impl ShardState {
         turn.charge(CONNECT_STEPS);
         coordinator.is_leaving = self.drain.finishing.is_some();
         act(coordinator, turn.now);
-        if self.bus.sinks.links.channels.node.is_some() {
+        // Clustered streams and a full resolver both wait for the configured routes.
+        let has_operator = self.bus.accounts.access().delegation == Delegation::Operator;
+        if self.bus.sinks.links.channels.node.is_some() || has_operator {
             coordinator.publish_nodes();
         }
         for (shard, order) in coordinator.orders.drain(..) {
@@ -227,7 +238,12 @@ impl ShardState {
             // Its routes close first, but clients and leaf nodes of a stopping server need the other URLs.
             Order::View(_) if self.drain.finishing.is_some() => {}
             Order::View(view) => self.change_view(view, turn),
-            Order::Nodes(nodes) => self.change_nodes(&nodes, turn),
+            Order::Nodes(nodes) => {
+                self.have_all_routes_answered = nodes.have_all_routes_answered;
+                if self.bus.sinks.links.channels.node.is_some() {
+                    self.change_nodes(&nodes, turn);
+                }
+            }
             Order::ChannelAccepted { server_id, node, number, serial } => {
                 self.bus.sinks.links.channels.retry_now(node);
                 self.close_earlier_channels((&server_id, number), serial, turn);

@@ -66,6 +66,7 @@ pub(crate) struct ShardState {
     pub bus: Bus,
     streams: Option<Box<Bridge>>,
     coordinator: Option<Box<Coordinator>>,
+    have_all_routes_answered: bool,
     /// Connections opened so far.
     opened: u64,
     pub drain: Drain,
@@ -102,6 +103,7 @@ impl Shard {
                 opened: 0,
                 streams: None,
                 coordinator: None,
+                have_all_routes_answered: false,
                 drain: Drain::new(limits.shards, id),
                 budget: TurnBudget::new(limits),
                 teardowns: BTreeMap::new(),

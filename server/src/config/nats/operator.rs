@@ -116,8 +116,9 @@ fn directory(entries: &[Entry], context: &mut Context<'_>) -> Option<Resolver> {
             "hard_delete" => directory.hard_delete = context.flag(node),
             "limit" => directory.limit = context.number(node).max(0) as usize,
             "ttl" => directory.ttl_nanos = context.seconds(node),
-            // Both are about other servers.
-            "interval" | "timeout" => drop(context.seconds(node)),
+            "interval" => context.trust.resolver_interval_nanos = context.seconds(node),
+            // A lookup may take as long as the login that needs it.
+            "timeout" => drop(context.seconds(node)),
             _ => context.unknown(entry),
         }
     }

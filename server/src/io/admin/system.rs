@@ -158,7 +158,7 @@ impl SystemRequest<'_> {
             "HEALTHZ" if self.state.draining.load(Ordering::Relaxed) => {
                 Ok(json!({ "status": "error", "status_code": 500 }))
             }
-            "HEALTHZ" => self.page("accstatz", &[]).await.map(|_| match self.state.streams_problem() {
+            "HEALTHZ" => self.page("accstatz", &[]).await.map(|_| match self.health_problem() {
                 Some(error) => json!({ "status": "unavailable", "status_code": 503, "error": error }),
                 None => json!({ "status": "ok", "status_code": 200 }),
             }),
@@ -166,6 +166,10 @@ impl SystemRequest<'_> {
             _ => return None,
         };
         Some(data.map(|data| json!({ "data": data })))
+    }
+
+    fn health_problem(&self) -> Option<String> {
+        self.state.streams_problem().or_else(|| self.state.control().resolver_problem().clone())
     }
 
     /// Options cannot override `account`, because other accounts may import this service. Only `STATZ` can

@@ -16,7 +16,7 @@ use ringbolt_shard::{AccountId, Nanos, PublisherId, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Queued requests per thread. Each client has at most one in flight.
@@ -125,6 +125,10 @@ pub struct ControlChannels {
     pub events_lost: AtomicU64,
     /// See [`crate::auth::AuthService::counts`].
     pub counts: [AtomicUsize; 2],
+    /// Why the directory of a full resolver lacks accounts, if it may.
+    resolver_problem: Mutex<Option<String>>,
+    /// The configured name, which a server without links reports.
+    cluster_name: Mutex<String>,
 }
 
 /// The receiving ends, for the control-plane threads.
@@ -169,6 +173,8 @@ pub fn connect(
         audit_lost,
         events_lost,
         counts,
+        resolver_problem: Mutex::default(),
+        cluster_name: Mutex::default(),
     });
     let ends = (0..)
         .zip(commands)
@@ -204,6 +210,24 @@ impl ControlChannels {
 
     pub fn shards(&self) -> usize {
         self.shards.len()
+    }
+
+    pub fn resolver_problem(&self) -> MutexGuard<'_, Option<String>> {
+        self.resolver_problem.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn cluster_name(&self) -> String {
+        self.cluster_name.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_cluster_name(&self, name: &str) {
+        let mut known = self.cluster_name.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known != name {
+            name.clone_into(&mut known);
+            for shard in 0..self.shards() as ShardId {
+                self.send_command(shard, ControlCommand::ClusterName(name.to_owned()));
+            }
+        }
     }
 
     /// Publishes a system event through a shard, unless that shard is backlogged.

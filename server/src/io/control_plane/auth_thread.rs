@@ -61,6 +61,7 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
                     });
                 }
                 Output::Audit(data) => control.audit(|| Event::new("admin.request", data)),
+                Output::Incomplete(problem) => report_completeness(problem, state),
                 Output::Warning(text) => {
                     if warnings.iter_mut().any(|one| one.record(started.elapsed()).is_some()) {
                         tracing::warn!("{text}");
@@ -74,4 +75,11 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
             .zip(auth.counts())
             .for_each(|(shown, count)| shown.store(count, Ordering::Relaxed));
     }
+}
+
+fn report_completeness(problem: Option<String>, state: &AdminState) {
+    let problem =
+        problem.map(|cause| format!("the account resolver started empty and has not synced: {cause}"));
+    tracing::info!("{}", problem.as_deref().unwrap_or("the account resolver has synced"));
+    *state.control().resolver_problem() = problem;
 }

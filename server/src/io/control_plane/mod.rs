@@ -76,6 +76,9 @@ pub fn open(
     if state.is_clustered() {
         spawn("load", Box::new(|_, state| admin::report_load(state)))?;
     }
+    if config.trust.sync_interval_nanos().is_some() {
+        spawn("peers", Box::new(|_, state| admin::report_peers(state)))?;
+    }
     apply_settings(control, config, &config.access);
     Ok(ControlPlane(Arc::clone(control)))
 }
@@ -84,6 +87,7 @@ type Work = Box<dyn FnOnce(&Arc<ServerKeys>, &AdminState) + Send>;
 
 /// Sends settings to the auth service. `access` must have the same account numbers as the shards.
 pub fn apply_settings(control: &ControlChannels, config: &Config, access: &Access) {
+    control.set_cluster_name(&config.links.settings.cluster_name);
     let (trust, access) = (config.trust.clone(), access.clone());
     control.submit(Input::Settings(Box::new(Settings {
         trust,

@@ -1,12 +1,13 @@
 //! The resolver directory: one `KEY.jwt` per account, as in nats-server.
 
-use crate::auth::jwt::token::is_key;
+use crate::auth::jwt::token::{SECOND, is_key};
 use crate::auth::trust::Directory;
 use crate::auth::{AccountJwt, Store};
 use crate::config::text;
 use crate::io::os::clock::unix_nanos;
 use crate::io::os::files::{self, named};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -85,5 +86,34 @@ impl Store for ResolverDirectory {
         let files = std::fs::read_dir(&self.0.path).map_err(named(&self.0.path))?.flatten();
         let keys = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".jwt")?.to_owned()));
         Ok(keys.filter(|key| is_key(key, "A")).collect())
+    }
+
+    fn renamed(&self) -> Vec<(String, u64)> {
+        let files = std::fs::read_dir(&self.0.path).into_iter().flatten().flatten();
+        let deletions = files.filter_map(|file| {
+            let key = file.file_name().to_str()?.strip_suffix(".jwt.deleted")?.to_owned();
+            // A rename sets the change time.
+            let seconds = u64::try_from(file.metadata().ok()?.ctime()).ok()?;
+            Some((key, seconds.saturating_mul(SECOND)))
+        });
+        deletions.filter(|(key, _)| is_key(key, "A") && !self.path(key).exists()).collect()
+    }
+
+    /// A note that cannot be read counts as empty.
+    fn note(&self, name: &str) -> Option<String> {
+        match text::read(&self.0.path.join(name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => Some(read.unwrap_or_default()),
+        }
+    }
+
+    fn set_note(&mut self, name: &str, text: Option<&str>) -> Result<(), String> {
+        let path = self.0.path.join(name);
+        let changed = match text {
+            Some(text) => files::replace(&path, text),
+            None if path.exists() => std::fs::remove_file(&path).and_then(|()| files::sync_folder_of(&path)),
+            None => Ok(()),
+        };
+        changed.map_err(named(&path))
     }
 }

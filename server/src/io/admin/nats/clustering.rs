@@ -107,10 +107,10 @@ pub async fn links(state: &AdminState, with_interest: bool) -> Result<Vec<LinkRe
     Ok(reports)
 }
 
-/// Empty for a server without links.
+/// A server without links has only a cluster name.
 pub async fn status(state: &AdminState) -> ClusterStatus {
     if state.links().is_none() {
-        return ClusterStatus::default();
+        return ClusterStatus { name: state.control().cluster_name(), ..ClusterStatus::default() };
     }
     query_shard(state, 0, |answer| ShardQuery::Cluster { answer }).await.unwrap_or_default()
 }
@@ -159,7 +159,7 @@ pub(super) fn settings(state: &AdminState, status: &ClusterStatus) -> [Value; 2]
             "tls_verify": tls.map(|tls| tls.clients.are_required()),
         })
     };
-    let [mut cluster, mut leaf] = [json!({}), json!({})];
+    let [mut cluster, mut leaf] = [json!({ "name": state.control().cluster_name() }), json!({})];
     if let Some((routes, address)) = links.settings.routes.as_ref().zip(links.cluster) {
         cluster = listener(Listener::Cluster, ["addr", "cluster_port"], address, &routes.liveness);
         (cluster["name"], cluster["urls"]) = (json!(status.name), json!(urls(&routes.urls)));

@@ -56,6 +56,7 @@ fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {
     let is_of_server = HEALTH_SWITCHES[..3].iter().any(|switch| query.boolean(switch) == Ok(true));
     let is_of_metadata = query.boolean("js-meta-only") == Ok(true);
     let error = if is_of_metadata { state.metadata_problem() } else { state.streams_problem() };
+    let error = error.or_else(|| state.control().resolver_problem().clone().filter(|_| !is_of_metadata));
     let error = error.filter(|_| !is_of_server)?;
     Some((503, JSON, serde_json::json!({ "status": "unavailable", "error": error }).to_string()))
 }

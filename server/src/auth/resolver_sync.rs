@@ -1,0 +1,272 @@
+//! Keeps a full resolver equal to those of its peers, and decides when one that started empty is complete.
+//!
+//! At each interval, a `PACK` request compares digests, as in nats-server. A difference or a new peer starts
+//! a [`CopyPass`]. [`Peers`] arrives several times per second and drives the timers.
+
+use super::AuthService;
+use super::copy_pass::{Contents, CopyPass, PATIENCE_NANOS};
+use super::deletions::Deletions;
+use super::jwt::token::{SECOND, is_key};
+use super::output::Output;
+use ringbolt_shard::control::{ControlCommand, SystemMessage};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The note that marks a directory which started empty. It outlasts a restart.
+const INCOMPLETE: &str = "incomplete";
+/// The payload by which a peer asks for more than the keys in a list.
+pub(super) const FROM_PEER: &str = "sync";
+/// The start of the reply subjects within the server's inbox.
+pub(super) const INBOX: &str = "sync.";
+/// The time that peers get to connect after the start, and the pause between passes while incomplete.
+const SETTLE_NANOS: u64 = 2 * SECOND;
+
+/// The server's links to other servers.
+#[derive(Clone, Default, Debug)]
+pub struct Peers {
+    /// The ids of the servers with a route.
+    pub ids: BTreeSet<String>,
+    /// All configured routes and expected nodes are connected.
+    pub is_whole: bool,
+    pub has_leaves: bool,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct ResolverSync {
+    peers: Peers,
+    /// The most peers that were connected at once.
+    peers_max: usize,
+    started: Option<u64>,
+    pass: Option<CopyPass>,
+    /// When the next pass starts, if one is needed.
+    pass_due: Option<u64>,
+    comparison_due: u64,
+    /// A response to the last `PACK` request will start a pass.
+    is_comparing: bool,
+    /// All peers have listed their accounts, and none of them is complete.
+    found_no_copy: bool,
+    /// Why the directory is incomplete, if it is.
+    problem: Option<String>,
+    /// The note [`INCOMPLETE`] was written, so an administrator can remove it.
+    is_marked: bool,
+}
+
+/// The response to `$SYS.REQ.CLAIMS.LIST`.
+#[derive(Deserialize)]
+struct Listing {
+    server: ListingServer,
+    data: Option<BTreeSet<String>>,
+    /// nats-server and earlier versions send neither of these.
+    contents: Option<Contents>,
+    #[serde(default)]
+    deletions: Deletions,
+}
+
+#[derive(Deserialize)]
+struct ListingServer {
+    id: String,
+}
+
+impl ResolverSync {
+    fn misses_nodes(&self) -> bool {
+        !self.peers.is_whole || self.peers.ids.len() < self.peers_max
+    }
+
+    fn contents(&self) -> Contents {
+        match self.problem {
+            None => Contents::Complete,
+            Some(_) if self.found_no_copy && !self.misses_nodes() => Contents::Partial,
+            Some(_) => Contents::Waiting,
+        }
+    }
+
+    /// Why the directory cannot count as complete yet. One complete peer suffices. Without one, the cluster
+    /// is new only if every node has answered.
+    fn obstacle(&self, now: u64) -> Option<String> {
+        let age = self.started.map_or(0, |started| now.abs_diff(started));
+        let Some(pass) = self.pass.as_ref().filter(|pass| pass.is_finished() && age >= SETTLE_NANOS) else {
+            return Some(self.problem.clone().unwrap_or_else(|| "the accounts are being copied".to_owned()));
+        };
+        let has_peer =
+            |contents: Contents| self.peers.ids.iter().any(|id| pass.listings.get(id) == Some(&contents));
+        if pass.failure.is_some() || has_peer(Contents::Complete) {
+            pass.failure.clone()
+        } else if let Some(id) = pass.silent(&self.peers.ids) {
+            Some(format!("server {id} has not listed its accounts"))
+        } else if self.misses_nodes() || has_peer(Contents::Waiting) || age < PATIENCE_NANOS {
+            Some("no peer has a complete copy, and not all nodes have answered".to_owned())
+        } else {
+            None
+        }
+    }
+}
+
+impl AuthService {
+    /// Starts to sync if this is a full resolver with links. Must precede the preloaded JWTs.
+    pub(super) fn start_sync(&mut self) {
+        if self.sync.is_some() || self.registry.trust.sync_interval_nanos().is_none() {
+            return;
+        }
+        self.load_deletions();
+        let mut sync = ResolverSync { pass_due: Some(0), ..ResolverSync::default() };
+        let store = &mut self.registry.store;
+        let is_empty = store.keys().is_ok_and(|keys| keys.is_empty());
+        if self.registry.trust.has_routes && (is_empty || store.note(INCOMPLETE).is_some()) {
+            let text = "This directory started empty. The server removes this file once it has synced.\n";
+            match store.set_note(INCOMPLETE, Some(text)) {
+                Ok(()) => sync.is_marked = true,
+                Err(cause) => self.warn_of_resolver(&cause),
+            }
+            sync.problem = sync.obstacle(0);
+            self.registry.outputs.push(Output::Incomplete(sync.problem.clone()));
+        }
+        self.sync = Some(sync);
+    }
+
+    pub(super) fn tick_sync(&mut self, peers: Peers, now: u64) {
+        let (Some(sync), Some(interval)) = (&mut self.sync, self.registry.trust.sync_interval_nanos()) else {
+            return;
+        };
+        sync.started.get_or_insert(now);
+        let is_copying = sync.pass.as_ref().is_some_and(|pass| !pass.is_finished());
+        let has_new_peer =
+            !peers.ids.is_subset(&sync.peers.ids) || peers.has_leaves && !sync.peers.has_leaves;
+        let has_lost_peer = is_copying && !sync.peers.ids.is_subset(&peers.ids);
+        sync.peers_max = sync.peers_max.max(peers.ids.len());
+        sync.peers = peers;
+        if has_new_peer || has_lost_peer || !is_copying && sync.pass_due.is_some_and(|due| due <= now) {
+            sync.pass = Some(CopyPass::new(now));
+            sync.pass_due = None;
+        } else if let Some(pass) = &mut sync.pass {
+            pass.tick(&sync.peers.ids, now);
+        }
+        sync.found_no_copy &= !has_new_peer;
+        if let Some(pass) = sync.pass.as_ref().filter(|pass| !pass.is_listing()) {
+            sync.found_no_copy = pass.silent(&sync.peers.ids).is_none()
+                && pass.listings.values().all(|&contents| contents != Contents::Complete);
+        }
+        let is_idle = sync.problem.is_none() && sync.pass.as_ref().is_none_or(CopyPass::is_finished);
+        // The wall clock may have been set back.
+        sync.comparison_due = sync.comparison_due.min(now.saturating_add(interval));
+        if sync.pass.as_ref().is_some_and(CopyPass::is_listing) {
+            // The request is repeated, because the interest of a new peer may not have arrived.
+            sync.comparison_due = now.saturating_add(interval);
+            self.ask_peers("CLAIMS.LIST", "list", FROM_PEER.into());
+        } else if is_idle && sync.comparison_due <= now {
+            sync.comparison_due = now.saturating_add(interval);
+            sync.is_comparing = true;
+            match self.digest() {
+                Ok(digest) => self.ask_peers("CLAIMS.PACK", "pack", digest.into()),
+                Err(cause) => self.warn_of_resolver(&cause),
+            }
+        }
+        self.request_jwts(now);
+        self.review_completeness(now);
+    }
+
+    fn review_completeness(&mut self, now: u64) {
+        let Some(sync) = self.sync.as_mut().filter(|sync| sync.problem.is_some()) else { return };
+        let is_overruled = sync.is_marked && self.registry.store.note(INCOMPLETE).is_none();
+        let problem = sync.obstacle(now).filter(|_| !is_overruled);
+        let problem = problem.or_else(|| self.registry.store.set_note(INCOMPLETE, None).err());
+        if problem.is_some() && sync.pass.as_ref().is_some_and(CopyPass::is_finished) {
+            sync.pass_due.get_or_insert(now + SETTLE_NANOS);
+        }
+        if problem != sync.problem {
+            sync.problem.clone_from(&problem);
+            self.registry.outputs.push(Output::Incomplete(problem));
+        }
+    }
+
+    fn request_jwts(&mut self, now: u64) {
+        while let Some(key) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()?.next_lookup(now)) {
+            self.ask_peers(&format!("ACCOUNT.{key}.CLAIMS.LOOKUP"), &key, Vec::new());
+        }
+    }
+
+    fn ask_peers(&mut self, request: &str, token: &str, payload: Vec<u8>) {
+        let message = SystemMessage {
+            account: self.system_account.expect("a directory resolver has a system account"),
+            subject: format!("$SYS.REQ.{request}"),
+            reply: Some(self.server.inbox(&format!("{INBOX}{token}"))),
+            payload,
+            ..SystemMessage::default()
+        };
+        self.registry.outputs.push(Output::To(0, ControlCommand::Publish(Box::new(message))));
+    }
+
+    /// The members that a peer gets with the list of accounts.
+    pub(super) fn describe_contents(&self, response: &mut Value) {
+        response["contents"] = json!(self.sync.as_ref().map_or(Contents::Partial, ResolverSync::contents));
+        response["deletions"] = json!(self.deletions);
+    }
+
+    /// Handles a reply in the system account. `token` names the request.
+    pub(super) fn handle_sync_reply(&mut self, token: &str, payload: &[u8], now: u64) {
+        let (Some(sync), text) = (&mut self.sync, String::from_utf8_lossy(payload)) else { return };
+        match token {
+            "list" => self.add_listing(payload),
+            "pack" => {
+                let Some((key, jwt)) = text.split_once('|') else { return };
+                if std::mem::take(&mut sync.is_comparing) {
+                    sync.pass_due = Some(now);
+                }
+                // An account that is new here waits for the pass, which first learns of deletions.
+                if self.registry.account_jwt(key).is_some() {
+                    self.copy(key, jwt, now).unwrap_or_else(|cause| self.registry.warn(key, &cause));
+                }
+            }
+            key if is_key(key, "A") => {
+                let copied = if text.is_empty() { Ok(()) } else { self.copy(key, &text, now) };
+                if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {
+                    pass.add_reply(key, !text.is_empty());
+                    if let Err(cause) = &copied {
+                        pass.failure = Some(format!("account {key} cannot be stored: {cause}"));
+                    }
+                }
+                copied.unwrap_or_else(|cause| self.registry.warn(key, &cause));
+                self.request_jwts(now);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_listing(&mut self, payload: &[u8]) {
+        let Ok(Listing { server, data, contents, deletions }) = serde_json::from_slice(payload) else {
+            return;
+        };
+        if data.is_none() && contents == Some(Contents::Complete) {
+            // The peer cannot read its directory.
+            return;
+        }
+        self.merge_deletions(deletions);
+        let mut keys = data.unwrap_or_default();
+        keys.retain(|key| is_key(key, "A"));
+        // A peer that does not report its state may itself have started empty.
+        let has_more = keys.iter().any(|key| !self.registry.trust.preload.contains_key(key));
+        let contents = contents.unwrap_or(if has_more { Contents::Complete } else { Contents::Partial });
+        if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {
+            pass.add_listing(server.id, contents, keys);
+        }
+    }
+
+    /// Stores a peer's JWT if it is newer. An error means that the store failed.
+    fn copy(&mut self, key: &str, jwt: &str, now: u64) -> Result<(), String> {
+        if self.registry.store.load(key).is_ok_and(|own| own.is_some_and(|own| own.trim() == jwt.trim())) {
+            return Ok(());
+        }
+        match self.registry.check(Some(key), jwt) {
+            Ok(theirs) if self.is_deleted(&theirs) || !self.registry.is_newer(&theirs, now) => Ok(()),
+            Ok(_) => self.update(Some(key), jwt, now).map(drop),
+            Err(cause) => {
+                self.registry.warn(key, &format!("the JWT of a peer is not copied: {cause}"));
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn warn_of_resolver(&mut self, warning: &str) {
+        self.registry.outputs.push(Output::Warning(format!("account resolver: {warning}")));
+    }
+}
