@@ -87,6 +87,31 @@ pub fn client_info(out: &mut Vec<u8>, info: &crate::nats::Info<'_>, cluster: &st
     json_line(out, b"INFO ", &Clustered { info, cluster });
 }
 
+/// Appends an `INFO` that also names the client's account. `is_first` marks the one after the first `PONG`.
+pub fn account_info(
+    out: &mut Vec<u8>,
+    info: &crate::nats::Info<'_>,
+    cluster: &str,
+    (account, is_system): (&str, bool),
+    is_first: bool,
+) {
+    #[derive(serde::Serialize)]
+    struct WithAccount<'a> {
+        #[serde(flatten)]
+        info: &'a crate::nats::Info<'a>,
+        #[serde(skip_serializing_if = "str::is_empty")]
+        cluster: &'a str,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        connect_info: bool,
+        remote_account: &'a str,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        acc_is_sys: bool,
+    }
+    let fields =
+        WithAccount { info, cluster, connect_info: is_first, remote_account: account, acc_is_sys: is_system };
+    json_line(out, b"INFO ", &fields);
+}
+
 fn json_line(out: &mut Vec<u8>, verb: &[u8], value: &impl serde::Serialize) {
     out.extend_from_slice(verb);
     serde_json::to_writer(&mut *out, value).expect("writing to a vector cannot fail");

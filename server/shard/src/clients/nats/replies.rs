@@ -3,6 +3,7 @@
 use super::NatsClient;
 use crate::auth::tls::{Tls, TlsAuth};
 use crate::base::close_reason::CloseReason;
+use crate::base::ids::AccountId;
 use crate::budget::steps::{INFO_STEPS, REFUSAL_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::event::turn::Turn;
@@ -22,16 +23,22 @@ const PROTOCOL_WITH_INFO: i64 = 1;
 
 impl NatsClient {
     pub fn send_info(&self, leaving: bool, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let line = self.info(leaving, bus);
+        let line = self.info(leaving, false, bus);
         bus.sinks.delivery.send_reply(self.sender.id, &line, turn);
     }
 
-    fn info(&self, leaving: bool, bus: &Bus) -> Vec<u8> {
+    /// `follows_first_pong` marks the `INFO` that completes a login.
+    fn info(&self, leaving: bool, follows_first_pong: bool, bus: &Bus) -> Vec<u8> {
         let identity = &bus.identity;
         let access = bus.accounts.access();
         let address = if self.is_websocket() { &identity.websocket } else { &identity.nats };
         let (host, port) = address.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
         let nonce = if access.wants_nonce() { self.nonce() } else { String::new() };
+        let links = &bus.sinks.links;
+        let connect_urls = match links.is_enabled {
+            true => links.connect_urls(self.is_websocket(), leaving || links.is_leaving),
+            false => Vec::new(),
+        };
         let info = Info {
             server_id: &identity.server_id,
             server_name: &identity.server_name,
@@ -58,21 +65,24 @@ impl NatsClient {
             auth_required: access.asks_everyone(self.sender.transport),
             nonce: &nonce,
             ringbolt: &identity.version,
-            ..Info::default()
+            connect_urls: &connect_urls,
         };
         let mut line = Vec::with_capacity(INFO_BYTES);
-        if bus.sinks.links.is_enabled {
-            let connect_urls =
-                &bus.sinks.links.connect_urls(self.is_websocket(), leaving || bus.sinks.links.is_leaving);
-            link::encode::client_info(
-                &mut line,
-                &Info { connect_urls, ..info },
-                &bus.sinks.links.view.name.text,
-            );
-        } else {
-            encode::info(&mut line, &info);
+        let cluster = &links.view.name.text;
+        // Clients replace all fields with each `INFO`, so every later one repeats the account.
+        match access.account(self.sender.account.0).filter(|_| self.has_pinged && self.has_named_account()) {
+            Some(account) => {
+                let account = (&*account.name, access.system_account == Some(account.number));
+                link::encode::account_info(&mut line, &info, cluster, account, follows_first_pong);
+            }
+            None if cluster.is_empty() => encode::info(&mut line, &info),
+            None => link::encode::client_info(&mut line, &info, cluster),
         }
         line
+    }
+
+    fn has_named_account(&self) -> bool {
+        self.sender.account != AccountId::GLOBAL
     }
 
     /// Sends an updated `INFO` if the client supports it. `leaving` announces lame duck mode.
@@ -88,7 +98,7 @@ impl NatsClient {
         self.needs_info |= !self.has_pinged;
         if self.has_pinged && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
-            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
+            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, false, bus)), false, turn);
         }
     }
 
@@ -121,10 +131,11 @@ impl NatsClient {
     /// A `PONG` confirms that all earlier operations have taken effect.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
-        self.has_pinged = true;
-        if std::mem::take(&mut self.needs_info) && self.options.protocol >= PROTOCOL_WITH_INFO {
+        let is_first = !std::mem::replace(&mut self.has_pinged, true);
+        let needs_info = std::mem::take(&mut self.needs_info) || is_first && self.has_named_account();
+        if needs_info && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
-            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, bus)), false, turn);
+            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, is_first, bus)), false, turn);
         }
     }
 
