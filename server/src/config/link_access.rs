@@ -6,6 +6,9 @@ use ringbolt_shard::Transport;
 use ringbolt_shard::auth::{Access, Credential, Delegation, GLOBAL_ACCOUNT, Secret, Transports, User};
 use std::collections::BTreeSet;
 
+/// The name of the system account if the settings name none.
+const SYSTEM_ACCOUNT: &str = "$SYS";
+
 impl Config {
     /// The link settings with their users and accounts.
     pub fn resolved_links(&self) -> Links {
@@ -13,7 +16,7 @@ impl Config {
         let settings = &mut links.settings;
         if let Some(routes) = settings.routes.as_mut().filter(|routes| routes.pool_size > 0) {
             let system = self.access.system_account.and_then(|number| self.access.account(number));
-            let default = self.access.has_default_system_account.then(|| "$SYS".to_owned());
+            let default = self.access.has_default_system_account.then(|| SYSTEM_ACCOUNT.to_owned());
             routes.pinned_accounts.extend(system.map(|account| account.name.clone()).or(default));
             routes.pinned_accounts.sort();
             routes.pinned_accounts.dedup();
@@ -33,11 +36,11 @@ impl Config {
     pub fn check_links(&self) -> Result<(), ConfigError> {
         let error = |message: String| Err(ConfigError { key: "leafnodes".to_owned(), message });
         let Links { settings, leaf_users, .. } = &self.links;
-        let mut remotes = settings.leaf_remotes.iter().map(|remote| &remote.account);
         if self.access.delegation == Delegation::Operator {
             if !leaf_users.is_empty() {
                 return error("with an operator, leaf nodes log in with JWTs: remove their users".to_owned());
             }
+            let mut remotes = settings.leaf_remotes.iter().map(|remote| &remote.account);
             return remotes
                 .find(|key| !key.starts_with('A') || nkeys::KeyPair::from_public_key(key).is_err())
                 .map_or(Ok(()), |key| {
@@ -47,13 +50,9 @@ impl Config {
         let is_known = |name: &&String| {
             name.is_empty() || self.access.accounts().iter().any(|account| account.name == **name)
         };
-        let accepted = leaf_users
-            .iter()
-            .map(|(_, account)| account)
-            .chain(settings.leaf_listener.iter().map(|listener| &listener.account));
         let with_domain =
             settings.default_domains.iter().map(|(account, _)| account).filter(|_| self.links.is_enabled);
-        if let Some(name) = remotes.chain(accepted).chain(with_domain).find(|name| !is_known(name)) {
+        if let Some(name) = self.leaf_accounts().chain(with_domain).find(|name| !is_known(name)) {
             return error(format!("account '{name}' is not defined: add it to accounts"));
         }
         let mut names = BTreeSet::new();
@@ -61,6 +60,46 @@ impl Config {
             .iter()
             .find(|(user, _)| !names.insert(&user.name))
             .map_or(Ok(()), |(user, _)| error(format!("user '{}' is defined twice: remove one", user.name)))
+    }
+
+    /// Creates the system account that nats-server has by default, if links need it.
+    pub(super) fn add_implicit_system_account(&mut self) {
+        let is_implicit = self.access.has_default_system_account && self.access.system_account.is_none();
+        if !is_implicit || !self.trust.operators.is_empty() {
+            return;
+        }
+        if self.leaf_accounts().any(|name| name == SYSTEM_ACCOUNT) {
+            // The system users of the peer monitor this server through the link.
+            self.access.system_account = self.access.add_account(SYSTEM_ACCOUNT);
+        } else if self.links.cluster.is_some() {
+            // JetStream requests cross a route to nats-server in this account.
+            self.access.add_account(SYSTEM_ACCOUNT);
+        }
+    }
+
+    /// If the leaf listener maps certificates to the clients' users, a user without a password is proven by
+    /// its certificate alone. Clients must not get in by naming it.
+    pub(super) fn reserve_certificate_users_for_leaves(&mut self) {
+        // If a client listener maps certificates too, all logins already need a password or a certificate.
+        let is_guarded = self.access.by_certificate != Transports::NONE;
+        if is_guarded || !self.maps_leaf_certificates() || !self.links.leaf_users.is_empty() {
+            return;
+        }
+        for user in self.access.users().to_vec() {
+            let ways = self.leaf_transports(&user);
+            if has_no_secret(&user) && ways != Transports::NONE {
+                self.access.disable_login(user.number);
+                self.trust.leaf_transports.insert(user.name, ways);
+            }
+        }
+    }
+
+    /// The local accounts that leaf remotes, leaf users and the leaf listener name.
+    fn leaf_accounts(&self) -> impl Iterator<Item = &String> {
+        let Links { settings, leaf_users, .. } = &self.links;
+        let remotes = settings.leaf_remotes.iter().map(|remote| &remote.account);
+        let listener = settings.leaf_listener.iter().map(|listener| &listener.account);
+        remotes.chain(leaf_users.iter().map(|(_, account)| account)).chain(listener)
     }
 
     /// A leaf node on the WebSocket listener must not get around the checks of either listener.
@@ -71,24 +110,36 @@ impl Config {
                 .filter(|tls| tls.clients.are_required())
                 .map(|tls| (&tls.ca_file, &tls.crl_file, &tls.pinned_keys))
         });
+        if leaf.is_some() {
+            return leaf == websocket;
+        }
         let has_own_users =
             self.access.asks_everyone(Transport::WebSocket) || self.access.websocket_no_auth_user.is_some();
-        if leaf.is_some() { leaf == websocket } else { self.leaves_need_login() || !has_own_users }
+        let shares_users = self.links.leaf_users.is_empty() && self.access.required(Transport::Tcp);
+        shares_users || self.leaves_need_login() || !has_own_users
     }
 
     /// Whether every leaf node must prove a secret. A user name alone is none.
     pub(super) fn leaves_need_login(&self) -> bool {
         match &self.links.leaf_users[..] {
             [] => self.access.asks_everyone(Transport::Tcp),
-            users => users.iter().all(|(user, _)| user.credential != Credential::Password(Secret::new(""))),
+            users => !users.iter().any(|(user, _)| has_no_secret(user)),
         }
+    }
+
+    fn maps_leaf_certificates(&self) -> bool {
+        self.tls.get(&Listener::Leaf).is_some_and(|tls| tls.clients == ClientCertificates::Mapped)
+    }
+
+    /// The transports over which one of the clients' users may connect as a leaf node.
+    fn leaf_transports(&self, user: &User) -> Transports {
+        let by_default = if user.ways.plain { Transports::ALL } else { Transports::NONE };
+        self.trust.leaf_transports.get(&user.name).copied().unwrap_or(by_default)
     }
 
     /// The users of the leaf listener: its own, or else the clients' users that may be leaf nodes.
     fn leaf_access(&self) -> Access {
-        let mut access = Access::default();
-        let is_mapped =
-            self.tls.get(&Listener::Leaf).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
+        let (mut access, is_mapped) = (Access::default(), self.maps_leaf_certificates());
         access.by_certificate = if is_mapped { Transports::ALL } else { Transports::NONE };
         access.is_audited = self.access.is_audited;
         access.keep_accounts_of(&self.access);
@@ -100,21 +151,37 @@ impl Config {
             return access;
         }
         access.delegation = self.access.delegation.clone();
-        let no_password = Credential::Password(Secret::new(""));
         // Nobody can log in as this user. It keeps the listener closed if all others are left out.
-        access.add_user(User { ways: Transports::NONE, ..User::new("", no_password.clone(), 0) });
+        let nobody =
+            User { ways: Transports::NONE, ..User::new("", Credential::Password(Secret::new("")), 0) };
+        let nobody = access.add_user(nobody);
+        access.websocket_no_auth_user = self.access.websocket_no_auth_user.map(|_| nobody);
         for user in self.access.users() {
-            let ways = self.trust.leaf_transports.get(&user.name).copied();
-            let ways = ways.unwrap_or(if user.ways.plain { Transports::ALL } else { Transports::NONE });
-            let needs_certificate =
-                user.credential == no_password && self.access.by_certificate != Transports::NONE;
-            if ways != Transports::NONE && (is_mapped || !needs_certificate) {
-                let number = access.add_user(User { ways, ..user.clone() });
-                if self.access.no_auth_user == Some(user.number) && ways == Transports::ALL {
-                    access.no_auth_user = Some(number);
-                }
+            let ways = self.leaf_transports(user);
+            let [is_default, is_websocket_default] =
+                [self.access.no_auth_user, self.access.websocket_no_auth_user]
+                    .map(|number| number == Some(user.number));
+            // A user that is meant for browsers or certificates admits anonymous leaf nodes only if its
+            // connection types name them.
+            let has_types = self.trust.leaf_transports.contains_key(&user.name);
+            let needs_certificate = has_no_secret(user)
+                && self.access.by_certificate != Transports::NONE
+                && !(has_types && (is_default || is_websocket_default));
+            if ways == Transports::NONE || needs_certificate && !is_mapped {
+                continue;
+            }
+            let number = access.add_user(User { ways, ..user.clone() });
+            if is_default {
+                access.no_auth_user = Some(number);
+            }
+            if is_websocket_default && has_types {
+                access.websocket_no_auth_user = Some(number);
             }
         }
         access
     }
+}
+
+fn has_no_secret(user: &User) -> bool {
+    user.credential == Credential::Password(Secret::new(""))
 }

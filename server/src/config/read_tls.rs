@@ -21,13 +21,8 @@ impl Config {
         let maps =
             |listener| self.tls.get(&listener).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
         (self.access, self.trust) = (access, trust);
-        let has_implicit_system =
-            self.access.has_default_system_account && self.access.system_account.is_none();
-        if self.links.cluster.is_some() && has_implicit_system && self.trust.operators.is_empty() {
-            // JetStream requests cross a route to nats-server in this account.
-            self.access.add_account("$SYS");
-        }
         self.trust.has_peers = self.links.is_enabled;
+        self.trust.has_routes = self.links.cluster.is_some();
         self.trust.remote_accounts =
             self.links.settings.leaf_remotes.iter().map(|remote| remote.account.clone()).collect();
         (self.access.is_audited, self.access.auth_plaintext) =
@@ -38,6 +33,8 @@ impl Config {
             websocket: maps(Listener::WebSocket),
             plain: maps(Listener::Nats) || maps(Listener::Native),
         };
+        self.add_implicit_system_account();
+        self.reserve_certificate_users_for_leaves();
     }
 }
 

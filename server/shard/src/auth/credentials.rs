@@ -1,12 +1,31 @@
 //! Matches credentials against the configured users.
 
-use super::grant::Delegation;
+use super::grant::{Delegation, Method};
 use super::tls::CertificateNames;
 use super::verification::{UserMatch, Verification};
 use super::{Access, Credential, Secret, Transport, Transports, User};
 use ringbolt_protocol::nats::connect::Credentials;
 
 impl Access {
+    /// How a login is checked. Where certificates are mapped, an nkey user needs one but is found by its key.
+    pub(crate) fn method(
+        &self,
+        shown: &Credentials,
+        names: Option<&CertificateNames>,
+        transport: Transport,
+    ) -> Method {
+        let is_nkey_user = || {
+            names.is_some()
+                && !shown.nkey.is_empty()
+                && self.users.iter().any(|user| user.credential == Credential::Nkey)
+        };
+        if self.by_certificate.has(transport) && !is_nkey_user() {
+            Method::Certificate
+        } else {
+            Method::of(shown)
+        }
+    }
+
     /// Finds the user that the credentials or certificate names select. `challenge` is the nonce to be
     /// signed.
     pub fn claim(
@@ -16,7 +35,7 @@ impl Access {
         names: Option<&CertificateNames>,
         transport: Transport,
     ) -> UserMatch {
-        let is_mapped = self.by_certificate.has(transport);
+        let is_mapped = self.method(shown, names, transport) == Method::Certificate;
         let user = if is_mapped {
             let user = names.and_then(|names| self.user_of_certificate(names, transport));
             user.filter(|user| matches!(user.credential, Credential::Password(_)))

@@ -232,6 +232,18 @@ impl Access {
         self.add_user(User { ways: Transports { websocket: true, plain: false }, ..user });
     }
 
+    /// Keeps a user from logging in, except where it is the user for clients without credentials.
+    #[doc(hidden)]
+    pub fn disable_login(&mut self, number: u32) {
+        let [plain, websocket] =
+            [Transport::Tcp, Transport::WebSocket].map(|transport| self.unnamed(transport) == Some(number));
+        if let Some(place) = self.place_of_user(number) {
+            let ways = &mut self.users[place].ways;
+            ways.plain &= plain;
+            ways.websocket &= websocket;
+        }
+    }
+
     /// Whether any client authenticates by signing a nonce.
     pub fn wants_nonce(&self) -> bool {
         self.delegation == Delegation::Operator

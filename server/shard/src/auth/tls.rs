@@ -33,7 +33,7 @@ pub struct TlsInfo {
     pub certificates: Vec<PeerCertificate>,
     /// The leaf certificate, for an auth callout.
     pub certificate_der: Option<Vec<u8>>,
-    /// Candidate user names. Set only if certificates are mapped to users.
+    /// Candidate user names. Set only if the listener asks for certificates.
     pub names: Option<CertificateNames>,
 }
 

@@ -50,8 +50,8 @@ impl Sender {
     ) -> Option<AuthResult<'static>> {
         debug_assert!(self.principal.pending_auth.is_none(), "a login is already pending");
         let (access, shown) = (bus.accounts.access(), request.credentials);
-        let method =
-            if access.by_certificate.has(self.transport) { Method::Certificate } else { Method::of(shown) };
+        let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
+        let method = access.method(shown, names, self.transport);
         if !access.required(self.transport) {
             self.principal.method = method;
             return Some(Ok(Identity::Anyone));
@@ -68,7 +68,6 @@ impl Sender {
         {
             return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
-        let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
         let claim = access.claim(shown, request.challenge, names, self.transport);
         // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
         let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {

@@ -43,12 +43,11 @@ impl LinkClient {
         if !access.required(sender.transport) {
             return self.finish_login(Ok(Identity::Anyone), bus, turn);
         }
-        let is_mapped = access.by_certificate.has(sender.transport);
-        let method = if is_mapped { Method::Certificate } else { Method::of(&credentials) };
+        let names = sender.secured.as_ref().and_then(|tls| tls.names.as_ref());
+        let method = access.method(&credentials, names, sender.transport);
         let mut pending =
             PendingAuth { method, name: bare(credentials.name().as_bytes()), ..PendingAuth::default() };
-        let (challenge, names) =
-            (self.nonce().into_bytes(), sender.secured.as_ref().and_then(|tls| tls.names.as_ref()));
+        let challenge = self.nonce().into_bytes();
         let decided = match access.claim(&credentials, &challenge, names, sender.transport).compared() {
             UserMatch::Nobody(why) => Some(Err(why.into())),
             UserMatch::User(_) if method == Method::Anonymous && sender.is_route => {
@@ -181,6 +180,8 @@ impl LinkClient {
             _ if !self.is_proxy_accepted(bus) => false,
             (None, _) if self.sender.principal.grant.is_some() => access.delegation != Delegation::None,
             (None, _) => !access.required(self.sender.transport) && is_in_account(None),
+            // The peer proved a name where a certificate is now needed, or the reverse.
+            _ if self.access(before).is_some_and(|had| had.by_certificate != access.by_certificate) => false,
             (Some(had), _) => access.users().iter().any(|user| {
                 (&user.name, &user.credential, &user.permissions)
                     == (&had.name, &had.credential, &had.permissions)

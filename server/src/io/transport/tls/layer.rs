@@ -168,10 +168,8 @@ impl TlsLayer {
         {
             return self.fail("the certificate is not for any host in the configured routes", into);
         }
-        let is_mapped = matches!(
-            self.tls_config.settings.clients,
-            ClientCertificates::Mapped | ClientCertificates::Optional
-        );
+        // A leaf node on the WebSocket listener is mapped by the rules of the leaf listener.
+        let is_mapped = self.tls_config.settings.clients != ClientCertificates::Unasked;
         into.secured = Some(Box::new(TlsInfo {
             version: engine.version().to_owned(),
             cipher_suite: engine.cipher_suite(),

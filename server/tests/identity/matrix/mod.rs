@@ -1,0 +1,207 @@
+//! The login matrix: every login on every listener, under every way to configure users. ringbolt must admit
+//! exactly the logins that a setup lists, and nats-server must admit each of them into the same account.
+
+mod listeners;
+mod logins;
+mod setups;
+mod transports;
+
+use super::callout;
+use super::mint::claims_of;
+use crate::harness::cluster::Node;
+use crate::harness::raw_nats::{RawNats, Received};
+use crate::harness::server::{Server, nats_mode, program, scratch};
+use listeners::{Attempt, LISTENERS, Listener, Outcome};
+use logins::{Login, STRANGER, Secrets};
+use nkeys::KeyPair;
+use serde_json::{Value, json};
+use setups::Setup;
+
+/// The blocks with a listener, and the options that they always have.
+const BLOCKS: [(&str, &str); 3] =
+    [("websocket", ""), ("leafnodes", "compression: off"), ("cluster", "name: test, compression: off")];
+const FLAGS: &str = "--native-unix socket --websocket-demo yes --trusted-addresses * --hello-timeout 30s \
+                     --leaf-hello-timeout 30s --cluster-hello-timeout 30s";
+
+#[test]
+fn users_of_the_top_level_log_in_on_all_listeners() {
+    check(setups::SHARED_USERS);
+}
+
+#[test]
+fn operators_and_callouts_decide_on_all_listeners() {
+    check(setups::DELEGATED);
+}
+
+#[test]
+fn no_auth_user_applies_to_its_connection_types() {
+    check(setups::NO_AUTH_USERS);
+}
+
+#[test]
+fn users_of_one_listener_open_no_other() {
+    check(setups::USERS_OF_ONE_LISTENER);
+}
+
+#[test]
+fn certificate_user_needs_its_certificate_on_all_listeners() {
+    check(setups::CERTIFICATES);
+}
+
+/// A running server.
+struct Target<'a> {
+    setup: &'a Setup,
+    secrets: &'a Secrets,
+    ports: Value,
+}
+
+impl<'a> Target<'a> {
+    fn new(server: &Server, ports: Value, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
+        if setup.block("users") == "<callout>" {
+            serve_callout(server, secrets.callout_issuer.clone());
+        }
+        Target { setup, secrets, ports }
+    }
+
+    fn of_ringbolt(server: &Server, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
+        let file = std::fs::read(server.folder.path().join("ports")).expect("a ports file");
+        let mut ports: Value = serde_json::from_slice(&file).expect("JSON");
+        ports["socket"] = json!(server.folder.path().join("socket"));
+        Target::new(server, ports, setup, secrets)
+    }
+
+    fn of_nats_server(node: &Node, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
+        let ports = json!({
+            "nats": node.nats, "websocket": node.websocket,
+            "leaf": node.leaf_address(), "cluster": node.route_address(),
+        });
+        Target::new(node, ports, setup, secrets)
+    }
+
+    fn log_in(&self, listener: &Listener, login: &Login) -> Outcome {
+        let address = self.ports[listener.port].as_str().expect("an address");
+        let tls = has_tls(self.setup.block(listener.block)).then(|| &self.secrets.tls[login.certificate]);
+        (listener.log_in)(&Attempt { address, tls, login })
+    }
+}
+
+fn check(setups: &[Setup]) {
+    let (secrets, mut faults) = (&Secrets::new(), Vec::new());
+    for setup in setups {
+        let (file, host) = (secrets.expand(&nats_conf(setup)), ("127.0.0.1", -1));
+        let peer = ringbolt_testkit::nats_server().map(|command| Node::start_with(command, host, &file));
+        let reference = peer.as_ref().map(|node| Target::of_nats_server(node, setup, secrets));
+        let mut command = nats_mode(2);
+        command.args(FLAGS.split(' ')).args(["--native", "127.0.0.1:0", "--ports-file", "ports"]);
+        command.args(["--admin-token-file", &secrets.files.path("token")]);
+        let node = Node::start_with(command, host, &file);
+        let own = setup.own.map(|settings| start_with_own_settings(setup, settings, secrets));
+        for (mode, server) in [("nats.conf", Some(&*node)), ("own settings", own.as_ref())] {
+            let Some(server) = server else { continue };
+            let target = Target::of_ringbolt(server, setup, secrets);
+            let found = compare_all(&target, reference.as_ref());
+            if !found.is_empty() {
+                faults.push(format!("{mode}: {:?}\n    {}", setup.blocks, found.join("\n    ")));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+fn compare_all(target: &Target<'_>, reference: Option<&Target<'_>>) -> Vec<String> {
+    std::thread::scope(|scope| {
+        let spawn = |listener| scope.spawn(move || compare(target, reference, listener));
+        let threads: Vec<_> = LISTENERS.iter().map(spawn).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("the listener answers")).collect()
+    })
+}
+
+/// Tries all logins on one listener, and describes the wrong outcomes.
+fn compare(target: &Target<'_>, reference: Option<&Target<'_>>, listener: &Listener) -> Vec<String> {
+    let Target { setup, secrets, .. } = target;
+    let listed = setup.admits.iter().find(|(groups, _)| groups.split(' ').any(|own| own == listener.group));
+    let admitted = listed.map_or(listener.by_default, |(_, logins)| logins);
+    let verifies = verifies(setup.block(listener.block));
+    let reference = reference.zip(LISTENERS.iter().find(|other| other.name == listener.reference));
+    let mut faults = Vec::new();
+    for login in secrets.logins.iter().filter(|login| verifies || login.certificate.is_empty()) {
+        let is_right = admitted.split(' ').any(|name| {
+            name == login.name || name == "*" || name == "certified" && !login.certificate.is_empty()
+        });
+        let outcome = target.log_in(listener, login);
+        if outcome.is_some() != is_right {
+            let verdict = if is_right { "refuses" } else { "admits" };
+            faults.push(format!("{} {verdict} {}", listener.name, login.name));
+        }
+        let Some((reference, other)) =
+            reference.filter(|_| outcome.is_some() && setup.differs_on != listener.group)
+        else {
+            continue;
+        };
+        // A local socket has no TLS, and its file mode takes the place of a client certificate.
+        let certificate = if listener.block.is_empty() { STRANGER } else { login.certificate };
+        let expected = reference.log_in(other, &login.with_certificate(certificate));
+        if outcome != expected {
+            faults
+                .push(format!("{} and {}: {outcome:?}, nats-server {expected:?}", listener.name, login.name));
+        }
+    }
+    faults
+}
+
+fn verifies(block: &str) -> bool {
+    block.contains("<verify>") || block.contains("<map>")
+}
+
+fn has_tls(block: &str) -> bool {
+    verifies(block) || block.contains("<tls>")
+}
+
+fn nats_conf(setup: &Setup) -> String {
+    let blocks = BLOCKS.map(|(name, always)| {
+        let options = setup.block(name);
+        let no_tls = if name == "websocket" && !has_tls(options) { "no_tls: true" } else { "" };
+        format!("{name} {{ listen: \"127.0.0.1:-1\"\n{always}\n{no_tls}\n{options}\n}}\n")
+    });
+    format!("{}\n{}\n{}", setup.block("users"), setup.block("tls"), blocks.concat())
+}
+
+fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> Server {
+    let (folder, mut command) = (scratch(), program());
+    command.current_dir(&folder).args(FLAGS.split(' '));
+    for (flag, name, text) in
+        [("--config", "settings.toml", settings), ("--access-file", "users", setup.block("users"))]
+    {
+        if !text.is_empty() {
+            std::fs::write(folder.path().join(name), secrets.expand(text)).expect("a writable directory");
+            command.args([flag, name]);
+        }
+    }
+    for flag in ["--websocket", "--leaf", "--cluster"] {
+        command.args([flag, "127.0.0.1:0"]);
+    }
+    command.args(["--admin-token-file", &secrets.files.path("token")]);
+    Server::start_in(folder, command, &["--cluster-name", "test", "--log", "off"])
+}
+
+/// Admits `pam` into the account `APP` until the server stops.
+fn serve_callout(server: &Server, issuer: KeyPair) {
+    let mut service = RawNats::connect(&server.nats, r#"{"verbose":false,"user":"auth","pass":"auth"}"#);
+    service.say("SUB $SYS.REQ.USER.AUTH 1\r\n");
+    service.settle();
+    std::thread::spawn(move || {
+        loop {
+            let request = match service.receive() {
+                Received::Message(request) => request,
+                Received::Line(_) => continue,
+                Received::Closed => return,
+            };
+            let question = claims_of(&String::from_utf8_lossy(&request.payload));
+            let options = &question["nats"]["connect_opts"];
+            let is_right = options["user"] == "pam" && options["pass"] == "secret";
+            let verdict = if is_right { json!({}) } else { json!({ "error": "unknown user", "jwt": "" }) };
+            let answer = callout::answer(&question, [&issuer; 2], &json!({ "aud": "APP" }), &verdict);
+            service.try_send(format!("PUB {} {}\r\n{answer}\r\n", request.reply, answer.len()));
+        }
+    });
+}

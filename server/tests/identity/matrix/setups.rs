@@ -1,0 +1,217 @@
+//! The ways to configure users, and the logins that each admits.
+
+/// `logins.rs` defines the placeholders and the names of the logins.
+pub struct Setup {
+    /// The options of each block of `nats.conf`. `users` and `tls` stand at the top level.
+    pub blocks: &'static [(&'static str, &'static str)],
+    /// Groups of listeners, and exactly the logins that they admit. `*` is every login, and `certified` every
+    /// login with a certificate.
+    pub admits: &'static [(&'static str, &'static str)],
+    /// The equivalent settings of ringbolt, if they are tested too. `users` is then the access file.
+    pub own: Option<&'static str>,
+    /// A group of listeners that is not compared with nats-server, because of a documented difference.
+    pub differs_on: &'static str,
+}
+
+const fn setup(
+    blocks: &'static [(&'static str, &'static str)],
+    admits: &'static [(&'static str, &'static str)],
+) -> Setup {
+    Setup { blocks, admits, own: None, differs_on: "" }
+}
+
+impl Setup {
+    const fn or_own(self, settings: &'static str) -> Setup {
+        Setup { own: Some(settings), ..self }
+    }
+
+    const fn unlike_nats_server_on(self, group: &'static str) -> Setup {
+        Setup { differs_on: group, ..self }
+    }
+
+    pub fn block(&self, name: &str) -> &'static str {
+        self.blocks.iter().find(|block| block.0 == name).map_or("", |block| block.1)
+    }
+}
+
+const ALL: &str = "tcp local ws leaf ws-leaf";
+const CLIENTS: &str = "tcp local ws";
+const LEAVES: &str = "leaf ws-leaf";
+const PAM: (&str, &str) = ("users", "authorization { <pam> }");
+const LISTED: (&str, &str) = ("users", "accounts { A { users: [{ <pam> }] }, B { users: [{ <nkey> }] } }");
+const WITH_SITE: (&str, &str) =
+    ("users", "accounts { A { users: [{ <pam> }, { <nkey> }] }, B { users: [{ user: site }] } }");
+
+pub const SHARED_USERS: &[Setup] = &[
+    setup(&[], &[(ALL, "*")]).or_own(""),
+    setup(&[("users", "authorization { token: secret }")], &[(ALL, "token")]).or_own(""),
+    setup(&[("users", "authorization { token: <hash> }")], &[(ALL, "token")]),
+    setup(&[PAM], &[(ALL, "pam")]),
+    setup(&[("users", "authorization { user: pam, pass: <hash> }")], &[(ALL, "pam")]),
+    setup(
+        &[("users", "authorization { users: [{ user: pam, pass: <hash> }, { <lee> }, { <nkey> }] }")],
+        &[(ALL, "pam lee nkey")],
+    ),
+    setup(&[WITH_SITE], &[(ALL, "pam nkey site-name")]).or_own(""),
+    setup(&[("users", "accounts { \"$SYS\" { users: [{ <pam> }] } }")], &[(ALL, "absent empty pam")]),
+    setup(
+        &[(
+            "users",
+            "authorization { users: [
+                { <pam>, allowed_connection_types: [STANDARD] }
+                { <nkey>, allowed_connection_types: [WEBSOCKET] }
+                { <lee>, allowed_connection_types: [LEAFNODE] }
+                { user: site, allowed_connection_types: [LEAFNODE_WS] }
+            ] }",
+        )],
+        &[("tcp local", "pam"), ("ws", "nkey"), ("leaf", "lee"), ("ws-leaf", "site-name")],
+    )
+    .or_own(""),
+];
+
+pub const DELEGATED: &[Setup] = &[
+    setup(&[("users", "<operator>")], &[("tcp local ws ws-leaf", "jwt"), ("leaf", "jwt jwt-leaf")])
+        .or_own(""),
+    setup(&[("users", "<callout>")], &[(ALL, "pam")]).or_own(""),
+    setup(
+        &[("users", "<callout>"), ("leafnodes", "authorization { <lee> }")],
+        &[(CLIENTS, "pam"), (LEAVES, "lee")],
+    ),
+];
+
+pub const NO_AUTH_USERS: &[Setup] = &[
+    setup(
+        &[("users", "accounts { A { users: [{ <pam> }] }, B { users: [{ <lee> }] } }\nno_auth_user: lee")],
+        &[(ALL, "absent empty pam lee")],
+    )
+    .or_own(""),
+    setup(
+        &[(
+            "users",
+            "authorization { users: [{ <pam> }, { <lee>, clients: [STANDARD] }] }\nno_auth_user: lee",
+        )],
+        &[("tcp local", "absent empty pam lee"), ("ws leaf ws-leaf", "pam")],
+    ),
+    setup(
+        &[(
+            "users",
+            "authorization { users: [{ <pam> }, { <lee>, clients: [LEAFNODE] }] }\nno_auth_user: lee",
+        )],
+        &[("leaf", "absent empty pam lee"), ("tcp local ws ws-leaf", "pam")],
+    )
+    .or_own(""),
+    setup(
+        &[
+            ("users", "authorization { users: [{ <pam> }, { <lee>, clients: [LEAFNODE_WS] }] }"),
+            ("websocket", "no_auth_user: lee"),
+        ],
+        &[("ws-leaf", "absent empty pam lee"), ("tcp local ws leaf", "pam")],
+    ),
+    setup(
+        &[
+            ("users", "accounts { A { users: [{ <pam> }] }, B { users: [{ <lee> }] } }\nno_auth_user: pam"),
+            ("websocket", "no_auth_user: lee"),
+        ],
+        &[("tcp local ws leaf", "absent empty pam lee"), ("ws-leaf", "pam lee")],
+    ),
+];
+
+pub const USERS_OF_ONE_LISTENER: &[Setup] = &[
+    setup(&[("websocket", "authorization { <lee> }")], &[("tcp local leaf", "*"), ("ws", "lee")]),
+    setup(
+        &[PAM, ("websocket", "authorization { token: secret }")],
+        &[("tcp local leaf ws-leaf", "pam"), ("ws", "token")],
+    ),
+    setup(&[("leafnodes", "authorization { <lee> }")], &[(CLIENTS, "*"), (LEAVES, "lee")])
+        .or_own("leaf_user = 'lee'\nleaf_password = 'other'"),
+    setup(&[PAM, ("leafnodes", "authorization { <nkey> }")], &[(CLIENTS, "pam"), (LEAVES, "nkey")]),
+    setup(
+        &[LISTED, ("leafnodes", "authorization { users: [{ <lee>, account: B }] }")],
+        &[(CLIENTS, "pam nkey"), (LEAVES, "lee")],
+    ),
+    setup(&[LISTED, ("leafnodes", "authorization { account: B }")], &[(ALL, "pam nkey")]),
+    setup(&[PAM, ("cluster", "authorization { <lee> }")], &[(ALL, "pam"), ("route", "lee")])
+        .or_own("cluster_user = 'lee'\ncluster_password = 'other'"),
+    setup(&[("cluster", "authorization { user: pam, pass: <hash> }")], &[(ALL, "*"), ("route", "pam")]),
+];
+
+pub const CERTIFICATES: &[Setup] = &[
+    setup(&[PAM, ("tls", "<tls>"), ("websocket", "<tls>"), ("leafnodes", "<tls>")], &[(ALL, "pam")]),
+    setup(
+        &[("tls", "<verify>"), ("websocket", "<verify>"), ("leafnodes", "<verify>"), ("cluster", "<verify>")],
+        &[("tcp ws leaf ws-leaf route", "certified"), ("local", "*")],
+    ),
+    setup(&[PAM, ("leafnodes", "<verify>")], &[(CLIENTS, "pam"), ("leaf", "stranger+pam")]),
+    setup(&[WITH_SITE, ("tls", "<map>")], &[("tcp", "site stranger+nkey"), ("ws leaf ws-leaf", "pam nkey")]),
+    setup(
+        &[WITH_SITE, ("websocket", "<map>")],
+        &[
+            ("ws", "site stranger+nkey"),
+            ("tcp local leaf", "pam nkey"),
+            ("ws-leaf", "stranger+pam stranger+nkey"),
+        ],
+    ),
+    setup(&[WITH_SITE, ("leafnodes", "<map>")], &[("leaf", "site stranger+nkey"), (CLIENTS, "pam nkey")])
+        .or_own("[leaf_tls]\ncert_file = <own>\nkey_file = <own>\nca_file = <ca>\nverify = 'map'"),
+    setup(
+        &[WITH_SITE, ("tls", "<map>"), ("websocket", "<map>"), ("leafnodes", "<map>")],
+        &[("tcp ws leaf ws-leaf", "site stranger+nkey")],
+    )
+    .or_own(
+        "tls_cert_file = <own>\ntls_key_file = <own>\ntls_ca_file = <ca>\ntls_verify = 'map'\n\
+         tls_cluster = 'off'",
+    ),
+    setup(
+        &[WITH_SITE, ("websocket", "<verify>"), ("leafnodes", "<map>")],
+        &[(LEAVES, "site stranger+nkey"), ("tcp local", "pam nkey"), ("ws", "stranger+pam stranger+nkey")],
+    ),
+    setup(
+        &[
+            ("users", "authorization { users: [{ user: site }, { user: guest }] }\nno_auth_user: guest"),
+            ("leafnodes", "<map>"),
+        ],
+        &[("leaf", "site site+nkey-unsigned"), (CLIENTS, "absent empty")],
+    ),
+    setup(
+        &[
+            ("users", "authorization { users: [{ user: site, clients: [STANDARD] }] }"),
+            ("leafnodes", "<map>"),
+        ],
+        &[("tcp local", "site-name")],
+    ),
+    setup(
+        &[LISTED, ("leafnodes", "<map>\nauthorization { users: [{ user: site, account: B }] }")],
+        &[("leaf", "site site+nkey-unsigned"), (CLIENTS, "pam nkey")],
+    ),
+    setup(
+        &[PAM, ("cluster", "<map>\nauthorization { user: site }")],
+        &[(ALL, "pam"), ("route", "site site+nkey-unsigned")],
+    ),
+    // nats-server does not map certificates to a single user, and admits any certificate that sends its name.
+    setup(
+        &[PAM, ("leafnodes", "<map>\nauthorization { user: site }")],
+        &[("leaf", "site site+nkey-unsigned"), (CLIENTS, "pam")],
+    )
+    .unlike_nats_server_on("leaf"),
+    setup(
+        &[("users", "authorization { user: site }"), ("tls", "<map>")],
+        &[("tcp", "site site+nkey-unsigned")],
+    )
+    .unlike_nats_server_on("tcp"),
+    setup(
+        &[
+            ("users", "authorization { users: [{ user: stranger, pass: secret }] }"),
+            ("tls", "<map>"),
+            ("leafnodes", "<map>"),
+        ],
+        &[("tcp leaf", "stranger+pam")],
+    ),
+    setup(
+        &[
+            WITH_SITE,
+            ("leafnodes", "<map>\nauthorization { users: [{ user: stranger, pass: secret }] }"),
+            ("cluster", "<map>\nauthorization { user: stranger, pass: secret }"),
+        ],
+        &[("leaf route", "stranger+pam"), (CLIENTS, "pam nkey site-name")],
+    ),
+];
