@@ -127,8 +127,8 @@ fn released_http_routes_respond() {
     for path in pages.split(' ') {
         assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
     }
-    let tables =
-        "connections closed shards subjects drops stalls hints nodes agents streams consumers dead-letters";
+    let tables = "connections closed shards subjects drops stalls hints nodes agents streams consumers \
+         dead-letters";
     for table in tables.split(' ') {
         assert_eq!(admin(&server, &format!("GET /overview/{table}")).status, 200, "{table}");
     }
@@ -145,10 +145,9 @@ fn released_http_routes_respond() {
 fn released_cluster_and_backup_routes_respond() {
     let server = start(LINKS);
     let request = |line: &str| admin(&server, line);
-    await_some("the cluster", || (request("GET /cluster").json()["current"] == true).then_some(()));
-    for path in ["/cluster", "/cluster/streams"] {
-        assert_eq!(request(&format!("GET {path}")).status, 200, "{path}");
-    }
+    await_some("the cluster", || request("GET /cluster").json()["nodes"].get(0).map(drop));
+    // A single node forms no cluster, so the list is an error of the JetStream API.
+    assert_eq!(request("GET /cluster/streams").json()["error"]["err_code"], 10008);
     for operation in ["step-down", "remove", "balance", "recover"] {
         let response = request(&format!("POST /cluster/{operation}?colour=red"));
         assert_eq!(
@@ -157,7 +156,8 @@ fn released_cluster_and_backup_routes_respond() {
             "{operation}"
         );
     }
+    // These refuse a token. `streams::released_data` restores a backup.
     for path in ["/streams/backup", "/streams/restore"] {
-        assert_eq!(request(&format!("GET {path}")).status, 405, "{path}");
+        assert_eq!(request(&format!("GET {path}")).status, 403, "{path}");
     }
 }

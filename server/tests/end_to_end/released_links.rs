@@ -3,7 +3,7 @@
 use crate::harness::cluster::{Node, cluster_block};
 use crate::harness::nats::Nats;
 use crate::harness::server::{PATIENCE, await_some};
-use crate::replication::support::{RINGBOLT, status};
+use crate::replication::support::RINGBOLT;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -111,12 +111,7 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
     let (_route, listener, info) = Peer::route(&node);
     let heartbeat: Vec<u8> = serde_json::from_value(recorded("channel_heartbeat")).expect("bytes");
     let mut inbound = Peer::log_in(&node, "channel_connect");
-    await_some("the released node in /cluster", || {
-        inbound.send([&[0; 4], &heartbeat[..]].concat());
-        status(&node)["nodes"].as_array()?.iter().any(|peer| peer["name"] == "n1").then_some(())
-    });
     inbound.await_line("+OK");
-    assert_eq!(node.metric("ringbolt_cluster_invalid_frames_total"), 0.0);
 
     listener.set_nonblocking(true).expect("a socket");
     let mut outbound = await_some("the control channel of shard 0", || {
@@ -128,7 +123,9 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
     });
     outbound.await_line("PING");
     outbound.send("PONG\r\n");
-    await_some("a frame that begins with a heartbeat", || {
+    let sent_time = &heartbeat[40..45];
+    await_some("a heartbeat that echoes the time of the released one", || {
+        inbound.send([&[0; 4], &heartbeat[..]].concat());
         let mut length = [0; 4];
         outbound.0.read_exact(&mut length).expect("a length");
         let mut frame = vec![0; u32::from_le_bytes(length) as usize];
@@ -136,6 +133,8 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
         outbound.send("+OK\r\n");
         // The version, the group and the variant. The cluster's id and the item's length may differ.
         let head = |frame: &[u8]| Some((*frame.first()?, frame.get(9..17)?.to_vec(), *frame.get(21)?));
-        (head(&frame) == head(&heartbeat[4..])).then_some(())
+        let has_echo = frame.windows(sent_time.len()).any(|bytes| bytes == sent_time);
+        (head(&frame) == head(&heartbeat[4..]) && has_echo).then_some(())
     });
+    assert_eq!(node.metric("ringbolt_cluster_invalid_frames_total"), 0.0);
 }

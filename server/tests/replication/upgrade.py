@@ -62,12 +62,15 @@ class Node:
             " --cluster-election-timeout 1s --admin-token-file token"
         )
         await eventually(self.bind_ports)
-        with Path(f"{self.name}.log").open("a") as log:
-            self.process = subprocess.Popen([self.program, *flags.split()], env={}, stdout=log, stderr=log)
+        self.spawn(flags)
         self.client = await eventually(self.connect)
         await self.client.subscribe(f"echo.{self.name}", cb=self.answer)
         await self.client.subscribe(f"$REG.agent.{self.name}.>", cb=self.answer)
         await self.ask("$REG.register", name=self.name, inbox=self.name, caps=[self.name])
+
+    def spawn(self, flags: str) -> None:
+        with Path(f"{self.name}.log").open("a") as log:
+            self.process = subprocess.Popen([self.program, *flags.split()], env={}, stdout=log, stderr=log)
 
     async def bind_ports(self) -> None:
         """The kernel releases the listeners of a ring shortly after its process has gone."""
@@ -86,7 +89,9 @@ class Node:
 
     async def stop(self, how: signal.Signals) -> None:
         assert self.process and self.process.poll() is None, f"{self.name} has exited"
-        counts = [line for line in self.http("GET", "/metrics").splitlines() if "invalid_frames_total{" in line]
+        counts = [
+            line for line in self.http("GET", "/metrics").splitlines() if "invalid_frames_total{" in line
+        ]
         assert counts and all(line.endswith(" 0") for line in counts), (self.name, counts)
         await self.client.close()
         self.process.send_signal(how)
@@ -143,7 +148,9 @@ class Workload:
         self.orders += 1
         payload, streams = b"%d" % self.orders, node.client.jetstream(timeout=5)
         headers = {"Nats-Msg-Id": str(self.orders)}
-        assert (await eventually(lambda: streams.publish("orders", payload, headers=headers))).seq == self.orders
+        assert (
+            await eventually(lambda: streams.publish("orders", payload, headers=headers))
+        ).seq == self.orders
         headers["Nats-Expected-Last-Subject-Sequence"] = str(self.revision)
         stored = await eventually(lambda: streams.publish("$KV.state.count", payload, headers=headers))
         self.revision = stored.seq

@@ -166,7 +166,9 @@ fn snapshot_of_0_2_0_is_restored_with_its_messages_and_consumers() {
 
     let mut compared = 0;
     for record in serde_json::Deserializer::from_slice(&read("answers.jsonl")).into_iter::<Value>() {
-        let record = record.expect("JSON");
+        let mut record = record.expect("JSON");
+        // A restored consumer has the time of the restore.
+        record["answer"].as_object_mut().expect("an object").remove("created");
         let call = record["call"].as_str().expect("a call");
         let is_content = call == "STREAM.MSG.GET.ORDERS_A" || call.starts_with("CONSUMER.INFO.ORDERS_A.");
         if record["user"] == "shop" && is_content {

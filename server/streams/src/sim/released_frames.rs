@@ -1,7 +1,7 @@
-//! The values that version 0.2.0 sends to other nodes keep their encoding, so both versions can share a cluster.
+//! The values that version 0.2.0 sends to other nodes keep their encoding, so mixed clusters work.
 //!
-//! A line of the fixture has a kind, the release's bytes in hexadecimal, and the value as JSON. A renamed field or
-//! variant needs a `#[serde(alias)]`, which postcard ignores.
+//! A line of the fixture has a kind, the release's bytes in hexadecimal, and the value as JSON. A renamed
+//! field or variant needs a `#[serde(alias)]`, which postcard ignores.
 
 use crate::api::backup;
 use crate::cluster::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
