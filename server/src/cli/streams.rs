@@ -47,7 +47,9 @@ fn keys(matches: &ArgMatches) -> Result<Option<Keys>, String> {
     let read = |flag| matches.get_one::<String>(flag).map(|path| key_in_file(path.as_ref())).transpose();
     let current = read("key-file")?.or(std::env::var("RINGBOLT_STREAMS_KEY").ok().map(String::into_bytes));
     let mut given = current.into_iter().chain(read("previous-key-file")?);
-    Ok(given.next().map(|current| Keys { current, previous: given.next(), ..Keys::default() }))
+    let Some(current) = given.next() else { return Ok(None) };
+    crate::io::secrets::seal().map_err(|error| format!("cannot disable core dumps: {error}"))?;
+    Ok(Some(Keys { current, previous: given.next(), ..Keys::default() }))
 }
 
 fn examine(path: &Path, mode: Mode, keys: Option<Keys>) -> Result<String, String> {

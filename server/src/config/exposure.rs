@@ -62,6 +62,8 @@ impl Config {
             || self.access.required(Transport::WebSocket)
             || self.security.audit.is_some()
             || self.security.admin.exist()
+            || self.security.otlp.as_ref().is_some_and(|otlp| !otlp.headers.is_empty())
+            || self.streams.as_ref().is_some_and(|streams| streams.keys.is_some())
     }
 
     fn exposure(&self, listener: Listener) -> Option<Exposure> {

@@ -84,10 +84,12 @@ impl Links {
     }
 
     pub(super) fn has_secrets(&self) -> bool {
+        let has_login = |link: &LinkUrl| !link.url.user.is_empty() || !link.url.password.is_empty();
         let has_one = |dial: &DialOptions| {
             dial.requires_tls
                 || dial.key.is_some()
-                || dial.urls.iter().chain(&dial.proxy).any(|link| !link.url.user.is_empty())
+                || !dial.tls.certificates.is_empty()
+                || dial.urls.iter().chain(&dial.proxy).any(has_login)
         };
         self.routes_need_login()
             || self.discovery.multicast.is_some()

@@ -22,6 +22,29 @@ fn a_server_with_secrets_dumps_no_core_unless_it_is_told_to() {
 }
 
 #[test]
+fn each_kind_of_secret_alone_disables_core_dumps() {
+    let files = Authority::new();
+    files.write("key", PLANTED);
+    files.write("headers", &format!("Authorization: Bearer {PLANTED}"));
+    let [key, headers, store] = ["key", "headers", "store"].map(|name| files.path(name));
+    let peer = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let peer = peer.local_addr().expect("an address");
+    let mut dumpable = vec![
+        format!("-js -sd {store} -streams_key_file {key}"),
+        format!("-js -sd {store} -streams_key {PLANTED}"),
+        format!("-otlp_endpoint http://{peer} -otlp_headers_file {headers}"),
+        format!("-leaf_remote_urls nats://:{PLANTED}@{peer}"),
+        format!("-leaf_remote_urls nats://{PLANTED}@{peer}"),
+    ];
+    dumpable.retain(|flags| {
+        let limits = of_process(&drop_in(flags), "limits");
+        let line = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).expect("a limit");
+        line.split_whitespace().nth(1) != Some("0")
+    });
+    assert!(dumpable.is_empty(), "{dumpable:#?}");
+}
+
+#[test]
 fn planted_secrets_are_found_nowhere() {
     let files = Authority::new();
     let [file, log, token, folder] = ["nats.conf", "log", "token", ""].map(|name| files.path(name));
