@@ -108,6 +108,30 @@ fn a_directory_with_streams_of_nats_server_is_refused() {
 }
 
 #[test]
+fn a_store_dir_that_names_the_jetstream_directory_of_nats_server_is_refused() {
+    let store = Store::new();
+    let theirs = format!("{}/jetstream", store.path());
+    fs::create_dir_all(format!("{theirs}/$G/streams/S/msgs")).expect("it is made");
+    let mut server = command(&["-a", "127.0.0.1", "-p", "-1", "-js", "-sd", &theirs]);
+    let mut server = super::Running(server.stderr(Stdio::piped()).spawn().expect("it runs"));
+    let log = BufReader::new(server.0.stderr.take().expect("a pipe"));
+    let lines = log.lines().map_while(Result::ok);
+    let log: String = lines.take_while(|line| !line.contains("Server is ready")).collect();
+    assert!(log.contains("`ringbolt migrate`"), "{log}");
+    assert_eq!(server.0.wait().expect("a child").code(), Some(1));
+    assert!(!store.0.path().join("jetstream/jetstream").exists());
+}
+
+#[test]
+fn extending_the_streams_of_a_hub_is_refused() {
+    let file = "jetstream { extension_hint: will_extend }";
+    let (is_valid, words) = verdict(file, &[]);
+    assert!(!is_valid && words.contains("extension_hint is not supported"), "{words}");
+    assert!(verdict(file, &["--ignore=extension_hint"]).0);
+    assert!(verdict("jetstream { extension_hint: no_extend }", &[]).0);
+}
+
+#[test]
 fn a_damaged_log_is_reported_and_left_as_it_is_until_it_is_repaired() {
     let store = Store::new();
     assert!(!store.passes("check"), "nothing is there");

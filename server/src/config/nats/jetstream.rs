@@ -16,7 +16,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "meta_compact_size",
     "meta_compact_sync",
     "max_concurrent_io",
-    "extension_hint",
 ];
 
 const KEY: [&str; 3] = ["key", "ek", "encryption_key"];
@@ -61,10 +60,18 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
             }
             "prev_key" | "prev_ek" | "prev_encryption_key" => context.text_to("streams_previous_key", entry),
             "cipher" => cipher(entry, entries, context),
+            "extension_hint" => extension_hint(entry, context),
             "tpm" => context.unsupported(entry),
             key if WITHOUT_EFFECT.contains(&key) => {}
             _ => context.unknown(entry),
         }
+    }
+}
+
+/// A leaf node never joins the streams of its hub, which is what `no_extend` asks for.
+fn extension_hint(entry: &Entry, context: &mut Context<'_>) {
+    if context.text(&entry.node).is_some_and(|hint| hint.eq_ignore_ascii_case("will_extend")) {
+        context.unsupported(entry);
     }
 }
 

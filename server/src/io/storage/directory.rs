@@ -31,6 +31,13 @@ impl Directory {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn create(path: &Path) -> io::Result<Directory> {
         let path = &locate(path);
+        // `store_dir` may name the `jetstream` directory of nats-server itself. A store that is already in
+        // use below it stays in use.
+        if let Some(above) = path.parent().filter(|_| path.ends_with("jetstream"))
+            && store_files(path).next().is_none()
+        {
+            refuse_streams_of_nats_server(above)?;
+        }
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let mut directory = Directory::lock(path)?;
         directory.check_access(Access::WRITE_OK)?;
@@ -59,12 +66,8 @@ impl Directory {
     pub fn lock(path: &Path) -> io::Result<Directory> {
         check_access(path, Access::READ_OK | Access::EXEC_OK)?;
         let file = File::open(path)?;
-        if let Some(theirs) = [path, &path.join("jetstream")].into_iter().find_map(streams_of_nats_server) {
-            return Err(io::Error::other(format!(
-                "{} holds streams of nats-server, whose format ringbolt cannot read: use another directory",
-                theirs.display()
-            )));
-        }
+        refuse_streams_of_nats_server(path)?;
+        refuse_streams_of_nats_server(&path.join("jetstream"))?;
         lock_or_wait(&file, path)?;
         let (lock_file, is_btrfs) = (lock_file(path, false)?, btrfs::is_btrfs(&file));
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;
@@ -196,6 +199,15 @@ pub(super) fn await_lock(file: &File, timeout: Duration) -> io::Result<()> {
             locked => return Ok(locked?),
         }
     }
+}
+
+fn refuse_streams_of_nats_server(path: &Path) -> io::Result<()> {
+    let Some(theirs) = streams_of_nats_server(path) else { return Ok(()) };
+    Err(io::Error::other(format!(
+        "{} holds streams of nats-server, whose format ringbolt cannot read: use another directory, and copy \
+         the streams with `ringbolt migrate`",
+        theirs.display()
+    )))
 }
 
 /// nats-server stores streams as `ACCOUNT/streams/STREAM/msgs`.
