@@ -29,4 +29,5 @@ mod slow_consumers;
 mod stopping;
 mod store;
 mod systemd;
+mod thread_priorities;
 mod typed_streams;

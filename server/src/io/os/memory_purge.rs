@@ -6,13 +6,13 @@ use std::{io, thread};
 
 /// After one second the allocator would purge by itself, on whichever thread frees memory next.
 const PURGE_EVERY: Duration = Duration::from_millis(500);
-/// A shard on the same CPU has priority.
-const NICE: i32 = 19;
 
 /// Starts the thread, which ends with the process.
+///
+/// It keeps the normal priority. A killed process closes its sockets only after every thread has run, which
+/// takes seconds for a thread of low priority on busy CPUs.
 pub fn start() -> io::Result<()> {
     let purge = || {
-        let _refused = rustix::process::setpriority_process(None, NICE);
         loop {
             thread::sleep(PURGE_EVERY);
             ringbolt_ring::purge_free_pages();
