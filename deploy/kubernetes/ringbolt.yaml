@@ -107,8 +107,9 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # Without the final dot, a wildcard record in a search domain would receive the route password.
             - name: RINGBOLT_CLUSTER_DNS
-              value: ringbolt-nodes.$(NAMESPACE).svc.cluster.local:6222
+              value: ringbolt-nodes.$(NAMESPACE).svc.cluster.local.:6222
             - name: RINGBOLT_CLUSTER_PASSWORD
               valueFrom:
                 secretKeyRef: {name: ringbolt, key: route-password}

@@ -102,7 +102,8 @@ async def kubernetes() -> None:
     addresses = [f"{NETWORK}.{20 + ordinal}" for ordinal in range(spec["replicas"])]
 
     def update_dns() -> None:
-        name = f"{spec['serviceName']}.shop.svc.cluster.local"
+        # Only the absolute name resolves. A resolver would try its search domains for any other.
+        name = f"{spec['serviceName']}.shop.svc.cluster.local."
         Path("hosts").write_text("".join(f"{address} {name}\n" for address in addresses))
 
     async def check(address: str, number: int) -> None:
