@@ -123,7 +123,8 @@ fn assert_metrics_exist(version: &str, server: &Server) {
 fn released_http_routes_respond() {
     let server = start("");
     let pages = "/ /healthz /readyz /metrics /varz /connz /subsz /subscriptionsz /accountz /accstatz \
-                 /routez /gatewayz /leafz /jsz /dead-letters /live /shards /subjects /stalls /hints /overview";
+                 /routez /gatewayz /leafz /jsz /dead-letters /live /shards /subjects /stalls /hints \
+                 /overview";
     for path in pages.split(' ') {
         assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
     }
