@@ -8,7 +8,7 @@ use crate::io::files::{named, sync_folder_of};
 use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ringbolt_shard::DEAD_LETTERS_STREAM;
-use ringbolt_streams::backup::{self, Observer, Reader, Section, Selection};
+use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Section, Selection};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Write, stderr};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -31,7 +31,16 @@ pub fn commands() -> [Command; 2] {
         command("backup", "Save the streams of a running server to a file")
             .arg(arg!(--force "Replace FILE if it exists")),
         command("restore", "Create the streams of a backup on a running server")
-            .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing")),
+            .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing"))
+            .arg(
+                arg!(--replicas <N> "Replicas of each stream [default: as saved; 1 on a standalone server]")
+                    .value_parser(value_parser!(u8).range(1..=5)),
+            )
+            .arg(
+                arg!(--"placement-tag" <TAG> "Replace each stream's placement with this tag; may be repeated")
+                    .action(ArgAction::Append),
+            )
+            .arg(arg!(--"no-placement" "Remove each stream's placement").conflicts_with("placement-tag")),
     ]
 }
 
@@ -40,7 +49,13 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
     let names = |flag| matches.get_many::<String>(flag).into_iter().flatten().cloned().collect();
     let selection = Selection { accounts: names("account"), streams: names("stream") };
     if action == "restore" {
-        let sections = restore(path, &selection, matches.get_flag("skip-existing"), config)?;
+        let replaces_placement = matches.contains_id("placement-tag") || matches.get_flag("no-placement");
+        let options = RestoreOptions {
+            skips_existing: matches.get_flag("skip-existing"),
+            replicas: matches.get_one("replicas").copied(),
+            tags: replaces_placement.then(|| names("placement-tag")),
+        };
+        let sections = restore(path, &selection, &options, config)?;
         report(&sections);
         return Ok(format!("restored {}; streams: {}\n", path.display(), sections.len()));
     }
@@ -57,6 +72,13 @@ fn report(sections: &[Section]) {
         let (label, lost) = (section.label(), section.lost.saturating_add(section.unreadable));
         let messages = section.messages.saturating_sub(section.unreadable);
         say(&format!("{label}: messages: {messages}, consumers: {}\n", section.consumers));
+        if section.replicas() != section.saved_replicas {
+            say(&format!(
+                "{label}: replicas: {} instead of {}\n",
+                section.replicas(),
+                section.saved_replicas
+            ));
+        }
         if lost > 0 {
             complain(format_args!("{label}: unreadable or lost messages that are not in the backup: {lost}"));
         }
@@ -93,7 +115,12 @@ fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> 
     Ok(sections)
 }
 
-fn restore(path: &Path, selection: &Selection, skips: bool, config: &Config) -> Result<Vec<Section>, String> {
+fn restore(
+    path: &Path,
+    selection: &Selection,
+    options: &RestoreOptions,
+    config: &Config,
+) -> Result<Vec<Section>, String> {
     let file = File::open(path).map_err(named(path))?;
     let metadata = file.metadata().map_err(named(path))?;
     if !metadata.is_file() {
@@ -108,7 +135,7 @@ fn restore(path: &Path, selection: &Selection, skips: bool, config: &Config) -> 
     let all = backup::verify(&mut reader, move |bytes| progress.progress("the file", bytes, metadata.len()));
     let (all, mut server) = (all.map_err(named(path))?, Connection::open(config, RESTORE_PATH)?);
     let mut progress = Progress::new("restoring", "messages");
-    backup::restore(&mut server, (&mut reader, &all), selection, skips, &mut progress)
+    backup::restore(&mut server, (&mut reader, &all), selection, options, &mut progress)
 }
 
 /// A bar on a terminal, and otherwise lines.

@@ -1,9 +1,12 @@
 //! `streams backup` and `streams restore` with the buckets, mirrors and groups of a released store.
 
+use super::bus::{consume, create};
 use super::released_data::{assert_recorded_answers, assert_work_resumes, command_in, start, unpack};
-use super::wire::Nats;
+use super::wire::{Nats, Store, ours};
 use crate::harness::http;
 use crate::harness::server::Server;
+use crate::replication::support::{Cluster, await_replicas};
+use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -56,4 +59,87 @@ fn a_backup_in_format_1_is_restored_whole_and_survives_a_kill() {
     let server = start(directory, &flags);
     assert_recorded_answers(&server, directory);
     assert_work_resumes(&mut Nats::connect(&server, "shop"), "A");
+}
+
+/// A placed stream with a replicated consumer and a mirror, a bucket, and a durable group with one job.
+fn fill_cluster(client: &mut Nats) {
+    create(client, "S", json!({ "num_replicas": 3, "placement": { "cluster": "test" } }));
+    consume(client, "S", "C", json!({ "durable_name": "C", "ack_policy": "explicit", "num_replicas": 3 }));
+    let mirror = json!({ "name": "M", "num_replicas": 2, "mirror": { "name": "S" } });
+    let bucket = json!({
+        "name": "KV_B", "subjects": ["$KV.B.>"], "num_replicas": 3, "max_msgs_per_subject": 1,
+        "allow_direct": true, "allow_rollup_hdrs": true, "deny_delete": true, "discard": "new",
+    });
+    for (name, config) in [("M", mirror), ("KV_B", bucket)] {
+        assert_eq!(client.api(&format!("STREAM.CREATE.{name}"), &config.to_string())["config"]["name"], name);
+    }
+    client.subscribe("jobs w;ack;durable;replicas=3");
+    client.say("UNSUB jobs\r\n");
+    client.drain();
+    for subject in ["S.a", "$KV.B.key", "jobs"] {
+        assert_eq!(client.request(subject, "kept").json()["seq"], 1, "{subject}");
+    }
+}
+
+fn assert_usable(server: &Server, replicas: usize) {
+    let mut client = Nats::connect(server, "");
+    let list = client.api("STREAM.LIST", "");
+    let streams = list["streams"].as_array().expect("streams");
+    assert_eq!(streams.len(), 5, "with those of the group and of its dead letters");
+    assert!(streams.iter().all(|info| info["config"]["num_replicas"] == replicas), "{list}");
+    assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "1").payload, b"kept");
+    assert_eq!(client.request("$JS.API.DIRECT.GET.KV_B.$KV.B.key", "").payload, b"kept");
+    client.subscribe(&format!("jobs w;ack;durable;replicas={replicas}"));
+    assert_eq!(client.message("jobs").payload, b"kept");
+}
+
+#[test]
+fn a_backup_of_a_cluster_is_restored_on_a_single_server_and_back() {
+    let (cluster, store) = (Cluster::start(3, ""), Store::in_memory());
+    let (single, directory) = (store.start(ours(2), ""), store.0.path());
+    let mut client = Nats::connect(cluster.node(0), "");
+    fill_cluster(&mut client);
+    assert_run(cluster.node(0), directory, "backup three", 0, "streams: 5");
+    assert_run(&single, directory, "restore three", 0, "/S: replicas: 1 instead of 3");
+    assert_run(&single, directory, "backup one", 0, "streams: 5");
+    assert_usable(&single, 1);
+
+    for name in client.api("STREAM.NAMES", "")["streams"].as_array().expect("names") {
+        assert_eq!(
+            client.api(&format!("STREAM.DELETE.{}", name.as_str().expect("a name")), "")["success"],
+            true
+        );
+    }
+    assert_run(cluster.node(1), directory, "restore one --replicas 3 --no-placement", 0, "streams: 5");
+    await_replicas(&mut client, "S", 3);
+    assert!(client.api("STREAM.INFO.S", "")["config"]["placement"].is_null());
+    assert_usable(cluster.node(2), 3);
+}
+
+#[test]
+fn a_restore_replaces_a_placement_that_the_cluster_cannot_meet() {
+    let (cluster, store) = (Cluster::start(3, ""), Store::in_memory());
+    let (single, directory) = (store.start(ours(2), ""), store.0.path());
+    let config = json!({ "persist_mode": "async", "placement": { "cluster": "old", "tags": ["old"] } });
+    create(&mut Nats::connect(&single, ""), "S", config);
+    assert_run(&single, directory, "backup all", 0, "streams: 1");
+    assert_run(cluster.node(0), directory, "restore all", 1, "--no-placement; no stream was restored");
+    assert_run(cluster.node(0), directory, "restore all --replicas 2 --placement-tag !t0", 0, "streams: 1");
+    let mut nodes = await_replicas(&mut Nats::connect(cluster.node(0), ""), "S", 2);
+    nodes.sort_unstable();
+    assert_eq!(nodes, [1, 2]);
+}
+
+#[test]
+fn a_stream_that_was_scaled_below_its_consumer_is_restored() {
+    let cluster = Cluster::start(3, "");
+    let (mut client, directory) = (Nats::connect(cluster.node(0), ""), cluster.folder.path());
+    create(&mut client, "S", json!({ "num_replicas": 3 }));
+    consume(&mut client, "S", "C", json!({ "durable_name": "C", "num_replicas": 3 }));
+    assert_eq!(client.api("STREAM.UPDATE.S", r#"{"name":"S"}"#)["config"]["num_replicas"], 1);
+    await_replicas(&mut client, "S", 1);
+    assert_run(cluster.node(0), directory, "backup all", 0, "consumers: 1");
+    assert_eq!(client.api("STREAM.DELETE.S", "")["success"], true);
+    assert_run(cluster.node(0), directory, "restore all", 0, "consumers: 1");
+    assert_eq!(client.api("CONSUMER.INFO.S.C", "")["config"]["num_replicas"], 1);
 }

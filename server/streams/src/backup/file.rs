@@ -107,6 +107,8 @@ pub struct Section {
     /// Messages that the backup could not read, and those that the stream already reported as lost.
     pub unreadable: u64,
     pub lost: u64,
+    /// The number of replicas in the backup. A restore may change that of `config`.
+    pub saved_replicas: i64,
     /// Message records, including those that later records remove.
     pub(super) copied: u64,
     pub(super) config: StreamConfig,
@@ -118,6 +120,10 @@ pub struct Section {
 impl Section {
     pub fn label(&self) -> String {
         label(&self.account, &self.name)
+    }
+
+    pub fn replicas(&self) -> i64 {
+        self.config.num_replicas
     }
 
     /// Checks and counts the next records.
@@ -136,6 +142,7 @@ impl Section {
                 (Stage::Messages, Record::State { config, counters, messages, .. }) => {
                     self.config = serde_json::from_str(config)
                         .map_err(|_| "invalid backup: a stream's configuration is malformed")?;
+                    self.saved_replicas = self.config.num_replicas;
                     (self.last.sequence, self.last.time) = (counters.last, counters.last_time);
                     self.lost =
                         counters.lost.iter().fold(0, |sum, own| sum.saturating_add(own.end - own.start));

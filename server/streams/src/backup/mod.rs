@@ -9,6 +9,6 @@ mod session;
 pub use crate::api::backup::Listed;
 pub use crate::machine::snapshot::BATCH_BYTES_MAX;
 pub use file::{Reader, Section, Writer, verify};
-pub use restore::restore;
+pub use restore::{RestoreOptions, restore};
 pub use save::{is_healthy, list, save};
 pub use session::{Observer, Selection, Server, label};

@@ -4,8 +4,8 @@
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, call, explain};
 use crate::api::backup::{Answer, FINISH, Request};
-use crate::config::stream::{RESTORING_KEY, Retention};
-use crate::error::NO_STREAM;
+use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention};
+use crate::error::{NO_STREAM, REPLICATED};
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
 use crate::store::frame;
@@ -16,18 +16,47 @@ const INFO: &str = "$JS.API.STREAM.INFO.";
 const CREATE: &str = "$JS.API.STREAM.CREATE.";
 const DELETE: &str = "$JS.API.STREAM.DELETE.";
 
+/// How the description of error 10005 begins.
+const NO_PEERS: &str = "no suitable peers";
+
+#[derive(Debug, Default)]
+pub struct RestoreOptions {
+    pub skips_existing: bool,
+    /// By default a cluster keeps each stream's saved number, and a standalone server uses one.
+    pub replicas: Option<u8>,
+    /// Replaces each stream's whole placement.
+    pub tags: Option<Vec<String>>,
+}
+
+impl RestoreOptions {
+    fn apply(&self, section: &mut Section) {
+        let config = &mut section.config;
+        if let Some(replicas) = self.replicas {
+            config.num_replicas = replicas.into();
+        }
+        if config.num_replicas > 1 {
+            config.persist_mode = PersistMode::Default;
+        }
+        if let Some(tags) = &self.tags {
+            config.placement = Placement::default();
+            config.placement.tags.clone_from(tags);
+        }
+    }
+}
+
 /// `all` is the result of [`super::verify`]. Returns the streams that were restored.
 pub fn restore(
     server: &mut dyn Server,
     (reader, all): (&mut Reader<'_>, &[Section]),
     selection: &Selection,
-    skips_existing: bool,
+    options: &RestoreOptions,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
     let chosen = selection.pick(all, |section| [&section.account, &section.name])?;
-    let sections = missing(server, chosen, skips_existing, observer)?;
+    let mut sections = missing(server, chosen, options.skips_existing, observer)?;
     check_copiers(server, all, &sections)?;
-    let filled = sections.iter().try_for_each(|section| create(server, section)).and_then(|()| {
+    let created = sections.iter_mut().try_for_each(|section| place(server, section, options));
+    let filled = created.and_then(|()| {
         sections.iter().try_for_each(|section| {
             fill(server, reader, (section, &sections), observer)
                 .map_err(|why| format!("{}: {why}", section.label()))
@@ -108,6 +137,21 @@ fn discard(server: &mut dyn Server, section: &Section) -> Result<(), String> {
         api(server, DELETE, section, &json!({}))?;
     }
     Ok(())
+}
+
+/// Creates a stream with the replicas and the placement that suit the options and the server.
+fn place(server: &mut dyn Server, section: &mut Section, options: &RestoreOptions) -> Result<(), String> {
+    options.apply(section);
+    match create(server, section) {
+        Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICATED.description) => {
+            section.config.num_replicas = 1;
+            create(server, section)
+        }
+        Err(why) if why.contains(NO_PEERS) => {
+            Err(format!("{why}: use --replicas, --placement-tag or --no-placement"))
+        }
+        result => result,
+    }
 }
 
 fn create(server: &mut dyn Server, section: &Section) -> Result<(), String> {

@@ -149,6 +149,8 @@ impl Stream {
         let mut lenient = StreamConfig::default();
         lenient.num_replicas = self.machine.config.num_replicas;
         let mut config: ConsumerConfig = json::parse(text.as_bytes(), false)?;
+        // The stream may have been scaled down, or be restored with fewer replicas than it was saved with.
+        config.num_replicas = config.num_replicas.min(lenient.num_replicas);
         config.normalise(&lenient, (&turn.common.settings, limits), false)?;
         *count += 1;
         *wildcard_bytes += Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();

@@ -2,7 +2,7 @@
 
 use crate::client::stream_config;
 use crate::world::{MILLISECOND, SECOND, World};
-use ringbolt_streams::backup::{self, Observer, Reader, Section, Selection, Server, Writer};
+use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Section, Selection, Server, Writer};
 use ringbolt_streams::sim::{self, HardState, Record};
 use ringbolt_streams::{AccountLimits, FileKind, StreamId};
 use ringbolt_testkit::seeds;
@@ -74,7 +74,7 @@ fn restore_while(world: &mut World, file: &[u8], meanwhile: Meanwhile<'_>) -> Re
         &mut Client(world, meanwhile),
         (&mut reader, &all),
         &Selection::default(),
-        false,
+        &RestoreOptions::default(),
         &mut Quiet,
     )
 }
