@@ -19,6 +19,7 @@ mod config;
 mod consumer;
 mod content;
 mod counter;
+mod cron;
 mod engine;
 mod error;
 mod filter;

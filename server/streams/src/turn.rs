@@ -45,6 +45,8 @@ pub struct Common {
     pub network: Network,
     pub wall_clock: WallClock,
     pub batch_limits: BatchLimits,
+    /// The time zone `Local` of schedules. `None` is UTC.
+    pub local_zone: Option<jiff::tz::TimeZone>,
     /// Each open batch holds a clone.
     pub atomic_batches: Arc<()>,
     pub fast_batches: Arc<()>,

@@ -13,5 +13,6 @@ mod memory;
 mod publishing;
 pub mod released_data;
 pub mod snapshots;
+mod unserved;
 mod volumes;
 mod wire;

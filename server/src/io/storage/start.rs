@@ -136,6 +136,7 @@ impl ShardStore {
             None => Streams::new(self.settings, shards, secret(), self.own, self.all),
         };
         streams.set_batch_limits(self.batch_limits);
+        streams.set_local_zone(jiff::tz::TimeZone::system());
         shard.start_streams(streams);
         Disk::new(ring, self.directory, self.write_mode)
     }

@@ -6,3 +6,4 @@ pub mod native;
 pub mod requests;
 pub mod restore;
 pub mod subjects;
+pub mod unserved;

@@ -1,6 +1,6 @@
 //! What a subject under `$JS` asks for.
 
-use super::{backup, restore};
+use super::{backup, restore, unserved};
 use crate::consumer::ack::Delivery;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,7 @@ pub enum Verb {
     RemovePeer,
     /// An operator's request under `$CLUSTER`, which no client can send.
     Operate,
+    /// Any other subject under `$JS.API`. It names no stream, and `rest` is the whole call.
     Unsupported,
     Pause,
     Unpin,
@@ -61,6 +62,8 @@ const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
     ("CONSUMER.DELETE.", Verb::Dismiss, [2, 2], "consumer_delete"),
     ("STREAM.LEADER.STEPDOWN.", Verb::StepDown, [1, 1], "stream_leader_stepdown"),
     ("STREAM.PEER.REMOVE.", Verb::RemovePeer, [1, 1], "stream_remove_peer"),
+    // A removal copies the replica first, as an evacuation does.
+    ("STREAM.PEER.EVACUATE.", Verb::RemovePeer, [1, 1], "stream_evacuate_peer"),
     ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, [2, 2], "consumer_leader_stepdown"),
     ("STREAM.SNAPSHOT.", Verb::Snapshot, [1, 1], "stream_snapshot"),
     ("STREAM.RESTORE.", Verb::Create, [1, 1], restore::BEGIN_KIND),
@@ -140,9 +143,12 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         }
     }
     let words = subject.strip_prefix("$JS.API.")?;
-    ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
+    let served = ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
         let names = words.strip_prefix(prefix)?;
         target(Asks::Call(verb, kind), names)
             .filter(|_| (least..=most).contains(&names.split_terminator('.').count()))
+    });
+    served.or_else(|| {
+        Some(Target { asks: Asks::Call(Verb::Unsupported, unserved::kind(words)), stream: "", rest: words })
     })
 }

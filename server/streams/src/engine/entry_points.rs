@@ -2,7 +2,7 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::api::subjects::{self, Asks, Target};
+use crate::api::subjects::{self, Asks, Target, Verb};
 use crate::budget::Budget;
 use crate::cluster::wire::Request;
 use crate::content::Status;
@@ -76,6 +76,12 @@ impl Streams {
         self.common.batch_limits = limits;
     }
 
+    /// Sets the time zone `Local` of schedules, which is UTC by default.
+    #[doc(hidden)]
+    pub fn set_local_zone(&mut self, zone: jiff::tz::TimeZone) {
+        self.common.local_zone = Some(zone);
+    }
+
     pub fn domain(&self) -> &str {
         &self.common.settings.domain
     }
@@ -100,11 +106,12 @@ impl Streams {
             .is_some_and(|own| own.subjects.iter().any(|own| own == pattern))
     }
 
-    /// Whether a request is an API call, or its stream exists in this account.
+    /// Whether a request is an API call that the engine serves, or its stream exists in this account.
     pub fn has_target(&self, account: &str, subject: &str) -> bool {
-        subjects::read(subject).is_some_and(|target| {
-            matches!(target.asks, Asks::Call(..) | Asks::Backup)
-                || self.engine.directory.serving(account, target).is_some()
+        subjects::read(subject).is_some_and(|target| match target.asks {
+            Asks::Call(verb, _) => verb != Verb::Unsupported,
+            Asks::Backup => true,
+            _ => self.engine.directory.serving(account, target).is_some(),
         })
     }
 

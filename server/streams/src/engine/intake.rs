@@ -1,10 +1,11 @@
 //! Admits clients' messages and requests, and passes them to their streams.
 
 use super::state::Engine;
+use super::wildcards;
 use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
-use crate::api::restore;
 use crate::api::subjects::{Asks, Target, Verb};
+use crate::api::{restore, unserved};
 use crate::catalogue::is_allowed;
 use crate::cluster::wire::Request;
 use crate::content::{Content, Status};
@@ -31,7 +32,8 @@ impl Engine {
     /// Messages that follow one another are admitted and counted together.
     #[inline]
     pub fn use_credit(&mut self, id: StreamId, incoming: Incoming<'_>) -> Option<&mut Stream> {
-        let (_, credit) = self.credit.as_mut().filter(|(own, _)| *own == id)?;
+        let (_, credit) =
+            self.credit.as_mut().filter(|(own, _)| *own == id && !wildcards::may_matter(&incoming))?;
         *credit = credit.checked_sub(incoming.bytes() + MESSAGE_OVERHEAD_BYTES)?;
         self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
     }
@@ -59,7 +61,15 @@ impl Engine {
             self.credit = None;
             turn.slow_down(incoming.asker, incoming.bytes());
         }
-        self.rouse(id, |stream| stream.publish(incoming, room, turn));
+        self.rouse(id, |stream| {
+            if !wildcards::may_matter(&incoming) {
+                return stream.publish(incoming, room, turn);
+            }
+            match wildcards::review(stream, &incoming) {
+                Ok(Some(headers)) => stream.publish(Incoming { headers: &headers, ..incoming }, room, turn),
+                result => stream.publish(incoming, result.and(room), turn),
+            }
+        });
     }
 
     /// Reports a client to a host that does not pause clients by itself.
@@ -71,6 +81,10 @@ impl Engine {
 
     pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
+        if let Asks::Call(Verb::Unsupported, kind) = target.asks {
+            let error = unserved::error(target.rest, is_clustered);
+            return turn.answer(incoming.reply().within(incoming.account), kind, Err(error));
+        }
         if let Asks::Call(verb, kind) = target.asks {
             let [account, kind, stream, rest] =
                 [incoming.account, kind, target.stream, target.rest].map(str::to_owned);

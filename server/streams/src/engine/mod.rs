@@ -20,6 +20,7 @@ mod replication;
 mod state;
 mod transfers;
 mod usage;
+mod wildcards;
 
 pub use backpressure::RequestQueue;
 pub use cluster_state::METADATA_ID;

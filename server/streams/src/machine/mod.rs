@@ -17,4 +17,4 @@ pub mod snapshot;
 pub mod state;
 
 pub use derived::SCHEDULES;
-pub use publish::{Screened, flags_and_ttl};
+pub use publish::{Asked, Screened, flags_and_ttl};

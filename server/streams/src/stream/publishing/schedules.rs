@@ -1,7 +1,6 @@
 //! Finds the schedules among a stream's messages, and proposes their output when they are due.
 
 use super::state::{Scan, Timetable};
-use crate::budget::Budget;
 use crate::filter::Filter;
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::index::page::{Entry, HAS_HEADERS};
@@ -37,21 +36,22 @@ fn start_of(sequence: u64, timestamp: u64, ages: Ages) -> u64 {
 }
 
 impl Timetable {
-    fn catch_up(&mut self, messages: &mut Messages, ages: Ages, budget: &mut Budget) -> Poll<()> {
+    fn catch_up(&mut self, messages: &mut Messages, ages: Ages, turn: &mut Turn<'_>) -> Poll<()> {
         while let Scan::Subjects(cursor, found) = &mut self.scan {
             if found.is_none() {
+                let budget = &mut turn.budget;
                 *found = ready!(messages.next_last(&Filter::default(), 0..self.scanned, cursor, budget));
             }
             let (cursor, Some(sequence)) = (*cursor, *found) else { break };
             if let Some(entry) = ready!(messages.get(sequence)) {
-                ready!(self.examine(entry, messages, ages, budget));
+                ready!(self.examine(entry, messages, ages, turn));
             }
             self.scan = Scan::Subjects(cursor, None);
         }
         self.scan = Scan::Sequences;
         while let Some(entry) = ready!(messages.at_least(self.scanned)) {
-            ready!(budget.take(2));
-            ready!(self.examine(entry, messages, ages, budget));
+            ready!(turn.budget.take(2));
+            ready!(self.examine(entry, messages, ages, turn));
             self.scanned = entry.sequence + 1;
         }
         Poll::Ready(())
@@ -63,23 +63,25 @@ impl Timetable {
         entry: Entry,
         messages: &mut Messages,
         ages: Ages,
-        budget: &mut Budget,
+        turn: &mut Turn<'_>,
     ) -> Poll<()> {
         let message =
             if entry.flags & HAS_HEADERS == 0 { None } else { ready!(read(messages, entry.sequence)) };
-        let due = message.and_then(|message| Schedule::stored(message.parts().0)).and_then(|schedule| {
-            budget.charge(schedule.steps());
-            let Position { created: end, sequence, time } = self.fired_to;
-            let fired = if entry.sequence < end {
-                time.saturating_sub((entry.sequence > sequence).into())
-            } else {
-                0
-            };
-            // A shifted schedule may have fired at any time before the correction.
-            let corrected = if ages.is_shifted(entry.sequence) { ages.stepped_at() } else { 0 };
-            let start = start_of(entry.sequence, entry.time, ages);
-            schedule.next(start, fired.max(corrected).max(start))
-        });
+        let local = turn.common.local_zone.as_ref();
+        let due =
+            message.and_then(|message| Schedule::stored(message.parts().0, local)).and_then(|schedule| {
+                turn.budget.charge(schedule.steps());
+                let Position { created: end, sequence, time } = self.fired_to;
+                let fired = if entry.sequence < end {
+                    time.saturating_sub((entry.sequence > sequence).into())
+                } else {
+                    0
+                };
+                // A shifted schedule may have fired at any time before the correction.
+                let corrected = if ages.is_shifted(entry.sequence) { ages.stepped_at() } else { 0 };
+                let start = start_of(entry.sequence, entry.time, ages);
+                schedule.next(start, fired.max(corrected).max(start))
+            });
         self.set(entry.subject, due.map(|due| (due, entry.sequence)));
         Poll::Ready(())
     }
@@ -118,7 +120,7 @@ impl Stream {
                 table.fired_to.time = unix;
             }
         }
-        if table.catch_up(&mut self.machine.messages, ages, &mut turn.budget).is_pending()
+        if table.catch_up(&mut self.machine.messages, ages, turn).is_pending()
             || self.fire_due(turn).is_pending()
         {
             return Some(if turn.budget.is_spent() { 0 } else { now + SECOND / 4 });
@@ -135,7 +137,7 @@ impl Stream {
                 return Poll::Pending;
             }
             ready!(turn.budget.take(4));
-            let output = ready!(self.output_of(schedule, unix, &mut turn.budget));
+            let output = ready!(self.output_of(schedule, turn));
             let table = &mut self.publishing().timetable;
             table.set(subject, output.as_ref().and_then(|output| Some((output.next?, schedule))));
             let Some(Output { target, headers, payload, .. }) = &output else { continue };
@@ -152,14 +154,15 @@ impl Stream {
     }
 
     /// `None`: the schedule has ended.
-    fn output_of(&mut self, sequence: u64, unix: u64, budget: &mut Budget) -> Poll<Option<Output>> {
+    fn output_of(&mut self, sequence: u64, turn: &mut Turn<'_>) -> Poll<Option<Output>> {
+        let (unix, local, budget) = (turn.clock.unix, turn.common.local_zone.as_ref(), &mut turn.budget);
         let ages = self.machine.ages();
         let messages = &mut self.machine.messages;
         let Some(own) = ready!(read(messages, sequence)) else { return Poll::Ready(None) };
         let (subject, stored, header_bytes) = (own.subject.to_owned(), own.time, own.header_bytes);
         let whole = own.whole.to_vec();
         let mut parts = whole.split_at(header_bytes);
-        let Some(schedule) = Schedule::stored(parts.0) else { return Poll::Ready(None) };
+        let Some(schedule) = Schedule::stored(parts.0, local) else { return Poll::Ready(None) };
         if let Some(source) = schedule.source
             && let Some(last) = ready!(messages.last_of(source, budget))
             && let Some(sample) = ready!(read(messages, last))

@@ -1,0 +1,37 @@
+//! Messages whose subject has a wildcard, which nats-server reads as a filter in rollups and expectations.
+//!
+//! The log reads every subject literally, and replicas of all versions must agree on that. The leader
+//! therefore deals with these messages before they enter it.
+
+use crate::error::{Result, refuse};
+use crate::filter::is_literal;
+use crate::host::Incoming;
+use crate::machine::Asked;
+use crate::stream::state::Stream;
+use crate::turn::with_header;
+
+/// Only headers can make a wildcard matter.
+#[inline]
+pub fn may_matter(incoming: &Incoming<'_>) -> bool {
+    !incoming.headers.is_empty() && !is_literal(incoming.subject)
+}
+
+/// Returns other headers, if the message needs them to have the same result as in nats-server.
+#[cold]
+pub fn review(stream: &Stream, incoming: &Incoming<'_>) -> Result<Option<Vec<u8>>> {
+    let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
+    let subject = mapped.as_deref().unwrap_or(incoming.subject);
+    if is_literal(subject) {
+        return Ok(None);
+    }
+    let (asked, config) = (Asked::read(incoming.headers), &stream.machine.config);
+    refuse! {
+        asked.schedule.is_some() && config.allow_msg_schedules
+            => 10192, "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
+        asked.rolls_up(b"sub") && config.allow_rollup_hdrs
+            => 10111, "rollup not permitted on {subject:.255?}, which has wildcards: purge with a filter";
+    }
+    let expects_filter = asked.last_of_subject.is_some() && asked.subject.is_none();
+    Ok(expects_filter
+        .then(|| with_header(incoming.headers, "Nats-Expected-Last-Subject-Sequence-Subject", subject)))
+}
