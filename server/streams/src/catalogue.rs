@@ -31,6 +31,8 @@ pub struct Directory {
     accounts: BTreeMap<String, BTreeMap<String, Listing>>,
     /// The account, origin and name of each mirror that answers direct gets for its origin.
     stand_ins: BTreeSet<[String; 3]>,
+    /// The same for all mirrors.
+    mirrors: BTreeSet<[String; 3]>,
     /// Streams by volume.
     loads: BTreeMap<u16, u64>,
     /// The sum of `max_bytes`, in memory and in files.
@@ -52,6 +54,13 @@ impl Directory {
         let next = self.stand_ins.range([account, target.stream, ""].map(str::to_owned)..).next();
         next.filter(|key| key[..2] == [account, target.stream])
             .map_or(named, |key| self.get(account, &key[2]))
+    }
+
+    /// The other streams of the account that mirror a stream of this name.
+    pub fn mirrors_of(&self, account: &str, name: &str) -> Vec<String> {
+        let following = self.mirrors.range([account, name, ""].map(str::to_owned)..);
+        let mirrors = following.take_while(|key| key[..2] == [account, name]).map(|key| &key[2]);
+        mirrors.filter(|&mirror| mirror != name).cloned().collect()
     }
 
     /// Refuses a source that copies all of an earlier one, as nats-server does.
@@ -100,7 +109,8 @@ impl Directory {
         *self.loads.entry(listing.id.volume).or_default() += 1;
         self.reserved[listing.storage as usize] += u128::from(listing.reserved);
         self.bytes += listing.bytes();
-        self.stand_ins.extend(stand_in(&listing));
+        self.stand_ins.extend(copy_key(&listing, listing.stands_in_for.as_ref()));
+        self.mirrors.extend(copy_key(&listing, listing.mirror_of.as_ref()));
         self.accounts.entry(listing.account.clone()).or_default().insert(listing.name.clone(), listing);
     }
 
@@ -109,13 +119,18 @@ impl Directory {
         *self.loads.entry(listing.id.volume).or_default() -= 1;
         self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
         self.bytes -= listing.bytes();
-        stand_in(&listing).inspect(|key| _ = self.stand_ins.remove(key));
+        if let Some(key) = copy_key(&listing, listing.stands_in_for.as_ref()) {
+            self.stand_ins.remove(&key);
+        }
+        if let Some(key) = copy_key(&listing, listing.mirror_of.as_ref()) {
+            self.mirrors.remove(&key);
+        }
         Some(listing)
     }
 }
 
-fn stand_in(listing: &Listing) -> Option<[String; 3]> {
-    Some([&listing.account, listing.stands_in_for.as_ref()?, &listing.name].map(String::clone))
+fn copy_key(listing: &Listing, origin: Option<&String>) -> Option<[String; 3]> {
+    Some([&listing.account, origin?, &listing.name].map(String::clone))
 }
 
 /// The calls of one account, in order.

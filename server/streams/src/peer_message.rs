@@ -31,6 +31,8 @@ pub struct Listing {
     /// By origin and source key: the exact patterns that it copies.
     pub(crate) sources: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     pub(crate) allows_direct: bool,
+    /// The stream that it mirrors, in whatever account or domain.
+    pub(crate) mirror_of: Option<String>,
     /// The origin whose direct gets it answers as a mirror.
     pub(crate) stands_in_for: Option<String>,
     pub(crate) no_ack: bool,
@@ -62,6 +64,7 @@ impl Listing {
             subjects: config.subjects.clone(),
             origins: config.local_origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
             allows_direct: config.allow_direct,
+            mirror_of: config.mirror.as_ref().map(|origin| origin.name.clone()),
             stands_in_for: config.stands_in_for().map(str::to_owned),
             no_ack: config.no_ack,
             message_bytes_max: config.max_msg_size,

@@ -66,6 +66,35 @@ fn an_api_imported_without_to_replies_once() {
 }
 
 #[test]
+fn an_account_that_imports_the_account_info_has_no_responders_for_other_calls() {
+    let imports = |calls: &[&str]| {
+        let service = |call| format!("{{ service: {{ account: A, subject: \"$JS.API.{call}\" }} }}");
+        format!("imports: [{}]", calls.iter().map(service).collect::<Vec<_>>().join(","))
+    };
+    let all = [
+        account("A", r#"jetstream: on, exports: [{ service: "$JS.API.>", response_type: stream }]"#),
+        account("B", &imports(&["INFO", "CONSUMER.MSG.NEXT.S.C"])),
+        account("C", &imports(&["CONSUMER.MSG.NEXT.S.C"])),
+    ];
+    let conf = format!("jetstream {{ domain: d }}\naccounts {{ {} }}", all.concat());
+    for command in both() {
+        let store = Store::in_memory();
+        let server = store.start(command, &conf);
+        let [mut owner, mut with_info, mut without] =
+            ["A", "B", "C"].map(|user| Nats::connect(&server, user));
+        fill(&mut owner, "S");
+        for subject in ["$JS.API.CONSUMER.INFO.S.C", "$JS.d.API.STREAM.NAMES", "$JS.API.UNKNOWN"] {
+            let answer = with_info.request(subject, "");
+            assert_eq!(answer.headers, format!("NATS/1.0 503\r\nNats-Subject: {subject}\r\n\r\n"));
+        }
+        assert_eq!(with_info.api("INFO", "")["streams"], 1);
+        assert_eq!(with_info.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "1").payload, b"job");
+        assert!(with_info.drain().is_empty());
+        assert_eq!(without.api("CONSUMER.INFO.S.C", "")["error"]["err_code"], 10039);
+    }
+}
+
+#[test]
 fn every_waiting_pull_is_told_of_a_shutdown() {
     let (store, streams) = (Store::in_memory(), ["A", "B"]);
     let mut server = store.start(ours(2), "");
@@ -261,6 +290,41 @@ fn each_tier_limits_only_its_own_streams() {
         assert_eq!(code(client, "$JS.API.STREAM.PURGE.C", ""), 0);
         is_full.then_some(())
     });
+}
+
+#[test]
+fn a_stream_moves_only_to_a_tier_that_can_store_its_messages() {
+    let (conf, creds) =
+        with_tiers(&json!({ "R1": { "disk_storage": 10_000 }, "R3": { "disk_storage": 5000 } }));
+    let cluster = Cluster::start(3, &conf);
+    let [client, ..] = &mut [0, 1, 2].map(|index| JwtClient::of(cluster.node(index), &creds));
+    assert_eq!(configure(client, ("CREATE", "S", 1, 0)), 0);
+    for _ in 0..2 {
+        assert_eq!(code(client, "S", &"x".repeat(3000)), 0);
+    }
+    assert_eq!(configure(client, ("UPDATE", "S", 3, 0)), 10047);
+    assert_eq!(configure(client, ("UPDATE", "S", 1, 0)), 0);
+    assert_eq!(code(client, "$JS.API.STREAM.PURGE.S", r#"{"keep":1}"#), 0);
+    // Each of the two fits, and the second moves before the nodes have reported the first one's replicas.
+    assert_eq!(configure(client, ("CREATE", "T", 1, 0)), 0);
+    assert_eq!(code(client, "T", &"x".repeat(3000)), 0);
+    assert_eq!(["S", "T"].map(|name| configure(client, ("UPDATE", name, 3, 0))), [0, 10047]);
+}
+
+#[test]
+fn a_stream_gets_only_as_many_replicas_as_its_account_can_store() {
+    let limits = account("A", "jetstream { max_file: 10000, max_mem: 10000 }");
+    let cluster = Cluster::start(3, &format!("accounts {{ {limits} }}"));
+    let mut client = Nats::connect(cluster.node(0), "A");
+    for (name, storage, refusal) in [("F", "file", 10047), ("M", "memory", 10028)] {
+        create(&mut client, name, json!({ "storage": storage }));
+        assert_eq!(client.request(&format!("{name}.x"), &"x".repeat(4000)).json()["seq"], 1);
+        for (replicas, expected) in [(3, json!(refusal)), (2, Value::Null), (1, Value::Null)] {
+            let config = json!({ "name": name, "storage": storage, "num_replicas": replicas });
+            let answer = client.api(&format!("STREAM.UPDATE.{name}"), &config.to_string());
+            assert_eq!(answer["error"]["err_code"], expected, "{answer}");
+        }
+    }
 }
 
 #[test]

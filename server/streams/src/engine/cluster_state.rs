@@ -74,6 +74,13 @@ pub struct Change {
     pub deadline: u64,
 }
 
+/// What an account will store once the replicas of recent updates are copied.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExpectedUsage {
+    pub bytes: u64,
+    pub until: u64,
+}
+
 /// It exists for one tenure of the metadata leader.
 #[derive(Debug, Default)]
 pub struct Controller {
@@ -84,6 +91,8 @@ pub struct Controller {
     /// Proposed records that were not read back yet, with their sequences.
     pub proposed: BTreeMap<GroupId, (u64, StreamRecord)>,
     pub changes: Vec<Change>,
+    /// By account, tier if the account has tiers, and kind of storage.
+    pub expected_usage: BTreeMap<(String, Option<usize>, usize), ExpectedUsage>,
     /// The next stream to compare with the nodes, and whether they have changed since that pass began.
     pub sweep: Option<GroupId>,
     pub needs_sweep: bool,

@@ -112,6 +112,11 @@ impl Engine {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return turn.answer(call.address(), &call.kind, Err(error));
         }
+        if stream.cluster.is_some() && call.verb == Verb::Info {
+            let mirrors = self.directory.mirrors_of(&call.account, &call.stream);
+            turn.budget.charge(mirrors.iter().map(|name| json::steps(name.len())).sum());
+            self.rouse(id, |stream| stream.clustered().mirrors = mirrors);
+        }
         self.rouse(id, |stream| stream.call(call));
     }
 

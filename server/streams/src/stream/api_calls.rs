@@ -68,6 +68,7 @@ impl Stream {
                 ready!(listed.gather(&self.machine, &mut turn.budget))?;
                 let mut info = self.info(true, turn);
                 info["cluster"]["leader"] = json!(turn.common.settings.server_name);
+                self.add_alternates(&mut info, turn);
                 let (members, call) = (listed.finish(&mut info), self.take_call());
                 turn.answer_with(call.address(), &call.kind, Ok(info), (r#""state":{"#, &members));
             }
@@ -154,7 +155,9 @@ impl Stream {
         READ_ONLY.when(self.is_read_only)?;
         if self.cluster.is_some() {
             // The metadata records the update, and then assigns it.
-            self.answer(Ok(config.to_json()), turn);
+            let mut checked = config.to_json();
+            checked["stored_bytes"] = self.machine.messages.bytes.into();
+            self.answer(Ok(checked), turn);
             return Ok(());
         }
         self.prepare_to_configure(&config, turn);

@@ -34,7 +34,9 @@ impl Stream {
     pub fn with_cluster(&self, mut info: Value, turn: &Turn<'_>) -> Value {
         let (Some(cluster), network) = (&self.cluster, &turn.common.network) else { return info };
         let mut shown = json!({ "name": network.settings.name, "leader": turn.common.settings.server_name });
-        if let Some(group) = &cluster.group {
+        // A stream that was scaled down to one replica keeps its group, which nats-server does not.
+        let is_alone = self.machine.replication.targets.all().count() == 1 && self.is_settled(turn);
+        if let Some(group) = cluster.group.as_ref().filter(|_| !is_alone) {
             let members = group.consensus.members.all().map(|member| member.1);
             let nodes =
                 self.machine.replication.targets.all().chain(members).filter(|&node| node != network.node);
@@ -57,9 +59,22 @@ impl Stream {
             };
             (shown["raft_group"], shown["replicas"]) =
                 (format!("S-{:x}", group.id).into(), named.into_iter().map(show).collect());
+            shown["leader_since"] = json!(cluster.tenure.map(|_| cluster.serving_since));
+            // nats-server replicates in the system account by default. Here no other account is involved.
+            shown["system_account"] = true.into();
+            shown["traffic_account"] = turn.host.system_account().unwrap_or_else(|| "$SYS".to_owned()).into();
         }
         info["cluster"] = without_empty(shown, "");
         info
+    }
+
+    /// Adds the streams that have this one's messages to its info, if it has mirrors in a cluster.
+    pub fn add_alternates(&self, info: &mut Value, turn: &Turn<'_>) {
+        let Some(cluster) = self.cluster.as_ref().filter(|own| !own.mirrors.is_empty()) else { return };
+        let names = std::iter::once(&self.machine.config.name).chain(&cluster.mirrors);
+        let show =
+            |name| turn.with_domain(json!({ "name": name, "cluster": turn.common.network.settings.name }));
+        info["alternates"] = names.map(show).collect();
     }
 
     pub fn step_down(&mut self, StepDown { placement }: StepDown, turn: &mut Turn<'_>) -> Result<()> {

@@ -4,6 +4,7 @@ use super::replica::state::Group;
 use crate::api::requests::Call;
 use crate::cluster::members::GroupId;
 use crate::cluster::records::StreamRecord;
+use crate::time::Time;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -22,6 +23,10 @@ pub struct Clustered {
     pub group: Option<Box<Group>>,
     /// Set while this node serves the stream.
     pub tenure: Option<u64>,
+    /// When the tenure began.
+    pub serving_since: Time,
+    /// The streams that mirror this one, as the engine found at the last request for its info.
+    pub mirrors: Vec<String>,
     pub proposed_revision: u64,
     /// Encoded requests that wait until a quorum has confirmed this leader in that round.
     pub reads: VecDeque<(u64, Vec<u8>)>,

@@ -16,7 +16,7 @@ use crate::machine::command::{ClusterCommand, Command, Outcome};
 use crate::node::NodeId;
 use crate::scheduler::earliest;
 use crate::store::replica::Replica;
-use crate::time::SECOND;
+use crate::time::{SECOND, Time};
 use crate::turn::Turn;
 
 /// A leader whose disk takes longer hands over.
@@ -220,6 +220,7 @@ impl Stream {
         self.configured();
         let cluster = self.clustered();
         (cluster.tenure, cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
+        cluster.serving_since = Time(turn.clock.unix);
         cluster.group.iter_mut().for_each(|group| group.leading.needs_review = true);
         Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
         self.log_clock(ClockEvent::Start, turn);

@@ -4,6 +4,7 @@
 //! Nothing tells when nats-server has done all that follows from a step. So what differs is played again
 //! with longer rests, and counts if it differs at every pace.
 
+mod clusters;
 mod known;
 mod make;
 mod play;

@@ -28,7 +28,7 @@ pub fn extra_rest(step: &str, rest: Duration) -> Duration {
     }
 }
 
-/// Removes what only a cluster shows from the messages that followed a step.
+/// Removes what only a cluster shows from the messages that followed a step. `clusters` compares that.
 pub fn as_standalone(step: &str, heard: &mut Value) {
     // The response to a change follows a round of Raft, in which copying begins.
     if let Some(Value::Object(info)) = heard.pointer_mut(&format!("/{INBOX}/0/body"))
@@ -46,7 +46,7 @@ pub fn as_standalone(step: &str, heard: &mut Value) {
 fn strip(value: &mut Value) {
     match value {
         Value::Object(members) => {
-            members.retain(|key, _| !["cluster", "server"].contains(&&**key));
+            members.retain(|key, _| !["cluster", "server", "alternates"].contains(&&**key));
             if let Some(count) = members.get_mut("num_replicas").filter(|count| **count == 3) {
                 *count = 1.into();
             }

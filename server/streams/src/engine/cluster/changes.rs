@@ -217,9 +217,9 @@ impl Engine {
     }
 
     /// Records a created or updated stream. Returns the last sequence written.
-    fn activate(&mut self, group: GroupId, leader: NodeId, config: &str, turn: &mut Turn<'_>) -> Result<u64> {
+    fn activate(&mut self, group: GroupId, leader: NodeId, text: &str, turn: &mut Turn<'_>) -> Result<u64> {
         let (mut record, config): (_, StreamConfig) =
-            (self.stream_record(group).ok_or(NO_STREAM)?.clone(), json::parse(config.as_bytes(), false)?);
+            (self.stream_record(group).ok_or(NO_STREAM)?.clone(), json::parse(text.as_bytes(), false)?);
         let (old, before) = (record.config(), record.assignment.targets.clone());
         record.set_config(&config);
         if (old.num_replicas, &old.placement, old.max_bytes)
@@ -230,6 +230,7 @@ impl Engine {
             }
             record.assignment.targets.voters = self.place_stream(group, &record, None, turn);
             no_peers(record.assignment.targets.voters.len(), &record)?;
+            self.reserve_replicas(&record.account, (&old, &config), text, turn)?;
         }
         let is_volatile =
             config.storage == Storage::Memory && record.replicas == 1 && record.assignment.targets == before;

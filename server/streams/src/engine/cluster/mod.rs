@@ -8,6 +8,7 @@ mod metadata;
 mod negotiation;
 mod nodes;
 mod operator;
+mod quota;
 pub mod readiness;
 mod replicas;
 mod routing;

@@ -1,0 +1,83 @@
+//! Checks on the metadata leader that an account can store a stream with another number of replicas.
+
+use crate::config::stream::{Storage, StreamConfig};
+use crate::engine::cluster_state::ExpectedUsage;
+use crate::engine::state::Engine;
+use crate::error::{Error, Result};
+use crate::json;
+use crate::tiers::{self, Tier};
+use crate::time::SECOND;
+use crate::turn::Turn;
+use serde::Deserialize;
+
+/// New replicas are assumed to show in the nodes' usage after this delay plus a copy at this rate.
+const REPORT_NANOS: u64 = 5 * SECOND;
+const COPIED_BYTES_PER_SECOND: u64 = 10 << 20;
+
+/// What a stream's leader adds to the configuration when it has checked an update. Earlier versions add
+/// nothing, and ignore it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Size {
+    stored_bytes: u64,
+}
+
+impl Engine {
+    /// The bytes on all nodes, in one tier or in the whole account.
+    fn reported_bytes(&self, account: &str, tier: Option<Tier>, kind: usize) -> u64 {
+        let here = self.usage.accounts.get(account).map(|share| share.stored_by_tier());
+        let nodes = here.iter().chain(self.usage.on_other_nodes.get(account));
+        let all = nodes.flat_map(|tiers| tiers.iter().enumerate());
+        let counted = all.filter(|(index, _)| tier.is_none_or(|tier| tier.index() == *index));
+        counted.map(|(_, stored)| stored[kind]).fold(0, u64::saturating_add)
+    }
+
+    /// Refuses an update whose replicas exceed the account's limit, and otherwise counts them in advance.
+    /// `checked` is the text that the stream's leader has sent.
+    pub(super) fn reserve_replicas(
+        &mut self,
+        account: &str,
+        (old, new): (&StreamConfig, &StreamConfig),
+        checked: &str,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
+        let (before, after) = (Tier::of(old.num_replicas), Tier::of(new.num_replicas));
+        if before == after {
+            return Ok(());
+        }
+        let Size { stored_bytes } = json::parse(checked.as_bytes(), false)?;
+        let (limits, tier) = tiers::limits_of(account, after, turn)?;
+        let (kind, now) = (new.storage as usize, turn.clock.now);
+        // A stream that changes its tier brings all its replicas along.
+        let counted_replicas = if tier.is_some() { 0 } else { before.replicas() };
+        let added = stored_bytes.saturating_mul(after.replicas().saturating_sub(counted_replicas).into());
+        let Some(most) = tiers::bytes_max((limits, tier), kind).filter(|_| added > 0) else { return Ok(()) };
+
+        let own = stored_bytes.saturating_mul(counted_replicas.into());
+        let reported = self.reported_bytes(account, tier, kind).max(own);
+        let key = (account.to_owned(), tier.map(Tier::index), kind);
+        let expected = &mut self.controller().expected_usage;
+        turn.budget.charge(expected.len());
+        expected.retain(|_, usage| usage.until > now);
+        let earlier = expected.get(&key).copied().unwrap_or_default();
+        let bytes = reported.max(earlier.bytes).saturating_add(added);
+        if bytes > most {
+            return Err(turn.refusal(account, &new.name, over_limit(new, bytes, most)));
+        }
+        let copying = (added / COPIED_BYTES_PER_SECOND).saturating_mul(SECOND);
+        let until = earlier.until.max(now + REPORT_NANOS).saturating_add(copying);
+        expected.insert(key, ExpectedUsage { bytes, until });
+        Ok(())
+    }
+}
+
+fn over_limit(config: &StreamConfig, bytes: u64, most: u64) -> Error {
+    let (code, resource) =
+        if config.storage == Storage::Memory { (10028, "memory") } else { (10047, "storage") };
+    let why = format!(
+        "insufficient {resource} resources available: with num_replicas {} the account would use {bytes} \
+         of {most} bytes on all replicas: remove messages or raise its limit",
+        config.num_replicas
+    );
+    Error::new(code, why)
+}
