@@ -236,6 +236,8 @@ pub enum ClusterNote {
     Balance,
     Recover(GroupId, Call),
     Conflict(GroupId, String),
+    /// For every shard: the metadata's record with this key cannot be decoded, and concerns this group.
+    UnknownRecord(GroupId, String),
     /// For shard 0: the replicas of these groups have become current, or ceased to be.
     Current(Vec<(GroupId, bool)>),
 }

@@ -52,6 +52,10 @@ fn time_zone(name: &str, local: Option<&TimeZone>) -> Result<TimeZone> {
         .ok_or(Error::new(10223, "message schedules time zone is invalid"))
 }
 
+pub fn has_local_zone(block: &[u8]) -> bool {
+    header(block, "Nats-Schedule-Time-Zone") == Some("Local")
+}
+
 fn is_subject(text: &str) -> bool {
     filter::is_valid(text) && filter::is_literal(text)
 }

@@ -18,7 +18,7 @@ pub const RETURN_NANOS_MAX: u64 = DAY;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Agreement {
     pub epoch: i64,
-    /// No majority agrees, and `epoch` is the latest time that is surely not ahead.
+    /// No majority agrees. `epoch` is then a fallback, which other nodes must not adopt.
     pub is_disputed: bool,
     /// The epoch of this node's system clock when a majority last agreed.
     pub checked_epoch: Option<i64>,
@@ -32,7 +32,7 @@ pub struct WallClock {
     correction: i64,
     /// This node has not been able to compare its clock with a majority's.
     is_unknown: bool,
-    /// A comparison is needed to tell that the time is not behind.
+    /// The time may be behind, and only a comparison with other nodes can tell.
     is_unconfirmed: bool,
     /// The system clock differs from the majority's.
     is_wrong: bool,
@@ -80,8 +80,10 @@ impl WallClock {
         self.is_wrong = differing.is_some_and(|agreed| !agreed.is_disputed);
         self.is_unknown = is_clustered && agreement.is_none();
         // A system clock that jumps ahead is right if the monotonic clock stood still in a suspended machine.
-        let may_have_slept =
-            |agreed: Agreement| is_behind(agreed.epoch, own) && agreed.checked_epoch != Some(own);
+        let may_have_slept = |agreed: Agreement| {
+            is_behind(agreed.epoch, own)
+                && agreed.checked_epoch.is_none_or(|checked| checked.abs_diff(own) > EPOCH_NOISE)
+        };
         self.is_unconfirmed =
             self.is_unknown || agreement.is_some_and(|agreed| agreed.is_disputed || may_have_slept(agreed));
 

@@ -74,3 +74,21 @@ fn an_evacuated_replica_moves_with_its_messages() {
     await_some("the move", || (await_replicas(&mut client, "S", 1) != before).then_some(()));
     assert_eq!(client.api("STREAM.INFO.S", "")["state"]["messages"], 1);
 }
+
+#[test]
+fn a_put_through_an_imported_api_prefix_gets_only_its_acknowledgement() {
+    let accounts = r#"accounts {
+        A { jetstream: on, users: [{ user: A, pass: A }], exports: [{ service: "$JS.API.>" }, { service: "$KV.>" }] }
+        B { users: [{ user: B, pass: B }], imports: [
+            { service: { account: A, subject: "$JS.API.>" }, to: "fromA.>" }
+            { service: { account: A, subject: "$KV.>" }, to: "fromA.$KV.>" }
+        ] }
+    }"#;
+    let store = Store::in_memory();
+    let server = store.start(ours(2), &format!("jetstream {{}}\n{accounts}"));
+    let mut client = Nats::connect(&server, "B");
+    let created = client.request("fromA.STREAM.CREATE.KV_b", r#"{"name":"KV_b","subjects":["$KV.b.>"]}"#);
+    assert_eq!(created.json()["config"]["name"], "KV_b");
+    assert_eq!(client.request("fromA.$KV.b.key", "value").json()["seq"], 1);
+    assert!(client.drain().is_empty());
+}

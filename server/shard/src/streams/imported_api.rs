@@ -54,7 +54,7 @@ impl ShardHost<'_, '_> {
             return;
         }
         let found = &self.state.match_set;
-        let has_subscriber = !found.plain.is_empty() || !found.remote.is_empty();
+        let has_subscriber = !found.plain.is_empty() || !found.groups.is_empty() || !found.remote.is_empty();
         if has_subscriber || found.peers.all().iter().any(|peer| !peer.link.is_route()) {
             return;
         }

@@ -142,7 +142,8 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
             return target(asks, names);
         }
     }
-    let words = subject.strip_prefix("$JS.API.")?;
+    // An import of the API under a prefix also receives the prefixed subjects of buckets, which are no calls.
+    let words = subject.strip_prefix("$JS.API.").filter(|words| !words.starts_with('$'))?;
     let served = ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
         let names = words.strip_prefix(prefix)?;
         target(Asks::Call(verb, kind), names)

@@ -41,6 +41,7 @@ pub struct NodeView {
     pub is_down: bool,
     /// It has been reachable and healthy long enough to get its leaderships back.
     pub is_stable: bool,
+    pub features: Features,
 }
 
 /// Shard 0 keeps it, and sends each change to all shards.
@@ -112,18 +113,18 @@ impl Network {
     /// Counts and logs input that this version cannot decode. Returns until when the node is not ready.
     pub fn refuse_input(&mut self, from: NodeId, what: Arguments<'_>, now: u64, host: &mut dyn Host) -> u64 {
         self.gauges.invalid_frames += 1;
+        let name = self.view.name(from);
+        let advice = "this server is not ready while that lasts, and may need an upgrade";
+        self.warn(format_args!("cannot decode {what} from server {name:?}; {advice}"), now, host);
+        *self.unsupported_until.insert(now + UNSUPPORTED_NANOS)
+    }
+
+    /// Logs a difference between versions, unless one was logged recently.
+    pub fn warn(&mut self, text: Arguments<'_>, now: u64, host: &mut dyn Host) {
         if self.warning_at <= now {
             self.warning_at = now + WARNING_NANOS;
-            let name = self.view.name(from);
-            host.log(
-                true,
-                format_args!(
-                    "cannot decode {what} from server {name:?}; this server is not ready while that lasts, and \
-                     may need an upgrade"
-                ),
-            );
+            host.log(true, text);
         }
-        *self.unsupported_until.insert(now + UNSUPPORTED_NANOS)
     }
 
     pub fn tick_nanos(&self) -> u64 {

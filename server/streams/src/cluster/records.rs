@@ -116,6 +116,11 @@ pub enum MetadataRecord {
 }
 
 impl MetadataRecord {
+    /// The stream whose record has this key.
+    pub fn group_of(key: &str) -> Option<GroupId> {
+        GroupId::from_str_radix(key.strip_prefix("stream.")?, 16).ok()
+    }
+
     pub fn key(&self) -> String {
         match self {
             MetadataRecord::Node(node, _) => format!("node.{node}"),

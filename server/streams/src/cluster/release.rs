@@ -13,9 +13,14 @@ impl Features {
     pub const CLOCKS: Features = Features(1);
     /// A leader answers `ReplicaMessage::AskCurrent`.
     pub const CURRENT_REPLICAS: Features = Features(1 << 1);
+    /// A schedule may have the time zone `Local`.
+    pub const LOCAL_ZONE: Features = Features(1 << 2);
 
-    const NAMES: [(Features, &str); 2] =
-        [(Features::CLOCKS, "clocks"), (Features::CURRENT_REPLICAS, "current_replicas")];
+    const NAMES: [(Features, &str); 3] = [
+        (Features::CLOCKS, "clocks"),
+        (Features::CURRENT_REPLICAS, "current_replicas"),
+        (Features::LOCAL_ZONE, "local_zone"),
+    ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 
     pub fn has(self, feature: Features) -> bool {

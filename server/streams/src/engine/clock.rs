@@ -33,6 +33,7 @@ impl Engine {
                 }
                 // Consumers have set their timers for deadlines and pauses by the old time.
                 if has_stepped {
+                    turn.budget.charge(stream.machine.consumers.all.len());
                     stream.wake_consumers();
                 }
             });

@@ -47,7 +47,7 @@ pub struct Summary {
     pub live_bytes: u32,
     /// The sequence and time of the first live message.
     pub first: (u64, u64),
-    /// No live message has an earlier [`Entry::deadline`].
+    /// No live message has an earlier deadline.
     pub deadline: Option<(u64, u64)>,
     /// A bit per removed row, without trailing zero words.
     removed: Vec<u64>,
@@ -267,9 +267,13 @@ impl Chunk {
     }
 
     /// Raises the summary's deadline to that of a live message. Returns the number of rows sorted for it.
-    pub fn refresh_deadline(&mut self) -> usize {
+    pub fn refresh_deadline(&mut self, deadline: impl Fn(Entry) -> Option<(u64, u64)>) -> usize {
         let Resident { page, by_deadline, .. } = &mut **self.resident.as_mut().expect("it was looked up");
-        let (deadline, mut sorted) = (|&row: &u16| page.entry(row.into()).deadline(), 0);
+        let (deadline, mut sorted) = (|&row: &u16| deadline(page.entry(row.into())), 0);
+        // The deadline of a live message was postponed, so the order is out of date.
+        if by_deadline.last().is_some_and(|&row| self.summary.is_live(row.into())) {
+            by_deadline.clear();
+        }
         if by_deadline.is_empty() {
             by_deadline
                 .extend(self.summary.live().map(|row| row as u16).filter(|row| deadline(row).is_some()));

@@ -163,15 +163,23 @@ impl Messages {
         }
     }
 
-    /// The message whose TTL ends first, if it has ended at `time`.
-    pub fn expired(&mut self, time: u64, budget: &mut Budget) -> Poll<Option<Entry>> {
-        while let Some(&(_, sequence)) = self.chunks.deadlines.first().filter(|(due, _)| *due <= time) {
+    /// The message whose TTL ends first, if it has ended at `time`. `deadline` may postpone that of an entry,
+    /// but never returns an earlier one than it has before.
+    pub fn expired(
+        &mut self,
+        time: u64,
+        deadline: impl Fn(Entry) -> Option<(u64, u64)>,
+        budget: &mut Budget,
+    ) -> Poll<Option<Entry>> {
+        while let Some(&first @ (_, sequence)) = self.chunks.deadlines.first().filter(|(due, _)| *due <= time)
+        {
             let (key, chunk) = self.chunks.at_most(sequence).expect("a deadline belongs to a chunk");
             ready!(self.pager.page(key, chunk));
-            if let Some(entry) = ready!(self.get(sequence)) {
-                return Poll::Ready(Some(entry));
+            let entry = ready!(self.get(sequence));
+            if entry.is_some_and(|entry| deadline(entry) <= Some(first)) {
+                return Poll::Ready(entry);
             }
-            budget.charge(self.chunks.change(key, Chunk::refresh_deadline));
+            budget.charge(self.chunks.change(key, |chunk| chunk.refresh_deadline(&deadline)));
             ready!(budget.take(2));
         }
         Poll::Ready(None)
@@ -290,7 +298,7 @@ impl Messages {
     }
 
     /// Recomputes every total from the entries of all live messages.
-    pub fn check(&self, entries: &[Entry]) {
+    pub fn check(&self, entries: &[Entry], deadline: impl Fn(Entry) -> Option<(u64, u64)>) {
         let bytes = entries.iter().map(|&entry| self.size_of(entry)).sum();
         assert_eq!((self.count, self.bytes), (entries.len() as u64, bytes));
         assert_eq!(self.first(), entries.first().map(|entry| (entry.sequence, entry.time)));
@@ -299,7 +307,7 @@ impl Messages {
             counts[entry.subject as usize] += 1;
             let hint = self.occurrences(entry.subject).at_least(entry.sequence);
             assert_eq!(hint.map(|hint| hint.range().start), Some(entry.sequence), "its subject covers it");
-            if let Some(deadline) = entry.deadline() {
+            if let Some(deadline) = deadline(entry) {
                 let earliest =
                     self.chunks.around(entry.sequence).and_then(|(_, chunk)| chunk.summary.deadline);
                 assert!(earliest.is_some_and(|earliest| earliest <= deadline), "its TTL is scheduled");

@@ -6,6 +6,7 @@
 
 use super::command::Position;
 use super::state::Machine;
+use crate::index::page::Entry;
 use crate::time::SECOND;
 
 /// Timestamps keep rising while the clock is back by less than this. They follow a larger step.
@@ -14,6 +15,8 @@ pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
 const DOUBT: &str = " clock";
 /// The bookmark of the shifted messages: their first and last sequence, and the nanoseconds.
 const SHIFT: &str = " clock shift";
+/// The bookmark whose time is that of the latest shift.
+const SHIFTED_AT: &str = " clock shifted at";
 
 /// A period in which the clock may be behind.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +34,7 @@ pub struct Ages {
     /// The messages up to this sequence age from this time at the latest.
     stepped: (u64, u64),
     shift: Position,
+    shifted_at: u64,
 }
 
 impl Ages {
@@ -38,10 +42,26 @@ impl Ages {
         (self.shift.created..=self.shift.sequence).contains(&sequence)
     }
 
+    /// The timestamp that a message would have got from the corrected clock. It never decreases.
+    pub fn shifted(&self, sequence: u64, time: u64) -> u64 {
+        if !self.is_shifted(sequence) {
+            return time;
+        }
+        time.saturating_add(self.shift.time).min(self.shifted_at).max(time)
+    }
+
     /// The time from which a message with this timestamp ages.
-    pub fn start(&self, sequence: u64, time: u64) -> u64 {
-        let shift = if self.is_shifted(sequence) { self.shift.time } else { 0 };
-        if sequence <= self.stepped.0 { time.saturating_add(shift).min(self.stepped.1) } else { time }
+    fn start(&self, sequence: u64, time: u64) -> u64 {
+        if sequence <= self.stepped.0 { self.shifted(sequence, time).min(self.stepped.1) } else { time }
+    }
+
+    /// The end of a message's TTL, and its sequence. After a step back, a TTL waits for the clock.
+    pub fn deadline(&self, entry: Entry) -> Option<(u64, u64)> {
+        Entry { time: self.shifted(entry.sequence, entry.time), ..entry }.deadline()
+    }
+
+    pub fn shifted_at(&self) -> u64 {
+        self.shifted_at
     }
 
     /// The time of the last step or correction.
@@ -52,8 +72,8 @@ impl Ages {
 
 impl Machine {
     pub fn ages(&self) -> Ages {
-        let shift = self.counters.positions.get(SHIFT).copied().unwrap_or_default();
-        Ages { stepped: self.counters.stepped, shift }
+        let bookmark = |name| self.counters.positions.get(name).copied().unwrap_or_default();
+        Ages { stepped: self.counters.stepped, shift: bookmark(SHIFT), shifted_at: bookmark(SHIFTED_AT).time }
     }
 
     /// When a message with that timestamp reaches an age.
@@ -78,6 +98,11 @@ impl Machine {
         self.counters.stepped.0 >= self.first()
     }
 
+    /// Whether a message is shifted, which a node without `Features::CLOCKS` would ignore.
+    pub fn has_shifted_messages(&self) -> bool {
+        self.ages().shift.sequence >= self.first()
+    }
+
     /// Whether the stream has ever applied a `Command::Clock`.
     pub fn has_logged_clock(&self) -> bool {
         self.counters.positions.contains_key(DOUBT)
@@ -88,7 +113,7 @@ impl Machine {
         let (last, doubt) = (self.counters.last, self.doubt());
         if let Some(first) = doubt.map(|doubt| doubt.first_sequence).filter(|&first| first <= last) {
             let nanos = time.saturating_sub(self.aged((last, self.counters.last_time), 0));
-            self.shift(Position { created: first, sequence: last, time: nanos });
+            self.shift(Position { created: first, sequence: last, time: nanos }, time);
         }
         self.counters.stepped = (last, time);
         let bookmark = match (reached, doubt) {
@@ -102,8 +127,10 @@ impl Machine {
     }
 
     /// One range covers all shifted messages. Merging ranges can only delay their expiry.
-    fn shift(&mut self, mut new: Position) {
-        let old = self.ages().shift;
+    fn shift(&mut self, mut new: Position, time: u64) {
+        let Ages { shift: old, shifted_at, .. } = self.ages();
+        let latest = Position { time: shifted_at.max(time), ..Position::default() };
+        self.counters.positions.insert(SHIFTED_AT.to_owned(), latest);
         if old.sequence >= new.created {
             new.time = new.time.saturating_add(old.time);
             new.created = new.created.min(old.created);

@@ -1,6 +1,7 @@
 //! What the log holds, each with the time at which it was ordered. The order of variants is part of the
 //! format.
 
+use super::snapshot::Record;
 use crate::cluster::members::{Assignment, Base, Members};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
@@ -104,8 +105,8 @@ pub enum Command<'a> {
     },
     /// Removes a message, and has each replica overwrite its bytes.
     Erase(u64),
-    /// The clock has stepped, or may have. If it may still be behind, `reached` is the time that it had
-    /// reached before, or 0. Needs `Features::CLOCKS`.
+    /// The clock has stepped, or may have. `reached` is `None` if the clock now counts as right. Otherwise it
+    /// is the time before the step back, or 0 if that is unknown. Needs `Features::CLOCKS`.
     Clock {
         reached: Option<u64>,
     },
@@ -193,11 +194,27 @@ impl<'a> Command<'a> {
                 ClusterCommand::Assign(assignment) => {
                     json::unknown_member::<StreamConfig>(&assignment.config)
                 }
+                ClusterCommand::CatchUp(records) => unknown_option_in(records),
                 _ => None,
             },
+            Command::Import(records) => unknown_option_in(records),
             _ => None,
         }
     }
+}
+
+/// Like [`Command::unknown_option`], for snapshot records. Applying them refuses those that do not decode.
+fn unknown_option_in(mut records: &[u8]) -> Option<String> {
+    std::iter::from_fn(|| {
+        postcard::take_from_bytes(records).ok().map(|(record, rest)| {
+            records = rest;
+            record
+        })
+    })
+    .find_map(|record| match record {
+        Record::Consumer(definition) => json::unknown_member::<ConsumerConfig>(&definition.config),
+        _ => None,
+    })
 }
 
 /// A command with its time, and the bytes after it.

@@ -135,34 +135,17 @@ impl Machine {
         self.duplicates.oldest().map(|id| self.aged(id, self.config.duplicate_window))
     }
 
-    /// When a message's TTL ends, given the end that follows from its timestamp.
-    fn ttl_end(&self, by_timestamp: u64, entry: Entry) -> u64 {
-        let ttl = entry.ttl_seconds.saturating_mul(SECOND);
-        by_timestamp.max(self.aged((entry.sequence, entry.time), 0).saturating_add(ttl))
-    }
-
-    /// When the first TTL ends. If that needs a page, its arrival wakes the stream.
-    fn ttl_due(&self) -> Option<u64> {
-        let &(due, sequence) = self.messages.chunks.deadlines.first().filter(|_| !self.config.sealed)?;
-        if sequence > self.counters.stepped.0 || !self.ages().is_shifted(sequence) {
-            return Some(due);
-        }
-        match self.messages.get(sequence) {
-            Poll::Ready(entry) => Some(entry.map_or(due, |entry| self.ttl_end(due, entry))),
-            Poll::Pending => None,
-        }
-    }
-
     /// When there is something to expire, by the wall clock.
     pub fn expiry(&self) -> Option<u64> {
         earliest([
             self.aging_due(),
-            self.ttl_due(),
+            self.messages.chunks.deadlines.first().filter(|_| !self.config.sealed).map(|&(due, _)| due),
             self.oldest_id_ends().map(|end| end.saturating_add(IDS_GRACE)),
         ])
     }
 
     fn expire(&mut self, time: u64, budget: &mut Budget) -> Poll<()> {
+        let ages = self.ages();
         loop {
             ready!(budget.take(2));
             if let Some((_, entry)) = ready!(self.aging()).filter(|&(due, _)| due <= time) {
@@ -171,8 +154,7 @@ impl Machine {
                     self.expire_one(entry, time, budget);
                 }
             } else if !self.config.sealed
-                && let Some(entry) = ready!(self.messages.expired(time, budget))
-                && self.ttl_end(0, entry) <= time
+                && let Some(entry) = ready!(self.messages.expired(time, |entry| ages.deadline(entry), budget))
             {
                 self.expire_one(entry, time, budget);
             } else if self.oldest_id_ends().is_some_and(|end| end <= time) {

@@ -284,7 +284,8 @@ impl Machine {
     /// Recomputes every total. `entries` are those of all live messages, if they are available.
     pub fn check(&self, entries: Option<&[Entry]>) {
         self.messages.chunks.check();
-        entries.inspect(|entries| self.messages.check(entries));
+        let ages = self.ages();
+        entries.inspect(|entries| self.messages.check(entries, |entry| ages.deadline(entry)));
         for (_, consumer) in &self.consumers.all {
             entries.inspect(|entries| consumer.check(&self.messages, entries));
             assert!(

@@ -1,4 +1,4 @@
-//! The values that version 0.2.0 sends to other nodes keep their encoding, so mixed clusters work.
+//! The values that nodes send each other keep their encoding, so that versions can share a cluster.
 //!
 //! A line of the fixture has a kind, the release's bytes in hexadecimal, and the value as JSON. A renamed
 //! field or variant needs a `#[serde(alias)]`, which postcard ignores.
@@ -6,7 +6,7 @@
 use crate::api::backup;
 use crate::cluster::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
 use crate::cluster::records::MetadataRecord;
-use crate::cluster::wire::{Message, RaftMessage};
+use crate::cluster::wire::{Advertisement, Message, RaftMessage};
 use crate::content::Content;
 use crate::error::Result;
 use crate::host::{Address, Asker, Host, Incident, Outgoing, Reach, StreamId};
@@ -19,7 +19,8 @@ use crate::store::frame;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 
-const FRAMES: &str = include_str!("fixtures/0.2.0/frames.txt");
+const FRAMES: &str =
+    concat!(include_str!("fixtures/0.2.0/frames.txt"), include_str!("fixtures/0.3.0/frames.txt"));
 
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
@@ -53,6 +54,7 @@ fn released_values_keep_their_encoding() {
         let bytes = &unhex(bytes);
         let current = match kind {
             "message" => difference::<Message<'_>>(json, bytes),
+            "advertisement" => difference::<Advertisement>(json, bytes),
             "output" => difference::<(Address<'_>, Outgoing<'_>, Content<'_>)>(json, bytes),
             "command" => difference::<(u64, Command<'_>)>(json, bytes),
             "metadata" => difference::<MetadataRecord>(json, bytes),

@@ -21,7 +21,9 @@ pub enum ClockEvent {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockState {
     /// The stream has looked at the clock since the last event.
-    pub is_checked: bool,
+    is_checked: bool,
+    /// The monotonic time at which a step back counts as lasting.
+    review_at: Option<u64>,
     /// The last proposed `Command::Clock` has a doubt.
     has_doubt: bool,
     /// The doubt began while this node served the stream, so the shard's clock knows when it ends.
@@ -29,6 +31,16 @@ pub struct ClockState {
 }
 
 impl Stream {
+    /// Makes up for a missed event, and ends a doubt that has run out. Returns when to look again.
+    pub(super) fn review_clock(&mut self, turn: &Turn<'_>) -> Option<u64> {
+        if !self.clock.is_checked {
+            self.log_clock(ClockEvent::Start, turn);
+        } else if self.clock.review_at.is_some_and(|due| due <= turn.clock.now) {
+            self.log_clock(ClockEvent::Step, turn);
+        }
+        self.clock.review_at
+    }
+
     /// Proposes a `Command::Clock` if the stream needs one. It must precede all commands with the new time.
     pub fn log_clock(&mut self, event: ClockEvent, turn: &Turn<'_>) {
         let machine = &self.machine;
@@ -37,6 +49,7 @@ impl Stream {
             && !machine.is_deleted
             && !self.is_read_only
             && turn.common.network.has(Features::CLOCKS);
+        self.clock.review_at = None;
         if !self.clock.is_checked {
             return;
         }
@@ -55,7 +68,13 @@ impl Stream {
             Some(machine.counters.last_time).filter(|&time| time > unix.saturating_add(CLOCK_STEP_MAX)),
         ];
         let reached = reached.into_iter().flatten().max();
-        // Each command delays expiry by the time since the last message, so a lasting doubt stops logging them.
+        self.clock.review_at = reached.filter(|&time| time > 0).map(|time| {
+            turn.clock
+                .now
+                .saturating_add(time.saturating_sub(unix).max(RETURN_NANOS_MAX))
+                .saturating_add(CLOCK_STEP_MAX)
+        });
+        // A command delays expiry by the time since the last message, so after a day restarts log no more.
         let is_lasting = |doubt: Doubt| {
             reached.is_some() && machine.ages().stepped_at() > doubt.since.saturating_add(RETURN_NANOS_MAX)
         };

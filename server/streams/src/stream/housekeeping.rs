@@ -1,6 +1,5 @@
 //! Proposes the commands that no client asks for: releases, consumer progress and expiry.
 
-use super::clock_steps::ClockEvent;
 use super::log::Waiter;
 use super::state::Stream;
 use crate::cluster::records::Phase;
@@ -27,12 +26,10 @@ impl Stream {
             return None;
         }
         let (now, unix) = (turn.clock.now, turn.clock.unix);
-        if !self.clock.is_checked {
-            self.log_clock(ClockEvent::Start, turn);
-        }
         if self.is_full && self.spares_log(now) {
             return Some(now + SECOND / 2);
         }
+        let clock = self.review_clock(turn);
         self.log_copiers(turn);
         let releases = self.has_more(|stream| stream.release(turn)).then_some(now);
         // A work queue is not swept after a crash, so its releases must precede the progress in the log.
@@ -53,7 +50,7 @@ impl Stream {
         if expiry.take_if(|due| *due <= now).is_some() {
             self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
         }
-        earliest([expiry, progress, releases, self.request_copies(turn)])
+        earliest([expiry, clock, progress, releases, self.request_copies(turn)])
     }
 
     /// A work queue removes what is copied, so a stream whose creation may still fail must not copy.

@@ -102,6 +102,30 @@ fn a_clock_that_stays_back_stops_delaying_expiry() {
 }
 
 #[test]
+fn a_shifted_message_does_not_delay_the_ttls_of_others() {
+    let mut world = timed_stream(0);
+    world.clock.unix -= 2 * HOUR;
+    world.publish("S.long", "Nats-TTL: 30m", "");
+    world.clock.unix += 2 * HOUR;
+    world.publish("S.lock", "Nats-TTL: 5", "");
+    world.pass(6 * SECOND);
+    assert_eq!(world.sequences("S"), [1]);
+    world.check();
+}
+
+#[test]
+fn a_small_step_back_does_not_delay_expiry_after_a_much_later_restart() {
+    let mut world = World::with(json!({ "max_age": 100 * HOUR }));
+    world.clock.unix -= 6 * SECOND;
+    world.pass(48 * HOUR);
+    world.publish("S.a", "", "");
+    world.pass(72 * HOUR);
+    world.crash();
+    world.pass(29 * HOUR);
+    assert_eq!(world.sequences("S"), [0; 0]);
+}
+
+#[test]
 fn a_schedule_does_not_repeat_a_time_after_a_step_back() {
     for pattern in ["@every 1h", "@hourly"] {
         let mut world = World::with(json!({ "allow_msg_schedules": true }));
@@ -172,4 +196,18 @@ fn random_steps_back_and_returns_expire_nothing_early() {
         world.pass(HOUR + 2 * MINUTE);
         assert_eq!(world.sequences("S"), [0; 0], "seed {seed}");
     }
+}
+
+/// The fixture was written by this simulator. Its clock stepped back two hours and returned before a
+/// checkpoint, and stepped back again after it. One message precedes each step, and one follows the last.
+#[test]
+fn a_recorded_store_keeps_the_ages_of_its_messages() {
+    let mut world = World::new(0);
+    world.disk = crate::upgrade::unpack("commands-2/store-killed");
+    world.clock.unix += MINUTE;
+    world.start(1);
+    world.pass(58 * MINUTE);
+    assert_eq!(world.sequences("S"), [1, 2, 3, 4]);
+    world.pass(3 * MINUTE);
+    assert_eq!(world.sequences("S"), [0; 0]);
 }

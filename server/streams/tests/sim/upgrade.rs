@@ -11,7 +11,11 @@ use std::process::Command;
 pub const RECORDED: u64 = 1_798_533_730 * SECOND;
 
 pub fn fixture(name: &str) -> Disk {
-    let archive = format!("{}/../tests/fixtures/0.1.0/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    unpack(&format!("0.1.0/{name}"))
+}
+
+pub fn unpack(name: &str) -> Disk {
+    let archive = format!("{}/../tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let tar = |arguments: &[&str]| Command::new("tar").args(arguments).output().expect("tar runs").stdout;
     let mut disk = Disk::default();
     for path in String::from_utf8_lossy(&tar(&["-tzf", &archive])).lines() {

@@ -17,6 +17,7 @@ impl Engine {
     pub fn take_items(&mut self, from: NodeId, cluster: u64, mut items: &[u8], turn: &mut Turn<'_>) {
         let mut elsewhere = BTreeMap::<u16, Vec<u8>>::new();
         let mut is_valid = true;
+        let is_foreign = cluster != 0 && cluster != turn.common.network.view.cluster;
         while let Some((group, item)) = take_item(&mut items) {
             turn.budget.charge_bytes(item.len());
             match (group, self.cluster.home_shard(group)) {
@@ -27,6 +28,7 @@ impl Engine {
                 }
                 _ => match Message::decode(&item[ITEM_HEAD_BYTES..]) {
                     Some(decoded) => self.take_message((from, cluster), group, decoded, turn),
+                    None if is_foreign => turn.common.network.gauges.invalid_frames += 1,
                     None => self.refuse_input(from, Some(group), format_args!("a message"), turn),
                 },
             }
@@ -86,6 +88,12 @@ impl Engine {
             ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
             ClusterNote::Record(group, ref record, ref listing) => {
                 self.take_record(group, record, listing.as_deref(), turn);
+            }
+            ClusterNote::UnknownRecord(group, ref key) => {
+                if self.cluster.home_shard(group) == turn.common.shard {
+                    let problem = format!("the cluster's metadata has an unknown record {key:?}");
+                    self.check_record(group, Some(problem), turn);
+                }
             }
             ClusterNote::Applied(sequence) => self.take_applied(sequence, turn),
             ClusterNote::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),

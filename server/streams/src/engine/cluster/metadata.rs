@@ -66,17 +66,16 @@ impl Engine {
         let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1))
             .map_or(machine.counters.last, |own| own.sequence);
         let record = match machine.messages.read(sequence, true) {
-            Ok(message) => Some(postcard::from_bytes(message.whole)),
+            Ok(message) => Some(postcard::from_bytes(message.whole).map_err(|_| message.subject.to_owned())),
             Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
             Err(Unread::Absent | Unread::Lost) => None,
         };
         let metadata = &mut self.cluster.metadata;
         metadata.read = sequence;
         match record {
-            Some(Err(_)) => {
-                let problem =
-                    format!("the cluster's metadata has an unknown record with sequence {sequence}");
-                self.check_record(METADATA, Some(problem), turn);
+            Some(Err(key)) => {
+                let group = MetadataRecord::group_of(&key).unwrap_or(METADATA);
+                Note::Cluster(ClusterNote::UnknownRecord(group, key)).send_round(turn);
             }
             Some(Ok(MetadataRecord::Release(node, release))) => {
                 metadata.releases.insert(node, release);

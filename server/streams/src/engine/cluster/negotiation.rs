@@ -16,7 +16,7 @@ impl Engine {
         advertised.or(self.cluster.metadata.releases.get(&node))
     }
 
-    fn features_of(&self, node: NodeId) -> Features {
+    pub(super) fn features_of(&self, node: NodeId) -> Features {
         self.release_of(node).map(|release| release.features).unwrap_or_default()
     }
 
@@ -48,15 +48,19 @@ impl Engine {
             self.cluster.nodes.peers.values_mut().for_each(|peer| peer.clock = None);
         }
         let mut others = self.participants();
-        others.retain(|&node| node != network.node && self.features_of(node).has(Features::CLOCKS));
+        others.remove(&network.node);
         let heard = others.iter().filter_map(|node| self.cluster.nodes.peers.get(node));
         let reports: Vec<ClockReport> =
             heard.filter(|peer| peer.is_heard()).filter_map(|peer| peer.clock).collect();
         // Without the metadata, the size of a majority is unknown.
         let nodes = if self.cluster.metadata.is_loaded { others.len() + 1 } else { usize::MAX };
-        let agreement = agree(network.view.clock, own_epoch, &reports, nodes);
-
+        let mut agreement = agree(network.view.clock, own_epoch, &reports, nodes);
         let agreed = agreement.filter(|agreement| !agreement.is_disputed);
+        // Nodes that report no clock may keep a majority from forming. Each node then uses its own clock.
+        let has_old_node = others.iter().any(|&node| !self.features_of(node).has(Features::CLOCKS));
+        if agreed.is_none() && has_old_node && self.cluster.metadata.is_loaded {
+            agreement = Some(Agreement { epoch: own_epoch, is_disputed: true, checked_epoch: None });
+        }
         for (&node, peer) in &mut self.cluster.nodes.peers {
             let epoch =
                 if node == network.node { Some(own_epoch) } else { peer.clock.map(|clock| clock.system) };
@@ -70,6 +74,7 @@ impl Engine {
     pub(super) fn warn_without_agreed_time(&self, turn: &mut Turn<'_>) {
         let consequence = match turn.common.network.view.clock {
             Some(agreement) if !agreement.is_disputed => return,
+            Some(_) if !turn.common.network.has(Features::CLOCKS) => return,
             Some(_) => "streams use the earlier of the clocks",
             None => "no message expires and no schedule fires on this server",
         };

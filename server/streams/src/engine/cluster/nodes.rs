@@ -241,7 +241,14 @@ impl Engine {
             );
             view.nodes.insert(
                 node,
-                NodeView { profile: profile.clone(), is_reachable, changes, is_down, is_stable },
+                NodeView {
+                    profile: profile.clone(),
+                    is_reachable,
+                    changes,
+                    is_down,
+                    is_stable,
+                    features: self.features_of(node),
+                },
             );
             if is_down != before.is_down(node) && state == Some(NodeState::Member) {
                 turn.host.log(

@@ -2,8 +2,9 @@
 
 use super::eviction::evicts_unroutable;
 use super::state::Publishing;
+use crate::cluster::release::Features;
 use crate::content::Content;
-use crate::error::Result;
+use crate::error::{Result, refuse};
 use crate::host::{Address, Incoming};
 use crate::machine::command::Message;
 use crate::schedule::{self, Schedule};
@@ -68,6 +69,10 @@ impl Stream {
         }
         schedule::check_cancellation(subject, headers)?;
         let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
+        refuse! {
+            schedule::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
+                => 10223, "message schedules time zone Local needs all servers of the cluster to be upgraded";
+        }
         turn.budget.charge(schedule.steps() + config.subjects.len());
         schedule.admit(subject, headers, config, turn.clock.unix).map(Some)
     }

@@ -30,11 +30,6 @@ fn read(messages: &mut Messages, sequence: u64) -> Poll<Option<Stored<'_>>> {
     }
 }
 
-/// The time from which a schedule's intervals count.
-fn start_of(sequence: u64, timestamp: u64, ages: Ages) -> u64 {
-    ages.start(sequence, timestamp).max(timestamp)
-}
-
 impl Timetable {
     fn catch_up(&mut self, messages: &mut Messages, ages: Ages, turn: &mut Turn<'_>) -> Poll<()> {
         while let Scan::Subjects(cursor, found) = &mut self.scan {
@@ -78,8 +73,8 @@ impl Timetable {
                     0
                 };
                 // A shifted schedule may have fired at any time before the correction.
-                let corrected = if ages.is_shifted(entry.sequence) { ages.stepped_at() } else { 0 };
-                let start = start_of(entry.sequence, entry.time, ages);
+                let corrected = if ages.is_shifted(entry.sequence) { ages.shifted_at() } else { 0 };
+                let start = ages.shifted(entry.sequence, entry.time);
                 schedule.next(start, fired.max(corrected).max(start))
             });
         self.set(entry.subject, due.map(|due| (due, entry.sequence)));
@@ -171,7 +166,7 @@ impl Stream {
         }
         budget.charge(schedule.steps() + parts.0.len() / 8);
         budget.charge_bytes(whole.len() + 2 * parts.1.len());
-        let next = schedule.next(start_of(sequence, stored, ages), unix).filter(|_| schedule.repeats());
+        let next = schedule.next(ages.shifted(sequence, stored), unix).filter(|_| schedule.repeats());
         let headers = schedule.produce(&subject, parts.0, next);
         Poll::Ready(Some(Output {
             target: schedule.target.to_owned(),

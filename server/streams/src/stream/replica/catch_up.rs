@@ -5,6 +5,7 @@
 use super::state::{Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
 use crate::budget::Budget;
 use crate::cluster::members::Assignment;
+use crate::cluster::release::Features;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
@@ -78,6 +79,9 @@ impl Replicator<'_> {
             return;
         }
         let (node, ticket) = (nodes[turn.random() as usize % nodes.len()], turn.random() >> 1);
+        if !self.can_copy_to(node, turn) {
+            return;
+        }
         let node_changes = turn.common.network.view.changes(node);
         self.group.leading.catch_up = Some(Box::new(OutgoingCatchUp {
             node,
@@ -98,6 +102,19 @@ impl Replicator<'_> {
             self.group.consensus.commit(),
             turn,
         );
+    }
+
+    /// A node that ignores the shift of messages would expire them early, and differ from the others.
+    fn can_copy_to(&self, node: NodeId, turn: &mut Turn<'_>) -> bool {
+        let network = &mut turn.common.network;
+        if network.view.nodes[&node].features.has(Features::CLOCKS) || !self.machine.has_shifted_messages() {
+            return true;
+        }
+        let (stream, server) = (&self.machine.config.name, network.view.name(node));
+        let text =
+            format_args!("stream {stream:?} is not copied to server {server:?} until that is upgraded");
+        network.warn(text, turn.clock.now, turn.host);
+        false
     }
 
     /// A full replica cannot get past the messages that precede a purge in the log, so it is told the result.

@@ -35,7 +35,8 @@ impl Replicator<'_> {
                 let agrees =
                     consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
                 if agrees && self.group.health <= Health::Unfit && consensus.learn_commit(last) {
-                    self.group.is_confirmed |= self.group.has_full_vote();
+                    // An entry that is not applied yet may give this replica its vote.
+                    self.group.is_confirmed |= self.group.has_full_vote() || self.applied() < last.index;
                     self.quiesce(turn);
                 }
             }

@@ -23,7 +23,9 @@ fn assert_warned(cluster: &Cluster, text: &str) {
 }
 
 fn restart_as(cluster: &mut Cluster, node: usize, is_old: bool) {
-    cluster.stop(node);
+    if cluster.is_up(node) {
+        cluster.stop(node);
+    }
     cluster.nodes[node].is_old = is_old;
     cluster.start(node);
     cluster.wait_for("a healthy node", |cluster| is_healthy(cluster, node));
@@ -53,7 +55,7 @@ fn a_feature_is_used_only_while_every_node_has_it() {
         );
 
         restart_as(&mut cluster, 2, false);
-        assert_eq!(status(&mut cluster, 0)["features"], json!(["clocks", "current_replicas"]));
+        assert_eq!(status(&mut cluster, 0)["features"], json!(["clocks", "current_replicas", "local_zone"]));
         restart_as(&mut cluster, 2, true);
         assert_eq!(status(&mut cluster, 0)["features"], json!([]));
         cluster.assert_holds("S", 3, &stored);
@@ -75,6 +77,44 @@ fn no_clock_command_is_logged_while_an_old_member_is_down() {
         let state = cluster.nodes[0].describe("S").concat();
         assert_eq!(state.contains(" clock"), !is_old, "{state}");
     }
+}
+
+#[test]
+fn the_first_upgraded_node_does_not_pass_on_its_wrong_clock() {
+    let mut cluster = Cluster::new(0, 3);
+    cluster.nodes.iter_mut().for_each(|node| node.is_old = true);
+    cluster.form();
+    cluster.create("S", json!({ "max_age": HOUR }));
+    let holder = cluster.holders("S")[0];
+    let stored = cluster.fill(holder, "S", 3);
+    let wrong = (holder + 1) % 3;
+    cluster.stop(wrong);
+    cluster.nodes[wrong].skew.unix += 2 * HOUR;
+    for node in [wrong, holder, (holder + 2) % 3] {
+        restart_as(&mut cluster, node, false);
+        assert_eq!(cluster.messages(holder, "S"), stored);
+    }
+}
+
+#[test]
+fn an_old_node_gets_no_replica_with_shifted_messages_and_no_local_zone() {
+    let mut cluster = Cluster::with_stream(0, 3, json!({ "max_age": HOUR, "allow_msg_schedules": true }));
+    cluster.nodes.iter_mut().for_each(|node| node.skew.unix -= 2 * HOUR);
+    cluster.pass(SECOND);
+    let stored = cluster.fill(0, "S", 3);
+    cluster.nodes.iter_mut().for_each(|node| node.skew.unix += 2 * HOUR);
+    cluster.pass(SECOND);
+    cluster.wipe(2);
+    cluster.nodes[2].is_old = true;
+    cluster.start(2);
+    cluster.pass(10 * SECOND);
+    assert_eq!(cluster.holders("S"), [0, 1]);
+    assert_warned(&cluster, "stream \"S\" is not copied to server \"n2\"");
+    let headers = crate::publishing::schedule_headers("@daily", "S.a") + "\r\nNats-Schedule-Time-Zone: Local";
+    assert_eq!(cluster.publish(0, "S.timer", &headers, "")["error"]["err_code"], 10223);
+
+    restart_as(&mut cluster, 2, false);
+    cluster.assert_holds("S", 3, &stored);
 }
 
 /// For some time, changes the frames that reach a node before it takes them.
