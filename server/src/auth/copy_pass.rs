@@ -109,8 +109,25 @@ impl CopyPass {
         let Some(lookup) = self.lookups.get_mut(key) else { return };
         lookup.replies += 1;
         lookup.copies += usize::from(has_jwt);
-        if lookup.copies >= lookup.holders || Some(lookup.replies) >= self.responders {
+        if lookup.copies >= lookup.holders || lookup.copies > 0 && Some(lookup.replies) >= self.responders {
             self.lookups.remove(key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_without_the_jwt_do_not_complete_a_pass() {
+        let mut pass = CopyPass::new(0);
+        let peers = BTreeSet::from(["holder".to_owned()]);
+        pass.add_listing("holder".to_owned(), Contents::Complete, BTreeSet::from(["A".to_owned()]));
+        pass.tick(&peers, 0);
+        assert_eq!(pass.next_lookup(0).as_deref(), Some("A"));
+        pass.add_reply("A", false);
+        pass.tick(&peers, PATIENCE_NANOS);
+        assert!(pass.is_finished() && pass.failure.is_some());
     }
 }

@@ -93,7 +93,7 @@ impl ResolverSync {
         if pass.failure.is_some() || has_peer(Contents::Complete) {
             pass.failure.clone()
         } else if let Some(id) = pass.silent(&self.peers.ids) {
-            Some(format!("server {id} has not listed its accounts"))
+            Some(format!("server {id} has not listed its accounts, or its list exceeds its max_payload"))
         } else if self.misses_nodes() || has_peer(Contents::Waiting) || age < PATIENCE_NANOS {
             Some("no peer has a complete copy, and not all nodes have answered".to_owned())
         } else {
@@ -218,9 +218,11 @@ impl AuthService {
                 }
             }
             key if is_key(key, "A") => {
-                let copied = if text.is_empty() { Ok(()) } else { self.copy(key, &text, now) };
+                // A peer without the account answers with nothing, or with an error in JSON.
+                let has_jwt = !text.is_empty() && !text.starts_with('{');
+                let copied = if has_jwt { self.copy(key, &text, now) } else { Ok(()) };
                 if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {
-                    pass.add_reply(key, !text.is_empty());
+                    pass.add_reply(key, has_jwt);
                     if let Err(cause) = &copied {
                         pass.failure = Some(format!("account {key} cannot be stored: {cause}"));
                     }
@@ -243,9 +245,8 @@ impl AuthService {
         self.merge_deletions(deletions);
         let mut keys = data.unwrap_or_default();
         keys.retain(|key| is_key(key, "A"));
-        // A peer that does not report its state may itself have started empty.
-        let has_more = keys.iter().any(|key| !self.registry.trust.preload.contains_key(key));
-        let contents = contents.unwrap_or(if has_more { Contents::Complete } else { Contents::Partial });
+        // A peer that does not report its state may have started empty, or hold only the accounts in use.
+        let contents = contents.unwrap_or(Contents::Partial);
         if let Some(pass) = self.sync.as_mut().and_then(|sync| sync.pass.as_mut()) {
             pass.add_listing(server.id, contents, keys);
         }

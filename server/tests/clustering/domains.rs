@@ -10,7 +10,9 @@ const HUB: &str = r#"
     authorization { users: [
         { user: all, password: all }
         { user: site, password: site, permissions: {
-            publish: { allow: ["$JS.hub.API.>", "probe.>"], deny: "$JS.hub.API.STREAM.DELETE.*" }
+            publish: { allow: ["$JS.hub.API.>", "probe.>"], deny: [
+                "$JS.hub.API.STREAM.DELETE.*", "$JS.API.STREAM.PURGE.*", "$KV.secret.>"
+            ] }
         } }
     ] }"#;
 
@@ -43,6 +45,10 @@ fn refused_requests_to_a_domain_are_logged() {
     for subject in ["$JS.hub.API.STREAM.DELETE.S", "$JS.API.INFO"] {
         leaf.say(&format!("LMSG {subject} inbox 0\r\n\r\n"));
         hub.await_log(&format!("Publish Violation - Subject \"{subject}\""));
+    }
+    for rest in ["STREAM.PURGE.S", "$KV.secret.key"] {
+        leaf.say(&format!("LMSG $JS.hub.API.{rest} inbox 0\r\n\r\n"));
+        hub.await_log(&format!("Publish Violation - Subject \"$JS.hub.API.{rest}\""));
     }
     // As in nats-server, a client needs the subject that the domain stands for.
     let mut client = RawNats::connect(&hub.nats, login);

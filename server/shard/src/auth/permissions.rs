@@ -137,7 +137,11 @@ impl Permissions {
     pub fn may_publish(&self, subject: &str) -> bool {
         let allowed =
             self.publish.allow.as_ref().is_none_or(|rules| rules.iter().any(|rule| rule.matches(subject)));
-        allowed && !self.publish.deny.iter().any(|rule| rule.matches(subject))
+        allowed && !self.denies_publish(subject)
+    }
+
+    pub(crate) fn denies_publish(&self, subject: &str) -> bool {
+        self.publish.deny.iter().any(|rule| rule.matches(subject))
     }
 
     /// Allow rules with a group take precedence for queue subscriptions on their subject. A deny rule without

@@ -1,6 +1,7 @@
 //! Publish permissions for the subjects of this server's JetStream domain, which stand for local subjects.
 //!
-//! A client needs the right to both subjects. A leaf node needs only the right to the subject on the wire.
+//! A client needs the right to both subjects. A leaf node needs only the right to the subject on the wire,
+//! but a rule that denies the local subject applies to it too.
 
 use crate::auth::Permissions;
 
@@ -23,7 +24,11 @@ impl Domain {
     pub fn may_publish(&self, permissions: &Permissions, subject: &str) -> bool {
         let is_permitted = |other: String| permissions.may_publish(&other);
         if self.is_for_leaf {
-            permissions.may_publish(subject) || self.domain_subject(subject).is_some_and(is_permitted)
+            let is_denied =
+                permissions.denies_publish(self.local_subject(subject).as_deref().unwrap_or(subject));
+            !is_denied
+                && (permissions.may_publish(subject)
+                    || self.domain_subject(subject).is_some_and(is_permitted))
         } else {
             permissions.may_publish(subject) && self.local_subject(subject).is_none_or(is_permitted)
         }

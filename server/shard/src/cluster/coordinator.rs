@@ -394,7 +394,6 @@ impl Coordinator {
 
     /// Tells all shards if the peers with clustered streams, or their addresses, have changed.
     pub fn publish_nodes(&mut self) {
-        self.log_jetstream_peers();
         let Some(routes) = &self.settings.routes else { return };
         let mut nodes = Nodes { have_all_routes_answered: true, ..Nodes::default() };
         let mut add = |peer: &Peer, url: Option<Url>| {
@@ -413,15 +412,14 @@ impl Coordinator {
             add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
         }
         nodes.have_all_routes_answered &= nodes.addresses.len() + 1 >= routes.expected_nodes;
-        // The new cluster would be empty and healthy, and hide the streams that the peer stores.
-        nodes.have_all_routes_answered &= !self.members.values().any(|member| member.peer.has_jetstream);
+        nodes.has_jetstream_peer = self.members.values().any(|member| member.peer.has_jetstream);
         if nodes != self.nodes {
             self.orders.extend((0..self.shards).map(|shard| (shard, Order::Nodes(nodes.clone()))));
             self.nodes = nodes;
         }
     }
 
-    fn log_jetstream_peers(&mut self) {
+    pub fn log_jetstream_peers(&mut self) {
         for member in self.members.values_mut() {
             if member.peer.has_jetstream && !member.is_jetstream_logged {
                 member.is_jetstream_logged = true;

@@ -112,8 +112,10 @@ pub struct View {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Nodes {
     pub addresses: BTreeMap<NodeId, NodeAddress>,
-    /// A new cluster may form: every configured route has led to a server, and no peer has JetStream.
+    /// Every configured route has led to a server.
     pub have_all_routes_answered: bool,
+    /// A route leads to a nats-server with JetStream.
+    pub has_jetstream_peer: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -74,7 +74,8 @@ impl ShardState {
         self.bus.sinks.links.channels.set_addresses(&nodes.addresses);
         if let Some(bridge) = self.streams.as_mut().filter(|_| self.bus.sinks.own == COORDINATOR) {
             let peers: Vec<NodeId> = nodes.addresses.keys().copied().collect();
-            bridge.streams.set_peers(&peers, nodes.have_all_routes_answered);
+            // Beside JetStream, a new cluster would be empty and healthy, and hide the peer's streams.
+            bridge.streams.set_peers(&peers, nodes.have_all_routes_answered && !nodes.has_jetstream_peer);
         }
         self.dial_channels(turn);
     }

@@ -214,6 +214,9 @@ impl ShardState {
         turn.charge(CONNECT_STEPS);
         coordinator.is_leaving = self.drain.finishing.is_some();
         act(coordinator, turn.now);
+        if self.bus.sinks.links.channels.node.is_some() {
+            coordinator.log_jetstream_peers();
+        }
         // Clustered streams and a full resolver both wait for the configured routes.
         let has_operator = self.bus.accounts.access().delegation == Delegation::Operator;
         if self.bus.sinks.links.channels.node.is_some() || has_operator {

@@ -48,20 +48,23 @@ impl Bus {
             return;
         }
         let (port, key) = (&links.ports[&id], format!("{start}{prefix} {origin}"));
-        // These entries stop at half of the memory that the link's announced interest may take.
         let more = ENTRY_BYTES + 4 * key.len() + Router::bytes_of(pattern);
-        let has_memory =
-            may_have(8 * port.bytes, more, self.interest_taken(), self.limits().interest_bytes_max());
-        if !has_memory || port.gateway_replies.len() >= REPLIES_MAX {
-            let has_replaced = self.end_oldest_gateway_reply(id, turn);
-            if !has_replaced {
-                return;
-            }
+        if port.gateway_replies.len() >= REPLIES_MAX || !self.has_memory_for_reply(id, more) {
+            self.end_oldest_gateway_reply(id, turn);
+        }
+        if !self.has_memory_for_reply(id, more) {
+            return;
         }
         self.set_peer_interest(id, &key, (1, Some(account)), turn);
         let port = self.sinks.links.ports.get_mut(&id).expect("the link was established");
         port.gateway_replies.push_back((Nanos(turn.now.0 + REPLY_NANOS), key.into()));
         self.pause_on_interest_backlog(id, turn);
+    }
+
+    /// These entries stop at half of the memory that the link's announced interest may take.
+    fn has_memory_for_reply(&self, id: ConnectionId, bytes: usize) -> bool {
+        let used = self.sinks.links.ports[&id].bytes;
+        may_have(8 * used, bytes, self.interest_taken(), self.limits().interest_bytes_max())
     }
 
     /// Starts the job that withdraws a link's expired replies, if it has any.

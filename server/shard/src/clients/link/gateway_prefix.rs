@@ -31,15 +31,20 @@ fn split_after_hashes(reply: &[u8]) -> Option<(&str, &[u8])> {
 /// remove the prefix by its length, and publish the rest.
 #[inline]
 pub(super) fn hides_denied_subject(link: &Link, subject: &[u8], turn: &mut Turn<'_>) -> bool {
-    let mut inner = subject;
-    while let Some(rest) = without_prefix(inner) {
-        inner = rest;
-    }
+    let inner = without_prefixes(subject);
     if inner.len() == subject.len() {
         return false;
     }
     turn.charge(link.incoming.steps());
     !str::from_utf8(inner).is_ok_and(|inner| link.may_receive(inner))
+}
+
+#[inline]
+pub(super) fn without_prefixes(mut subject: &[u8]) -> &[u8] {
+    while let Some(rest) = without_prefix(subject) {
+        subject = rest;
+    }
+    subject
 }
 
 #[inline]

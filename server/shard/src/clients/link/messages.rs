@@ -1,6 +1,6 @@
 //! Publishes the messages that arrive on a link.
 
-use super::gateway_prefix::{hides_denied_subject, split_gateway_reply};
+use super::gateway_prefix::{hides_denied_subject, split_gateway_reply, without_prefixes};
 use super::{ADDED_HEADER_BYTES, LinkClient};
 use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::AccountId;
@@ -239,13 +239,14 @@ fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
     let is_permitted =
         |subject| str::from_utf8(subject).is_ok_and(|text| link.incoming.allows_strictly(text, None));
     // Acknowledgements are exempt from permissions, but this kind also fetches messages.
+    let subject = without_prefixes(head.subject);
     let pulls =
-        head.subject.starts_with(reserved::ACKNOWLEDGEMENTS) && body.trim_ascii_start().starts_with(b"+NXT");
+        subject.starts_with(reserved::ACKNOWLEDGEMENTS) && body.trim_ascii_start().starts_with(b"+NXT");
     // A responder must not be made to speak as the server, to command it, or to acknowledge its own work.
     let is_reserved = |reply: &[u8]| {
         reserved::is_server_only(reply) || reply.starts_with(b"$SYS.REQ.") || task_of(reply).is_some()
     };
-    pulls && !is_permitted(head.subject)
+    pulls && !is_permitted(subject)
         || head.reply.starts_with(b"$") && is_reserved(head.reply)
         || split_delivery_reply(head.reply)
             .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(shown))
