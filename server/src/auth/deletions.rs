@@ -3,24 +3,12 @@
 use super::AuthService;
 use super::jwt::account_validation::AccountJwt;
 use super::jwt::token::{SECOND, is_key};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use super::sync_state::{Deletions, Record};
 
 /// The note in which the store keeps the records.
 const NOTE: &str = "deletions.json";
 /// The oldest records are forgotten, because all must fit into one message.
 const RECORDS_MAX: usize = 1024;
-
-/// The last deletion of an account, or the push that undid it. Between nodes, the later record wins.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Record {
-    /// Unix time in nanoseconds.
-    at: u64,
-    is_deleted: bool,
-}
-
-/// By account key.
-pub type Deletions = BTreeMap<String, Record>;
 
 impl AuthService {
     pub(super) fn load_deletions(&mut self) {

@@ -16,6 +16,7 @@ mod seats;
 mod server_keys;
 mod sessions;
 mod store;
+mod sync_state;
 pub mod trust;
 mod updates;
 
@@ -24,9 +25,9 @@ pub use jwt::account_validation::AccountJwt;
 pub use oidc::Keys;
 pub use output::{Change, Output};
 pub use pending_logins::VerifiedLogin;
-pub use resolver_sync::Peers;
 pub use server_keys::ServerKeys;
 pub use store::Store;
+pub use sync_state::Peers;
 
 // The names of version 0.1.0.
 #[doc(hidden)]
@@ -35,10 +36,8 @@ pub use self::{
     jwt::claims, jwt::token,
 };
 
-use deletions::Deletions;
 use pending_logins::{PendingLogins, Source, WaitReason};
 use registry::Registry;
-use resolver_sync::ResolverSync;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::{ControlCommand, Request, Seat, Service};
 use ringbolt_shard::{AccountId, PublisherId, ShardId};
@@ -46,6 +45,7 @@ use seats::Seats;
 use sessions::Sessions;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use sync_state::{Deletions, ResolverSync};
 use trust::Trust;
 
 pub enum Input {

@@ -4,10 +4,10 @@
 //! a [`CopyPass`]. [`Peers`] arrives several times per second and drives the timers.
 
 use super::AuthService;
-use super::copy_pass::{Contents, CopyPass, PATIENCE_NANOS};
-use super::deletions::Deletions;
-use super::jwt::token::{SECOND, is_key};
+use super::copy_pass::{Contents, CopyPass};
+use super::jwt::token::is_key;
 use super::output::Output;
+use super::sync_state::{Deletions, Peers, ResolverSync, SETTLE_NANOS};
 use ringbolt_shard::control::{ControlCommand, SystemMessage};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,38 +19,6 @@ const INCOMPLETE: &str = "incomplete";
 pub(super) const FROM_PEER: &str = "sync";
 /// The start of the reply subjects within the server's inbox.
 pub(super) const INBOX: &str = "sync.";
-/// The time that peers get to connect after the start, and the pause between passes while incomplete.
-const SETTLE_NANOS: u64 = 2 * SECOND;
-
-/// The server's links to other servers.
-#[derive(Clone, Default, Debug)]
-pub struct Peers {
-    /// The ids of the servers with a route.
-    pub ids: BTreeSet<String>,
-    /// All configured routes and expected nodes are connected.
-    pub is_whole: bool,
-    pub has_leaves: bool,
-}
-
-#[derive(Default, Debug)]
-pub(super) struct ResolverSync {
-    peers: Peers,
-    /// The most peers that were connected at once.
-    peers_max: usize,
-    started: Option<u64>,
-    pass: Option<CopyPass>,
-    /// When the next pass starts, if one is needed.
-    pass_due: Option<u64>,
-    comparison_due: u64,
-    /// A response to the last `PACK` request will start a pass.
-    is_comparing: bool,
-    /// All peers have listed their accounts, and none of them is complete.
-    found_no_copy: bool,
-    /// Why the directory is incomplete, if it is.
-    problem: Option<String>,
-    /// The note [`INCOMPLETE`] was written, so an administrator can remove it.
-    is_marked: bool,
-}
 
 /// The response to `$SYS.REQ.CLAIMS.LIST`.
 #[derive(Deserialize)]
@@ -66,40 +34,6 @@ struct Listing {
 #[derive(Deserialize)]
 struct ListingServer {
     id: String,
-}
-
-impl ResolverSync {
-    fn misses_nodes(&self) -> bool {
-        !self.peers.is_whole || self.peers.ids.len() < self.peers_max
-    }
-
-    fn contents(&self) -> Contents {
-        match self.problem {
-            None => Contents::Complete,
-            Some(_) if self.found_no_copy && !self.misses_nodes() => Contents::Partial,
-            Some(_) => Contents::Waiting,
-        }
-    }
-
-    /// Why the directory cannot count as complete yet. One complete peer suffices. Without one, the cluster
-    /// is new only if every node has answered.
-    fn obstacle(&self, now: u64) -> Option<String> {
-        let age = self.started.map_or(0, |started| now.abs_diff(started));
-        let Some(pass) = self.pass.as_ref().filter(|pass| pass.is_finished() && age >= SETTLE_NANOS) else {
-            return Some(self.problem.clone().unwrap_or_else(|| "the accounts are being copied".to_owned()));
-        };
-        let has_peer =
-            |contents: Contents| self.peers.ids.iter().any(|id| pass.listings.get(id) == Some(&contents));
-        if pass.failure.is_some() || has_peer(Contents::Complete) {
-            pass.failure.clone()
-        } else if let Some(id) = pass.silent(&self.peers.ids) {
-            Some(format!("server {id} has not listed its accounts, or its list exceeds its max_payload"))
-        } else if self.misses_nodes() || has_peer(Contents::Waiting) || age < PATIENCE_NANOS {
-            Some("no peer has a complete copy, and not all nodes have answered".to_owned())
-        } else {
-            None
-        }
-    }
 }
 
 impl AuthService {
