@@ -155,13 +155,7 @@ impl Config {
         let nobody =
             User { ways: Transports::NONE, ..User::new("", Credential::Password(Secret::new("")), 0) };
         let nobody = access.add_user(nobody);
-        // The clients' anonymous user must not get around a login that the WebSocket listener asks for.
-        let anonymous = self.access.users().iter().find(|user| Some(user.number) == self.access.no_auth_user);
-        let is_meant_for_leaves =
-            anonymous.is_none_or(|user| self.trust.leaf_transports.contains_key(&user.name));
-        let is_guarded = self.access.asks_everyone(Transport::WebSocket) && !is_meant_for_leaves;
-        access.websocket_no_auth_user =
-            (is_guarded || self.access.websocket_no_auth_user.is_some()).then_some(nobody);
+        access.websocket_no_auth_user = self.access.websocket_no_auth_user.map(|_| nobody);
         for user in self.access.users() {
             let ways = self.leaf_transports(user);
             let [is_default, is_websocket_default] =

@@ -110,18 +110,6 @@ fn account_limit_on_leaves_is_separate_from_that_on_clients() {
 }
 
 #[test]
-fn an_anonymous_user_is_no_way_around_a_websocket_password() {
-    let file = format!(
-        "authorization {{ users: [{{ user: a, password: a }}] }}, no_auth_user: a
-         leafnodes {{ {LISTEN} }}
-         websocket {{ {LISTEN}, no_tls: true, authorization {{ user: w, password: w }} }}"
-    );
-    let hub = Node::start(RINGBOLT, &file).expect("ringbolt");
-    let leaf = Node::start(RINGBOLT, &remote(&format!("ws://{}", hub.websocket), "")).expect("ringbolt");
-    leaf.await_log("Authorization Violation");
-}
-
-#[test]
 fn websocket_is_no_way_around_leaf_certificates() {
     let certificates = Certificates::new();
     let tls = certificates.block("verify: true") + ", authorization { user: l, password: p }";

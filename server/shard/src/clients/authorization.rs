@@ -150,6 +150,14 @@ impl Sender {
         self.principal.permissions().filter(|permissions| permissions.filters(pattern)).cloned()
     }
 
+    /// Whether a subject of the JetStream domain stands for a local subject that a rule denies.
+    #[cold]
+    pub fn denies_local_subject(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
+        let Some(rights) = &self.principal.rights else { return false };
+        turn.charge(steps_of_rules(rights.permissions.publish.count(), subject.len()));
+        rights.local_subject(subject).is_some_and(|local| rights.permissions.denies_publish(&local))
+    }
+
     /// Counts and logs a publish violation. `what` is `Subject` or `Reply`.
     #[cold]
     pub fn deny_publish(&mut self, what: &str, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {

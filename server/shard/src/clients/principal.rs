@@ -80,9 +80,13 @@ impl PermissionCache {
         }
     }
 
+    pub fn local_subject(&self, text: &str) -> Option<String> {
+        self.domain.as_ref()?.local_subject(text)
+    }
+
     /// The local subject for which a permitted subject of the domain is refused.
     pub fn denied_mapping(&self, text: &str) -> Option<String> {
-        let local = self.domain.as_ref()?.local_subject(text)?;
+        let local = self.local_subject(text)?;
         (self.permissions.may_publish(text) && !self.may_publish(text)).then_some(local)
     }
 

@@ -186,7 +186,9 @@ impl LinkClient {
             self.last_subject = subjects.resolve_relaxed(head.subject)?;
         }
         turn.charge(link.incoming.steps());
-        if link.may_receive(subjects.text(self.last_subject)) {
+        let text = subjects.text(self.last_subject);
+        if link.may_receive(text) && !(text.starts_with('$') && self.sender.denies_local_subject(text, turn))
+        {
             return Some((account, self.last_subject));
         }
         if !link.is_trusted {
