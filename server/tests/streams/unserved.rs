@@ -78,7 +78,8 @@ fn an_evacuated_replica_moves_with_its_messages() {
 #[test]
 fn a_put_through_an_imported_api_prefix_gets_only_its_acknowledgement() {
     let accounts = r#"accounts {
-        A { jetstream: on, users: [{ user: A, pass: A }], exports: [{ service: "$JS.API.>" }, { service: "$KV.>" }] }
+        A { jetstream: on, users: [{ user: A, pass: A }],
+            exports: [{ service: "$JS.API.>" }, { service: "$KV.>" }] }
         B { users: [{ user: B, pass: B }], imports: [
             { service: { account: A, subject: "$JS.API.>" }, to: "fromA.>" }
             { service: { account: A, subject: "$KV.>" }, to: "fromA.$KV.>" }

@@ -7,6 +7,7 @@ pub mod members;
 pub mod network;
 pub mod peers;
 pub mod placement;
+pub mod readiness;
 pub mod records;
 pub mod release;
 pub mod route;

@@ -1,7 +1,6 @@
 //! What the log holds, each with the time at which it was ordered. The order of variants is part of the
 //! format.
 
-use super::snapshot::Record;
 use crate::cluster::members::{Assignment, Base, Members};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
@@ -10,7 +9,6 @@ use crate::consumer::state::{Consumer, Definition};
 use crate::counter::Totals;
 use crate::error::Error;
 use crate::host::StreamId;
-use crate::json;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -180,41 +178,6 @@ impl<'a> Command<'a> {
             _ => true,
         }
     }
-
-    /// The first option in the command's configuration that this version does not know.
-    fn unknown_option(&self) -> Option<String> {
-        match self {
-            Command::Create(_, config) | Command::Configure(config) => {
-                json::unknown_member::<StreamConfig>(config)
-            }
-            Command::Define(definition) | Command::Reset(definition) => {
-                json::unknown_member::<ConsumerConfig>(&definition.config)
-            }
-            Command::Cluster(command) => match &**command {
-                ClusterCommand::Assign(assignment) => {
-                    json::unknown_member::<StreamConfig>(&assignment.config)
-                }
-                ClusterCommand::CatchUp(records) => unknown_option_in(records),
-                _ => None,
-            },
-            Command::Import(records) => unknown_option_in(records),
-            _ => None,
-        }
-    }
-}
-
-/// Like [`Command::unknown_option`], for snapshot records. Applying them refuses those that do not decode.
-fn unknown_option_in(mut records: &[u8]) -> Option<String> {
-    std::iter::from_fn(|| {
-        postcard::take_from_bytes(records).ok().map(|(record, rest)| {
-            records = rest;
-            record
-        })
-    })
-    .find_map(|record| match record {
-        Record::Consumer(definition) => json::unknown_member::<ConsumerConfig>(&definition.config),
-        _ => None,
-    })
 }
 
 /// A command with its time, and the bytes after it.
@@ -244,16 +207,4 @@ pub fn are_valid(mut commands: &[u8]) -> bool {
         commands = rest;
     }
     commands.is_empty()
-}
-
-/// Checks the commands of another node. The error names what this version cannot carry out.
-pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {
-    while !commands.is_empty() {
-        let ((_, command), rest) = try_read(commands).ok_or("a log command")?;
-        if let Some(option) = command.unknown_option() {
-            return Err(format!("the option {option:?}"));
-        }
-        commands = rest;
-    }
-    Ok(())
 }

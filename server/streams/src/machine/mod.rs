@@ -15,6 +15,7 @@ mod replication;
 mod retention;
 pub mod snapshot;
 pub mod state;
+pub mod supported;
 
 pub use derived::SCHEDULES;
 pub use publish::{Asked, Screened, flags_and_ttl};

@@ -17,19 +17,6 @@ pub enum ClockEvent {
     Step,
 }
 
-/// What a stream remembers of the clock while this node serves it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ClockState {
-    /// The stream has looked at the clock since the last event.
-    is_checked: bool,
-    /// The monotonic time at which a step back counts as lasting.
-    review_at: Option<u64>,
-    /// The last proposed `Command::Clock` has a doubt.
-    has_doubt: bool,
-    /// The doubt began while this node served the stream, so the shard's clock knows when it ends.
-    has_seen_step: bool,
-}
-
 impl Stream {
     /// Makes up for a missed event, and ends a doubt that has run out. Returns when to look again.
     pub(super) fn review_clock(&mut self, turn: &Turn<'_>) -> Option<u64> {
@@ -57,7 +44,7 @@ impl Stream {
         if event == ClockEvent::Start || open.is_none() {
             self.clock.has_seen_step = event == ClockEvent::Step;
         }
-        // After a restart, a clock that has passed its earlier time may have returned, or may just have run on.
+        // After a restart, a clock that has passed its earlier time may have returned or just run on.
         let may_return = |doubt: &Doubt| {
             let is_recent = doubt.reached > 0 && unix < doubt.since.saturating_add(RETURN_NANOS_MAX);
             doubt.reached > unix.saturating_add(CLOCK_TOLERANCE) || is_recent && !self.clock.has_seen_step

@@ -1,6 +1,5 @@
 //! All that a shard has of one stream.
 
-use super::clock_steps::ClockState;
 use super::clustered::Clustered;
 use super::details::Listed;
 use super::export_session::ExportSession;
@@ -41,6 +40,19 @@ pub enum Step {
     /// That consumer is reset to a sequence, once that is checked.
     Resetting(usize, u64),
     Listing(Page),
+}
+
+/// What a stream remembers of the clock while this node serves it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClockState {
+    /// The stream has looked at the clock since the last event.
+    pub is_checked: bool,
+    /// The monotonic time at which a step back counts as lasting.
+    pub review_at: Option<u64>,
+    /// The last proposed `Command::Clock` has a doubt.
+    pub has_doubt: bool,
+    /// The doubt began while this node served the stream, so the shard's clock knows when it ends.
+    pub has_seen_step: bool,
 }
 
 #[derive(Debug)]

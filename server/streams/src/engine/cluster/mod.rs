@@ -9,7 +9,7 @@ mod negotiation;
 mod nodes;
 mod operator;
 mod quota;
-pub mod readiness;
+mod readiness;
 mod replicas;
 mod routing;
 mod unsupported;

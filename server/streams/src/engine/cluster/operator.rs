@@ -139,6 +139,7 @@ impl Engine {
                 continue;
             }
             let is_current = node.is_reachable && state.is_some() && peer.beat.applied >= metadata.applied;
+            let version = self.release_of(*id).map(|release| &release.version);
             nodes.push(json!({
                 "name": node.profile.name, "id": id.to_string(),
                 "zone": node.profile.zone, "tags": node.profile.tags,
@@ -150,7 +151,7 @@ impl Engine {
                 "current": is_current && self.metadata_leader(view, network.node).is_some(),
                 "active": turn.clock.now - peer.heard_at.max(self.cluster.nodes.started_at),
                 "rtt": peer.rtt,
-                "version": self.release_of(*id).map(|release| &release.version).filter(|text| !text.is_empty()),
+                "version": version.filter(|text| !text.is_empty()),
                 "clock_offset": peer.clock_offset,
                 "replicas": replicas,
                 "leaders": if node.is_reachable { peer.beat.leaders } else { 0 },

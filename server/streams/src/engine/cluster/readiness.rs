@@ -4,46 +4,11 @@
 //! counts as missing before any shard has acted on it.
 
 use crate::cluster::members::{GroupId, METADATA};
-use crate::cluster::records::{Phase, StreamRecord};
 use crate::engine::state::Engine;
 use crate::node::NodeId;
 use crate::peer_message::{ClusterNote, Note};
 use crate::turn::Turn;
 use std::collections::BTreeSet;
-
-/// Shard 0 keeps it.
-#[derive(Debug, Default)]
-pub struct Readiness {
-    /// The earlier stores that had this node's name.
-    predecessors: BTreeSet<NodeId>,
-    /// The groups whose replica on this node is current.
-    current: BTreeSet<GroupId>,
-    /// The streams that need a replica on this node and have no current one.
-    missing: BTreeSet<GroupId>,
-}
-
-impl Readiness {
-    pub fn update(&mut self, group: GroupId, record: Option<&StreamRecord>, node: NodeId) {
-        let is_missing = record.filter(|record| record.phase == Phase::Active).is_some_and(|record| {
-            let targets = &record.assignment.targets;
-            // The only replica of a stream is lost with its store, and waiting does not bring it back.
-            let is_inherited =
-                targets.voters.len() > 1 && targets.all().any(|node| self.predecessors.contains(&node));
-            is_inherited || targets.contains(node) && !self.current.contains(&group)
-        });
-        if is_missing {
-            self.missing.insert(group);
-        } else {
-            self.missing.remove(&group);
-        }
-    }
-
-    /// The node has deleted its copy of the metadata.
-    pub fn forget_records(&mut self) {
-        self.predecessors.clear();
-        self.missing.clear();
-    }
-}
 
 impl Engine {
     /// Follows a change to the records of the nodes.

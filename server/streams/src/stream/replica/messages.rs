@@ -3,7 +3,7 @@
 use super::state::{Contact, Leading, Replicator};
 use crate::cluster::members::{EPOCH_SHIFT, METADATA, ReplicaId};
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
-use crate::machine::command;
+use crate::machine::{command, supported};
 use crate::node::NodeId;
 use crate::turn::Turn;
 
@@ -87,7 +87,7 @@ impl Replicator<'_> {
 
     /// Whether this version can apply another node's commands. If not, it stops serving the stream.
     pub(super) fn supports(&mut self, from: NodeId, commands: &[u8], turn: &mut Turn<'_>) -> bool {
-        let Err(unknown) = command::check_supported(commands) else { return true };
+        let Err(unknown) = supported::check_supported(commands) else { return true };
         let what = format_args!("{unknown} of stream {:?}", self.machine.config.name);
         *self.unsupported_until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
         false

@@ -157,7 +157,8 @@ fn a_minority_of_wrong_clocks_expires_and_fires_nothing_early() {
         let mut streams = BTreeMap::new();
         for (name, replicas) in [("A", 3), ("B", 1), ("C", 1), ("D", 1), ("E", 2)] {
             let config = json!({
-                "num_replicas": replicas, "max_age": MAX_AGE, "allow_msg_ttl": true, "allow_msg_schedules": true,
+                "num_replicas": replicas, "max_age": MAX_AGE,
+                "allow_msg_ttl": true, "allow_msg_schedules": true,
             });
             cluster.create(name, config);
             streams.insert(name, Expected::default());

@@ -1,0 +1,56 @@
+//! Finds the commands and options of a later version in another node's entries.
+
+use super::command::{ClusterCommand, Command, try_read};
+use super::snapshot::Record;
+use crate::config::consumer::ConsumerConfig;
+use crate::config::stream::StreamConfig;
+use crate::json;
+
+/// Checks the commands of another node. The error names what this version cannot carry out.
+pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {
+    while !commands.is_empty() {
+        let ((_, command), rest) = try_read(commands).ok_or("a log command")?;
+        if let Some(option) = command.unknown_option() {
+            return Err(format!("the option {option:?}"));
+        }
+        commands = rest;
+    }
+    Ok(())
+}
+
+impl Command<'_> {
+    /// The first option in the command's configuration that this version does not know.
+    fn unknown_option(&self) -> Option<String> {
+        match self {
+            Command::Create(_, config) | Command::Configure(config) => {
+                json::unknown_member::<StreamConfig>(config)
+            }
+            Command::Define(definition) | Command::Reset(definition) => {
+                json::unknown_member::<ConsumerConfig>(&definition.config)
+            }
+            Command::Cluster(command) => match &**command {
+                ClusterCommand::Assign(assignment) => {
+                    json::unknown_member::<StreamConfig>(&assignment.config)
+                }
+                ClusterCommand::CatchUp(records) => unknown_option_in(records),
+                _ => None,
+            },
+            Command::Import(records) => unknown_option_in(records),
+            _ => None,
+        }
+    }
+}
+
+/// Like [`Command::unknown_option`], for snapshot records. Applying them refuses those that do not decode.
+fn unknown_option_in(mut records: &[u8]) -> Option<String> {
+    std::iter::from_fn(|| {
+        postcard::take_from_bytes(records).ok().map(|(record, rest)| {
+            records = rest;
+            record
+        })
+    })
+    .find_map(|record| match record {
+        Record::Consumer(definition) => json::unknown_member::<ConsumerConfig>(&definition.config),
+        _ => None,
+    })
+}
