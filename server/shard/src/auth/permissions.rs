@@ -300,7 +300,7 @@ mod tests {
             Permissions { subscribe: rules(None, &["secret.>", "b q"]), ..Permissions::default() };
         let filters = |text: &str| permissions.filters(Pattern::new(text.as_bytes()).expect("a pattern"));
         assert!(["$DLQ.>", "*.*.secret.x", "$DLQ.*.$DLQ.*.secret.x"].into_iter().all(filters));
-        assert!(!["$DLQ.*.open.>", "*.open", "open.>"].into_iter().any(filters));
+        assert!(!["$DLQ.*.open.>", "$DLQ.*.open", "open.>"].into_iter().any(filters));
         assert!(!permissions.may_subscribe("$DLQ.expired.secret.x", None));
         assert!(!permissions.may_receive("$DLQ.rejected.$DLQ.expired.secret.x", None));
         assert!(permissions.may_receive("$DLQ.rejected.b", None));
