@@ -65,8 +65,26 @@ fn n4221_a_key_is_found_in_one_turn_among_many_and_filters_may_be_many() {
 }
 
 #[test]
-fn what_waits_for_a_stalled_disk_is_bounded_and_the_rest_is_refused() {
+fn a_stalled_disk_pauses_clients_and_refuses_nothing() {
     let mut world = World::new(0);
+    world.settings.memory_bytes_max = 1 << 20;
+    let mut world = world.having(json!({}));
+    world.is_stalled = true;
+    world.fill("S", 50_000, 1);
+    let calls: Vec<String> = (0..5000).map(|_| world.call("STREAM.INFO.S", json!({}))).collect();
+    world.settle();
+    assert!(world.shards[0].memory_bytes() < 1 << 20 && world.paused.len() > 50_000);
+    world.is_stalled = false;
+    world.settle();
+    assert_eq!(world.state("S")["messages"], 50_000);
+    assert!(calls.iter().all(|inbox| world.take(inbox)[0].json()["error"].is_null()));
+    assert_eq!((world.bus.slowed_down, &world.bus.incidents[..]), (0, &[][..]));
+}
+
+#[test]
+fn a_host_that_pauses_no_client_is_asked_to_slow_them_down_and_the_excess_is_refused() {
+    let mut world = World::new(0);
+    world.bus.has_defaults = true;
     world.settings.memory_bytes_max = 1 << 20;
     let mut world = world.having(json!({}));
     world.is_stalled = true;
@@ -74,6 +92,7 @@ fn what_waits_for_a_stalled_disk_is_bounded_and_the_rest_is_refused() {
     assert_eq!(world.publish("S.a", "", ""), 10167);
     (0..5000).for_each(|_| drop(world.call("STREAM.INFO.S", json!({}))));
     assert!(world.shards[0].memory_bytes() < 1 << 20 && world.bus.incidents.contains(&Incident::Refused));
+    assert!(world.bus.slowed_down > 0);
     world.is_stalled = false;
     world.settle();
     assert!(world.publish("S.a", "", "") < 10_000);
@@ -203,6 +222,7 @@ fn dead_letters_that_are_not_stored_stay_and_do_not_stop_their_group() {
 #[test]
 fn a_host_without_typed_results_confirms_dead_letters_by_routing_their_acks() {
     let mut world = large(json!({ "retention": "workqueue" }), 1, 1);
+    world.bus.has_defaults = true;
     world.consume("S", json!({ "deliver_subject": "$GROUP.g", "max_deliver": 1 }));
     world.pass(200 * SECOND);
     let reply = world.take("$GROUP.g").remove(0).reply;

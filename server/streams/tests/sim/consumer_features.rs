@@ -13,7 +13,8 @@ fn sequences(deliveries: &[Sent]) -> Vec<u64> {
 }
 
 fn confirm(world: &mut World, letter: &Sent) {
-    world.ask(&letter.reply, "", r#"{"stream":"DEAD_LETTERS","seq":1}"#);
+    world.confirm_dead_letter(letter);
+    world.settle();
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn no_dead_letter_is_lost_in_a_crash() {
             for letter in world.take("$DLQ.exhausted.S.0") {
                 if round > 30 || world.dice.below(2) == 0 {
                     stored.insert(letter.header("Nats-Msg-Id").expect("an id").to_owned());
-                    world.send(&letter.reply, "", r#"{"stream":"DEAD_LETTERS"}"#);
+                    world.confirm_dead_letter(&letter);
                 }
             }
             if round < 30 && world.dice.below(3) == 0 {

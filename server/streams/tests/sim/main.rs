@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_macros, reason = "it is told its seeds, and reports")]
 
 mod at_rest;
+mod backpressure;
 mod backup;
 mod bounds;
 mod client;
@@ -13,6 +14,7 @@ mod copiers;
 mod disk_errors;
 mod external;
 mod follower;
+mod jobs;
 mod memory;
 mod model;
 mod paging;

@@ -3,6 +3,7 @@
 //! same from a crash at rest.
 
 use crate::client::{consumer_config, stream_config};
+use crate::jobs::Jobs;
 use crate::model::{Command, Kind, Model};
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::sim::Fault;
@@ -33,7 +34,21 @@ struct Run {
     is_lazy: bool,
     /// Streams are compressed, and starts turn encryption on or change the cipher.
     is_encoded: bool,
-    tally: [u64; 4],
+    /// Memory is so small that clients are paused.
+    is_tight: bool,
+    jobs: Option<Jobs>,
+    tally: Tally,
+}
+
+/// What the runs have exercised.
+#[derive(Debug, Default)]
+struct Tally {
+    answers: u64,
+    starts: u64,
+    checkpoints: u64,
+    harmful_flips: u64,
+    paused_inputs: u64,
+    failed_jobs: u64,
 }
 
 impl Run {
@@ -82,7 +97,8 @@ impl Run {
                 return world.send_from(name, &format!("$JS.API.CONSUMER.MSG.NEXT.{name}.C"), "", b"3");
             }
             _ => {
-                let bytes = if dice.one_in(20) { dice.below(20_000) } else { dice.below(100) };
+                let is_large = dice.one_in(if self.is_tight { 2 } else { 20 });
+                let bytes = if is_large { dice.below(20_000) } else { dice.below(100) };
                 let (payload, id) = (format!("{:bytes$}", dice.0), dice.one_in(4).then(|| dice.below(12)));
                 let expected = dice.one_in(4).then(|| stream.model.of(&subject).pop().unwrap_or(0));
                 let lines = [
@@ -171,7 +187,7 @@ impl Run {
                     sent.json()["seq"].as_u64().unwrap_or(0),
                     "{sent:?}"
                 );
-                self.tally[0] += 1;
+                self.tally.answers += 1;
                 match command {
                     Command::Publish { .. } => {}
                     Command::Acknowledge(sequence) => drop(stream.confirmed.insert(sequence)),
@@ -205,7 +221,7 @@ impl Run {
         world.settings.sizes.chunk_bytes = world.dice.pick(&[16, 128, 512, 8192]);
         let shards = 1 + world.dice.below(3) as u16;
         world.start(shards);
-        self.tally[1] += 1;
+        self.tally.starts += 1;
     }
 
     fn compare(&mut self) {
@@ -282,7 +298,7 @@ impl Run {
         let world = &mut self.world;
         match world.dice.below(200) {
             0..4 => {
-                self.tally[2] += world.gauge(|gauges| gauges.checkpoints);
+                self.tally.checkpoints += world.gauge(|gauges| gauges.checkpoints);
                 if world.dice.one_in(2) {
                     world.bus.flying.clear();
                 }
@@ -311,6 +327,7 @@ impl Run {
                 world.jump(nanos);
             }
             18..60 => self.wild(),
+            60..90 if self.jobs.is_some() => self.jobs.as_mut().expect("there are jobs").act(world),
             choice => (0..=choice % 4).for_each(|_| self.command(choice % 3)),
         }
         let steps = self.world.dice.below(16);
@@ -358,7 +375,7 @@ impl Run {
             world.recover(0, Mode::Repair).expect("it can be repaired");
             world.start(1);
             world.pass(SECOND);
-            self.tally[3] += 1;
+            self.tally.harmful_flips += 1;
             return assert_eq!(world.gauge(|gauges| gauges.volumes_failed), 0);
         }
         for (name, stream) in NAMES.iter().zip(&mut self.streams) {
@@ -367,7 +384,7 @@ impl Run {
             assert!(lost.len() <= 1 || self.is_encoded, "{lost:?}");
             for lost in lost.iter().filter_map(Value::as_u64) {
                 stream.model.contents.remove(&lost);
-                self.tally[3] += 1;
+                self.tally.harmful_flips += 1;
             }
             assert!(
                 contents == stream.model.contents,
@@ -379,25 +396,36 @@ impl Run {
     }
 }
 
-fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
+fn run(seed: u64, lies: &[Option<FileKind>], tally: Tally) -> Tally {
     let mut world = World::new(seed);
     world.settings.sync =
         world.dice.pick(&[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
     world.disk.lies.extend(lies);
     let is_encoded = lies.is_empty() && seed % 4 == 3;
+    let is_tight = seed % 3 == 1;
+    if is_tight {
+        world.settings.memory_bytes_max = 256 << 10;
+    }
     world.entries = (lies.is_empty() && !is_encoded).then(Default::default);
     let mut run = Run {
         is_lazy: world.settings.sync != SyncPolicy::Always,
         is_encoded,
         world,
         streams: Default::default(),
-        tally: [0; 4],
+        is_tight,
+        jobs: None,
+        tally,
     };
     run.start(World::lose_power);
+    run.jobs = (seed % 5 < 2).then(|| Jobs::create(&mut run.world));
     (0..300).for_each(|_| run.act());
     run.world.settings.sync = SyncPolicy::Always;
     run.crash_at_rest();
     run.nothing_is_skipped();
+    if let Some(jobs) = &mut run.jobs {
+        run.tally.failed_jobs += jobs.verify(&mut run.world, run.is_lazy);
+    }
+    run.tally.paused_inputs += run.world.paused.count;
     crate::follower::assert_logs_reproduce_streams(&mut run.world);
     run.flip();
     run.tally
@@ -405,12 +433,13 @@ fn run(seed: u64, lies: &[Option<FileKind>]) -> [u64; 4] {
 
 #[test]
 fn what_is_answered_stays_whatever_the_disk_and_the_power_do() {
-    let mut sums = [0; 4];
+    let mut tally = Tally::default();
     for seed in seeds::range(50) {
-        let tally = catch_unwind(|| run(seed, &[])).unwrap_or_else(|_| panic!("RINGBOLT_SEED={seed}"));
-        sums = std::array::from_fn(|place| sums[place] + tally[place]);
+        tally =
+            catch_unwind(move || run(seed, &[], tally)).unwrap_or_else(|_| panic!("RINGBOLT_SEED={seed}"));
     }
-    println!("answers, starts, checkpoints, flips that cost something: {sums:?}");
+    println!("{tally:?}");
+    assert!(tally.starts < 200 || tally.paused_inputs > 0 && tally.failed_jobs > 0);
 }
 
 #[test]
@@ -418,6 +447,6 @@ fn a_sync_that_is_left_out_is_found() {
     let [wal, root, segment, state, copy] =
         [FileKind::Wal, FileKind::Root, FileKind::Segment, FileKind::State, FileKind::StateCopy].map(Some);
     for lies in [&[wal][..], &[root], &[segment], &[state, copy], &[None]] {
-        assert!((0..100).any(|seed| catch_unwind(|| run(seed, lies)).is_err()), "{lies:?}");
+        assert!((0..100).any(|seed| catch_unwind(|| run(seed, lies, Tally::default())).is_err()), "{lies:?}");
     }
 }

@@ -1,10 +1,11 @@
 //! Shards that are started, take steps in any order, and end in any way.
 
+use crate::backpressure::{Paused, Window};
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_streams::sim::{self, Dice, Disk, Record};
 use ringbolt_streams::{
-    AccountLimits, Address, Asker, Clock, Done, Files, Gauges, Host, Incident, Incoming, Mode, Operation,
-    Outgoing, Reach, Recovered, Settings, Sizes, StreamId, Streams,
+    AccountLimits, Address, Asker, Clock, Content, Done, Files, Gauges, Host, Incident, Incoming, Mode,
+    Operation, Outgoing, Reach, Recovered, Settings, Sizes, StreamId, Streams,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,9 +20,32 @@ pub struct Sent {
     pub payload: String,
 }
 
+/// The inputs that a client has under way when it is paused.
+pub const BURST: usize = 4;
+
+/// A message on its way to a stream or to the API.
+pub struct Input {
+    account: String,
+    subject: String,
+    reply: String,
+    headers: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+/// What the server passes from one stream to another.
+enum Internal {
+    DeadLetter(Input),
+    DeadLetterStored { account: String, reply: String },
+}
+
 /// The host of every shard.
 #[derive(Default)]
 pub struct Bus {
+    /// The host keeps the defaults of [`Host`]: it pauses no client and confirms no dead letter.
+    pub has_defaults: bool,
+    /// The calls of [`Host::slow_down`].
+    pub slowed_down: u64,
+    internal: VecDeque<Internal>,
     /// Whose step it is.
     shard: u16,
     /// By sender and receiver.
@@ -57,6 +81,36 @@ impl Host for Bus {
         });
     }
 
+    fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        let (account, subject) = (to.account.to_owned(), to.subject.to_owned());
+        match content {
+            _ if self.has_defaults => {}
+            Content::DeadLetter => {
+                let (headers, payload) = message.whole.split_at(message.header_bytes);
+                self.internal.push_back(Internal::DeadLetter(Input {
+                    account,
+                    subject,
+                    reply: String::from_utf8_lossy(message.reply).into_owned(),
+                    headers: headers.to_vec(),
+                    payload: payload.to_vec(),
+                }));
+            }
+            Content::PubAck { .. } if subject.starts_with("$JS.ACK.") => {
+                return self.internal.push_back(Internal::DeadLetterStored { account, reply: subject });
+            }
+            _ => {}
+        }
+        self.send(to, message);
+    }
+
+    fn confirms_dead_letters(&self) -> bool {
+        !self.has_defaults
+    }
+
+    fn pauses_publishers(&self) -> bool {
+        !self.has_defaults
+    }
+
     fn reach(&mut self, to: Address<'_>) -> Reach {
         self.reaches.get(to.subject).copied().unwrap_or(Reach::Ready)
     }
@@ -83,7 +137,9 @@ impl Host for Bus {
         self.flying.push((self.shard, operation));
     }
 
-    fn slow_down(&mut self, _: Asker, _: usize) {}
+    fn slow_down(&mut self, _: Asker, _: usize) {
+        self.slowed_down += 1;
+    }
 
     fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
         Some(self.limits.unwrap_or(AccountLimits::NONE))
@@ -112,6 +168,7 @@ pub struct World {
     pub account: &'static str,
     /// If set, it collects the entries that flushes carry.
     pub entries: Option<BTreeMap<StreamId, Vec<Vec<u8>>>>,
+    pub paused: Paused<Input>,
     inboxes: u64,
 }
 
@@ -139,6 +196,7 @@ impl World {
             is_stalled: false,
             account: "A",
             entries: None,
+            paused: Paused::new(),
             inboxes: 0,
         }
     }
@@ -186,6 +244,8 @@ impl World {
     pub fn kill(&mut self) {
         self.shards.clear();
         self.bus.notes.clear();
+        self.bus.internal.clear();
+        self.paused.clear();
         (self.is_stalled, self.disk.fault) = (false, None);
         self.bus
             .flying
@@ -224,15 +284,20 @@ impl World {
         let due: Vec<usize> = (0..self.shards.len()).filter(is_due).collect();
         let (bus, flying) = (&mut self.bus, !self.is_stalled);
         let choices = due.len() + bus.notes.len() + if flying { bus.flying.len() } else { 0 };
-        if choices == 0 {
+        if choices == 0 && bus.internal.is_empty() {
             return false;
         }
-        let choice = self.dice.below(choices);
+        let choice = self.dice.below(choices + usize::from(!bus.internal.is_empty()));
+        if choice == choices {
+            self.deliver_internal();
+            return true;
+        }
         let steps = if let Some(&shard) = due.get(choice) {
             (bus.shard, self.turns) = (shard as u16, self.turns + 1);
             let before = bus.flying.len();
             let steps = self.shards[shard].work(self.turn_steps, bus, self.clock);
             self.collect_entries(before);
+            self.resume_clients();
             steps
         } else if let Some((&(_, shard), notes)) = bus.notes.iter_mut().nth(choice - due.len()) {
             let note = notes.pop_front().expect("empty ones are dropped");
@@ -250,6 +315,32 @@ impl World {
         };
         self.steps_max = self.steps_max.max(steps);
         true
+    }
+
+    fn resume_clients(&mut self) {
+        while let Some(inputs) = self.paused.resume(&self.shards, BURST) {
+            for input in inputs {
+                self.deliver(&input);
+            }
+        }
+    }
+
+    fn deliver_internal(&mut self) {
+        match self.bus.internal.pop_front().expect("one is queued") {
+            Internal::DeadLetter(input) => self.deliver(&input),
+            Internal::DeadLetterStored { account, reply } => {
+                self.bus.shard = self.shards[0].shard_of(&account, &reply);
+                let streams = &mut self.shards[usize::from(self.bus.shard)];
+                streams.confirm_dead_letter(&account, &reply, &mut self.bus, self.clock);
+            }
+        }
+    }
+
+    /// Acts as if a stream had stored a dead letter.
+    pub fn confirm_dead_letter(&mut self, letter: &Sent) {
+        let stored =
+            Internal::DeadLetterStored { account: self.account.to_owned(), reply: letter.reply.clone() };
+        self.bus.internal.push_back(stored);
     }
 
     fn collect_entries(&mut self, first_operation: usize) {
@@ -315,26 +406,40 @@ impl World {
 
     pub fn send_from(&mut self, reply: &str, subject: &str, lines: &str, payload: &[u8]) {
         let headers = if lines.is_empty() { String::new() } else { format!("NATS/1.0\r\n{lines}\r\n\r\n") };
-        let incoming = Incoming {
-            account: self.account,
-            asker: Asker::default(),
-            subject,
-            reply,
-            headers: headers.as_bytes(),
-            payload,
+        let input = Input {
+            account: self.account.to_owned(),
+            subject: subject.to_owned(),
+            reply: reply.to_owned(),
+            headers: headers.into_bytes(),
+            payload: payload.to_vec(),
         };
-        let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
-        if ringbolt_streams::is_request(subject.as_bytes()) || reply == "administrator" {
-            self.bus.shard = self.shards[0].shard_of(self.account, subject);
-            self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
-            return;
+        let window = if ringbolt_streams::is_request(subject.as_bytes()) {
+            Window::of_request(&self.shards[0], self.account, subject, reply)
+        } else {
+            self.listener(self.account, subject).map(Window::Messages)
+        };
+        match window.filter(|_| !self.bus.has_defaults) {
+            Some(window) if self.paused.must_wait(self.account, window, &self.shards) => {
+                self.paused.push(self.account, window, input);
+            }
+            _ => self.deliver(&input),
         }
-        let Some((_, id)) = self.shards[0].patterns(self.account).find(|(pattern, _)| matches(pattern))
-        else {
-            return;
-        };
-        self.bus.shard = id.shard(self.shards.len() as u16);
-        self.shards[usize::from(self.bus.shard)].publish(id, incoming, &mut self.bus, self.clock);
+    }
+
+    fn listener(&self, account: &str, subject: &str) -> Option<StreamId> {
+        let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
+        self.shards[0].patterns(account).find(|(pattern, _)| matches(pattern)).map(|(_, id)| id)
+    }
+
+    fn deliver(&mut self, Input { account, subject, reply, headers, payload }: &Input) {
+        let incoming = Incoming { account, asker: Asker::default(), subject, reply, headers, payload };
+        if ringbolt_streams::is_request(subject.as_bytes()) || reply == "administrator" {
+            self.bus.shard = self.shards[0].shard_of(account, subject);
+            self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
+        } else if let Some(id) = self.listener(account, subject) {
+            self.bus.shard = id.shard(self.shards.len() as u16);
+            self.shards[usize::from(self.bus.shard)].publish(id, incoming, &mut self.bus, self.clock);
+        }
     }
 
     pub fn take(&mut self, inbox: &str) -> Vec<Sent> {

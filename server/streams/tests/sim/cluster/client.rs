@@ -126,8 +126,14 @@ impl Cluster {
     /// Creates a stream and waits until the running nodes list it.
     #[track_caller]
     pub fn create(&mut self, name: &str, config: Value) {
+        self.create_exactly(name, stream_config(name, config));
+    }
+
+    /// Adds nothing to the configuration.
+    #[track_caller]
+    pub fn create_exactly(&mut self, name: &str, config: Value) {
         let node = self.any_node();
-        self.must(node, &format!("STREAM.CREATE.{name}"), stream_config(name, config));
+        self.must(node, &format!("STREAM.CREATE.{name}"), config);
         self.wait_for("the stream to be listed", |cluster| {
             let mut shards = cluster.running().into_iter().flat_map(|node| &cluster.nodes[node].shards);
             shards.all(|streams| streams.find(ACCOUNT, name).is_some())

@@ -1,6 +1,7 @@
 //! Consumer options, and the priorities and deadlines of durable groups, across failovers.
 
 use super::client::status;
+use super::network::{Channel, Event};
 use super::world::{Cluster, each_seed};
 use crate::world::{SECOND, Sent};
 use ringbolt_streams::Time;
@@ -92,8 +93,9 @@ fn a_new_leader_orders_and_expires_jobs_by_their_deadlines() {
         letters.dedup_by(|one, other| one.payload == other.payload);
         assert_eq!(Vec::from_iter(letters.iter().map(|own| &own.payload)), ["running", "waiting"]);
         for letter in letters {
-            cluster.send(node, &letter.reply, "", r#"{"stream":"DEAD_LETTERS","seq":1}"#);
+            cluster.env.network.push(node, Channel::Server, 0, Event::DeadLetterStored(letter.reply));
         }
+        cluster.pass(SECOND);
         for expected in ["soon", "late", "patient"] {
             let job = cluster.take("$GROUP.w").pop().expect("a job");
             assert_eq!(job.payload, expected);

@@ -70,6 +70,7 @@ impl Cluster {
         let (own, network, dice) = (&mut self.nodes[node], &mut self.env.network, &mut self.env.dice);
         own.shards.clear();
         own.listeners.clear();
+        own.paused_clients.clear();
         (own.is_paused, own.is_disk_hung, own.disk.fault, own.disk.capacity) = (false, false, None, None);
         network.addresses.remove(&own.id);
         network.queues.retain(|&(to, channel), queue| {

@@ -1,11 +1,11 @@
 //! The host that a shard sees during one event.
 
-use super::network::{Channel, Event, Network, jitter};
+use super::network::{Channel, Event, Network, Request, jitter};
 use crate::world::{SECOND, Sent};
 use ringbolt_streams::sim::Dice;
 use ringbolt_streams::{
-    AccountLimits, Address, Asker, FRAME_BYTES_MAX, Host, Incident, Lane, NodeId, Operation, Outgoing, Reach,
-    StreamId,
+    AccountLimits, Address, Asker, Content, FRAME_BYTES_MAX, Host, Incident, Lane, NodeId, Operation,
+    Outgoing, Reach, StreamId,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
@@ -65,6 +65,32 @@ impl Host for ShardHost<'_> {
         self.env.inboxes.entry(to.subject.to_owned()).or_default().push(sent);
     }
 
+    fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        match content {
+            Content::DeadLetter => {
+                let (headers, payload) = message.whole.split_at(message.header_bytes);
+                let [reply, headers, payload] = [message.reply, headers, payload]
+                    .map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+                let letter = Request { subject: to.subject.to_owned(), reply, headers, payload };
+                self.env.network.push(self.node, Channel::Server, self.env.now, Event::DeadLetter(letter));
+            }
+            Content::PubAck { .. } if to.subject.starts_with("$JS.ACK.") => {
+                let stored = Event::DeadLetterStored(to.subject.to_owned());
+                return self.env.network.push(self.node, Channel::Server, self.env.now, stored);
+            }
+            _ => {}
+        }
+        self.send(to, message);
+    }
+
+    fn confirms_dead_letters(&self) -> bool {
+        true
+    }
+
+    fn pauses_publishers(&self) -> bool {
+        true
+    }
+
     fn reach(&mut self, to: Address<'_>) -> Reach {
         if to.subject.starts_with("$JS.EVENT.") { Reach::Nobody } else { Reach::Ready }
     }
@@ -91,7 +117,9 @@ impl Host for ShardHost<'_> {
         self.env.network.push(self.node, channel, at, Event::Disk(operation));
     }
 
-    fn slow_down(&mut self, _: Asker, _: usize) {}
+    fn slow_down(&mut self, _: Asker, _: usize) {
+        unreachable!("this host pauses clients by itself");
+    }
 
     fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
         Some(AccountLimits::NONE)

@@ -11,9 +11,21 @@ const CONGESTED_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Channel {
     Client,
-    Notes { from: u16, to: u16 },
-    Frames { node: usize, shard: u16, lane: Lane },
-    Disk { shard: u16, tag: Tag },
+    /// From one stream of a node to another.
+    Server,
+    Notes {
+        from: u16,
+        to: u16,
+    },
+    Frames {
+        node: usize,
+        shard: u16,
+        lane: Lane,
+    },
+    Disk {
+        shard: u16,
+        tag: Tag,
+    },
 }
 
 pub struct Request {
@@ -25,6 +37,9 @@ pub struct Request {
 
 pub enum Event {
     Request(Request),
+    DeadLetter(Request),
+    /// With the dead letter's reply subject.
+    DeadLetterStored(String),
     Note(Vec<u8>),
     Frame(NodeId, Vec<u8>),
     Disk(Operation),

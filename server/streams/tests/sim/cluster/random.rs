@@ -1,7 +1,7 @@
 //! Random faults under a random workload, on three and five nodes.
 
 use super::invariants::META;
-use super::workload::{ALL_STREAMS, SUBSETS, Workload};
+use super::workload::{ALL_STREAMS, SUBSETS, TIGHT_MEMORY_BYTES, Workload};
 use super::world::{Cluster, each_seed};
 use crate::world::{MILLISECOND, SECOND};
 use ringbolt_streams::sim::Fault;
@@ -85,12 +85,21 @@ pub fn cluster_for(seed: u64) -> Cluster {
         node.turn_steps = cluster.env.dice.pick(&[40, 10_000, 10_000]);
         node.settings.sizes.chunk_bytes = cluster.env.dice.pick(&[128, 512, 8192]);
         node.settings.sizes.checkpoint_bytes = cluster.env.dice.pick(&[48 << 10, 256 << 10]);
+        if seed % 3 == 1 {
+            node.settings.memory_bytes_max = TIGHT_MEMORY_BYTES;
+        }
     }
     cluster
 }
 
-/// Returns the number of answers that were checked during the faults.
-pub fn run(cluster: &mut Cluster) -> u64 {
+/// What a run has exercised.
+pub struct Tally {
+    /// The answers that were checked during the faults.
+    answers: u64,
+    dead_letters: u64,
+}
+
+pub fn run(cluster: &mut Cluster) -> Tally {
     // A stream with one replica survives neither a wipe nor a lazy sync policy.
     let has_r1 = cluster.env.dice.one_in(3);
     for node in cluster.nodes.iter_mut().filter(|_| !has_r1) {
@@ -121,18 +130,24 @@ pub fn run(cluster: &mut Cluster) -> u64 {
     workload.verify(cluster);
     cluster.converge(META, cluster.nodes.len());
     assert_eq!(cluster.gauge(|gauges| gauges.invalid_frames), 0);
-    answers
+    Tally { answers, dead_letters: workload.dead_letters }
 }
 
 #[test]
 fn random_faults_break_no_promise_of_replication() {
     let (mut runs, mut answers, mut events, mut nanos) = (0, 0, 0, 0);
+    let (mut dead_letters, mut paused) = (0, 0);
     each_seed(40, |seed| {
         let mut cluster = cluster_for(seed);
-        answers += run(&mut cluster);
+        let tally = run(&mut cluster);
+        answers += tally.answers;
+        dead_letters += tally.dead_letters;
+        paused += cluster.nodes.iter().map(|node| node.paused_clients.count).sum::<u64>();
         (runs, events, nanos) = (runs + 1, events + cluster.events, nanos + cluster.env.now);
     });
     println!("{runs} seeds: {answers} answers during faults, {events} events, {} s", nanos / SECOND);
+    println!("{paused} requests were paused, and {dead_letters} dead letters were stored");
+    assert!(runs < 40 || paused > 0 && dead_letters > 0, "backpressure or dead letters were not exercised");
     assert!(runs < 20 || answers > runs * 10, "too few requests succeed to test anything");
 }
 

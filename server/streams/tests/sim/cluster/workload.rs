@@ -4,6 +4,7 @@ use super::client::{NO_LEADER, error_code, is_success, status};
 use super::history::{History, Read, Write};
 use super::world::Cluster;
 use crate::client::stream_config;
+use crate::jobs::{self, DEAD_LETTERS, JOBS};
 use crate::world::{MILLISECOND, SECOND, Sent};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,13 @@ const QUEUE: &str = "Q";
 const NEW: &str = "N";
 const OLD: &str = "O";
 const CHURNED: &str = "X";
-pub const ALL_STREAMS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED];
+pub const ALL_STREAMS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED, JOBS, DEAD_LETTERS];
 /// A run with few streams is cheaper, and more of its requests race with each other.
-pub const SUBSETS: [&[&str]; 6] = [&[LOG], &[LOG, MIRROR], &[BUCKET], &[QUEUE], &[NEW, OLD], &[CHURNED]];
+pub const SUBSETS: [&[&str]; 7] =
+    [&[LOG], &[LOG, MIRROR], &[BUCKET], &[QUEUE], &[NEW, OLD], &[CHURNED], &[JOBS, DEAD_LETTERS]];
 
+/// With so little memory for each shard, large messages pause their publishers.
+pub const TIGHT_MEMORY_BYTES: usize = 128 << 10;
 const ACK_WAIT: u64 = 500 * MILLISECOND;
 const WRONG_SEQUENCE: u64 = 10071;
 const NOT_FOUND: u64 = 10059;
@@ -50,6 +54,7 @@ pub struct Workload {
     deleted: BTreeSet<&'static str>,
     /// Answers that were checked.
     pub answers: u64,
+    pub dead_letters: u64,
 }
 
 impl Workload {
@@ -62,6 +67,7 @@ impl Workload {
                 MIRROR => json!({ "mirror": { "name": LOG } }),
                 BUCKET => json!({ "max_msgs_per_subject": 1000 }),
                 QUEUE => json!({ "retention": dice.pick(&["workqueue", "interest"]) }),
+                JOBS => jobs::queue_config(),
                 _ => json!({}),
             };
             if name != MIRROR {
@@ -72,12 +78,20 @@ impl Workload {
             if dice.one_in(4) && !workload.replica_counts.contains(&1) {
                 config["storage"] = "memory".into();
             }
+            let config = if name == DEAD_LETTERS {
+                jobs::dead_letters_config(config)
+            } else {
+                stream_config(name, config)
+            };
             if ![NEW, CHURNED].contains(&name) {
-                cluster.create(name, config.clone());
+                cluster.create_exactly(name, config.clone());
             }
-            workload.configs.insert(name, stream_config(name, config));
+            workload.configs.insert(name, config);
         }
-        workload.created.extend([LOG, MIRROR, BUCKET, QUEUE]);
+        workload.created.extend([LOG, MIRROR, BUCKET, QUEUE, JOBS, DEAD_LETTERS]);
+        if names.contains(&JOBS) {
+            cluster.consume(JOBS, jobs::worker_config());
+        }
         if names.contains(&QUEUE) {
             cluster.consume(QUEUE, json!({ "ack_wait": ACK_WAIT }));
         }
@@ -90,6 +104,7 @@ impl Workload {
 
     /// Bucket writes have no id, so a request that the cluster sends twice is stored twice.
     fn publish(&mut self, cluster: &mut Cluster, node: usize, name: &'static str) -> String {
+        let is_tight = cluster.nodes[node].settings.memory_bytes_max == TIGHT_MEMORY_BYTES;
         let (history, dice) = (self.history(name), &mut cluster.env.dice);
         let (count, floor) = (history.writes.len(), history.floor());
         let back = if name != BUCKET && dice.one_in(4) { dice.below(count.min(8) + 1) } else { 0 };
@@ -103,7 +118,8 @@ impl Workload {
             None if name == BUCKET => String::new(),
             None => format!("Nats-Msg-Id: {payload}"),
         };
-        let padding = " ".repeat(if dice.one_in(30) { dice.below(9000) } else { dice.below(60) });
+        let is_large = dice.one_in(if is_tight { 2 } else { 30 });
+        let padding = " ".repeat(if is_large { dice.below(9000) } else { dice.below(60) });
         let inbox = cluster.send(node, &write.subject, &lines, &format!("{payload}{padding}"));
         self.pending.insert(inbox.clone(), (name, Pending::Publish(payload)));
         inbox
@@ -117,6 +133,11 @@ impl Workload {
         let (pending, inbox) = match (name, dice.below(100)) {
             (_, 92..) | (NEW | CHURNED, 0..20) => return self.administer(cluster, node, name),
             (MIRROR | OLD | CHURNED, _) => return drop(cluster.send(node, &format!("{name}.a"), "", "old")),
+            // The jobs are never acknowledged.
+            (DEAD_LETTERS, _) => {
+                let body = json!({ "batch": 1 + dice.below(3), "expires": 300 * MILLISECOND });
+                return drop(cluster.call(node, &format!("CONSUMER.MSG.NEXT.{JOBS}.C"), body));
+            }
             (BUCKET, 0..45) => {
                 let (subject, floor) = (format!("{BUCKET}.{}", dice.below(2)), self.history(BUCKET).floor());
                 let words = format!("{}.{BUCKET}", dice.pick(&["DIRECT.GET", "STREAM.MSG.GET"]));
@@ -271,6 +292,7 @@ impl Workload {
                 MIRROR => self.verify_mirror(cluster),
                 QUEUE => self.drain_queue(cluster),
                 CHURNED => self.recreate(cluster),
+                JOBS => self.verify_dead_letters(cluster),
                 _ => {}
             }
         }
@@ -296,6 +318,22 @@ impl Workload {
             copies.iter().for_each(|(&sequence, payload)| history.see(sequence, payload));
             history.seen.range(history.purge_sent..).all(|(sequence, _)| copies.contains_key(sequence))
         });
+    }
+
+    /// Every accepted job fails, and so must move from its queue to the dead-letter stream.
+    fn verify_dead_letters(&mut self, cluster: &mut Cluster) {
+        let node = cluster.any_node();
+        cluster.wait_for("the failed jobs to leave their queue", |cluster| {
+            cluster.pull(node, JOBS, 1000);
+            self.collect(cluster);
+            cluster.messages(node, JOBS).is_empty()
+        });
+        let letters = cluster.messages(node, DEAD_LETTERS);
+        let stored: BTreeSet<&str> = letters.values().map(|payload| payload.trim_end()).collect();
+        for job in self.history(JOBS).seen.values() {
+            assert!(stored.contains(job.trim_end()), "lost: {job} is in neither stream");
+        }
+        self.dead_letters += stored.len() as u64;
     }
 
     /// The queue empties only if its consumer skipped nothing.

@@ -3,10 +3,13 @@
 use super::host::{Environment, Listeners, ShardHost, asker_on};
 use super::invariants::Invariants;
 use super::network::{Channel, Event, Network, Request};
-use crate::world::{MILLISECOND, SECOND, World};
+use crate::backpressure::{Paused, Window};
+use crate::world::{BURST, MILLISECOND, SECOND, World};
 use ringbolt_protocol::subject::{Pattern, Subject};
 use ringbolt_streams::sim::{Dice, Disk};
-use ringbolt_streams::{Clock, ClusterSettings, Done, Files, Incoming, NodeId, Operation, Settings, Streams};
+use ringbolt_streams::{
+    Clock, ClusterSettings, Done, Files, Incoming, NodeId, Operation, Settings, StreamId, Streams,
+};
 use ringbolt_testkit::seeds;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -27,6 +30,7 @@ pub struct Node {
     pub shard_count: u16,
     pub turn_steps: i64,
     pub listeners: Listeners,
+    pub paused_clients: Paused<Request>,
     pub disk: Disk,
     pub disk_latency: u64,
     pub disk_operations: u64,
@@ -36,6 +40,16 @@ pub struct Node {
     pub is_old: bool,
     /// How far the node's clocks are ahead of simulated time.
     pub skew: Clock,
+}
+
+impl Node {
+    /// The stream that stores a subject, as the last shard knows it.
+    fn listener(&self, subject: &str) -> Option<StreamId> {
+        let last = self.shards.len() as u16 - 1;
+        let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
+        let found = self.listeners.iter().find(|(shard, pattern, _)| *shard == last && matches(pattern));
+        found.map(|&(.., id)| id)
+    }
 }
 
 pub struct Cluster {
@@ -94,6 +108,7 @@ impl Cluster {
             shard_count: dice.pick(&[1, 1, 2, 3]),
             turn_steps: 10_000,
             listeners: Listeners::new(),
+            paused_clients: Paused::new(),
             disk: Disk::default(),
             disk_latency: MILLISECOND,
             disk_operations: 0,
@@ -177,6 +192,7 @@ impl Cluster {
                 let steps = self.nodes[node].turn_steps;
                 self.enter((node, shard), |streams, host, clock| streams.work(steps, host, clock));
                 self.invariants.observe((node, shard), &self.nodes[node], &self.env);
+                self.resume_clients(node);
             }
             Choice::Take(channel) => self.deliver(node, channel),
         }
@@ -185,7 +201,14 @@ impl Cluster {
 
     pub fn deliver(&mut self, node: usize, channel: Channel) {
         match (channel, self.env.network.pop(node, channel)) {
-            (_, Event::Request(request)) => self.ingest(node, &request),
+            (_, Event::Request(request)) => self.read_client(node, request),
+            (_, Event::DeadLetter(letter)) => self.ingest(node, &letter),
+            (_, Event::DeadLetterStored(reply)) => {
+                let shard = self.nodes[node].shards[0].shard_of(ACCOUNT, &reply);
+                self.enter((node, shard), |streams, host, clock| {
+                    streams.confirm_dead_letter(ACCOUNT, &reply, host, clock)
+                });
+            }
             (Channel::Notes { to, .. }, Event::Note(note)) => {
                 self.enter((node, to), |streams, host, clock| streams.note(&note, host, clock));
             }
@@ -209,20 +232,44 @@ impl Cluster {
         }
     }
 
+    fn read_client(&mut self, index: usize, request: Request) {
+        let node = &mut self.nodes[index];
+        let window = if ringbolt_streams::is_request(request.subject.as_bytes()) {
+            let last = node.shards.last().expect("the node is up");
+            Window::of_request(last, ACCOUNT, &request.subject, &request.reply)
+        } else {
+            node.listener(&request.subject).map(Window::Messages)
+        };
+        match window {
+            Some(window) if node.paused_clients.must_wait(ACCOUNT, window, &node.shards) => {
+                node.paused_clients.push(ACCOUNT, window, request);
+            }
+            _ => self.ingest(index, &request),
+        }
+    }
+
+    fn resume_clients(&mut self, index: usize) {
+        loop {
+            let node = &mut self.nodes[index];
+            let Some(requests) = node.paused_clients.resume(&node.shards, BURST) else { return };
+            for request in requests {
+                self.ingest(index, &request);
+            }
+        }
+    }
+
     /// Clients are connected to the node's last shard.
     fn ingest(&mut self, node: usize, Request { subject, reply, headers, payload }: &Request) {
         self.env.trace(2, node, format_args!("<- {subject} {reply} {headers:?} {payload:.200}"));
         let (headers, payload) = (headers.as_bytes(), payload.as_bytes());
         let incoming = Incoming { account: ACCOUNT, asker: asker_on(node), subject, reply, headers, payload };
-        let Node { shards, listeners, .. } = &self.nodes[node];
+        let shards = &self.nodes[node].shards;
         let last = shards.len() as u16 - 1;
         if ringbolt_streams::is_request(subject.as_bytes()) || subject.starts_with("$CLUSTER.") {
             let shard = shards[usize::from(last)].shard_of(ACCOUNT, subject);
             return self.enter((node, shard), |streams, host, clock| streams.request(incoming, host, clock));
         }
-        let matches = |pattern: &str| Pattern::trusted(pattern, true).matches(&Subject::trusted(subject));
-        let found = listeners.iter().find(|(shard, pattern, _)| *shard == last && matches(pattern));
-        if let Some(&(.., id)) = found {
+        if let Some(id) = self.nodes[node].listener(subject) {
             let place = (node, id.shard(last + 1));
             self.enter(place, |streams, host, clock| streams.publish(id, incoming, host, clock));
         }
