@@ -27,6 +27,24 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     (
+        "server/streams/src/",
+        &[
+            &["base"],
+            &["config"],
+            &["index"],
+            &["context"],
+            &["consumer"],
+            &["machine"],
+            &["api", "archive"],
+            &["shard_message"],
+            &["store"],
+            &["cluster"],
+            &["stream"],
+            &["engine"],
+            &["backup", "sim"],
+        ],
+    ),
+    (
         "server/src/io/",
         &[
             &["error", "os", "telemetry"],

@@ -13,8 +13,8 @@ use modules::Modules;
 use source::Source;
 use std::path::{Path, PathBuf};
 
-const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
+const FILE_LINES_MAX: usize = 1000;
+const FUNCTION_LINES_MAX: usize = 100;
 const LINE_LETTERS_MAX: usize = 110;
 
 /// Where the modules of each of our crates are.

@@ -2,12 +2,11 @@
 //!
 //! Their subjects are outside [`crate::is_request`], so no client's message is routed to them.
 
-use crate::content::{Content, Response};
-use crate::error::Result;
-use crate::host::Address;
-use crate::host::Outgoing;
-use crate::store::frame;
-use crate::turn::Turn;
+use crate::base::error::Result;
+use crate::base::frame;
+use crate::context::content::{Content, Response};
+use crate::context::host::{Address, Outgoing};
+use crate::context::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 

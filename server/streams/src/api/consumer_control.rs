@@ -1,12 +1,12 @@
 //! The bodies of the requests that pause, unpin and reset a consumer.
 
 use super::subjects::Verb;
+use crate::base::error::{Result, refuse};
+use crate::base::json::{parse, parse_optional};
+use crate::base::time::Time;
 use crate::config::consumer_options::check_group_name;
 use crate::config::stream::SEQUENCE_MAX;
-use crate::error::{Result, refuse};
-use crate::host::Incoming;
-use crate::json::{parse, parse_optional};
-use crate::time::Time;
+use crate::context::host::Incoming;
 use ringbolt_protocol::headers;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -2,7 +2,6 @@
 
 pub mod backup;
 pub mod consumer_control;
-pub mod native;
 pub mod requests;
 pub mod restore;
 pub mod subjects;

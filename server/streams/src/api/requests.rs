@@ -2,17 +2,17 @@
 
 use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
-use super::native::NativeBody;
-use super::restore::{ABORT_KIND, BEGIN_KIND};
+use super::restore::{self, ABORT_KIND, BEGIN_KIND};
 use super::subjects::{Verb, first};
+use crate::base::error::{BAD_REQUEST, Error, NOT_CLUSTERED, OTHER_NAME, REPLICATED, Result, refuse};
+use crate::base::json::{self, parse, parse_optional};
+use crate::base::time::Time;
 use crate::config::consumer::ConsumerConfig;
+use crate::config::native::NativeBody;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
-use crate::error::{BAD_REQUEST, Error, NOT_CLUSTERED, OTHER_NAME, REPLICATED, Result, refuse};
-use crate::host::{Address, Reply};
-use crate::json::{self, parse, parse_optional};
+use crate::context::host::{Address, Reply};
+use crate::context::turn::{Common, Turn};
 use crate::machine::command::Purge;
-use crate::time::Time;
-use crate::turn::{Common, Turn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -171,6 +171,22 @@ impl Get {
 }
 
 impl Call {
+    pub fn answer(&self, result: Result<Value>, turn: &mut Turn<'_>) {
+        self.answer_with(result, ("", ""), turn);
+    }
+
+    /// See [`Turn::answer_with`].
+    pub fn answer_with(&self, result: Result<Value>, more: (&str, &str), turn: &mut Turn<'_>) {
+        let (kind, result) = restore::response(&self.kind, result);
+        turn.answer_with(self.address(), kind, result, more);
+    }
+
+    /// Counts the call, and returns the answer without sending it.
+    pub fn counted_answer(&self, result: Result<Value>, turn: &mut Turn<'_>) -> Value {
+        let (kind, result) = restore::response(&self.kind, result);
+        turn.counted_answer(self.address(), kind, result)
+    }
+
     pub fn address(&self) -> Address<'_> {
         self.reply.within(&self.account)
     }

@@ -1,11 +1,11 @@
 //! `STREAM.RESTORE` as ordinary changes of the catalogue. A create makes the stream with a marker, and the
 //! stream itself later asks for the update that removes the marker, or for its deletion.
 
+use crate::base::error::{BAD_REQUEST, Error, Result, refuse};
+use crate::base::json;
+use crate::base::settings::Settings;
 use crate::config::positions::Positions;
 use crate::config::stream::{RESTORING_KEY, StreamConfig};
-use crate::error::{BAD_REQUEST, Error, Result, refuse};
-use crate::json;
-use crate::settings::Settings;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

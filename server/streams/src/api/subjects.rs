@@ -1,7 +1,7 @@
 //! What a subject under `$JS` asks for.
 
 use super::{backup, restore, unserved};
-use crate::consumer::ack::Delivery;
+use crate::base::delivery::Delivery;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The calls under `$JS.API` that the engine does not carry out, and the errors that answer them.
 
-use crate::error::{Error, NOT_CLUSTERED};
-use crate::filter::covers;
+use crate::base::error::{Error, NOT_CLUSTERED};
+use crate::base::filter::covers;
 
 const SYSTEM_ONLY: &str = "is served only for clients of the system account";
 const MOVE: &str = "is not supported: update the stream's placement, or request STREAM.PEER.EVACUATE";

@@ -3,7 +3,7 @@
 use super::input::{Input, Parsed, Stop, require};
 use super::records::Records;
 use super::{entries, s2, tar};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 
 /// Fits the largest message.
 const ENTRY_BYTES_MAX: usize = 33 << 20;

@@ -3,8 +3,8 @@
 use super::consumers::Saved;
 use super::input::{Input, Parsed, json, require};
 use super::records::{Records, State};
+use crate::base::frame;
 use crate::index::messages::Stored;
-use crate::store::frame;
 
 pub const MAGIC: &[u8] = b"NATSARC1";
 pub const STATE: &str = "state.json";

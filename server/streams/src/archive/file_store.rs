@@ -3,8 +3,8 @@
 use super::consumers::{self, Pending, Saved};
 use super::input::{Input, Parsed, Stop, require};
 use super::records::Records;
+use crate::base::time::Time;
 use crate::consumer::progress::Pair;
-use crate::time::Time;
 use aws_lc_rs::digest::{SHA256, digest};
 use highway::{HighwayHash, HighwayHasher, Key};
 use serde_json::{Map, Value};

@@ -2,6 +2,8 @@
 
 use super::consumers::Saved;
 use super::input::{Parsed, Stop, require};
+use crate::base::frame;
+use crate::base::time::Time;
 use crate::config::positions::Positions;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
@@ -12,8 +14,6 @@ use crate::machine::command::{Birth, Message, Position};
 use crate::machine::snapshot::{ITEMS_MAX, NUMBER_MAX, Record};
 use crate::machine::state::Counters;
 use crate::machine::{SCHEDULES, flags_and_ttl};
-use crate::store::frame;
-use crate::time::Time;
 use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};

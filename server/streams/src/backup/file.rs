@@ -1,10 +1,10 @@
 //! The backup file: a header, checksummed frames of records, and an empty frame.
 
 use super::session::label;
+use crate::base::frame::{self, HEAD_BYTES};
 use crate::config::stream::StreamConfig;
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES_MAX, Record};
-use crate::store::frame::{self, HEAD_BYTES};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;

@@ -4,12 +4,12 @@
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, call, explain};
 use crate::api::backup::{Answer, FINISH, Request};
+use crate::base::error::{NO_STREAM, REPLICATED};
+use crate::base::frame;
+use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention};
-use crate::error::{NO_STREAM, REPLICATED};
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
-use crate::store::frame;
-use crate::time::Time;
 use serde_json::{Value, json};
 
 const INFO: &str = "$JS.API.STREAM.INFO.";

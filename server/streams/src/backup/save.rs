@@ -6,9 +6,9 @@
 use super::file::{Section, Stage, Writer};
 use super::session::{Observer, Selection, Server, call, explain, label};
 use crate::api::backup::{Answer, Listed, Request};
-use crate::error::{NO_STREAM, RESTORING};
+use crate::base::error::{NO_STREAM, RESTORING};
+use crate::base::frame;
 use crate::machine::snapshot::Record;
-use crate::store::frame;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;

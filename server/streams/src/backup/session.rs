@@ -1,7 +1,7 @@
 //! What backup and restore need from their caller.
 
 use crate::api::backup::{Answer, CALL, Request};
-use crate::store::frame;
+use crate::base::frame;
 use std::time::Duration;
 
 /// An administrator's connection. At most one may run a backup or restore on a server at a time.
@@ -59,13 +59,13 @@ pub(super) fn call<'a>(
     (account, name): (&str, &str),
     request: Request<'_>,
     buffer: &'a mut Vec<u8>,
-) -> Result<crate::error::Result<Answer<'a>>, String> {
+) -> Result<crate::base::error::Result<Answer<'a>>, String> {
     *buffer = server.request(account, &format!("{CALL}{name}"), &frame::encode(&request))?;
     postcard::from_bytes(buffer).map_err(|_| explain(Ok(Answer::Done)))
 }
 
 /// The error message for an answer other than the expected one.
-pub(super) fn explain(answer: crate::error::Result<Answer<'_>>) -> String {
+pub(super) fn explain(answer: crate::base::error::Result<Answer<'_>>) -> String {
     match answer {
         Ok(_) => "unexpected answer: use the same version of ringbolt-server as the server".to_owned(),
         Err(error) => error.description.into_owned(),

@@ -4,7 +4,7 @@
 //! reached, and at most the earliest that a majority has not passed. Once an agreement is known, a node keeps
 //! it by its monotonic clock, so no single node's clock can change it.
 
-use crate::wall_clock::{Agreement, CLOCK_TOLERANCE, EPOCH_NOISE};
+use crate::base::wall_clock::{Agreement, CLOCK_TOLERANCE, EPOCH_NOISE};
 use serde::{Deserialize, Serialize};
 
 /// A node's clock, as epochs of its monotonic clock.
@@ -61,7 +61,7 @@ pub fn agree(
 mod tests {
     use super::*;
 
-    const HOUR: i64 = 3600 * crate::time::SECOND as i64;
+    const HOUR: i64 = 3600 * crate::base::time::SECOND as i64;
 
     /// The agreed hour and whether it is disputed. The first clock is this node's.
     fn result(previous: Option<i64>, hours: &[i64], nodes: usize) -> Option<(i64, bool)> {

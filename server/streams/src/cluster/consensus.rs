@@ -1,9 +1,9 @@
 //! Adapts the `raft` crate: seeded timeouts, our wire format, and messages that wait for the disk.
 
-use super::members::{Members, Point, ReplicaId};
-use super::network::ELECTION_TICKS;
 use super::tail::Tail;
 use super::wire::{Health, RaftMessage};
+use crate::base::members::{Members, Point, ReplicaId};
+use crate::context::network::ELECTION_TICKS;
 use crate::store::flush::HardState;
 use raft::eraftpb::{
     self, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, Message,
@@ -449,7 +449,7 @@ impl Consensus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::NodeId;
+    use crate::base::node::NodeId;
 
     /// Replica 1, with entry 1 applied and entry 2 not known to be committed.
     fn replica(voters: &[u64]) -> Consensus {

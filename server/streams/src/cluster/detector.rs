@@ -1,9 +1,9 @@
 //! Failure detection with `foca`. Its indirect probes tell a dead node from a broken link.
 
-use super::members::METADATA;
 use super::wire::Message;
-use crate::node::NodeId;
-use crate::turn::Turn;
+use crate::base::members::METADATA;
+use crate::base::node::NodeId;
+use crate::context::turn::Turn;
 use foca::{Foca, NoCustomBroadcast, Notification, PostcardCodec, Timer};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;

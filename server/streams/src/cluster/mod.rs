@@ -3,13 +3,9 @@
 pub mod clocks;
 pub mod consensus;
 pub mod detector;
-pub mod members;
-pub mod network;
-pub mod peers;
+pub mod forward_queue;
+pub mod node_health;
 pub mod placement;
 pub mod readiness;
-pub mod records;
-pub mod release;
-pub mod route;
 pub mod tail;
 pub mod wire;

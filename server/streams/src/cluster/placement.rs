@@ -1,7 +1,7 @@
 //! Chooses the nodes for a stream's replicas.
 
-use super::records::{Profile, StreamRecord};
-use crate::node::NodeId;
+use crate::base::node::NodeId;
+use crate::config::metadata_records::{Profile, StreamRecord};
 
 /// What the metadata has assigned to a node.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Which of the replicas that a node should have are current.
 
-use super::members::GroupId;
-use super::records::{Phase, StreamRecord};
-use crate::node::NodeId;
+use crate::base::members::GroupId;
+use crate::base::node::NodeId;
+use crate::config::metadata_records::{Phase, StreamRecord};
 use std::collections::BTreeSet;
 
 /// Shard 0 keeps it.

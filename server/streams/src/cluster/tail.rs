@@ -1,6 +1,6 @@
 //! The recent entries of a Raft log. Raft reads only these, never the write-ahead log.
 
-use super::members::Point;
+use crate::base::members::Point;
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
 use std::collections::VecDeque;

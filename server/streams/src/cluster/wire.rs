@@ -1,18 +1,18 @@
-//! What nodes send each other. Variants may be appended, and sent once a [feature](super::release) allows it.
+//! What nodes send each other. Variants may be appended, and sent once a [feature](crate::base::features) allows it.
 
 use super::clocks::ClockReport;
-use super::members::{GroupId, METADATA, Members, Point, ReplicaId};
-use super::records::{Profile, StreamRecord};
-use super::release::Release;
 use crate::api::requests::Call;
-use crate::error::Result;
-use crate::host::Incoming;
+use crate::base::error::Result;
+use crate::base::features::Release;
+use crate::base::frame;
+use crate::base::members::{GroupId, METADATA, Members, Point, ReplicaId};
+use crate::base::node::{Lane, NodeId, NodeLoad};
+use crate::config::metadata_records::{Profile, StreamRecord};
+use crate::context::host::Incoming;
+use crate::context::tiers::StoredByTier;
+use crate::context::turn::Turn;
 use crate::machine::command::Birth;
-use crate::node::{Lane, NodeId, NodeLoad};
-use crate::peer_message::{ClusterNote, Fetch, Fetched, Note, Survey};
-use crate::store::frame;
-use crate::tiers::StoredByTier;
-use crate::turn::Turn;
+use crate::shard_message::{ClusterNote, Fetch, Fetched, Note, Survey};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 

@@ -2,11 +2,11 @@
 
 use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
 use super::stream::{Retention, SEQUENCE_MAX, StreamConfig};
-use crate::error::{Result, refuse};
-use crate::filter::{self, Filter, covers};
-use crate::json::without_empty;
-use crate::settings::{AccountLimits, Settings};
-use crate::time::{MILLISECOND, SECOND, Time, duration_text};
+use crate::base::error::{Result, refuse};
+use crate::base::filter::{self, Filter, covers};
+use crate::base::json::without_empty;
+use crate::base::settings::{AccountLimits, Settings};
+use crate::base::time::{MILLISECOND, SECOND, Time, duration_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 use super::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy};
 use super::shared;
 use super::stream::StreamConfig;
-use crate::error::{Result, refuse};
-use crate::filter::overlap;
-use crate::time::{SECOND, Time};
+use crate::base::error::{Result, refuse};
+use crate::base::filter::overlap;
+use crate::base::time::{SECOND, Time};
 
 /// The metadata key that enables dead letters. Unlike a new field, every client can set it.
 const DEAD_LETTERS: &str = "ringbolt.dead_letters";

@@ -2,6 +2,8 @@
 
 pub mod consumer;
 pub mod consumer_options;
+pub mod metadata_records;
+pub mod native;
 pub mod positions;
 pub mod shared;
 pub mod source;

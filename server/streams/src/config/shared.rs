@@ -1,6 +1,6 @@
 //! What the configurations of streams and of consumers have in common.
 
-use crate::error::{Result, refuse};
+use crate::base::error::{Result, refuse};
 use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
 use serde_json::Value;
 use std::collections::BTreeMap;

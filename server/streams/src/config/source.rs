@@ -1,11 +1,11 @@
 //! A stream that another one copies: as its mirror, or as one of its sources.
 
 use super::shared::{NAME_BYTES_MAX, is_name};
-use crate::error::{Error, Result, refuse};
-use crate::filter;
-use crate::json::without_empty;
-use crate::time::Time;
-use crate::transform::Transform;
+use crate::base::error::{Error, Result, refuse};
+use crate::base::filter;
+use crate::base::json::without_empty;
+use crate::base::time::Time;
+use crate::base::transform::Transform;
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

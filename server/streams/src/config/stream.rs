@@ -2,12 +2,12 @@
 
 use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
 use super::source::{Mapping, Source};
-use crate::error::{Error, Result, refuse};
-use crate::filter::{self, covers, overlap};
-use crate::json::without_empty;
-use crate::settings::Settings;
-use crate::time::{SECOND, duration_text};
-use crate::transform::Transform;
+use crate::base::error::{Error, Result, refuse};
+use crate::base::filter::{self, covers, overlap};
+use crate::base::json::without_empty;
+use crate::base::settings::Settings;
+use crate::base::time::{SECOND, duration_text};
+use crate::base::transform::Transform;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

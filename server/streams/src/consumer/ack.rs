@@ -4,23 +4,16 @@ use super::delivery::Origin;
 use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
 use super::state::Consumer;
+use crate::base::delivery::Delivery;
 use crate::config::consumer::AckPolicy;
-use crate::content::Status;
-use crate::host::{Incoming, Reply};
-use crate::turn::Turn;
+use crate::context::content::Status;
+use crate::context::host::{Incoming, Reply};
+use crate::context::turn::Turn;
 use ringbolt_protocol::ack::{AckKind, parse_ack};
 use ringbolt_protocol::{decimal, headers};
 
 /// Requests that are looked at for one that is no longer wanted, when there is no room for another.
 const LOOKED_AT_MAX: usize = 512;
-
-/// The numbers of a delivery's reply subject.
-#[derive(Clone, Copy, Debug)]
-pub struct Delivery {
-    pub deliveries: u64,
-    pub sequence: u64,
-    pub consumer_seq: u64,
-}
 
 impl Consumer {
     /// Returns whether it is to be confirmed.

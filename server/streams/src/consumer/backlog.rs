@@ -1,7 +1,7 @@
 //! The messages that a consumer has yet to deliver for the first time, and their number.
 
-use crate::budget::Budget;
-use crate::filter::Filter;
+use crate::base::budget::Budget;
+use crate::base::filter::Filter;
 use crate::index::messages::Messages;
 use crate::index::occurrences::Hint;
 use crate::index::page::Entry;

@@ -5,11 +5,12 @@ use super::delivery::{Origin, write_ack_subject};
 use super::lanes::GROUPS;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
-use crate::content::Content;
-use crate::host::Address;
+use crate::base::headers::{put_headers, without_headers};
+use crate::base::time::{MILLISECOND, SECOND, Time};
+use crate::context::content::Content;
+use crate::context::host::Address;
+use crate::context::turn::Turn;
 use crate::index::messages::{Stored, Unread};
-use crate::time::{MILLISECOND, SECOND, Time};
-use crate::turn::{Turn, put_headers, without_headers};
 use ringbolt_protocol::headers::{
     ACCEPTED, CLASS, DEADLINE, DELIVERED, DELIVERIES, MESSAGE_ID, REASON, SUBJECT,
 };

@@ -1,11 +1,11 @@
 //! A consumer's advisories and acknowledgement samples.
 
-use super::ack::Delivery;
 use super::delivery::Origin;
 use super::progress::{Next, Pending};
 use super::state::Consumer;
-use crate::json::without_empty;
-use crate::turn::Turn;
+use crate::base::delivery::Delivery;
+use crate::base::json::without_empty;
+use crate::context::turn::Turn;
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
 

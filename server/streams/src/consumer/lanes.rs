@@ -1,11 +1,11 @@
 //! Orders a durable group's waiting messages by priority and deadline.
 
 use super::progress::Progress;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Unread};
 use crate::index::page::HAS_HEADERS;
 use crate::index::sequences::Sequences;
-use crate::turn::Turn;
 use jiff::Timestamp;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::headers::ServerHeaders;

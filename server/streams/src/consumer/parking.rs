@@ -9,8 +9,8 @@ use super::delivery::Origin;
 use super::lanes::{Lanes, PLAIN, Urgency, urgency_of};
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
-use crate::budget::Budget;
-use crate::turn::Turn;
+use crate::base::budget::Budget;
+use crate::context::turn::Turn;
 use std::task::{Poll, ready};
 
 /// With this many unconfirmed dead letters, expired messages stay parked.

@@ -6,11 +6,11 @@ use super::delivery::Origin;
 use super::pull::Pull;
 use super::state::Consumer;
 use super::terms::{LOWEST_PRIORITY, Pin, Terms};
+use crate::base::time::Time;
 use crate::config::consumer::PriorityPolicy;
-use crate::content::Status;
-use crate::host::Reach;
-use crate::time::Time;
-use crate::turn::Turn;
+use crate::context::content::Status;
+use crate::context::host::Reach;
+use crate::context::turn::Turn;
 use serde_json::{Value, json};
 
 impl Pull {

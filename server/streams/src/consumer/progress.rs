@@ -1,8 +1,8 @@
 //! What a consumer has delivered, and what of that is not acknowledged.
 
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::time::Clock;
 use crate::index::sequences::Sequences;
-use crate::time::Clock;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Poll, ready};

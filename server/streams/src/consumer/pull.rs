@@ -1,14 +1,14 @@
 //! Pull requests that wait for messages.
 
 use super::terms::Terms;
-use crate::api::native::NativeBody;
+use crate::base::json;
+use crate::base::scheduler::earliest;
+use crate::base::time::duration_text;
 use crate::config::consumer::ConsumerConfig;
-use crate::content::Status;
-use crate::host::{Reach, Reply};
-use crate::json;
-use crate::scheduler::earliest;
-use crate::time::duration_text;
-use crate::turn::Turn;
+use crate::config::native::NativeBody;
+use crate::context::content::Status;
+use crate::context::host::{Reach, Reply};
+use crate::context::turn::Turn;
 use serde::Deserialize;
 use std::collections::VecDeque;
 
@@ -94,7 +94,8 @@ impl Pull {
                 bytes_left: positive(asked.max_bytes).map(|bytes| bytes as usize),
                 no_wait: asked.no_wait,
                 expires: (asked.expires != 0).then(|| now.saturating_add_signed(asked.expires)),
-                heartbeat: positive(asked.idle_heartbeat).map(|nanos| nanos.max(crate::time::MILLISECOND)),
+                heartbeat: positive(asked.idle_heartbeat)
+                    .map(|nanos| nanos.max(crate::base::time::MILLISECOND)),
                 heard: now,
                 has_got_some: false,
                 terms: if has_fields { terms.checked(config)? } else { None },

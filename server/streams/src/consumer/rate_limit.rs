@@ -1,6 +1,6 @@
 //! The token bucket behind `rate_limit_bps`.
 
-use crate::time::SECOND;
+use crate::base::time::SECOND;
 
 #[derive(Debug, Default)]
 pub struct Bucket {

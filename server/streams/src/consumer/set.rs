@@ -2,11 +2,11 @@
 
 use super::progress::Progress;
 use super::state::{Consumer, Definition};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::scheduler::Agenda;
 use crate::config::consumer::PriorityPolicy;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
-use crate::scheduler::Agenda;
 use slab::Slab;
 use std::collections::{BTreeMap, BTreeSet};
 

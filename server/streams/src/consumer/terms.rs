@@ -1,8 +1,8 @@
 //! What a pull asks of a priority group, and the pin that one client may hold.
 
+use crate::base::time::Time;
 use crate::config::consumer::{ConsumerConfig, PriorityPolicy};
-use crate::content::Status;
-use crate::time::Time;
+use crate::context::content::Status;
 
 pub const LOWEST_PRIORITY: i64 = 9;
 

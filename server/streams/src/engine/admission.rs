@@ -5,11 +5,11 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::error::{Result, SERVER_FULL, TOO_MANY};
-use crate::host::{Incoming, StreamId};
-use crate::peer_message::Footprint;
-use crate::tiers::{self, Tier};
-use crate::turn::{Common, Turn};
+use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::context::host::{Incoming, StreamId};
+use crate::context::tiers::{self, Tier};
+use crate::context::turn::{Common, Turn};
+use crate::shard_message::Footprint;
 use ringbolt_protocol::headers;
 
 /// More would add latency and no throughput.

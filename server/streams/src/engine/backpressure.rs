@@ -2,7 +2,7 @@
 
 use super::entry_points::Streams;
 use crate::api::subjects::{self, Asks};
-use crate::host::StreamId;
+use crate::context::host::StreamId;
 
 /// Where a request may have to wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,11 +2,11 @@
 
 use super::state::Engine;
 use crate::api::backup::{Answer, Listed, Request, answer};
-use crate::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
-use crate::host::{Incoming, Reply, StreamId};
+use crate::base::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
+use crate::context::host::{Incoming, Reply, StreamId};
+use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use crate::stream::log::Waiter;
-use crate::turn::Turn;
 
 const LISTED_MAX: usize = 256;
 

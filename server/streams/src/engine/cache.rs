@@ -1,11 +1,11 @@
 //! Evicts index pages and blocks of bodies with the clock algorithm. Each kind may keep half of the cache, so
 //! that a replay does not push out the index.
 
-use crate::budget::Budget;
-use crate::host::StreamId;
+use crate::base::budget::Budget;
+use crate::base::scheduler::earliest;
+use crate::base::time::{MILLISECOND, SECOND};
+use crate::context::host::StreamId;
 use crate::index::pager::{Load, Part};
-use crate::scheduler::earliest;
-use crate::time::{MILLISECOND, SECOND};
 use std::collections::VecDeque;
 
 /// One command can need a few pages at once.

@@ -1,10 +1,10 @@
 //! Keeps a shard's wall clock up to date, and passes its steps to the streams.
 
 use super::state::Engine;
-use crate::host::StreamId;
+use crate::base::time::{Clock, SECOND, duration_text};
+use crate::context::host::StreamId;
+use crate::context::turn::Turn;
 use crate::stream::clock_steps::ClockEvent;
-use crate::time::{Clock, SECOND, duration_text};
-use crate::turn::Turn;
 
 impl Engine {
     /// Takes a reading of the system clock after it was set, or after the view has changed.

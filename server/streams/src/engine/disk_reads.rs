@@ -2,12 +2,12 @@
 
 use super::read_queue::Read;
 use super::state::Engine;
-use crate::host::{Incident, StreamId};
+use crate::base::disk::{Action, Failure, Operation, Tag};
+use crate::base::time::{MILLISECOND, SECOND};
+use crate::context::host::{Incident, StreamId};
+use crate::context::turn::Turn;
 use crate::index::pager::{Load, Location, Part};
-use crate::store::disk::{Action, Failure, Operation, Tag};
 use crate::store::{bodies, pages};
-use crate::time::{MILLISECOND, SECOND};
-use crate::turn::Turn;
 
 const EVICTION_STEPS: i64 = 2048;
 const IN_FLIGHT_MAX: usize = 32;

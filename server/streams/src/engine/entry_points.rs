@@ -1,23 +1,23 @@
 //! The engine's entry points. Call [`Streams::work`] after each, once [`Streams::due`] has passed.
 
+use super::client_input::no_responders;
+use super::cluster::state::METADATA_ID;
 use super::state::Engine;
 use super::usage::Amount;
 use crate::api::subjects::{self, Asks, Target, Verb};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::disk::{Done, Tag};
+use crate::base::filter::{covers, is_literal};
+use crate::base::scheduler::earliest;
+use crate::base::settings::{BatchLimits, Settings};
+use crate::base::time::Clock;
 use crate::cluster::wire::Request;
-use crate::content::Status;
-use crate::engine::cluster_state::METADATA_ID;
-use crate::engine::intake::no_responders;
-use crate::filter::{covers, is_literal};
-use crate::host::{Gauges, Host, Incoming, StreamId};
-use crate::peer_message::Listing;
-use crate::scheduler::earliest;
-use crate::settings::{BatchLimits, Settings};
-use crate::store::disk::{Done, Tag};
+use crate::context::content::Status;
+use crate::context::host::{Gauges, Host, Incoming, StreamId};
+use crate::context::turn::{Common, Turn};
+use crate::shard_message::Listing;
 use crate::store::recovery::Recovered;
 use crate::stream::state::Stream;
-use crate::time::Clock;
-use crate::turn::{Common, Turn};
 
 /// Push consumers that a change of interest wakes. Others find out within a second.
 const WOKEN_MAX: usize = 16;

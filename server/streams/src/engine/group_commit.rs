@@ -1,15 +1,15 @@
 //! Group commit: all entries that a volume's streams propose during one flush form the next flush.
 
 use super::state::Engine;
+use crate::base::disk::{BLOCK_BYTES, Failure, Operation};
+use crate::base::error::DISK_FULL;
+use crate::base::frame;
+use crate::base::settings::SyncPolicy;
 use crate::config::stream::PersistMode;
-use crate::error::DISK_FULL;
-use crate::host::{Incident, StreamId};
-use crate::settings::SyncPolicy;
-use crate::store::disk::{BLOCK_BYTES, Failure, Operation};
+use crate::context::host::{Incident, StreamId};
+use crate::context::turn::Turn;
 use crate::store::flush::{OVERHEAD_BYTES, Record};
-use crate::store::frame;
 use crate::stream::log::Need;
-use crate::turn::Turn;
 
 /// The length of a flush of `bytes` with one more record.
 fn length_with(bytes: usize, record: Record<'_>) -> u64 {

@@ -1,8 +1,8 @@
 //! The subjects on which mirrors and sources receive from a consumer on their origin.
 
 use super::entry_points::{INTAKE_STEPS, Streams};
-use crate::host::{Host, Incoming, StreamId};
-use crate::time::Clock;
+use crate::base::time::Clock;
+use crate::context::host::{Host, Incoming, StreamId};
 
 impl Streams {
     /// A message to a subject of [`Host::listen_inbox`]. In a consumer's delivery, the reply subject is

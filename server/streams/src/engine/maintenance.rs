@@ -1,11 +1,11 @@
 //! Background work for a volume: checkpoints, compaction, and freeing space on a full disk.
 
 use super::state::Engine;
-use crate::host::StreamId;
+use crate::base::disk::{Action, Failure, FileKind};
+use crate::context::host::StreamId;
+use crate::context::turn::Turn;
 use crate::index::chunks::Retired;
 use crate::store::checkpoint::{Cursor, Written};
-use crate::store::disk::{Action, Failure, FileKind};
-use crate::turn::Turn;
 
 impl Engine {
     /// `is_last`: the server is stopping.

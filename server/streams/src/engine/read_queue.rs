@@ -1,6 +1,6 @@
 //! The reads of a shard that are queued, in flight or waiting for a retry.
 
-use crate::host::StreamId;
+use crate::context::host::StreamId;
 use crate::index::pager::Load;
 use slab::Slab;
 use std::collections::{BTreeSet, VecDeque};

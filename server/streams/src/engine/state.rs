@@ -1,17 +1,18 @@
 //! All that a shard has of streams, and what follows from each change of one.
 
 use super::cache::Cache;
-use super::cluster_state::ClusterState;
+use super::catalogue::Catalogue;
+use super::cluster::state::ClusterState;
+use super::directory::Directory;
 use super::read_queue::ReadQueue;
 use super::usage::{Usage, Weight};
-use crate::catalogue::{Catalogue, Directory};
-use crate::host::{Incident, StreamId};
-use crate::peer_message::{Listing, Note};
-use crate::scheduler::Agenda;
+use crate::base::scheduler::Agenda;
+use crate::context::host::{Incident, StreamId};
+use crate::context::turn::Turn;
+use crate::shard_message::{Listing, Note};
 use crate::store::volume::Volume;
 use crate::stream::persistence::serve_volume;
 use crate::stream::state::Stream;
-use crate::turn::Turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]

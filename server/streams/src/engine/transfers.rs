@@ -1,9 +1,9 @@
 //! Advances the snapshots and the restore of a stream. Restored messages meet the limits of published ones.
 
 use super::state::Engine;
-use crate::host::{Reply, StreamId};
-use crate::time::MILLISECOND;
-use crate::turn::Turn;
+use crate::base::time::MILLISECOND;
+use crate::context::host::{Reply, StreamId};
+use crate::context::turn::Turn;
 
 const SHARE_STEPS: i64 = 4096;
 

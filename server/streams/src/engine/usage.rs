@@ -1,10 +1,10 @@
 //! What streams hold and store: on this shard exactly, on the others as they last said.
 
-use crate::cluster::members::METADATA;
-use crate::error::{ACCOUNT_FULL, Result, SERVER_FULL};
-use crate::peer_message::{AccountUsage, Footprint};
+use crate::base::error::{ACCOUNT_FULL, Result, SERVER_FULL};
+use crate::base::members::METADATA;
+use crate::context::tiers::{StoredByTier, TIERS, Tier};
+use crate::shard_message::{AccountUsage, Footprint};
 use crate::stream::state::Stream;
-use crate::tiers::{StoredByTier, TIERS, Tier};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 

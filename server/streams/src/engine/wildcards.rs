@@ -3,12 +3,12 @@
 //! The log reads every subject literally, and replicas of all versions must agree on that. The leader
 //! therefore deals with these messages before they enter it.
 
-use crate::error::{Result, refuse};
-use crate::filter::is_literal;
-use crate::host::Incoming;
+use crate::base::error::{Result, refuse};
+use crate::base::filter::is_literal;
+use crate::base::headers::with_header;
+use crate::context::host::Incoming;
 use crate::machine::Asked;
 use crate::stream::state::Stream;
-use crate::turn::with_header;
 
 /// Only headers can make a wildcard matter.
 #[inline]

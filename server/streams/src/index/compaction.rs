@@ -3,7 +3,7 @@
 use super::chunk::{Chunk, ROWS_MAX, Summary};
 use super::messages::Messages;
 use super::pager::{Load, Part};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 use std::task::{Poll, ready};
 
 /// Small chunks at the end of a stream are merged when there are this many.

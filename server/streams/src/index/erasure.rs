@@ -3,7 +3,7 @@
 use super::chunk::Chunk;
 use super::messages::Messages;
 use super::pager::{Load, Part};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 use std::task::{Poll, ready};
 
 fn has_removed_rows(chunk: &Chunk) -> bool {

@@ -7,7 +7,7 @@ use super::page::{Entry, HAS_HEADERS, Page};
 use super::pager::{Load, Pager};
 use super::sequences::Sequences;
 use super::subjects::{GROUP, Subject, Subjects};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 use crate::config::stream::Storage;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};

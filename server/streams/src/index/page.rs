@@ -49,7 +49,7 @@ pub struct Entry {
 impl Entry {
     /// The time at which the message's TTL ends, and its sequence.
     pub fn deadline(self) -> Option<(u64, u64)> {
-        let end = self.time.saturating_add(self.ttl_seconds.saturating_mul(crate::time::SECOND));
+        let end = self.time.saturating_add(self.ttl_seconds.saturating_mul(crate::base::time::SECOND));
         (self.ttl_seconds > 0).then_some((end, self.sequence))
     }
 }
@@ -239,7 +239,7 @@ mod tests {
                 });
                 page.push(entries[row]);
             }
-            let page: Page = postcard::from_bytes(&crate::store::frame::encode(&page)).expect("a page");
+            let page: Page = postcard::from_bytes(&crate::base::frame::encode(&page)).expect("a page");
             for (row, entry) in entries.into_iter().enumerate() {
                 assert_eq!(page.entry(row), entry);
                 assert_eq!([page.rank(entry.sequence), page.rank(entry.sequence + 1)], [row, row + 1]);

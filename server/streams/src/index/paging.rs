@@ -5,7 +5,7 @@ use super::messages::{Messages, Stored, Unread};
 use super::page::Page;
 use super::pager::{Load, Location, Part};
 use super::subject_filter::SubjectFilter;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 use super::messages::Messages;
 use super::occurrences::Hint;
 use super::page::{Entry, Page};
-use crate::budget::Budget;
-use crate::filter::Filter;
+use crate::base::budget::Budget;
+use crate::base::filter::Filter;
 use std::ops::Range;
 use std::task::{Poll, ready};
 

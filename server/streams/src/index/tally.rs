@@ -3,8 +3,8 @@
 use super::messages::Messages;
 use super::page::Entry;
 use super::search::{Direction, Matcher};
-use crate::budget::Budget;
-use crate::filter::Filter;
+use crate::base::budget::Budget;
+use crate::base::filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::task::{Poll, ready};
 

@@ -6,8 +6,8 @@
 
 use super::command::Position;
 use super::state::Machine;
+use crate::base::time::SECOND;
 use crate::index::page::Entry;
-use crate::time::SECOND;
 
 /// Timestamps keep rising while the clock is back by less than this. They follow a larger step.
 pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;

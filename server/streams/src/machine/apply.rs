@@ -2,15 +2,15 @@
 
 use super::command::{Command, Outcome, Purge};
 use super::state::{Chore, Counters, ERASURES, Machine};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::error::Error;
+use crate::base::filter::Filter;
+use crate::base::json;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::consumer::progress::{Standing, Update};
 use crate::consumer::state::Definition;
-use crate::error::Error;
-use crate::filter::Filter;
 use crate::index::page::Entry;
-use crate::json;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
@@ -34,7 +34,7 @@ impl Machine {
 
     fn begin(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
         if self.is_deleted {
-            return Poll::Ready(Outcome::Refused(crate::error::NO_STREAM));
+            return Poll::Ready(Outcome::Refused(crate::base::error::NO_STREAM));
         }
         match *command {
             Command::Publish(message) => return self.publish(time, message, budget),

@@ -3,10 +3,10 @@
 use super::command::{Message, Outcome, Position};
 use super::publish::Asked;
 use super::state::{BatchProgress, Machine};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::error::{Error, Result, refuse};
+use crate::base::time::SECOND;
 use crate::config::stream::Discard;
-use crate::error::{Error, Result, refuse};
-use crate::time::SECOND;
 use std::ops::Bound;
 use std::task::{Poll, ready};
 
@@ -177,7 +177,7 @@ fn check_conditions(
 
 #[cfg(test)]
 mod tests {
-    use crate::budget::Budget;
+    use crate::base::budget::Budget;
     use crate::machine::command::{Birth, try_read};
     use crate::machine::state::Machine;
 

@@ -1,14 +1,14 @@
 //! What the log holds, each with the time at which it was ordered. The order of variants is part of the
 //! format.
 
-use crate::cluster::members::{Assignment, Base, Members};
+use crate::base::counter::Totals;
+use crate::base::error::Error;
+use crate::base::members::{Assignment, Base, Members};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
-use crate::counter::Totals;
-use crate::error::Error;
-use crate::host::StreamId;
+use crate::context::host::StreamId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

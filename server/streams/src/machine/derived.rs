@@ -2,13 +2,13 @@
 
 use super::command::{Message, Outcome, Position};
 use super::publish::Asked;
+use super::schedule_headers;
 use super::state::{BatchProgress, Chore, Derived, Machine};
-use crate::budget::Budget;
-use crate::counter::{self, Counted, Total, Totals};
-use crate::error::{Result, TOO_MANY, refuse};
-use crate::filter::Filter;
+use crate::base::budget::Budget;
+use crate::base::counter::{self, Counted, Total, Totals};
+use crate::base::error::{Result, TOO_MANY, refuse};
+use crate::base::filter::Filter;
 use crate::index::page::IS_SCHEDULE;
-use crate::schedule;
 use std::task::{Poll, ready};
 
 /// The key of [`Machine::fired_to`] among the positions.
@@ -140,7 +140,7 @@ impl Machine {
         batch: Option<&BatchProgress>,
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
-        let Some(subject) = schedule::cancelled(message.headers) else { return Poll::Ready(Ok(())) };
+        let Some(subject) = schedule_headers::cancelled(message.headers) else { return Poll::Ready(Ok(())) };
         let is_plain = if let Some(&is_schedule) = batch.and_then(|own| own.schedules.get(subject)) {
             !is_schedule
         } else if let Some(last) = ready!(self.messages.last_of(subject, budget)) {
@@ -148,13 +148,13 @@ impl Machine {
         } else {
             false
         };
-        Poll::Ready(schedule::bad_scheduler().when(is_plain))
+        Poll::Ready(schedule_headers::bad_scheduler().when(is_plain))
     }
 
     /// Purges the schedule that the last stored message ends, along with what that message rolls up.
     #[inline(never)]
     pub(super) fn end_schedule(&mut self, headers: &[u8]) {
-        let Some(subject) = schedule::cancelled(headers) else { return };
+        let Some(subject) = schedule_headers::cancelled(headers) else { return };
         match &mut self.chore {
             Some(Chore::Purge(filter, ..)) if filter.is_all() => {}
             Some(Chore::Purge(filter, ..)) => {

@@ -6,11 +6,11 @@
 use super::command::Message;
 use super::snapshot::{ITEMS_MAX, Record};
 use super::state::{Counters, Machine, Removals};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::frame::append;
 use crate::consumer::progress::{Progress, Standing, Update};
 use crate::index::messages::Unread;
 use crate::index::page::{Entry, HAS_HEADERS};
-use crate::store::frame::append;
 use std::task::{Poll, ready};
 
 /// A round exports the messages that existed when it began. After this many rounds the stream may grow at

@@ -3,11 +3,11 @@
 use super::command::{Command, Message};
 use super::snapshot::{ITEMS_MAX, NUMBER_MAX, Record, invalid};
 use super::state::{Counters, Machine};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::error::Result;
+use crate::base::json;
 use crate::consumer::progress::Update;
-use crate::error::Result;
 use crate::index::messages::Fresh;
-use crate::json;
 use std::task::{Poll, ready};
 
 fn require(holds: bool, otherwise: &str) -> Result<()> {

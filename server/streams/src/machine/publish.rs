@@ -3,15 +3,15 @@
 use super::ages::CLOCK_STEP_MAX;
 use super::command::{Message, Outcome, Position};
 use super::state::{Chore, Machine};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::counter;
+use crate::base::error::{Result, SEALED, refuse};
+use crate::base::filter::Filter;
+use crate::base::headers::{put_headers, without_headers};
+use crate::base::time::{SECOND, parse_duration};
 use crate::config::stream::{Discard, Retention};
-use crate::counter;
-use crate::error::{Result, SEALED, refuse};
-use crate::filter::Filter;
 use crate::index::messages::Fresh;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER, IS_SCHEDULE};
-use crate::time::{SECOND, parse_duration};
-use crate::turn::{put_headers, without_headers};
 use std::task::{Poll, ready};
 
 /// Begins the hash of an erased id. No header value contains it.

@@ -3,8 +3,8 @@
 use super::command::{ClusterCommand, Command};
 use super::snapshot::{Record, invalid};
 use super::state::{ERASURES, Handover, Machine};
-use crate::budget::Budget;
-use crate::error::Result;
+use crate::base::budget::Budget;
+use crate::base::error::Result;
 use std::task::{Poll, ready};
 
 impl Machine {

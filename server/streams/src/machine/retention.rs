@@ -2,12 +2,12 @@
 
 use super::command::Outcome;
 use super::state::{Chore, Derived, Machine};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::scheduler::earliest;
+use crate::base::time::{SECOND, duration_text};
 use crate::config::stream::Discard;
 use crate::index::messages::Fresh;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
-use crate::scheduler::earliest;
-use crate::time::{SECOND, duration_text};
 use std::task::{Poll, ready};
 
 /// Ids that are too old to count only take memory: they are forgotten so much later, many at once.

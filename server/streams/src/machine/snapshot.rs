@@ -2,10 +2,10 @@
 
 use super::command::{Birth, Message};
 use super::state::Counters;
+use crate::base::error::{Error, Result};
 use crate::config::stream::SEQUENCE_MAX;
 use crate::consumer::progress::{Standing, Update};
 use crate::consumer::state::Definition;
-use crate::error::{Error, Result};
 use crate::index::duplicates::RECORD_BYTES;
 use crate::index::page::{IS_AGELESS, IS_MARKER, IS_SCHEDULE};
 use serde::{Deserialize, Serialize};

@@ -1,20 +1,20 @@
 //! All that a stream is, and how it is shown.
 
 use super::command::{Birth, CopierId, Outcome, Position};
-use crate::budget::Budget;
-use crate::cluster::members::Replication;
+use crate::base::budget::Budget;
+use crate::base::counter::{Counted, Totals};
+use crate::base::filter::Filter;
+use crate::base::json::without_empty;
+use crate::base::members::Replication;
+use crate::base::time::Time;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
-use crate::counter::{Counted, Totals};
-use crate::filter::Filter;
 use crate::index::duplicates::Duplicates;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
 use crate::index::pager::Load;
 use crate::index::sequences::Sequences;
 use crate::index::tally::Tally;
-use crate::json::without_empty;
-use crate::time::Time;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

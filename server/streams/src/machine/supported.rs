@@ -2,9 +2,9 @@
 
 use super::command::{ClusterCommand, Command, try_read};
 use super::snapshot::Record;
+use crate::base::json;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
-use crate::json;
 
 /// Checks the commands of another node. The error names what this version cannot carry out.
 pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! An in-memory disk. A power loss keeps synced data and a random part of the other sectors and file names.
 
 use super::dice::Dice;
-use crate::store::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
+use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const SECTOR: usize = 512;

@@ -1,17 +1,17 @@
-//! Lets tests read a stream's log and state, and feed a follower.
+//! Lets tests read a stream's log and state.
 
 use super::disk::Disk;
+use crate::base::disk::{Action, FileKind, FileName, Operation};
+use crate::base::frame;
+use crate::context::host::StreamId;
 use crate::engine::Streams;
-use crate::host::StreamId;
 use crate::index::chunk::PagePlace;
-use crate::index::page::Entry;
-use crate::index::page::Page;
+use crate::index::page::{Entry, Page};
 use crate::index::pager::Location;
 use crate::machine::state::Counters;
-use crate::store::disk::{Action, FileKind, FileName, Operation};
 use crate::store::flush::{self, Record};
 use crate::store::root::Root;
-use crate::store::{bodies, frame, pages};
+use crate::store::{bodies, pages};
 use crate::stream::state::Stream;
 use twox_hash::XxHash3_64;
 
@@ -36,12 +36,6 @@ pub fn reseal_flush(disk: &mut Disk, root: &Root, file: FileName, offset: usize)
         let length = frame::length(seed, &bytes[offset..]).expect("a flush starts there");
         frame::seal(&mut bytes[offset..][..length], seed);
     });
-}
-
-/// Appends a record to a follower's log, and returns whether it was accepted.
-pub fn replicate(streams: &mut Streams, id: StreamId, record: Record<'_>) -> bool {
-    streams.due = Some(0);
-    streams.engine.replicate(id, record, &streams.common.settings)
 }
 
 /// A stream's applied index and, for a follower, its hard state and the terms of its unapplied entries.

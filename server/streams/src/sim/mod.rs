@@ -3,6 +3,7 @@
 mod dice;
 mod disk;
 mod inspect;
+mod log_feed;
 #[cfg(test)]
 mod released_frames;
 mod replicas;
@@ -11,11 +12,12 @@ pub use crate::engine::METADATA_ID as METADATA;
 pub use crate::store::flush::{HardState, Record};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
-pub use inspect::{check, describe, log_bounds, records, replicate, reseal_flush};
+pub use inspect::{check, describe, log_bounds, records, reseal_flush};
+pub use log_feed::feed_record;
 pub use replicas::{ReplicaView, describe_frame, hide_release, replica};
 
+use crate::base::settings::Settings;
 use crate::engine::Streams;
-use crate::settings::Settings;
 use crate::store::recovery::{Mode, Recovered, recover};
 use crate::store::root::open;
 

@@ -4,18 +4,18 @@
 //! field or variant needs a `#[serde(alias)]`, which postcard ignores.
 
 use crate::api::backup;
-use crate::cluster::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
-use crate::cluster::records::MetadataRecord;
+use crate::base::disk::Operation;
+use crate::base::error::Result;
+use crate::base::frame;
+use crate::base::node::{Lane, NodeId};
+use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
-use crate::content::Content;
-use crate::error::Result;
-use crate::host::{Address, Asker, Host, Incident, Outgoing, Reach, StreamId};
+use crate::config::metadata_records::MetadataRecord;
+use crate::context::content::Content;
+use crate::context::host::{Address, Asker, Host, Incident, Outgoing, Reach, StreamId};
+use crate::context::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
 use crate::machine::command::Command;
 use crate::machine::snapshot::Record;
-use crate::node::{Lane, NodeId};
-use crate::settings::AccountLimits;
-use crate::store::disk::Operation;
-use crate::store::frame;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 

@@ -1,10 +1,10 @@
 //! Lets tests look at replicas and at the frames between them.
 
-use crate::cluster::network::{ITEM_HEAD_BYTES, OUTPUT, open_frame, take_item};
+use crate::base::node::NodeId;
 use crate::cluster::wire::Message;
+use crate::context::host::StreamId;
+use crate::context::network::{ITEM_HEAD_BYTES, OUTPUT, open_frame, take_item};
 use crate::engine::Streams;
-use crate::host::StreamId;
-use crate::node::NodeId;
 
 /// Indexes are Raft's.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! Writes a file in operations small enough not to delay a flush for long.
 
-use super::disk::{Action, BLOCK_BYTES, FileName};
 use super::encryption::{Encryptor, TRAILER_BYTES};
+use crate::base::disk::{Action, BLOCK_BYTES, FileName};
 use std::collections::VecDeque;
 use std::sync::Arc;
 

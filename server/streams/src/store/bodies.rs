@@ -1,10 +1,10 @@
 //! Compresses and encrypts the bodies of a chunk block by block, so that a read decodes only what it needs.
 
 use super::background_io::Appender;
-use super::disk::FileKind;
-use super::frame;
 use super::root::Root;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::disk::FileKind;
+use crate::base::frame;
 use crate::index::chunk::{BodiesPlace, Chunk, Encoding};
 use crate::index::page::Page;
 use std::ops::Range;

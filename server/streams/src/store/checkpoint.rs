@@ -5,16 +5,16 @@
 
 use super::background_io::{Appender, FileSet};
 use super::bodies::{self, Blocks};
-use super::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use super::flush::Mark;
-use super::frame::{self, HEAD_BYTES};
 use super::pages;
 use super::replica::Replica;
 use super::root::Root;
 use super::scrub::Extents;
 use super::segments::Segments;
 use super::state::{Header, Item};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
+use crate::base::frame::{self, HEAD_BYTES};
 use crate::index::chunk::{BodiesPlace, Chunk, PagePlace, Summary};
 use crate::index::pager::{Load, Part};
 use crate::machine::state::Machine;

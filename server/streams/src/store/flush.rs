@@ -1,8 +1,8 @@
 //! What one write adds to a log: a frame of a header and records, padded to whole blocks.
 
-use super::disk::BLOCK_BYTES;
 use super::encryption::Encryptor;
-use super::frame::{self, HEAD_BYTES};
+use crate::base::disk::BLOCK_BYTES;
+use crate::base::frame::{self, HEAD_BYTES};
 use serde::{Deserialize, Serialize};
 
 /// Of a frame's head with a header, and of an entry without its commands but with a trailer, at most.

@@ -6,10 +6,8 @@
 pub mod background_io;
 pub mod bodies;
 pub mod checkpoint;
-pub mod disk;
 pub mod encryption;
 pub mod flush;
-pub mod frame;
 pub mod pages;
 pub mod recovery;
 pub mod replica;

@@ -1,8 +1,8 @@
 //! How index pages and bodies are found in segment and index files.
 
-use super::disk::{Action, FileKind, FileName, Files};
-use super::frame::{self, HEAD_BYTES};
 use super::root::Root;
+use crate::base::disk::{Action, FileKind, FileName, Files};
+use crate::base::frame::{self, HEAD_BYTES};
 use crate::index::chunk::PagePlace;
 use crate::index::page::Page;
 use crate::index::pager::Location;

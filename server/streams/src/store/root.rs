@@ -1,10 +1,10 @@
 //! The root of a volume: one block, in two files, and all that is ever overwritten with something else while
 //! it counts. Nothing relies on a new root before both copies are synced, so either may be lost.
 
-use super::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
 use super::encryption::{Encryption, Encryptor, Keyring, Keys};
 use super::flush::Mark;
-use super::frame;
+use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
+use crate::base::frame;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -58,8 +58,8 @@ pub(crate) fn run(files: &mut dyn Files, file: FileName, action: Action) -> Resu
 
 impl Root {
     /// The id under which this store takes part in a cluster.
-    pub fn node_id(&self) -> crate::node::NodeId {
-        crate::node::NodeId(frame::seed(self.store, u64::MAX, 0))
+    pub fn node_id(&self) -> crate::base::node::NodeId {
+        crate::base::node::NodeId(frame::seed(self.store, u64::MAX, 0))
     }
 
     pub(crate) fn salt(&self, kind: FileKind) -> u64 {

@@ -3,9 +3,9 @@
 //! A message can have copies in the log, the state and any segment that once held its chunk. A scrub does not
 //! track them. It takes a full checkpoint, and then fills with zeros whatever that checkpoint does not need.
 
-use super::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use super::segments::Segments;
-use crate::time::SECOND;
+use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
+use crate::base::time::SECOND;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 

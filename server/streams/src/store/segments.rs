@@ -1,6 +1,6 @@
 //! How much of each segment is live, and which segments to compact.
 
-use super::disk::FileKind;
+use crate::base::disk::FileKind;
 use crate::index::chunks::UsageChanges;
 use std::collections::{BTreeMap, BTreeSet};
 

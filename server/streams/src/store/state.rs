@@ -1,7 +1,7 @@
 //! The contents of a state file: a full checkpoint, followed by the changes of each later one.
 
 use super::replica::Replica;
-use crate::cluster::members::Replication;
+use crate::base::members::Replication;
 use crate::consumer::progress::Saved;
 use crate::consumer::state::Definition;
 use crate::index::chunk::Summary;

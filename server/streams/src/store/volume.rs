@@ -3,17 +3,17 @@
 
 use super::background_io::{Appender, FileSet};
 use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
-use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
 use super::flush::Record;
 use super::root::Root;
 use super::scrub::Scrub;
 use super::segments::{SEGMENT_KINDS, Segments};
 use super::wal::Wal;
-use crate::error::{DISK_FULL, READ_ONLY, Result};
+use crate::base::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
+use crate::base::error::{DISK_FULL, READ_ONLY, Result};
+use crate::base::scheduler::earliest;
+use crate::base::settings::{Sizes, SyncPolicy};
+use crate::base::time::SECOND;
 use crate::index::chunks::{Chunks, Retired, UsageChanges};
-use crate::scheduler::earliest;
-use crate::settings::{Sizes, SyncPolicy};
-use crate::time::SECOND;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What has changed is in a checkpoint after so long, however little it is.

@@ -1,11 +1,11 @@
 //! The writer of a log: files that were filled with zeros and are used again and again, one flush in flight.
 
-use super::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
 use super::flush::{self, Header, Mark};
-use super::frame;
 use super::root::Root;
-use crate::settings::Sizes;
-use crate::time::{MILLISECOND, SECOND};
+use crate::base::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
+use crate::base::frame;
+use crate::base::settings::Sizes;
+use crate::base::time::{MILLISECOND, SECOND};
 use std::ops::Range;
 
 /// So long after its last sync an idle log says so in an empty flush: damage to the last real one is then not

@@ -7,14 +7,14 @@ use super::state::{Step, Stream};
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
 use crate::api::subjects::Verb;
-use crate::config::stream::{Retention, StreamConfig};
-use crate::error::{
+use crate::base::error::{
     DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
 };
-use crate::json;
+use crate::base::json;
+use crate::config::stream::{Retention, StreamConfig};
+use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
-use crate::peer_message::{Listing, Note};
-use crate::turn::Turn;
+use crate::shard_message::{Listing, Note};
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
@@ -70,7 +70,7 @@ impl Stream {
                 info["cluster"]["leader"] = json!(turn.common.settings.server_name);
                 self.add_alternates(&mut info, turn);
                 let (members, call) = (listed.finish(&mut info), self.take_call());
-                turn.answer_with(call.address(), &call.kind, Ok(info), (r#""state":{"#, &members));
+                call.answer_with(Ok(info), (r#""state":{"#, &members), turn);
             }
         }
         Poll::Ready(Ok(()))
@@ -219,7 +219,7 @@ impl Stream {
                 );
             }
             (Verb::Create, _) if self.cluster.is_some() => {
-                return turn.answer(call.address(), &call.kind, result);
+                return call.answer(result, turn);
             }
             (Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
             (Verb::Create | Verb::Update | Verb::Delete, _) => {}
@@ -228,7 +228,7 @@ impl Stream {
             (Verb::Define | Verb::DefineDurable | Verb::Reset, _) => {
                 return self.answer_definition(&call, result, turn);
             }
-            _ => return turn.answer(call.address(), &call.kind, result),
+            _ => return call.answer(result, turn),
         }
         let listing =
             (!self.machine.is_deleted).then(|| Listing::new(self.id, &call.account, &self.machine.config));

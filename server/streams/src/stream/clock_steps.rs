@@ -2,11 +2,11 @@
 
 use super::log::Waiter;
 use super::state::Stream;
-use crate::cluster::release::Features;
+use crate::base::features::Features;
+use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
+use crate::context::turn::Turn;
 use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
 use crate::machine::command::Command;
-use crate::turn::Turn;
-use crate::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
 
 /// Why a stream looks at the clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

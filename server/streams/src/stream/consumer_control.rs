@@ -4,14 +4,15 @@ use super::state::{Step, Stream};
 use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
 use crate::api::requests::{Call, Define};
 use crate::api::subjects::{Verb, first};
+use crate::base::error::{Error, Result, refuse};
+use crate::base::headers::{put, put_headers};
+use crate::base::json::{self, without_empty};
 use crate::config::consumer::DeliverPolicy;
 use crate::config::stream::Retention;
 use crate::consumer::state::Definition;
-use crate::content::Content;
-use crate::error::{Error, Result, refuse};
-use crate::json::{self, without_empty};
+use crate::context::content::Content;
+use crate::context::turn::Turn;
 use crate::machine::command::Command;
-use crate::turn::{Turn, put, put_headers};
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
@@ -128,9 +129,9 @@ impl Stream {
             _ => info["config"]["direct"] == true || info["config"]["sourcing"] == true,
         };
         if !result.as_ref().is_ok_and(has_identity) {
-            return turn.answer(call.address(), &call.kind, result);
+            return call.answer(result, turn);
         }
-        let answer = turn.counted_answer(call.address(), &call.kind, result);
+        let answer = call.counted_answer(result, turn);
         turn.budget.charge(json::steps(call.payload.len()));
         turn.compose(call.address(), b"", Content::response(&answer), |out| {
             put_headers(out, b"", format_args!("{STREAM_IDENTITY}: {}", self.identity()));

@@ -1,9 +1,9 @@
 //! The subjects and the gaps of a stream as text, for its info, over as many turns as that takes.
 
 use crate::api::requests::Details;
-use crate::budget::Budget;
-use crate::error::{Error, Result};
-use crate::filter::Filter;
+use crate::base::budget::Budget;
+use crate::base::error::{Error, Result};
+use crate::base::filter::Filter;
 use crate::machine::state::Machine;
 use serde_json::{Value, json};
 use std::task::{Poll, ready};

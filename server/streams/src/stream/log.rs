@@ -1,10 +1,10 @@
 //! The entries of one stream between proposing and applying. An entry is gathered, handed to a flush, written
 //! and applied, and several entries can be in each of these stages.
 
-use crate::host::Reply;
+use crate::base::frame;
+use crate::context::host::Reply;
 use crate::machine::command::{self, Command};
 use crate::store::flush::{HardState, Mark, Record};
-use crate::store::frame;
 use crate::store::replica::Replica;
 use std::collections::VecDeque;
 
@@ -157,29 +157,6 @@ impl Log {
         });
     }
 
-    /// Takes a record from the leader. Returns false, and changes nothing, if the record is malformed, leaves
-    /// a gap, or would undo something committed.
-    pub fn append(&mut self, record: Record<'_>) -> bool {
-        let last = self.applied + self.batches.len() as u64;
-        let Some(Replicated { hard_state, .. }) = self.replicated.as_deref_mut() else { return false };
-        let commit = hard_state.commit.max(self.applied);
-        match record {
-            Record::HardState(new)
-                if new.term >= hard_state.term && (commit..=last).contains(&new.commit) =>
-            {
-                *hard_state = new;
-                self.flush_commit();
-            }
-            Record::Entry { term: term @ 1.., index, commands }
-                if (commit + 1..=last + 1).contains(&index) && command::are_valid(commands) =>
-            {
-                self.put(term, index, commands);
-            }
-            _ => return false,
-        }
-        true
-    }
-
     fn replicated(&mut self) -> &mut Replicated {
         self.replicated.as_deref_mut().expect("the log is replicated")
     }
@@ -219,6 +196,14 @@ impl Log {
 
     pub fn written_hard_state(&self) -> HardState {
         self.replicated.as_ref().map(|state| state.written).unwrap_or_default()
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.applied
+    }
+
+    pub fn last_index(&self) -> u64 {
+        self.applied + self.batches.len() as u64
     }
 
     pub fn written_index(&self) -> u64 {

@@ -1,11 +1,11 @@
 //! A file stream's part in the flushes, checkpoints and compaction of its volume.
 
 use super::state::Stream;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::context::turn::Turn;
 use crate::index::chunk::Summary;
 use crate::store::flush::Record;
 use crate::store::volume::Volume;
-use crate::turn::Turn;
 use std::task::{Poll, ready};
 
 /// What each kind of background work may add to a stream's turn.

@@ -1,20 +1,21 @@
 //! Messages that are asked for without a consumer: one, a batch, or the last of many subjects.
 
 use crate::api::requests::Get;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
+use crate::base::filter::Filter;
+use crate::base::headers::{put, put_headers};
+use crate::base::json::without_empty;
+use crate::base::scheduler::earliest;
+use crate::base::time::Time;
 use crate::consumer::delivery::{Halt, retry_time};
-use crate::content::{Content, Status};
-use crate::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
-use crate::filter::Filter;
-use crate::host::{Address, Reach, Reply};
+use crate::context::content::{Content, Status};
+use crate::context::host::{Address, Reach, Reply};
+use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::index::search::SubjectCursor;
 use crate::index::tally::Tally;
-use crate::json::without_empty;
 use crate::machine::state::Machine;
-use crate::scheduler::earliest;
-use crate::time::Time;
-use crate::turn::{Turn, put, put_headers};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;

@@ -1,26 +1,26 @@
 //! All that a shard has of one stream.
 
-use super::clustered::Clustered;
+use super::backup::export_session::ExportSession;
+use super::backup::restore_session::RestoreSession;
+use super::backup::snapshot_session::SnapshotSession;
 use super::details::Listed;
-use super::export_session::ExportSession;
+use super::interest_retention::Releases;
 use super::log::Log;
-use super::mirrors::Copies;
+use super::mirrors::copies::Copies;
 use super::publishing::state::Publishing;
 use super::reads::Reads;
-use super::release::Releases;
+use super::replica::clustered::Clustered;
 use super::replica::state::Group;
-use super::restore_session::RestoreSession;
-use super::snapshot_session::SnapshotSession;
 use crate::api::requests::{Call, Define, Page};
-use crate::cluster::records::StreamRecord;
+use crate::base::settings::Sizes;
+use crate::base::time::Time;
+use crate::base::transform::Transform;
+use crate::config::metadata_records::StreamRecord;
 use crate::consumer::delivery::Origin;
 use crate::consumer::state::Consumer;
-use crate::host::{Reply, StreamId};
+use crate::context::host::{Reply, StreamId};
+use crate::context::turn::Turn;
 use crate::machine::state::Machine;
-use crate::settings::Sizes;
-use crate::time::Time;
-use crate::transform::Transform;
-use crate::turn::Turn;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;

@@ -6,15 +6,16 @@ use super::reads::describe;
 use super::state::{Step, Stream};
 use crate::api::backup::{Answer, answer};
 use crate::api::subjects::is_request;
+use crate::base::error::Error;
+use crate::base::headers::put;
+use crate::base::scheduler::earliest;
 use crate::consumer::delivery::Halt;
-use crate::content::Content;
-use crate::error::Error;
-use crate::host::{Address, Incident, Reply};
+use crate::context::content::Content;
+use crate::context::host::{Address, Incident, Reply};
+use crate::context::turn::Turn;
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Message, Outcome};
 use crate::machine::state::Derived;
-use crate::scheduler::earliest;
-use crate::turn::{Turn, put};
 use std::task::{Poll, ready};
 
 /// Of each part of a turn.
@@ -254,7 +255,7 @@ impl Stream {
     }
 
     fn dismantle(&mut self, turn: &mut Turn<'_>) {
-        self.refuse(true, &crate::error::NO_STREAM, turn);
+        self.refuse(true, &crate::base::error::NO_STREAM, turn);
         self.end_export(turn);
         self.reads.give_up(&self.machine, turn);
         while turn.budget.take(1).is_ready() {

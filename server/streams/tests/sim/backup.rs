@@ -184,7 +184,7 @@ fn a_backup_under_load_is_the_state_after_some_entry() {
         let mut replayed = (1..).zip(&log[&id]).filter_map(|(index, commands)| {
             let commit = Record::HardState(HardState { term: 1, vote: 1, commit: index });
             for record in [Record::Entry { term: 1, index, commands }, commit] {
-                assert!(sim::replicate(&mut follower.shards[0], id, record));
+                assert!(sim::feed_record(&mut follower.shards[0], id, record));
             }
             follower.settle();
             (index >= began).then(|| state_of(&follower, id))

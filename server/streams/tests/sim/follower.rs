@@ -8,11 +8,15 @@ use serde_json::json;
 const FOLLOWER: StreamId = StreamId { volume: 0, number: 1 };
 
 fn append(world: &mut World, term: u64, index: u64, commands: &[u8]) -> bool {
-    sim::replicate(&mut world.shards[0], FOLLOWER, Record::Entry { term, index, commands })
+    sim::feed_record(&mut world.shards[0], FOLLOWER, Record::Entry { term, index, commands })
 }
 
 fn commit(world: &mut World, term: u64, commit: u64) -> bool {
-    sim::replicate(&mut world.shards[0], FOLLOWER, Record::HardState(HardState { term, vote: term, commit }))
+    sim::feed_record(
+        &mut world.shards[0],
+        FOLLOWER,
+        Record::HardState(HardState { term, vote: term, commit }),
+    )
 }
 
 fn bounds(world: &World) -> (u64, HardState, Vec<u64>) {

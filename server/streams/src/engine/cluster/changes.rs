@@ -2,22 +2,22 @@
 //!
 //! Each change takes effect with one record. It is answered once all reachable nodes have that record.
 
+use super::state::{Change, Stage};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
-use crate::catalogue::is_allowed;
-use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
-use crate::cluster::records::{Phase, StreamRecord};
+use crate::base::error::{Error, NO_LEADER, NO_STREAM, Result};
+use crate::base::json;
+use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::base::time::SECOND;
 use crate::cluster::wire::{Message, Request};
+use crate::config::metadata_records::{Phase, StreamRecord};
 use crate::config::stream::{Storage, StreamConfig};
-use crate::engine::cluster_state::{Change, Stage};
+use crate::context::host::{Reply, StreamId};
+use crate::context::turn::Turn;
+use crate::engine::catalogue::is_allowed;
 use crate::engine::state::Engine;
-use crate::error::{Error, NO_LEADER, NO_STREAM, Result};
-use crate::host::{Reply, StreamId};
-use crate::json;
-use crate::node::NodeId;
-use crate::peer_message::{ClusterNote, Note};
-use crate::time::SECOND;
-use crate::turn::Turn;
+use crate::shard_message::{ClusterNote, Note};
 use serde_json::json;
 
 const PLACING_NANOS: u64 = SECOND;
@@ -58,7 +58,7 @@ impl Engine {
     /// Takes a request to the metadata leader.
     pub(super) fn control(&mut self, request: Request<'_>, turn: &mut Turn<'_>) {
         match (request, self.has_controller(turn)) {
-            (Request::Call(call, _), false) => turn.answer(call.address(), &call.kind, Err(NO_LEADER)),
+            (Request::Call(call, _), false) => call.answer(Err(NO_LEADER), turn),
             (Request::Call(call, _), true) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => {
                 self.operate(*call, turn);
             }
@@ -302,7 +302,7 @@ impl Engine {
                 let info = Box::new(Call { verb: Verb::Info, payload: Vec::new(), ..call });
                 Request::Call(info, record.assignment.revision).submit(group, turn);
             }
-            None => turn.answer(call.address(), &call.kind, Ok(json!({ "success": true }))),
+            None => call.answer(Ok(json!({ "success": true })), turn),
         }
     }
 
@@ -313,7 +313,7 @@ impl Engine {
             self.write_stream(change.group, record.tombstone(), turn);
         }
         self.release(&change.call);
-        turn.answer(change.call.address(), &change.call.kind, Err(error));
+        change.call.answer(Err(error), turn);
     }
 
     /// The tenure is over. A change that has had no effect goes to the next leader.

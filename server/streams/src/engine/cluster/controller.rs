@@ -1,17 +1,16 @@
 //! The metadata leader records nodes, and keeps every stream assigned to enough of them.
 
-use crate::cluster::members::{Assignment, GroupId, METADATA, Targets};
+use super::state::{Controller, METADATA_ID};
+use crate::base::features::Release;
+use crate::base::members::{Assignment, GroupId, METADATA, Targets};
+use crate::base::node::NodeId;
+use crate::base::{frame, json};
 use crate::cluster::placement::{Assigned, Candidate, place};
-use crate::cluster::records::{MetadataRecord, NodeRecord, NodeState, Phase, StreamRecord};
-use crate::cluster::release::Release;
-use crate::engine::cluster_state::{Controller, METADATA_ID};
+use crate::config::metadata_records::{MetadataRecord, NodeRecord, NodeState, Phase, StreamRecord};
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::json;
 use crate::machine::command::{Command, Message};
-use crate::node::NodeId;
-use crate::store::frame;
 use crate::stream::log::Waiter;
-use crate::turn::Turn;
 use std::task::Poll;
 
 const VOTERS_MAX: usize = 5;

@@ -1,15 +1,15 @@
 //! Dispatches frames from other nodes and notes from other shards, and runs the cluster's timers.
 
-use crate::cluster::members::{EPOCH_SHIFT, GroupId, METADATA};
-use crate::cluster::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
+use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::base::scheduler::earliest;
 use crate::cluster::wire::{Advertisement, Message, ReplicaMessage};
-use crate::content::Content;
+use crate::context::content::Content;
+use crate::context::host::{Address, Outgoing};
+use crate::context::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::host::{Address, Outgoing};
-use crate::node::NodeId;
-use crate::peer_message::{ClusterNote, Note};
-use crate::scheduler::earliest;
-use crate::turn::Turn;
+use crate::shard_message::{ClusterNote, Note};
 use std::collections::BTreeMap;
 
 impl Engine {

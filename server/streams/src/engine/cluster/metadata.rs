@@ -1,14 +1,14 @@
 //! Reads this node's copy of the metadata stream, and passes its records to all shards.
 
-use crate::cluster::members::{GroupId, METADATA};
-use crate::cluster::records::{MetadataRecord, NodeState, Phase, StreamRecord};
-use crate::engine::cluster_state::{METADATA_ID, Metadata, key_of};
+use super::state::{METADATA_ID, Metadata, key_of};
+use crate::base::json;
+use crate::base::members::{GroupId, METADATA};
+use crate::config::metadata_records::{MetadataRecord, NodeState, Phase, StreamRecord};
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::index::messages::Unread;
-use crate::json;
-use crate::peer_message::{ClusterNote, Listing, Note};
+use crate::shard_message::{ClusterNote, Listing, Note};
 use crate::stream::state::Stream;
-use crate::turn::Turn;
 use std::task::{Poll, ready};
 
 impl Engine {

@@ -1,12 +1,12 @@
 //! What the nodes have in common: the features that all of them support, and the majority's time.
 
+use crate::base::features::{Features, Release};
+use crate::base::node::NodeId;
+use crate::base::wall_clock::{Agreement, CLOCK_TOLERANCE};
 use crate::cluster::clocks::{ClockReport, agree};
-use crate::cluster::records::NodeState;
-use crate::cluster::release::{Features, Release};
+use crate::config::metadata_records::NodeState;
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::node::NodeId;
-use crate::turn::Turn;
-use crate::wall_clock::{Agreement, CLOCK_TOLERANCE};
 use std::collections::BTreeSet;
 
 impl Engine {

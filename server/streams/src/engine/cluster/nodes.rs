@@ -1,21 +1,21 @@
 //! Heartbeats, the view that follows from them, and the forming of a new cluster.
 
+use super::state::METADATA_ID;
+use crate::base::members::{METADATA, Point};
+use crate::base::node::NodeId;
+use crate::base::time::SECOND;
 use crate::cluster::clocks::ClockReport;
 use crate::cluster::detector::Detector;
-use crate::cluster::members::{METADATA, Point};
-use crate::cluster::network::{NodeView, View};
-use crate::cluster::records::{NodeState, Profile};
 use crate::cluster::wire::{Advertisement, Beat, Health, Message};
-use crate::engine::cluster_state::METADATA_ID;
+use crate::config::metadata_records::{NodeState, Profile};
+use crate::context::network::{NodeView, View};
+use crate::context::tiers::StoredByTier;
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::engine::usage::add_to;
 use crate::machine::command::{Birth, Command};
-use crate::node::NodeId;
-use crate::peer_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterNote, Note};
 use crate::stream::replica::state::put_local;
-use crate::tiers::StoredByTier;
-use crate::time::SECOND;
-use crate::turn::Turn;
 use std::collections::BTreeMap;
 
 /// Gives nodes that start together the time to find each other.

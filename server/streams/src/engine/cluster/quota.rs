@@ -1,13 +1,13 @@
 //! Checks on the metadata leader that an account can store a stream with another number of replicas.
 
+use super::state::ExpectedUsage;
+use crate::base::error::{Error, Result};
+use crate::base::json;
+use crate::base::time::SECOND;
 use crate::config::stream::{Storage, StreamConfig};
-use crate::engine::cluster_state::ExpectedUsage;
+use crate::context::tiers::{self, Tier};
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::error::{Error, Result};
-use crate::json;
-use crate::tiers::{self, Tier};
-use crate::time::SECOND;
-use crate::turn::Turn;
 use serde::Deserialize;
 
 /// New replicas are assumed to show in the nodes' usage after this delay plus a copy at this rate.

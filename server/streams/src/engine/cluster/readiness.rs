@@ -3,11 +3,11 @@
 //! Each shard reports its replicas to shard 0, which compares them with the metadata. A new record therefore
 //! counts as missing before any shard has acted on it.
 
-use crate::cluster::members::{GroupId, METADATA};
+use crate::base::members::{GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::node::NodeId;
-use crate::peer_message::{ClusterNote, Note};
-use crate::turn::Turn;
+use crate::shard_message::{ClusterNote, Note};
 use std::collections::BTreeSet;
 
 impl Engine {

@@ -1,25 +1,24 @@
 //! Creates this shard's replicas, passes them their records and messages, and counts them.
 
-use crate::cluster::members::{GroupId, METADATA};
-use crate::cluster::records::{Phase, StreamRecord};
+use super::state::key_of;
+use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::base::members::{GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::base::{frame, json};
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, ReplicaMessage, Request};
-use crate::engine::cluster_state::key_of;
+use crate::config::metadata_records::{Phase, StreamRecord};
+use crate::context::host::StreamId;
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::error::{Result, SERVER_FULL, TOO_MANY};
-use crate::host::StreamId;
-use crate::json;
 use crate::machine::command::{Birth, Command};
 use crate::machine::state::Machine;
-use crate::node::NodeId;
-use crate::peer_message::Listing;
+use crate::shard_message::Listing;
 use crate::store::flush::HardState;
-use crate::store::frame;
 use crate::store::replica::Replica;
-use crate::stream::clustered::Clustered;
 use crate::stream::log::Waiter;
+use crate::stream::replica::clustered::Clustered;
 use crate::stream::replica::state::{Group, put_local};
 use crate::stream::state::Stream;
-use crate::turn::Turn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

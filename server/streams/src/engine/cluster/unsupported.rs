@@ -1,9 +1,9 @@
 //! Handles frames and records that this version cannot decode: the node logs them and is not ready.
 
-use crate::cluster::members::GroupId;
+use crate::base::members::GroupId;
+use crate::base::node::NodeId;
+use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::node::NodeId;
-use crate::turn::Turn;
 use std::fmt::Arguments;
 
 impl Engine {

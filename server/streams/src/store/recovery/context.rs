@@ -1,13 +1,13 @@
 //! What the steps of a recovery share, and its result.
 
 use super::format1;
-use crate::host::StreamId;
+use crate::base::disk::{Action, FileKind, FileName, Files};
+use crate::base::settings::Sizes;
+use crate::context::host::StreamId;
 use crate::index::messages::Messages;
 use crate::index::pager::Load;
 use crate::machine::state::Machine;
-use crate::peer_message::Listing;
-use crate::settings::Sizes;
-use crate::store::disk::{Action, FileKind, FileName, Files};
+use crate::shard_message::Listing;
 use crate::store::replica::Replica;
 use crate::store::root::Root;
 use crate::store::volume::Volume;

@@ -2,10 +2,10 @@
 
 use super::context::{Mode, Recovery, unintelligible};
 use super::format1;
+use crate::base::disk::{BLOCK_BYTES, FileKind, FileName};
+use crate::base::frame;
 use crate::machine::command;
-use crate::store::disk::{BLOCK_BYTES, FileKind, FileName};
 use crate::store::flush::{self, Header, Mark, Record};
-use crate::store::frame;
 use std::collections::BTreeMap;
 
 /// An intact flush that the checkpoint does not include.

@@ -11,14 +11,14 @@ mod verify;
 
 pub use context::{Mode, Recovered};
 
-use super::checkpoint::{Checkpoint, Cursor};
-use super::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
-use super::flush::Mark;
-use super::root::{Root, list, run};
-use super::volume::Volume;
-use crate::budget::Budget;
+use crate::base::budget::Budget;
+use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
+use crate::base::settings::Sizes;
 use crate::consumer::state::Consumer;
-use crate::settings::Sizes;
+use crate::store::checkpoint::{Checkpoint, Cursor};
+use crate::store::flush::Mark;
+use crate::store::root::{Root, list, run};
+use crate::store::volume::Volume;
 use context::Recovery;
 
 /// The error says why the volume cannot be served at all.

@@ -1,7 +1,7 @@
 //! Applies the records of the log to the recovered streams.
 
 use super::context::{Mode, Recovered, Recovery};
-use crate::budget::Budget;
+use crate::base::budget::Budget;
 use crate::machine::command::{self, Command};
 use crate::machine::state::Machine;
 use crate::store::flush::{Mark, Record};

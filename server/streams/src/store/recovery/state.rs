@@ -1,7 +1,9 @@
 //! Reads the state files frame by frame, taking each frame from a copy in which it is intact.
 
 use super::context::{Recovery, unintelligible};
-use crate::cluster::members::Replication;
+use crate::base::disk::{BLOCK_BYTES, FileKind, FileName};
+use crate::base::frame::{self, HEAD_BYTES};
+use crate::base::members::Replication;
 use crate::consumer::progress::{Progress, Saved};
 use crate::consumer::state::Definition;
 use crate::index::chunk::Chunk;
@@ -10,8 +12,6 @@ use crate::index::subjects::{Subject, Subjects};
 use crate::machine::command::Command;
 use crate::machine::state::Machine;
 use crate::store::checkpoint::STATE_KINDS;
-use crate::store::disk::{BLOCK_BYTES, FileKind, FileName};
-use crate::store::frame::{self, HEAD_BYTES};
 use crate::store::state::{Header, Item};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,7 @@
 
 use super::context::{Recovery, unintelligible};
 use super::format1::{Counters, Extent, Part, Picture, Row};
+use crate::base::frame;
 use crate::config::stream::Retention;
 use crate::index::chunk::{BodiesPlace, Chunk, Encoding};
 use crate::index::messages::Messages;
@@ -13,8 +14,8 @@ use crate::index::page;
 use crate::index::sequences::bit;
 use crate::machine::command::Command;
 use crate::machine::state::{self, Machine};
+use crate::store::pages;
 use crate::store::segments::SEGMENT_KINDS;
-use crate::store::{frame, pages};
 
 fn convert_chunk(extent: &Extent, mut index: &[u8], messages: &mut Messages) -> Option<()> {
     let (mut chunk, mut entry, mut subject) =

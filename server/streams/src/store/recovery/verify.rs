@@ -1,11 +1,11 @@
 //! Looks for damaged pages and bodies. A normal start only compares them with the lengths of their files.
 
 use super::context::{Mode, Recovery};
+use crate::base::disk::FileKind;
 use crate::index::chunk::is_intact;
 use crate::index::occurrences::Occurrences;
 use crate::index::page::Entry;
 use crate::index::pager::{Load, Location, Part};
-use crate::store::disk::FileKind;
 use crate::store::{bodies, pages};
 
 /// How many pages stay in memory during recovery: about 16 MiB.

@@ -1,13 +1,14 @@
 //! Collects an atomic batch in memory. Its commit is one command, so a crash or a failover cannot split it.
 
 use super::state::{AtomicBatch, BATCH_ID_BYTES_MAX};
-use crate::error::{Error, Result, refuse};
-use crate::host::Incoming;
+use crate::base::error::{Error, Result, refuse};
+use crate::base::frame;
+use crate::base::headers::with_header;
+use crate::context::host::Incoming;
+use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
-use crate::store::frame;
 use crate::stream::log::{Committer, Waiter};
 use crate::stream::state::Stream;
-use crate::turn::{Turn, with_header};
 use ringbolt_protocol::{decimal, headers};
 use serde_json::json;
 use std::sync::Arc;

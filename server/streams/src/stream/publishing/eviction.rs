@@ -2,15 +2,15 @@
 //! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
 
 use super::state::Candidates;
+use crate::base::error::{Error, Result};
+use crate::base::filter::Filter;
+use crate::base::time::SECOND;
 use crate::config::stream::{Discard, StreamConfig};
-use crate::error::{Error, Result};
-use crate::filter::Filter;
+use crate::context::turn::Turn;
 use crate::index::messages::Messages;
 use crate::machine::command::{Command, Message, Purge};
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
-use crate::time::SECOND;
-use crate::turn::Turn;
 use std::task::{Poll, ready};
 
 const STREAM: &str = "DEAD_LETTERS";

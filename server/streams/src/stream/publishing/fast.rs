@@ -1,13 +1,14 @@
 //! Fast batches: messages are stored as they come, and one acknowledgement covers many of them.
 
 use super::state::{BATCH_ID_BYTES_MAX, FastBatch};
-use crate::content::{Content, Response};
-use crate::error::{Error, Result, refuse};
-use crate::host::{Incoming, Reply};
+use crate::base::error::{Error, Result, refuse};
+use crate::base::headers::put;
+use crate::context::content::{Content, Response};
+use crate::context::host::{Incoming, Reply};
+use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
-use crate::turn::{Turn, put};
 use ringbolt_protocol::decimal;
 use serde_json::json;
 use std::fmt::Arguments;

@@ -3,7 +3,9 @@
 mod atomic;
 mod eviction;
 mod fast;
-mod intake;
+pub mod features;
+pub mod messages;
+pub mod replay;
 mod schedules;
 pub mod state;
 mod totals;

@@ -1,18 +1,18 @@
 //! Finds the schedules among a stream's messages, and proposes their output when they are due.
 
 use super::state::{Scan, Timetable};
-use crate::filter::Filter;
+use crate::base::filter::Filter;
+use crate::base::time::SECOND;
+use crate::base::wall_clock::RETURN_NANOS_MAX;
+use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::index::page::{Entry, HAS_HEADERS};
 use crate::index::search::SubjectCursor;
 use crate::machine::ages::Ages;
 use crate::machine::command::{Command, Message, Position};
-use crate::schedule::Schedule;
+use crate::machine::schedule_headers::Schedule;
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
-use crate::time::SECOND;
-use crate::turn::Turn;
-use crate::wall_clock::RETURN_NANOS_MAX;
 use std::task::{Poll, ready};
 
 /// A due schedule's message, and the schedule's next time.

@@ -4,13 +4,13 @@
 //! an entry back until all earlier ones are applied, and reads the totals then.
 
 use super::state::Lookup;
-use crate::budget::Budget;
-use crate::counter::Total;
+use crate::base::budget::Budget;
+use crate::base::counter::Total;
+use crate::base::time::SECOND;
+use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Unread};
 use crate::machine::command::{self, Command, Message};
 use crate::stream::state::Stream;
-use crate::time::SECOND;
-use crate::turn::Turn;
 use std::task::{Poll, ready};
 
 /// The increments of further subjects are refused, so that the entry fits a frame between nodes.

@@ -3,16 +3,16 @@
 //! The replica changes in place. That is safe because it lacks a committed entry, and so cannot be elected.
 
 use super::state::{Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
-use crate::budget::Budget;
-use crate::cluster::members::Assignment;
-use crate::cluster::release::Features;
+use crate::base::budget::Budget;
+use crate::base::features::Features;
+use crate::base::members::Assignment;
+use crate::base::node::NodeId;
+use crate::base::time::SECOND;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
+use crate::context::turn::Turn;
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::{Machine, Removals};
-use crate::node::NodeId;
-use crate::time::SECOND;
-use crate::turn::Turn;
 use std::task::{Poll, ready};
 
 /// The time for one step. It doubles with each failure in a row, and grows by a second per megabyte.

@@ -1,14 +1,14 @@
 //! A leader moves the membership towards the targets, and chooses its successor.
 
 use super::state::{Group, Replicator};
-use crate::cluster::members::{Members, ReplicaId};
-use crate::cluster::network::View;
+use crate::base::members::{Members, ReplicaId};
+use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, ReplicaMessage};
 use crate::config::stream::Storage;
+use crate::context::network::View;
+use crate::context::turn::Turn;
 use crate::machine::command::ClusterCommand;
-use crate::node::NodeId;
 use crate::stream::log::Waiter;
-use crate::turn::Turn;
 use std::collections::BTreeMap;
 
 impl Group {

@@ -1,11 +1,11 @@
 //! Exchanges messages with the other replicas.
 
 use super::state::{Contact, Leading, Replicator};
-use crate::cluster::members::{EPOCH_SHIFT, METADATA, ReplicaId};
+use crate::base::members::{EPOCH_SHIFT, METADATA, ReplicaId};
+use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
+use crate::context::turn::Turn;
 use crate::machine::{command, supported};
-use crate::node::NodeId;
-use crate::turn::Turn;
 
 /// A leader with this many uncommitted entries collects further commands in one entry.
 const UNCOMMITTED_MAX: u64 = 2;

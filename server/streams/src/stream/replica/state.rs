@@ -1,15 +1,15 @@
 //! The state of a Raft replica that is not on disk.
 
+use crate::base::frame;
+use crate::base::members::{Base, GroupId, METADATA, Members, Point, ReplicaId};
+use crate::base::node::NodeId;
 use crate::cluster::consensus::{Consensus, Journal};
-use crate::cluster::members::{Base, GroupId, METADATA, Members, Point, ReplicaId};
-use crate::cluster::network::View;
 use crate::cluster::wire::Health;
+use crate::context::network::View;
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::Machine;
-use crate::node::NodeId;
 use crate::store::flush::{HardState, Mark};
-use crate::store::frame;
 use crate::stream::log::Log;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,12 +1,12 @@
 //! Ticks, quiescence, and the length of the tail.
 
 use super::state::Replicator;
-use crate::cluster::members::METADATA;
-use crate::cluster::network::View;
-use crate::cluster::release::Features;
+use crate::base::features::Features;
+use crate::base::members::METADATA;
+use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
-use crate::time::SECOND;
-use crate::turn::Turn;
+use crate::context::network::View;
+use crate::context::turn::Turn;
 
 const IDLE_TICKS: u64 = 10;
 /// The period of the slower checks, and how much slower a group ticks that cannot reach a quorum.

@@ -1,0 +1,19 @@
+//! Types and functions that depend on nothing else in the crate: errors, time, ids, encodings and settings.
+
+pub mod budget;
+pub mod counter;
+pub mod delivery;
+pub mod disk;
+pub mod error;
+pub mod features;
+pub mod filter;
+pub mod frame;
+pub mod headers;
+pub mod json;
+pub mod members;
+pub mod node;
+pub mod scheduler;
+pub mod settings;
+pub mod time;
+pub mod transform;
+pub mod wall_clock;

@@ -1,0 +1,131 @@
+//! The values in the metadata stream. These types are part of the storage and wire formats.
+
+use super::stream::StreamConfig;
+use crate::base::features::Release;
+use crate::base::json;
+use crate::base::members::{Assignment, GroupId};
+use crate::base::node::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// What a node says about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Profile {
+    pub name: String,
+    pub zone: String,
+    pub tags: Vec<String>,
+}
+
+impl Profile {
+    /// As in nats-server, case does not matter and `!tag` excludes a tag.
+    pub fn has_tags(&self, tags: &[String]) -> bool {
+        let has = |tag: &str| self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
+        tags.iter().all(|tag| tag.strip_prefix('!').map_or_else(|| has(tag), |excluded| !has(excluded)))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum NodeState {
+    Member,
+    /// Another store has taken its name. It is a member again if it returns while that one is away.
+    Replaced,
+    /// An operator has removed it. It may serve clients, but gets no replicas.
+    Removed,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeRecord {
+    pub profile: Profile,
+    pub state: NodeState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Phase {
+    /// Clients do not see the stream yet.
+    Creating,
+    Active,
+    /// A tombstone: every replica is to be deleted.
+    Deleted,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StreamRecord {
+    pub account: String,
+    pub name: String,
+    pub phase: Phase,
+    pub assignment: Assignment,
+    /// The start of a node that creates the first replica. No later start may, so lost data is never replaced
+    /// by an empty stream. Only a memory stream with one replica keeps a founder, and gets a new one.
+    pub founder: Option<u64>,
+    /// The revision at which a memory stream last started empty.
+    pub refounded: u64,
+    /// `max_bytes`, in memory and in files.
+    pub reserved: [u64; 2],
+    pub replicas: usize,
+}
+
+impl StreamRecord {
+    /// An active stream without nodes.
+    pub fn new(account: &str, config: &StreamConfig) -> StreamRecord {
+        let (account, name, assignment) = (account.to_owned(), config.name.clone(), Assignment::default());
+        let mut record = StreamRecord {
+            account,
+            name,
+            phase: Phase::Active,
+            assignment,
+            founder: None,
+            refounded: 0,
+            reserved: [0; 2],
+            replicas: 0,
+        };
+        record.set_config(config);
+        record
+    }
+
+    pub fn config(&self) -> StreamConfig {
+        serde_json::from_str(&self.assignment.config).unwrap_or_default()
+    }
+
+    /// Describes what this version does not know in the configuration.
+    pub fn unsupported_part(&self) -> Option<String> {
+        let text = &self.assignment.config;
+        let part = match serde_json::from_str::<StreamConfig>(text) {
+            _ if self.phase == Phase::Deleted => return None,
+            Ok(_) => format!("option {:?}", json::unknown_member::<StreamConfig>(text)?),
+            Err(error) => format!("configuration ({error})"),
+        };
+        Some(format!("stream {:?} of account {:?} has an unknown {part}", self.name, self.account))
+    }
+
+    pub fn set_config(&mut self, config: &StreamConfig) {
+        self.assignment.config = config.to_json().to_string();
+        self.replicas = config.num_replicas.max(1) as usize;
+        self.reserved[config.storage as usize] = config.max_bytes.max(0) as u64;
+    }
+
+    pub fn tombstone(self) -> StreamRecord {
+        StreamRecord { phase: Phase::Deleted, assignment: Assignment::default(), founder: None, ..self }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum MetadataRecord {
+    Node(NodeId, NodeRecord),
+    Stream(GroupId, StreamRecord),
+    /// What a member last advertised. Version 0.2.0 skips this record.
+    Release(NodeId, Release),
+}
+
+impl MetadataRecord {
+    /// The stream whose record has this key.
+    pub fn group_of(key: &str) -> Option<GroupId> {
+        GroupId::from_str_radix(key.strip_prefix("stream.")?, 16).ok()
+    }
+
+    pub fn key(&self) -> String {
+        match self {
+            MetadataRecord::Node(node, _) => format!("node.{node}"),
+            MetadataRecord::Release(node, _) => format!("release.{node}"),
+            MetadataRecord::Stream(group, _) => format!("stream.{group:x}"),
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! What code may use during a turn: the host, the other nodes, the clock and the work budget.
+
+pub mod content;
+pub mod host;
+pub mod network;
+pub mod tiers;
+pub mod turn;

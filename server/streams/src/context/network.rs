@@ -1,0 +1,232 @@
+//! A shard's view of the other nodes, and the frames that it collects for them.
+//!
+//! A frame is a version byte and the cluster's id, followed by items. An item is a group id, a length and a
+//! postcard value.
+
+use super::host::{Address, Asker, Host, Reply};
+use crate::base::features::{Features, Release};
+use crate::base::frame;
+use crate::base::members::GroupId;
+use crate::base::node::{ClusterGauges, ClusterSettings, Lane, NodeId};
+use crate::base::time::SECOND;
+use crate::base::wall_clock::Agreement;
+use crate::config::metadata_records::Profile;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Arguments;
+
+pub const VERSION: u8 = 1;
+/// In place of a group id: the item is output for a client of the receiving node.
+pub const OUTPUT: GroupId = 0;
+pub const ITEM_HEAD_BYTES: usize = 12;
+/// A frame is sent when it reaches this length, which bounds the receiver's work per event.
+const FRAME_BYTES: usize = 64 << 10;
+pub const ELECTION_TICKS: usize = 6;
+/// Input that cannot be decoded makes the node not ready for this long. A sender that needs it repeats it.
+const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
+const WARNING_NANOS: u64 = 10 * SECOND;
+/// Set in [`Asker::shard`] if the asker is a client of another node.
+const REMOTE: u16 = 1 << 15;
+
+/// Characters per number in a remote reply subject.
+const DIGITS: usize = 10;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct NodeView {
+    pub profile: Profile,
+    /// Heartbeats pass in both directions.
+    pub is_reachable: bool,
+    /// Counts restarts and changes of reachability.
+    pub changes: u64,
+    pub is_down: bool,
+    /// It has been reachable and healthy long enough to get its leaderships back.
+    pub is_stable: bool,
+    pub features: Features,
+}
+
+/// Shard 0 keeps it, and sends each change to all shards.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct View {
+    /// 0 until this node has joined a cluster.
+    pub cluster: u64,
+    /// Identifies this start of this node.
+    pub boot: u64,
+    /// Every shard knows all that this node's copy of the metadata held at the start, and the node has had
+    /// the time to compare its clock.
+    pub is_loaded: bool,
+    /// This node is in contact with the metadata leader and has caught up with it.
+    pub is_current: bool,
+    pub leads_metadata: bool,
+    pub available_nodes: usize,
+    /// The features that every node has.
+    pub features: Features,
+    pub clock: Option<Agreement>,
+    /// Including this one.
+    pub nodes: BTreeMap<NodeId, NodeView>,
+}
+
+impl View {
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_reachable)
+    }
+
+    pub fn is_down(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_down)
+    }
+
+    pub fn changes(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).map_or(0, |node| node.changes)
+    }
+
+    pub fn name(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.profile.name.clone())
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Network {
+    pub is_enabled: bool,
+    pub node: NodeId,
+    pub settings: ClusterSettings,
+    pub view: View,
+    pub gauges: ClusterGauges,
+    /// The bytes in the Raft tails of this shard.
+    pub tail_bytes: usize,
+    /// What this node advertises. Simulations remove it to act as version 0.2.0.
+    pub release: Option<Release>,
+    /// The node is not ready until then, because it has received input that it cannot decode.
+    pub unsupported_until: Option<u64>,
+    warning_at: u64,
+    frames: BTreeMap<(NodeId, Lane), Vec<u8>>,
+}
+
+impl Network {
+    pub fn new(node: NodeId, settings: ClusterSettings) -> Network {
+        Network { is_enabled: true, node, settings, release: Some(Release::current()), ..Network::default() }
+    }
+
+    /// Whether this server may use a feature.
+    pub fn has(&self, feature: Features) -> bool {
+        !self.is_enabled || self.view.features.has(feature)
+    }
+
+    /// Counts and logs input that this version cannot decode. Returns until when the node is not ready.
+    pub fn refuse_input(&mut self, from: NodeId, what: Arguments<'_>, now: u64, host: &mut dyn Host) -> u64 {
+        self.gauges.invalid_frames += 1;
+        let name = self.view.name(from);
+        let advice = "this server is not ready while that lasts, and may need an upgrade";
+        self.warn(format_args!("cannot decode {what} from server {name:?}; {advice}"), now, host);
+        *self.unsupported_until.insert(now + UNSUPPORTED_NANOS)
+    }
+
+    /// Logs a difference between versions, unless one was logged recently.
+    pub fn warn(&mut self, text: Arguments<'_>, now: u64, host: &mut dyn Host) {
+        if self.warning_at <= now {
+            self.warning_at = now + WARNING_NANOS;
+            host.log(true, text);
+        }
+    }
+
+    pub fn tick_nanos(&self) -> u64 {
+        self.settings.election_nanos / ELECTION_TICKS as u64
+    }
+
+    pub fn reachable_peers(&self) -> Vec<NodeId> {
+        self.view
+            .nodes
+            .keys()
+            .copied()
+            .filter(|&node| node != self.node && self.view.is_reachable(node))
+            .collect()
+    }
+
+    /// Returns the item's length.
+    pub fn push(
+        &mut self,
+        to: (NodeId, Lane),
+        group: GroupId,
+        value: &impl Serialize,
+        host: &mut dyn Host,
+    ) -> usize {
+        let frame = self
+            .frames
+            .entry(to)
+            .or_insert_with(|| [&[VERSION][..], &self.view.cluster.to_le_bytes()].concat());
+        frame.extend_from_slice(&u128::from(group).to_le_bytes()[..ITEM_HEAD_BYTES]);
+        let start = frame.len();
+        frame::append(value, frame);
+        let length = frame.len() - start;
+        frame[start - 4..start].copy_from_slice(&(length as u32).to_le_bytes());
+        if frame.len() >= FRAME_BYTES {
+            self.frames.remove(&to).into_iter().for_each(|frame| host.send_to_node(to.0, to.1, frame));
+        }
+        length
+    }
+
+    pub fn flush(&mut self, host: &mut dyn Host) {
+        while let Some(((node, lane), frame)) = self.frames.pop_first() {
+            host.send_to_node(node, lane, frame);
+        }
+    }
+}
+
+/// Returns the sender's cluster id and the items.
+pub fn open_frame(frame: &[u8]) -> Option<(u64, &[u8])> {
+    let (cluster, items) = frame.strip_prefix(&[VERSION])?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*cluster), items))
+}
+
+/// Takes the first item, including its head.
+pub fn take_item<'a>(items: &mut &'a [u8]) -> Option<(GroupId, &'a [u8])> {
+    let (group, rest) = items.split_first_chunk()?;
+    let (group, length) = (u64::from_le_bytes(*group), u32::from_le_bytes(*rest.first_chunk()?) as usize);
+    Some((group, items.split_off(..ITEM_HEAD_BYTES + length)?))
+}
+
+/// The node of a remote asker. It precedes the reply subject, because [`Asker`] cannot gain a field.
+#[derive(Clone, Copy, Debug)]
+pub struct Ingress {
+    pub node: NodeId,
+    /// For a pull: until then, interest in the reply subject may still be on its way over the routes.
+    pub interest_due: u64,
+}
+
+impl Ingress {
+    pub fn is_remote(asker: Asker) -> bool {
+        asker.shard & REMOTE != 0
+    }
+
+    /// Marks an asker as remote, unless it is already, and writes its new reply subject.
+    pub fn mark(self, asker: &mut Asker, reply: &str, out: &mut String) {
+        out.clear();
+        if !Ingress::is_remote(*asker) && !reply.is_empty() {
+            let digits = [self.node.0, self.interest_due].map(|number| {
+                std::array::from_fn::<_, DIGITS, _>(|place| (number >> (7 * place)) as u8 & 0x7f)
+            });
+            out.push_str(str::from_utf8(digits.as_flattened()).expect("the digits are ASCII"));
+        }
+        out.push_str(reply);
+        asker.shard |= REMOTE;
+    }
+
+    /// If `reply` is remote: the address by which output reaches `subject` through the asker's node and
+    /// shard. Other shards of that node may not know the asker's subscription yet.
+    pub fn relay(reply: Address<'_>, subject: &str) -> Option<Box<Reply>> {
+        let shard = reply.asker.filter(|&asker| Ingress::is_remote(asker))?.shard;
+        let (ingress, mut marked) = (Ingress { interest_due: 1, ..Ingress::split(reply)?.0 }, String::new());
+        ingress.mark(&mut Asker::default(), subject, &mut marked);
+        Some(Box::new(Reply { asker: Asker::relay(shard), subject: marked.into() }))
+    }
+
+    /// Splits the address of a remote asker into its node and its address there.
+    pub fn split(to: Address<'_>) -> Option<(Ingress, Address<'_>)> {
+        let (asker, (digits, subject)) = (to.asker?, to.subject.split_at_checked(2 * DIGITS)?);
+        let number = |digits: &[u8]| digits.iter().rfold(0, |number, &digit| number << 7 | u64::from(digit));
+        let (node, due) = digits.as_bytes().split_at(DIGITS);
+        let asker = Some(Asker { shard: asker.shard & !REMOTE, ..asker });
+        Some((
+            Ingress { node: NodeId(number(node)), interest_due: number(due) },
+            Address { subject, asker, ..to },
+        ))
+    }
+}

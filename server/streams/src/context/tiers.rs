@@ -1,0 +1,45 @@
+//! Account limits that depend on a stream's number of replicas.
+
+use super::turn::Turn;
+use crate::base::error::{Error, NOT_ENABLED, Result};
+use crate::base::settings::AccountLimits;
+use serde::{Deserialize, Serialize};
+
+/// One for each possible number of replicas.
+pub const TIERS: usize = 5;
+
+/// For each tier, the bytes in memory streams and in file streams.
+pub type StoredByTier = [[u64; 2]; TIERS];
+
+/// The streams with one number of replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Tier(u8);
+
+impl Tier {
+    pub fn of(replicas: i64) -> Tier {
+        Tier(replicas.clamp(1, TIERS as i64) as u8 - 1)
+    }
+
+    pub fn index(self) -> usize {
+        self.0.into()
+    }
+
+    pub fn replicas(self) -> u8 {
+        self.0 + 1
+    }
+}
+
+/// Returns the limits for a stream of this tier, and the tier if the account has tiers.
+pub fn limits_of(account: &str, tier: Tier, turn: &mut Turn<'_>) -> Result<(AccountLimits, Option<Tier>)> {
+    let overall = turn.host.allowance(account).ok_or(NOT_ENABLED)?;
+    match turn.host.tiers(account).map(|tiers| tiers.get(&tier.replicas())) {
+        None => Ok((overall, None)),
+        Some(Some(&limits)) => Ok((limits, Some(tier))),
+        Some(None) => Err(Error::new(10120, "no JetStream default or applicable tiered limit present")),
+    }
+}
+
+/// The limit on the bytes of all replicas together. A tier's limit is that of one replica.
+pub fn bytes_max((limits, tier): (AccountLimits, Option<Tier>), kind: usize) -> Option<u64> {
+    Some(limits.stored_bytes_max()[kind]?.saturating_mul(tier.unwrap_or_default().replicas().into()))
+}

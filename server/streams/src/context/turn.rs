@@ -1,0 +1,309 @@
+//! What everything but the application of commands may use while a shard gives streams their turn.
+
+use super::content::{Content, Response, Status};
+use super::host::{ADVISED, Address, Asker, Host, Incident, Outgoing, Reach};
+use super::network::{Ingress, Network, OUTPUT};
+use crate::base::budget::Budget;
+use crate::base::error::{Error, Result};
+use crate::base::headers::put;
+use crate::base::json;
+use crate::base::node::Lane;
+use crate::base::settings::{BatchLimits, Settings};
+use crate::base::time::{Clock, Time};
+use crate::base::wall_clock::WallClock;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt::Arguments;
+use std::sync::Arc;
+use twox_hash::XxHash3_64;
+
+const SCRATCH_BYTES_MAX: usize = 256 << 10;
+/// Fits the largest messages, however small the memory is.
+const OVERFLOW_BYTES_MIN: usize = 64 << 20;
+
+/// What outlasts a turn.
+#[derive(Debug, Default)]
+pub struct Common {
+    pub settings: Settings,
+    pub shard: u16,
+    pub shards: u16,
+    pub seed: u64,
+    pub drawn: u64,
+    /// The budget of the current call of `Streams::work`.
+    pub turn_steps: i64,
+    /// By account: requests of the API that were answered here, and those with an error.
+    pub calls: BTreeMap<String, [u64; 2]>,
+    pub scratch: Vec<u8>,
+    /// The account whose turn it is holds all the memory it may.
+    pub is_tight: bool,
+    /// The server ends: nothing more is delivered.
+    pub is_leaving: bool,
+    /// The last checkpoint is being written.
+    pub is_stopping: bool,
+    pub network: Network,
+    pub wall_clock: WallClock,
+    pub batch_limits: BatchLimits,
+    /// The time zone `Local` of schedules. `None` is UTC.
+    pub local_zone: Option<jiff::tz::TimeZone>,
+    /// Each open batch holds a clone.
+    pub atomic_batches: Arc<()>,
+    pub fast_batches: Arc<()>,
+}
+
+impl Common {
+    /// Memory for the streams of all shards.
+    pub fn memory_bytes_max(&self) -> usize {
+        self.settings.memory_bytes_max.saturating_mul(self.shards.into())
+    }
+
+    /// The part of it that streams may keep for as long as they have their data.
+    pub fn retained_bytes_max(&self) -> usize {
+        self.memory_bytes_max() / 8 * 7
+    }
+}
+
+pub struct Turn<'a> {
+    pub host: &'a mut dyn Host,
+    pub common: &'a mut Common,
+    pub clock: Clock,
+    pub budget: Budget,
+}
+
+impl Turn<'_> {
+    /// Gives something at most so many of the steps that are left, and at least one.
+    pub fn share<R>(&mut self, steps: i64, work: impl FnOnce(&mut Self) -> R) -> R {
+        let kept = self.budget.0 - self.budget.0.clamp(1, steps);
+        self.budget.0 -= kept;
+        let result = work(self);
+        self.budget.0 += kept;
+        result
+    }
+
+    /// The unwritten data at which input is refused. It bounds the input that pausing does not stop, such as
+    /// one message from each of thousands of clients.
+    pub fn overflow_bytes(&self) -> usize {
+        let bytes = self.common.memory_bytes_max() / 4 * 3;
+        if self.host.pauses_publishers() { bytes.max(OVERFLOW_BYTES_MIN) } else { bytes }
+    }
+
+    /// Likewise, for a queue of requests.
+    pub fn requests_overflow_bytes(&self) -> usize {
+        if self.host.pauses_publishers() {
+            self.overflow_bytes()
+        } else {
+            self.common.settings.backlog_bytes_max()
+        }
+    }
+
+    /// Gives background work up to `steps` even if the turn has none left, so that it keeps up with the
+    /// streams.
+    pub fn background<R>(&mut self, steps: i64, work: impl FnOnce(&mut Budget) -> R) -> R {
+        let granted = self.common.turn_steps.clamp(1, steps);
+        let mut budget = Budget(granted);
+        let result = work(&mut budget);
+        self.budget.0 -= granted - budget.0;
+        result
+    }
+
+    /// The Unix time by which something may expire, or 0 while this node cannot trust its clock.
+    pub fn expiry_time(&self) -> u64 {
+        if self.common.wall_clock.is_unknown() { 0 } else { self.clock.unix }
+    }
+
+    pub fn random(&mut self) -> u64 {
+        self.common.drawn += 1;
+        XxHash3_64::oneshot_with_seed(self.common.seed, &self.common.drawn.to_le_bytes())
+    }
+
+    /// So many letters and digits.
+    pub fn random_name(&mut self, letters: usize) -> String {
+        const LETTERS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        (0..letters).map(|_| char::from(LETTERS[self.random() as usize % LETTERS.len()])).collect()
+    }
+
+    pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        if to.asker.is_some_and(Ingress::is_remote) {
+            self.send_remote(to, message, content);
+        } else if !to.subject.is_empty() {
+            self.host.send_typed(to, message, content);
+            self.budget.charge_bytes(message.whole.len());
+            self.budget.charge(self.host.steps());
+        }
+    }
+
+    #[inline(never)]
+    fn send_remote(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        let Some((Ingress { node, .. }, to)) = Ingress::split(to) else { return };
+        if node == self.common.network.node {
+            return self.send(to, message, content);
+        }
+        let bytes = self.common.network.push((node, Lane::Data), OUTPUT, &(to, message, content), self.host);
+        self.budget.charge_bytes(bytes);
+    }
+
+    #[inline(never)]
+    fn reach_remote(&mut self, to: Address<'_>) -> Reach {
+        let Some((Ingress { node, interest_due }, to)) = Ingress::split(to) else { return Reach::Nobody };
+        let view = &self.common.network.view;
+        if view.is_down(node) {
+            return Reach::Nobody;
+        }
+        let is_open = view.is_reachable(node) && !self.host.is_congested(node);
+        match if interest_due == 0 { Reach::Ready } else { self.reach(Address { asker: None, ..to }) } {
+            Reach::Nobody if self.clock.now >= interest_due => Reach::Nobody,
+            Reach::Ready if is_open => Reach::Ready,
+            _ => Reach::Full,
+        }
+    }
+
+    /// The clients of other nodes are slowed down by their windows instead.
+    pub fn slow_down(&mut self, asker: Asker, bytes: usize) {
+        if !Ingress::is_remote(asker) {
+            self.host.slow_down(asker, bytes);
+        }
+    }
+
+    pub fn reach(&mut self, to: Address<'_>) -> Reach {
+        if to.asker.is_some_and(Ingress::is_remote) {
+            return self.reach_remote(to);
+        }
+        let reach = self.host.reach(to);
+        self.budget.charge(self.host.steps());
+        reach
+    }
+
+    /// Publishes to a subject, with a reply subject, for a mirror or source.
+    pub fn request(
+        &mut self,
+        account: &str,
+        (subject, reply): (&str, &str),
+        header_bytes: usize,
+        whole: &[u8],
+    ) {
+        let message = Outgoing { shown: "", reply: reply.as_bytes(), header_bytes, whole };
+        self.host.request(Address::new(account, subject), message);
+        self.budget.charge(self.host.steps());
+    }
+
+    /// Sends what `write` writes; that returns how much of it is headers.
+    pub fn compose(
+        &mut self,
+        to: Address<'_>,
+        reply: &[u8],
+        content: Content<'_>,
+        write: impl FnOnce(&mut Vec<u8>) -> usize,
+    ) {
+        let mut whole = std::mem::take(&mut self.common.scratch);
+        let header_bytes = write(&mut whole);
+        self.send(to, Outgoing { shown: "", reply, header_bytes, whole: &whole }, content);
+        whole.clear();
+        whole.shrink_to(SCRATCH_BYTES_MAX);
+        self.common.scratch = whole;
+    }
+
+    pub fn status(&mut self, to: Address<'_>, status: &Status) {
+        self.status_with(to, status, format_args!(""));
+    }
+
+    /// Sends a status with header lines, each of which ends in CRLF.
+    pub fn status_with(
+        &mut self,
+        to: Address<'_>,
+        Status { code, description }: &Status,
+        headers: Arguments<'_>,
+    ) {
+        self.compose(to, b"", Content::status(*code, description), |out| {
+            put(out, format_args!("NATS/1.0 {code} {description}\r\n{headers}\r\n"));
+            out.len()
+        });
+    }
+
+    /// Confirms a client's acknowledgement with an empty message.
+    pub fn confirm_ack(&mut self, to: Address<'_>) {
+        self.send(to, Outgoing::default(), Content::Response(Response::default()));
+    }
+
+    fn send_json(&mut self, to: Address<'_>, value: &Value, (after, more): (&str, &str)) {
+        let mut text = value.to_string();
+        self.budget.charge(json::steps(text.len()));
+        if let Some(place) = text.find(after) {
+            text.insert_str(place + after.len(), more);
+        }
+        self.send(to, Outgoing { whole: text.as_bytes(), ..Outgoing::default() }, Content::response(value));
+    }
+
+    /// Answers a request of the API, and counts it.
+    pub fn answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) {
+        self.answer_with(to, kind, result, ("", ""));
+    }
+
+    /// Likewise, with JSON that is text already, and what it goes after.
+    pub fn answer_with(&mut self, to: Address<'_>, kind: &str, result: Result<Value>, more: (&str, &str)) {
+        let value = self.counted_answer(to, kind, result);
+        self.send_json(to, &value, more);
+    }
+
+    pub fn counted_answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) -> Value {
+        if !to.asker.is_some_and(|asker| self.host.is_internal(asker)) {
+            let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
+            *total += u64::from(result.is_err() || kind != "stream_msg_get");
+            *errors += u64::from(result.is_err());
+        }
+        let mut value = result.unwrap_or_else(|error| json!({ "error": error }));
+        value["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
+        value
+    }
+
+    /// Publishes an advisory, if somebody listens.
+    pub fn advise(
+        &mut self,
+        account: &str,
+        subject: Arguments<'_>,
+        kind: &str,
+        fields: impl FnOnce() -> Value,
+    ) {
+        let subject = format!("$JS.EVENT.ADVISORY.{subject}");
+        self.publish_event(account, &subject, format_args!("advisory.v1.{kind}"), fields);
+    }
+
+    /// Publishes an advisory about the servers in the system account.
+    pub fn advise_operator(&mut self, subject: &str, kind: &str, mut fields: Value) {
+        if let Some(system) = self.host.system_account() {
+            fields["cluster"] = json!(self.common.network.settings.name);
+            self.advise(&system, format_args!("{subject}"), kind, || fields);
+        }
+    }
+
+    pub fn publish_event(
+        &mut self,
+        account: &str,
+        subject: &str,
+        kind: Arguments<'_>,
+        fields: impl FnOnce() -> Value,
+    ) {
+        let to = Address::new(account, subject);
+        if self.reach(Address { group: ADVISED, ..to }) != Reach::Nobody {
+            let mut value = self.with_domain(fields());
+            value["type"] = format!("io.nats.jetstream.{kind}").into();
+            value["id"] = self.random_name(22).into();
+            value["timestamp"] = json!(Time(self.clock.unix));
+            self.send_json(to, &value, ("", ""));
+        }
+    }
+
+    pub fn with_domain(&self, mut value: Value) -> Value {
+        if !self.common.settings.domain.is_empty() {
+            value["domain"] = json!(self.common.settings.domain);
+        }
+        value
+    }
+
+    /// Tells the operator that somebody has met a limit.
+    pub fn refusal(&mut self, account: &str, name: &str, error: Error) -> Error {
+        self.host.report(
+            Incident::Refused,
+            format_args!("stream {name:.255?} of account {account:?}: {}", error.description),
+        );
+        error
+    }
+}

@@ -1,0 +1,396 @@
+//! Queues the API calls of each account on shard 0, and decides which streams may be created or changed.
+
+use super::account_info;
+use super::directory::Directory;
+use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::restore;
+use crate::api::subjects::Verb;
+use crate::base::error::{
+    NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
+};
+use crate::base::filter::overlap;
+use crate::base::json;
+use crate::config::native::NativeBody;
+use crate::config::stream::{PersistMode, Storage, StreamConfig};
+use crate::context::host::StreamId;
+use crate::context::tiers;
+use crate::context::turn::{Common, Turn};
+use crate::shard_message::{Listing, Note, Survey};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::{Poll, ready};
+
+/// Of all streams of an account: a subject is compared with all of them in one go.
+const SUBJECTS_MAX: usize = 1 << 15;
+const SUBJECTS_BYTES_MAX: usize = 1 << 20;
+
+/// The calls of one account, in order.
+#[derive(Debug, Default)]
+struct Line {
+    calls: VecDeque<Call>,
+    /// Those that wait until a change of their stream is settled.
+    parked: BTreeMap<String, VecDeque<Call>>,
+    bytes: usize,
+    /// What the first call proposes, and how many of its subjects were compared with the others'.
+    proposal: Option<(Listing, usize)>,
+}
+
+impl Line {
+    /// One at a time: the first may be another change, behind which all others would go back.
+    fn unpark(&mut self, stream: &str) {
+        let Some(parked) = self.parked.get_mut(stream) else { return };
+        self.calls.insert(self.proposal.is_some().into(), parked.pop_front().expect("none is empty"));
+        if parked.is_empty() {
+            self.parked.remove(stream);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Catalogue {
+    lines: BTreeMap<String, Line>,
+    /// Accounts with calls take turns.
+    turns: VecDeque<String>,
+    /// What streams are about to be whose change is under way.
+    changing: Directory,
+    pub last_number: u64,
+    /// Shards with a volume that has failed. It may hold a stream that nobody knows of.
+    pub failed: BTreeSet<u16>,
+    pub bytes: usize,
+}
+
+fn reserved<'a>(listings: impl Iterator<Item = &'a Listing>, storage: Storage) -> u64 {
+    listings
+        .filter(|listing| listing.storage == storage)
+        .fold(0, |sum, listing| sum.saturating_add(listing.reserved))
+}
+
+/// A call needs an account with JetStream, unless the server purges that account.
+pub fn is_allowed(call: &Call, turn: &mut Turn<'_>) -> bool {
+    turn.host.allowance(&call.account).is_some()
+        || matches!(call.verb, Verb::Names | Verb::Delete) && turn.host.is_internal(call.reply.asker)
+}
+
+impl Catalogue {
+    pub fn has_work(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    pub fn has_backlog(&self, account: &str, common: &Common) -> bool {
+        self.lines.get(account).is_some_and(|line| line.bytes > common.settings.requests_pause_bytes())
+    }
+
+    pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
+        let line = self.lines.entry(call.account.clone()).or_default();
+        if line.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
+            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            let fields = json!({ "server": turn.common.settings.server_name, "dropped": 1 });
+            turn.advise_operator("API.LIMIT_REACHED", "api_limit_reached", fields);
+            return call.answer(Err(error), turn);
+        }
+        if line.calls.is_empty() {
+            self.turns.push_back(call.account.clone());
+        }
+        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
+        line.calls.push_back(call);
+    }
+
+    pub fn settled(&mut self, call: &Call) {
+        self.changing.remove(&call.account, &call.stream);
+        let Some(line) = self.lines.get_mut(&call.account) else { return };
+        if line.calls.is_empty() && line.parked.contains_key(&call.stream) {
+            self.turns.push_back(call.account.clone());
+        }
+        line.unpark(&call.stream);
+    }
+
+    /// Reserves the name and subjects of a stream that exists already, until [`Catalogue::settled`].
+    pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
+        let is_changing = self.changing.get(&own.account, &own.name).is_some();
+        refuse! { is_taken || is_changing => 10058, "stream name already in use"; }
+        let mut compared = 0;
+        while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
+        self.changing.insert(own);
+        Ok(())
+    }
+
+    pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
+        while turn.budget.take(8).is_ready()
+            && let Some(account) = self.turns.pop_front()
+        {
+            let mut line = self.lines.remove(&account).expect("who has a turn has a line");
+            let mut call = line.calls.pop_front().expect("and a call");
+            let stream = call.stream.clone();
+            if self.changing.get(&account, &call.stream).is_some() {
+                line.parked.entry(call.stream.clone()).or_default().push_back(call);
+            } else {
+                (line.bytes, self.bytes) = (line.bytes - call.bytes(), self.bytes - call.bytes());
+                match self.decide(&mut call, &mut line.proposal, directory, turn) {
+                    Poll::Ready(Ok(())) => {}
+                    Poll::Ready(Err(error)) => call.answer(Err(error), turn),
+                    Poll::Pending => {
+                        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
+                        line.calls.push_front(call);
+                    }
+                }
+            }
+            if line.proposal.is_none() && self.changing.get(&account, &stream).is_none() {
+                line.unpark(&stream);
+            }
+            if !line.calls.is_empty() {
+                self.turns.push_back(account.clone());
+            }
+            if line.bytes > 0 {
+                self.lines.insert(account, line);
+            }
+        }
+    }
+
+    fn decide(
+        &mut self,
+        call: &mut Call,
+        proposal: &mut Option<(Listing, usize)>,
+        directory: &Directory,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
+        let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
+        NOT_ENABLED.when(!is_allowed(call, turn))?;
+        turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
+        restore::check(&call.kind, &call.rest, known.map(|own| own.restore.as_deref()))?;
+        let id = match (call.verb, known) {
+            (Verb::Account | Verb::Names | Verb::List, _) => {
+                return Poll::Ready(survey(call, directory, turn));
+            }
+            (Verb::Create | Verb::Update, _) => {
+                let (mut listing, mut compared) = match begun {
+                    Some(begun) => begun,
+                    None => (self.propose(call, directory, turn)?, 0),
+                };
+                if let Some(known) = known.filter(|_| call.verb == Verb::Create) {
+                    // Its own shard says whether it is the same.
+                    listing = known.clone();
+                } else if self.compare(&listing, &mut compared, directory, turn)?.is_pending() {
+                    *proposal = Some((listing, compared));
+                    return Poll::Pending;
+                } else {
+                    self.afford(&listing, directory, turn)
+                        .map_err(|error| turn.refusal(&call.account, &call.stream, error))?;
+                }
+                let id = listing.id;
+                self.changing.insert(listing);
+                id
+            }
+            (_, None) => return Poll::Ready(call.read(turn.common).and(Err(NO_STREAM))),
+            (verb, Some(known)) => {
+                if verb == Verb::Delete {
+                    self.changing.insert(known.clone());
+                }
+                known.id
+            }
+        };
+        // In a cluster, changes go to the controller on this shard.
+        let is_controlled = turn.common.network.is_enabled && call.verb.is_change();
+        Note::Call(id, call.clone(), known.is_none())
+            .send(if is_controlled { 0 } else { id.shard(turn.common.shards) }, turn);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Puts the whole configuration in the place of what the client said.
+    fn propose(&mut self, call: &mut Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<Listing> {
+        let mut config: StreamConfig = match NativeBody::read(&call.payload) {
+            Some(body) => *body.stream(),
+            None => json::parse(&call.payload, turn.common.settings.strict)?,
+        };
+        if call.verb == Verb::Create {
+            OTHER_NAME.when(config.name != call.stream)?;
+            refuse! {
+                config.name.contains(['/', '\\']) => 10128, "Stream name can not contain path separators";
+                config.sealed => 10052, "stream configuration for create can not be sealed";
+                config.mirror_direct && config.mirror.is_none()
+                    => 10052, "stream has no mirror but does have mirror direct";
+            }
+        }
+        turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
+        config.normalise(&turn.common.settings)?;
+        OTHER_NAME.when(config.name != call.stream)?;
+        let known = directory.get(&call.account, &call.stream).map(|known| known.id);
+        NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
+        let (is_clustered, is_replicated) = (turn.common.network.is_enabled, config.num_replicas > 1);
+        REPLICATED.when(is_replicated && !is_clustered)?;
+        refuse! {
+            is_replicated && config.persist_mode == PersistMode::Async
+                => 10052, "async persist mode is not supported on replicated streams";
+        }
+        READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
+        if let Some(origin) = config
+            .mirror
+            .as_ref()
+            .filter(|own| own.external.is_none())
+            .and_then(|mirror| directory.get(&call.account, &mirror.name))
+        {
+            config.mirror_direct = origin.allows_direct;
+        }
+        directory.check_origins(&call.account, &config, turn)?;
+        for origin in config.local_origins().filter_map(|origin| directory.get(&call.account, &origin.name)) {
+            let is_narrower = (1..origin.message_bytes_max).contains(&config.max_msg_size);
+            refuse! {
+                is_narrower && config.mirror.is_some()
+                    => 10030, "stream mirror must have max message size >= source";
+                is_narrower => 10046, "stream source must have max message size >= target";
+            }
+        }
+        let load = |&volume: &u16| directory.streams_in(volume) + self.changing.streams_in(volume);
+        let volume = (0..turn.common.shards).min_by_key(load).expect("there is a shard");
+        self.last_number += 1;
+        call.payload = config.to_json().to_string().into_bytes();
+        Ok(Listing::new(
+            known.unwrap_or(StreamId { volume, number: self.last_number }),
+            &call.account,
+            &config,
+        ))
+    }
+
+    /// The account's other streams, as they are and as they are about to be.
+    fn others<'a>(
+        &'a self,
+        own: &'a Listing,
+        directory: &'a Directory,
+    ) -> impl Iterator<Item = &'a Listing> + Clone {
+        let changed = self
+            .changing
+            .of(&own.account)
+            .filter(|other| directory.get(&own.account, &other.name) != Some(other));
+        directory.of(&own.account).chain(changed).filter(|other| other.id != own.id)
+    }
+
+    fn compare(
+        &self,
+        own: &Listing,
+        compared: &mut usize,
+        directory: &Directory,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
+        let check = |is_taken: bool, is_cycle: bool| {
+            refuse! {
+                is_taken => 10065, "subjects overlap with an existing stream";
+                is_cycle => 10052, "detected cycle";
+            }
+            Ok(())
+        };
+        while let Some(subject) = own.subjects.get(*compared) {
+            for other in self.others(own, directory).flat_map(|other| &other.subjects) {
+                turn.budget.charge(1 + other.len() / 64);
+                check(overlap(subject, other), false)?;
+            }
+            *compared += 1;
+            ready!(turn.budget.take(1));
+        }
+        while let Some((first, pattern)) = own.origins.get(*compared - own.subjects.len()) {
+            let (mut next, mut seen) = (vec![first], BTreeSet::new());
+            while let Some(name) = next.pop() {
+                check(false, *name == own.name)?;
+                let origin = self.changing.get(&own.account, name).or(directory.get(&own.account, name));
+                for (further, taken) in
+                    origin.filter(|_| seen.insert(name)).into_iter().flat_map(|origin| &origin.origins)
+                {
+                    turn.budget.charge(4 + (pattern.len() + taken.len()) / 64);
+                    next.extend(overlap(pattern, taken).then_some(further));
+                }
+            }
+            *compared += 1;
+            ready!(turn.budget.take(1));
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn afford(&self, own: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let (limits, tier) = tiers::limits_of(&own.account, own.tier, turn)?;
+        let (kind, before) = (own.storage as usize, directory.get(&own.account, &own.name));
+        let all = self.others(own, directory).chain([own]);
+        let subjects = all.clone().flat_map(Listing::patterns);
+        let (count, bytes) =
+            subjects.fold((0, 0), |(count, bytes), subject| (count + 1, bytes + subject.len()));
+        turn.budget.charge(count);
+        let shares_limits = |other: &&Listing| tier.is_none_or(|tier| tier == other.tier);
+        let (all, counted) = (all.filter(shares_limits), before.filter(shares_limits));
+        let more = own.reserved.saturating_sub(counted.map_or(0, |before| before.reserved));
+        let mut of_server =
+            directory.reserved_bytes(kind) + self.changing.reserved_bytes(kind) + u128::from(more);
+        // In a cluster, placement checks the limit of each node.
+        let server_max =
+            turn.common.settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled);
+        if server_max.is_some_and(|most| of_server > most.into()) {
+            of_server -= u128::from(reserved(directory.orphans(turn).into_iter(), own.storage));
+        }
+        let sums = [
+            (of_server, server_max),
+            (reserved(all.clone(), own.storage).into(), tiers::bytes_max((limits, tier), kind)),
+        ];
+        let is_over = sums.into_iter().any(|(sum, most)| {
+            most.is_some_and(|most| more > 0 && sum > most.into() || most == 0 && counted.is_none())
+        });
+        let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
+        refuse! {
+            counted.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
+                => 10027, "maximum number of streams reached";
+            limits.max_bytes_required && own.reserved == 0
+                => 10113, "account requires a stream config to have max bytes set";
+            stream_max > 0 && own.reserved / u64::from(own.tier.replicas()) > stream_max as u64
+                => 10122, "stream max bytes exceeds account limit max stream bytes";
+            is_over && own.storage == Storage::Memory => 10028, "insufficient memory resources available";
+            is_over => 10047, "insufficient storage resources available";
+            count > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
+                => 10027, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
+        }
+        let grows = before.is_none_or(|before| before.bytes() < own.bytes());
+        SERVER_FULL
+            .when(grows && directory.bytes + self.changing.bytes > turn.common.settings.memory_bytes_max / 4)
+    }
+}
+
+fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+    let all = directory.of(&call.account);
+    turn.budget.charge(all.clone().map(|listing| 1 + listing.subjects.len()).sum());
+    let (answer, listed) = if call.verb == Verb::Account {
+        let [memory, storage] =
+            [Storage::Memory, Storage::File].map(|storage| reserved(all.clone(), storage));
+        let answer = match turn.host.tiers(&call.account) {
+            Some(tiers) => account_info::with_tiers(tiers, all),
+            None => json!({
+                "reserved_memory": memory, "reserved_storage": storage, "streams": all.count(),
+                "limits": turn.host.allowance(&call.account),
+            }),
+        };
+        (turn.with_domain(answer), Vec::new())
+    } else {
+        let page: Page = json::parse_optional(&call.payload, turn.common.settings.strict)?;
+        let is_valid = crate::base::filter::is_valid(&page.subject);
+        let is_meant = |listing: &&Listing| {
+            page.subject.is_empty()
+                || is_valid && listing.subjects.iter().any(|own| overlap(own, &page.subject))
+        };
+        let meant = all.filter(is_meant).collect::<Vec<&Listing>>().into_iter();
+        if call.verb == Verb::Names {
+            let (mut answer, names) = page.of(meant.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
+            answer["streams"] = if names.is_empty() { Value::Null } else { json!(names) };
+            call.answer(Ok(answer), turn);
+            return Ok(());
+        }
+        page.of(meant, INFOS_A_PAGE, |listing| listing.config_bytes)
+    };
+    let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
+    // For the other shards, which do at once what they are told.
+    turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
+    Note::Survey(Survey {
+        call: call.clone(),
+        answer: answer.to_string(),
+        infos,
+        usage: Box::default(),
+        calls: [0; 2],
+        nodes: turn.common.network.reachable_peers(),
+        origin: turn.common.network.node,
+    })
+    .send_round(turn);
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Admits clients' messages and requests, and passes them to their streams.
+
+use super::catalogue::is_allowed;
+use super::state::Engine;
+use super::wildcards;
+use crate::api::consumer_control::body_of;
+use crate::api::requests::Call;
+use crate::api::subjects::{Asks, Target, Verb};
+use crate::api::{restore, unserved};
+use crate::base::error::{Error, NOT_ENABLED};
+use crate::base::headers::put;
+use crate::cluster::wire::Request;
+use crate::context::content::{Content, Status};
+use crate::context::host::{Asker, Incoming, StreamId};
+use crate::context::turn::Turn;
+use crate::stream::state::Stream;
+use ringbolt_protocol::headers;
+
+const CREDIT_BYTES: usize = 16 << 10;
+/// What a message takes in the log beside its own bytes, at most.
+const MESSAGE_OVERHEAD_BYTES: usize = 80;
+
+/// Makes a restore request the create request that it begins with.
+fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
+    if call.kind == restore::BEGIN_KIND {
+        call.payload =
+            restore::marked_config(&call.payload, &call.stream, turn.random_name(22), &turn.common.settings)?;
+    }
+    Ok(())
+}
+
+impl Engine {
+    /// Messages that follow one another are admitted and counted together.
+    #[inline]
+    pub fn use_credit(&mut self, id: StreamId, incoming: Incoming<'_>) -> Option<&mut Stream> {
+        let (_, credit) =
+            self.credit.as_mut().filter(|(own, _)| *own == id && !wildcards::may_matter(&incoming))?;
+        *credit = credit.checked_sub(incoming.bytes() + MESSAGE_OVERHEAD_BYTES)?;
+        self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
+    }
+
+    pub fn settle_credit(&mut self) {
+        if let Some((id, _)) = self.credit.take() {
+            self.change(id, |_| ());
+        }
+    }
+
+    /// Takes a message for a stream that this shard serves.
+    pub fn ingest(&mut self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        if let Some(stream) = self.use_credit(id, incoming) {
+            return stream.publish(incoming, Ok(()), turn);
+        }
+        self.settle_credit();
+        if !self.is_there(id) {
+            return no_responders(incoming, turn);
+        }
+        let ample = self
+            .room(id, incoming.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn)
+            .inspect(|()| self.credit = Some((id, CREDIT_BYTES)));
+        let room = ample.or_else(|_| self.room_for(id, incoming, turn));
+        if !turn.host.pauses_publishers() && self.is_backlogged(id, turn.common) {
+            self.credit = None;
+            turn.slow_down(incoming.asker, incoming.bytes());
+        }
+        self.rouse(id, |stream| {
+            if !wildcards::may_matter(&incoming) {
+                return stream.publish(incoming, room, turn);
+            }
+            match wildcards::review(stream, &incoming) {
+                Ok(Some(headers)) => stream.publish(Incoming { headers: &headers, ..incoming }, room, turn),
+                result => stream.publish(incoming, result.and(room), turn),
+            }
+        });
+    }
+
+    /// Reports a client to a host that does not pause clients by itself.
+    pub fn throttle_requester(&self, id: StreamId, asker: Asker, bytes: usize, turn: &mut Turn<'_>) {
+        if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) {
+            turn.slow_down(asker, bytes);
+        }
+    }
+
+    pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        let is_clustered = turn.common.network.is_enabled;
+        if let Asks::Call(Verb::Unsupported, kind) = target.asks {
+            let error = unserved::error(target.rest, is_clustered);
+            return turn.answer(incoming.reply().within(incoming.account), kind, Err(error));
+        }
+        if let Asks::Call(verb, kind) = target.asks {
+            let [account, kind, stream, rest] =
+                [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
+            let mut call = Call {
+                account,
+                reply: incoming.reply(),
+                verb,
+                kind,
+                stream,
+                rest,
+                payload: body_of(verb, incoming),
+            };
+            if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) {
+                turn.slow_down(incoming.asker, call.bytes());
+            }
+            let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
+            return match Error::new(10185, "JetStream minimum api level required")
+                .when(incoming.is_too_new())
+                .and(NOT_ENABLED.when(!is_enabled))
+                .and_then(|()| prepare(&mut call, turn))
+            {
+                Ok(()) if is_clustered => self.take_cluster_call(call, turn),
+                Ok(()) => self.catalogue.take(call, turn),
+                Err(error) => call.answer(Err(error), turn),
+            };
+        }
+        match self.directory.serving(incoming.account, target) {
+            Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
+            Some(listing) => self.serve_request(listing.id, target, incoming, turn),
+            None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
+            // The stream may be beyond a leaf connection.
+            None if matches!(target.asks, Asks::Transfer) => {}
+            None => no_responders(incoming, turn),
+        }
+    }
+
+    /// Takes an ack, a pull, a direct get or a backup request for a stream of this shard.
+    pub fn serve_request(
+        &mut self,
+        id: StreamId,
+        target: Target<'_>,
+        incoming: Incoming<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.settle_credit();
+        turn.common.is_tight = self.memory_for(incoming.account, turn).1;
+        if matches!(target.asks, Asks::Backup) {
+            return self.backup_request(target.stream, incoming, turn);
+        }
+        if matches!(target.asks, Asks::Direct) {
+            self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
+        }
+        if matches!(target.asks, Asks::Transfer) {
+            self.rouse(id, |stream| stream.take_transfer(target.rest, incoming, turn));
+            return;
+        }
+        let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
+        if is_open && incoming.is_too_new() {
+            turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
+        } else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {
+            no_responders(incoming, turn);
+        } else if matches!(target.asks, Asks::Acknowledge(_)) {
+            self.credit = Some((id, 0));
+        }
+    }
+}
+
+pub fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+    turn.compose(incoming.reply().within(incoming.account), b"", Content::NoResponders, |out| {
+        put(
+            out,
+            format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(incoming.subject)),
+        );
+        out.len()
+    });
+}

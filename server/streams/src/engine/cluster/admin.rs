@@ -1,0 +1,174 @@
+//! The requests of operators: status, step-down, removal of nodes and replicas, balancing, forced recovery.
+
+use super::state::METADATA_ID;
+use crate::api::requests::Call;
+use crate::api::subjects::Verb;
+use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result, refuse};
+use crate::base::json;
+use crate::base::members::{GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::cluster::wire::Message;
+use crate::config::metadata_records::{NodeRecord, NodeState, Phase};
+use crate::context::turn::Turn;
+use crate::engine::state::Engine;
+use crate::shard_message::{ClusterNote, Note};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Removal {
+    peer: String,
+    peer_id: String,
+}
+
+impl Removal {
+    fn names(&self, node: NodeId, name: &str) -> bool {
+        if self.peer_id.is_empty() {
+            self.peer == name || self.peer == node.to_string()
+        } else {
+            self.peer_id == node.to_string()
+        }
+    }
+}
+
+fn answer(call: &Call, result: Result<()>, turn: &mut Turn<'_>) {
+    call.answer(result.map(|()| json!({ "success": true })), turn);
+}
+
+impl Engine {
+    /// Returns false if the request is for the metadata leader.
+    pub(super) fn operate_locally(&mut self, call: &Call, turn: &mut Turn<'_>) -> bool {
+        match (&*call.stream, &*call.rest) {
+            ("STEPDOWN" | "REMOVE", "") => return false,
+            ("STATUS", "") => call.answer(Ok(self.status(turn)), turn),
+            ("BALANCE", "") => {
+                Message::Balance.broadcast(METADATA, turn);
+                Note::Cluster(ClusterNote::Balance).send_round(turn);
+                answer(call, Ok(()), turn);
+            }
+            ("RECOVER", "") => self.recover(METADATA, call, turn),
+            ("RECOVER", name) => match self.directory.get(&call.account, name) {
+                Some(own) => Note::Cluster(ClusterNote::Recover(own.key.number, call.clone()))
+                    .send(own.id.shard(turn.common.shards), turn),
+                None => answer(call, Err(NO_STREAM), turn),
+            },
+            _ => answer(call, Err(BAD_REQUEST), turn),
+        }
+        true
+    }
+
+    pub(super) fn recover(&mut self, group: GroupId, call: &Call, turn: &mut Turn<'_>) {
+        let result = self.rouse(self.cluster.home(group), |stream| stream.force_recovery(turn));
+        answer(
+            call,
+            result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))),
+            turn,
+        );
+    }
+
+    pub(super) fn operate(&mut self, call: Call, turn: &mut Turn<'_>) {
+        let strict = turn.common.settings.strict;
+        if call.verb == Verb::Operate && call.stream == "STEPDOWN" {
+            let request = json::parse_optional(&call.payload, strict);
+            let result = self.rouse(METADATA_ID, |stream| stream.step_down(request?, turn));
+            return answer(&call, result.expect("this node leads the metadata"), turn);
+        }
+        let written = json::parse(&call.payload, strict).and_then(|removal: Removal| {
+            BAD_REQUEST.when(removal.peer.is_empty() && removal.peer_id.is_empty())?;
+            if call.verb == Verb::Operate {
+                self.remove_node(&removal, turn)
+            } else {
+                self.remove_replica(&call, &removal, turn)
+            }
+        });
+        match written {
+            Ok(sequence) => self.await_record(call, METADATA, sequence, turn),
+            Err(error) => answer(&call, Err(error), turn),
+        }
+    }
+
+    fn remove_node(&mut self, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
+        let members = self.candidates();
+        let Some(member) = members.iter().find(|own| removal.names(own.node, &own.profile.name)) else {
+            return Err(Error::new(10044, "server is not a member of the cluster"));
+        };
+        refuse! { members.len() == 1 => 10003, "the last server cannot be removed"; }
+        let fields = json!({ "server": member.profile.name, "server_id": member.node.to_string() });
+        turn.advise_operator("SERVER.REMOVED", "server_removed", fields);
+        Ok(self.write_node(
+            member.node,
+            NodeRecord { profile: member.profile.clone(), state: NodeState::Removed },
+            turn,
+        ))
+    }
+
+    fn remove_replica(&mut self, call: &Call, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
+        let group = self.directory.get(&call.account, &call.stream).ok_or(NO_STREAM)?.key.number;
+        let record =
+            self.stream_record(group).filter(|own| own.phase == Phase::Active).ok_or(NO_STREAM)?.clone();
+        let node = record
+            .assignment
+            .targets
+            .all()
+            .find(|&node| removal.names(node, &turn.common.network.view.name(node)));
+        let voters = self.place_stream(group, &record, node, turn);
+        refuse! {
+            node.is_none() => 10040, "peer not a member";
+            voters.len() < record.replicas => 10075, "peer remap failed";
+        }
+        let record = self.moved(&record, voters);
+        Ok(self.write_stream(group, record, turn))
+    }
+
+    fn status(&self, turn: &Turn<'_>) -> Value {
+        let (network, metadata, peers) =
+            (&turn.common.network, &self.cluster.metadata, &self.cluster.nodes.peers);
+        let (view, unknown) = (&network.view, Default::default());
+        let mut nodes = Vec::new();
+        for (id, node) in &view.nodes {
+            let (peer, state) =
+                (peers.get(id).unwrap_or(&unknown), metadata.nodes.get(id).map(|record| record.state));
+            let votes = self
+                .metadata_stream()
+                .is_some_and(|own| own.machine.replication.members.voters.values().any(|own| own == id));
+            // A removed node may still have the only copy of a stream that is assigned elsewhere.
+            let held = if node.is_reachable { peer.beat.replicas } else { 0 };
+            let replicas = held.max(metadata.assigned.get(id).map_or(0, |own| own.replicas as u64));
+            if state != Some(NodeState::Member) && !node.is_reachable && !votes && replicas == 0 {
+                continue;
+            }
+            let is_current = node.is_reachable && state.is_some() && peer.beat.applied >= metadata.applied;
+            let version = self.release_of(*id).map(|release| &release.version);
+            nodes.push(json!({
+                "name": node.profile.name, "id": id.to_string(),
+                "zone": node.profile.zone, "tags": node.profile.tags,
+                "voter": votes,
+                "online": !node.is_down,
+                "reachable": node.is_reachable,
+                "healthy": peers.contains_key(id) && !peer.is_unhealthy,
+                "removed": state.is_some_and(|state| state != NodeState::Member),
+                "current": is_current && self.metadata_leader(view, network.node).is_some(),
+                "active": turn.clock.now - peer.heard_at.max(self.cluster.nodes.started_at),
+                "rtt": peer.rtt,
+                "version": version.filter(|text| !text.is_empty()),
+                "clock_offset": peer.clock_offset,
+                "replicas": replicas,
+                "leaders": if node.is_reachable { peer.beat.leaders } else { 0 },
+                "cpu_percent": peer.beat.load.cpu_percent,
+                "memory_percent": peer.beat.load.memory_percent,
+                "queued_bytes": peer.beat.load.queued_bytes,
+            }));
+        }
+        nodes.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+        json!({
+            "name": network.settings.name,
+            "id": (view.cluster != 0).then(|| format!("{:016x}", view.cluster)),
+            "server": turn.common.settings.server_name,
+            "leader": self.metadata_leader(view, network.node).map(|node| view.name(node)),
+            "current": view.is_current,
+            "features": view.features.names(),
+            "nodes": nodes,
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! The entry points that only the host of a cluster node calls.
+
+use crate::base::frame;
+use crate::base::members::METADATA;
+use crate::base::node::{ClusterGauges, ClusterSettings, NodeId, NodeLoad};
+use crate::base::settings::Settings;
+use crate::base::time::Clock;
+use crate::config::metadata_records::NodeState;
+use crate::context::host::Host;
+use crate::context::network::{Network, open_frame};
+use crate::context::turn::Common;
+use crate::engine::entry_points::{INTAKE_STEPS, Streams};
+use crate::engine::state::Engine;
+use crate::shard_message::Listing;
+use crate::store::recovery::Recovered;
+
+impl Streams {
+    /// Like [`Streams::new`], for a node of a cluster. Its streams are reported through [`Host::listen`] and
+    /// [`Host::listed`] once the metadata is loaded. `seed` must differ at each start.
+    pub fn clustered(
+        (settings, cluster): (Settings, ClusterSettings),
+        shards: (u16, u16),
+        seed: u64,
+        own: Vec<Recovered>,
+        all: Vec<Listing>,
+    ) -> Streams {
+        let (node, mut engine) =
+            (own.first().expect("each shard has a volume").store.root.node_id(), Engine::default());
+        // The catalogue's numbers only stand in until the controller draws a group id.
+        (engine.cluster.shards, engine.catalogue.last_number) = (shards.1, METADATA / 2);
+        for &Listing { id, .. } in &all {
+            if id.number < METADATA {
+                engine
+                    .cluster
+                    .adopted
+                    .insert(id, frame::seed(node.0, id.volume.into(), id.number) | METADATA);
+            }
+            let group = engine.cluster.group_of(id);
+            if engine.cluster.home(group) != id {
+                engine.cluster.homes.insert(group, id);
+            }
+        }
+        let network = Network::new(node, cluster);
+        let mut streams = Streams::start(
+            engine,
+            Common { settings, shard: shards.0, shards: shards.1, seed, network, ..Common::default() },
+            own,
+        );
+        streams.engine.link_standalone_copiers(&all);
+        streams
+    }
+
+    pub fn lacks_metadata_leader(&self) -> bool {
+        self.common.network.is_enabled && !self.common.network.view.is_current
+    }
+
+    /// `None` on a standalone server.
+    pub fn node_id(&self) -> Option<NodeId> {
+        self.common.network.is_enabled.then_some(self.common.network.node)
+    }
+
+    /// Tells shard 0 which other nodes have a route to this one, and whether every configured route has led
+    /// to a server. A new cluster is formed only then.
+    pub fn set_peers(&mut self, peers: &[NodeId], have_all_routes_answered: bool) {
+        let nodes = &mut self.engine.cluster.nodes;
+        (nodes.linked, nodes.have_all_routes_answered) = (peers.to_vec(), have_all_routes_answered);
+    }
+
+    /// Tells shard 0 the node's load, about once a second.
+    pub fn set_load(&mut self, load: NodeLoad) {
+        self.engine.cluster.nodes.load = load;
+    }
+
+    /// Names the accounts whose streams this node leads only if no other replica is fit to.
+    pub fn avoid_leading(&mut self, accounts: Vec<String>) {
+        let Engine { cluster, streams, agenda, .. } = &mut self.engine;
+        if cluster.avoided_accounts != accounts {
+            (cluster.avoided_accounts, self.due) = (accounts, Some(0));
+            streams.keys().for_each(|&id| agenda.wake(id));
+        }
+    }
+
+    /// Takes a frame that another node gave to [`Host::send_to_node`]. Any shard can take any frame.
+    pub fn receive(&mut self, from: NodeId, frame: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| match open_frame(frame) {
+            Some((cluster, items)) if turn.common.network.is_enabled => {
+                engine.take_items(from, cluster, items, turn);
+            }
+            _ => engine.refuse_input(from, None, format_args!("a frame"), turn),
+        })
+    }
+
+    /// Whether the failure detector has declared a node down, or the node was replaced.
+    pub fn is_node_down(&self, node: NodeId) -> bool {
+        self.common.network.view.is_down(node)
+    }
+
+    /// How many nodes can take a new replica now, this one included.
+    pub fn available_nodes(&self) -> usize {
+        self.common.network.view.available_nodes.max(1)
+    }
+
+    /// Whether this node leads the metadata. At most one node of a majority does.
+    pub fn leads_metadata(&self) -> bool {
+        !self.common.network.is_enabled || self.common.network.view.leads_metadata
+    }
+
+    pub fn cluster_gauges(&self) -> ClusterGauges {
+        let (network, cluster) = (&self.common.network, &self.engine.cluster);
+        let members = cluster
+            .metadata
+            .nodes
+            .iter()
+            .filter(|(_, record)| record.state == NodeState::Member)
+            .map(|own| own.0);
+        let is_unhealthy =
+            |node: &&NodeId| cluster.nodes.peers.get(node).is_none_or(|peer| peer.is_unhealthy);
+        ClusterGauges {
+            nodes: members.clone().count() as u64,
+            nodes_down: members.clone().filter(|&&node| network.view.is_down(node)).count() as u64,
+            nodes_unhealthy: members.filter(is_unhealthy).count() as u64,
+            metadata_current: (self.common.shard == 0 && network.view.is_current).into(),
+            metadata_leader: (self.common.shard == 0 && network.view.leads_metadata).into(),
+            missing: if self.common.shard == 0 && network.is_enabled {
+                self.engine.missing_replicas(network.node)
+            } else {
+                0
+            },
+            unsupported: cluster.unsupported_records.len() as u64
+                + u64::from(network.unsupported_until.is_some()),
+            ..network.gauges
+        }
+    }
+}

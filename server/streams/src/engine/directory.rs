@@ -1,0 +1,127 @@
+//! Each shard's list of all streams, by account and name.
+//!
+//! It is not stored. A stream exists because its volume, or the cluster's metadata, says so.
+
+use crate::api::subjects::{Asks, Target};
+use crate::base::error::{Result, refuse};
+use crate::config::stream::StreamConfig;
+use crate::context::turn::Turn;
+use crate::shard_message::Listing;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+#[derive(Debug, Default)]
+pub struct Directory {
+    accounts: BTreeMap<String, BTreeMap<String, Listing>>,
+    /// The account, origin and name of each mirror that answers direct gets for its origin.
+    stand_ins: BTreeSet<[String; 3]>,
+    /// The same for all mirrors.
+    mirrors: BTreeSet<[String; 3]>,
+    /// Streams by volume.
+    loads: BTreeMap<u16, u64>,
+    /// The sum of `max_bytes`, in memory and in files.
+    reserved: [u128; 2],
+    pub bytes: usize,
+}
+
+impl Directory {
+    pub fn get(&self, account: &str, name: &str) -> Option<&Listing> {
+        self.accounts.get(account)?.get(name)
+    }
+
+    /// The stream that a request goes to. A mirror answers direct gets if its origin does not do so here.
+    pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
+        let named = self.get(account, target.stream);
+        if !matches!(target.asks, Asks::Direct) || named.is_some_and(|own| own.allows_direct) {
+            return named;
+        }
+        let next = self.stand_ins.range([account, target.stream, ""].map(str::to_owned)..).next();
+        next.filter(|key| key[..2] == [account, target.stream])
+            .map_or(named, |key| self.get(account, &key[2]))
+    }
+
+    /// The other streams of the account that mirror a stream of this name.
+    pub fn mirrors_of(&self, account: &str, name: &str) -> Vec<String> {
+        let following = self.mirrors.range([account, name, ""].map(str::to_owned)..);
+        let mirrors = following.take_while(|key| key[..2] == [account, name]).map(|key| &key[2]);
+        mirrors.filter(|&mirror| mirror != name).cloned().collect()
+    }
+
+    /// Refuses a source that copies all of an earlier one, as nats-server does.
+    pub fn check_origins(&self, account: &str, config: &StreamConfig, turn: &mut Turn<'_>) -> Result<()> {
+        let (known, mut copied) = (self.get(account, &config.name), BTreeSet::new());
+        // A stream that has such sources already must remain open to updates.
+        let is_old = |name| known.is_some_and(|own| own.origins.iter().any(|origin| origin.0 == name));
+        for source in config.local_origins() {
+            for (further, taken) in self.get(account, &source.name).into_iter().flat_map(|own| &own.origins) {
+                turn.budget.charge(1);
+                let repeats = taken == ">" && copied.contains(further) && !config.is_restoring();
+                let is_new = || !is_old(&**further) || !is_old(&source.name);
+                refuse! { repeats && is_new() => 10052, "detected cycle"; }
+            }
+            copied.insert(&source.name);
+        }
+        Ok(())
+    }
+
+    pub fn of(&self, account: &str) -> impl Iterator<Item = &Listing> + Clone + use<'_> {
+        self.accounts.get(account).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// The streams of all accounts that follow this one.
+    pub fn after(&self, account: &str, name: &str) -> impl Iterator<Item = &Listing> {
+        self.accounts.range::<str, _>((Included(account), Unbounded)).flat_map(move |(own, streams)| {
+            let start = if own == account { Excluded(name) } else { Unbounded };
+            streams.range::<str, _>((start, Unbounded)).map(|(_, listing)| listing)
+        })
+    }
+
+    pub fn account_after(&self, account: &str) -> Option<(&str, usize)> {
+        let (name, streams) = self.accounts.range::<str, _>((Excluded(account), Unbounded)).next()?;
+        Some((name, streams.len()))
+    }
+
+    /// The streams whose account is missing or has no JetStream.
+    pub fn orphans(&self, turn: &mut Turn<'_>) -> Vec<&Listing> {
+        let missing = self.accounts.iter().filter(|(account, _)| turn.host.allowance(account).is_none());
+        let orphans: Vec<_> = missing.flat_map(|(_, streams)| streams.values()).collect();
+        turn.budget.charge(self.accounts.len() + orphans.len());
+        orphans
+    }
+
+    pub fn streams_in(&self, volume: u16) -> u64 {
+        self.loads.get(&volume).copied().unwrap_or(0)
+    }
+
+    /// The sum of all streams' `max_bytes` for one kind of storage.
+    pub fn reserved_bytes(&self, kind: usize) -> u128 {
+        self.reserved[kind]
+    }
+
+    pub fn insert(&mut self, listing: Listing) {
+        *self.loads.entry(listing.id.volume).or_default() += 1;
+        self.reserved[listing.storage as usize] += u128::from(listing.reserved);
+        self.bytes += listing.bytes();
+        self.stand_ins.extend(copy_key(&listing, listing.stands_in_for.as_ref()));
+        self.mirrors.extend(copy_key(&listing, listing.mirror_of.as_ref()));
+        self.accounts.entry(listing.account.clone()).or_default().insert(listing.name.clone(), listing);
+    }
+
+    pub fn remove(&mut self, account: &str, name: &str) -> Option<Listing> {
+        let listing = self.accounts.get_mut(account)?.remove(name)?;
+        *self.loads.entry(listing.id.volume).or_default() -= 1;
+        self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
+        self.bytes -= listing.bytes();
+        if let Some(key) = copy_key(&listing, listing.stands_in_for.as_ref()) {
+            self.stand_ins.remove(&key);
+        }
+        if let Some(key) = copy_key(&listing, listing.mirror_of.as_ref()) {
+            self.mirrors.remove(&key);
+        }
+        Some(listing)
+    }
+}
+
+fn copy_key(listing: &Listing, origin: Option<&String>) -> Option<[String; 3]> {
+    Some([&listing.account, origin?, &listing.name].map(String::clone))
+}

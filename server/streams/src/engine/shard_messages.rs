@@ -1,0 +1,240 @@
+//! Sends and handles messages between the engines of different shards.
+
+use super::account_info;
+use super::state::Engine;
+use super::usage::{Amount, add_to};
+use crate::api::requests::Call;
+use crate::api::subjects::Verb;
+use crate::base::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY};
+use crate::base::json;
+use crate::base::members::METADATA;
+use crate::base::time::MILLISECOND;
+use crate::cluster::wire::{Message, Request};
+use crate::config::stream::Storage;
+use crate::context::host::StreamId;
+use crate::context::turn::Turn;
+use crate::machine::command::Birth;
+use crate::machine::state::Machine;
+use crate::shard_message::{Fetched, Listing, Note, Survey};
+use crate::stream::state::Stream;
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// How old the other shards' news of what is stored here may be.
+const USAGE_NANOS: u64 = 10 * MILLISECOND;
+
+impl Engine {
+    pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
+        let is_clustered = turn.common.network.is_enabled;
+        match note {
+            Note::Cluster(note) => self.hear_cluster_note(note, turn),
+            Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
+                self.begin_change(id, call, is_new, turn);
+            }
+            Note::Call(id, call, _) if is_clustered => {
+                self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn);
+            }
+            Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
+            Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
+            Note::Inboxes(inboxes) => inboxes.visit(turn),
+            Note::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
+            Note::Submit(call) => self.catalogue.take(call, turn),
+            Note::Survey(survey) => self.survey(survey, turn),
+            Note::Usage(shard, has_failed, footprint, accounts) => {
+                self.usage.hear_footprint(shard, footprint);
+                self.catalogue.failed.extend(has_failed.then_some(shard));
+                accounts.into_iter().for_each(|(account, stored)| self.usage.hear(shard, account, stored));
+            }
+            Note::Fetch(fetch) => {
+                match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
+                    Some(id) if is_clustered => {
+                        self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn);
+                    }
+                    Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
+                        Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
+                    }
+                    Some(id) if self.is_there(id) => {
+                        self.rouse(id, |stream| stream.copies.admit(fetch, turn));
+                    }
+                    _ => fetch.answer(Err(NO_STREAM), turn),
+                }
+            }
+            Note::Fetched(key, ticket, fetched) if is_clustered => {
+                self.route(key.number, Request::Fetched(ticket, fetched), turn);
+            }
+            Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+        }
+    }
+
+    pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
+        if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
+            return self.postponed.push_back(Note::Fetched(stream.key, ticket, fetched));
+        }
+        let room = self.room(
+            id,
+            fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
+            turn,
+        );
+        self.rouse(id, |stream| match room.and(fetched) {
+            Ok(fetched) => {
+                stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
+            }
+            Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
+        });
+    }
+
+    /// Retries some of the postponed notes. Returns when to retry the others.
+    pub fn retry_postponed(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        for _ in 0..self.postponed.len() {
+            if turn.budget.take(4).is_pending() {
+                return Some(turn.clock.now + MILLISECOND);
+            }
+            let note = self.postponed.pop_front()?;
+            self.hear(note, turn);
+        }
+        None
+    }
+
+    pub fn is_there(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(|(stream, _)| !stream.machine.is_deleted)
+    }
+
+    pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
+        self.throttle_requester(id, call.reply.asker, call.bytes(), turn);
+        if is_new && let Err(error) = self.make(id, &call, turn) {
+            let error = turn.refusal(&call.account, &call.stream, error);
+            return Note::Settled(call, None, Err(error)).send_round(turn);
+        }
+        let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
+        let most = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
+        if stream.calls_bytes > most && !call.verb.is_change() {
+            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            return call.answer(Err(error), turn);
+        }
+        if stream.cluster.is_some() && call.verb == Verb::Info {
+            let mirrors = self.directory.mirrors_of(&call.account, &call.stream);
+            turn.budget.charge(mirrors.iter().map(|name| json::steps(name.len())).sum());
+            self.rouse(id, |stream| stream.clustered().mirrors = mirrors);
+        }
+        self.rouse(id, |stream| stream.call(call));
+    }
+
+    fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
+        SERVER_FULL.when(self.memory_for(&call.account, turn).0 == 0)?;
+        let birth = Birth { account: call.account.clone(), created: turn.clock.unix, seed: turn.random() };
+        let settings = &turn.common.settings;
+        let machine =
+            Machine::new(birth, &String::from_utf8_lossy(&call.payload), settings.sizes.chunk_bytes);
+        if machine.config.storage == Storage::File {
+            self.volume(id.volume).takes_messages()?;
+        }
+        self.add(Stream::new(id, machine, settings.sizes, &settings.domain));
+        Ok(())
+    }
+
+    /// Replaces or removes a listing on this shard.
+    pub fn relist(&mut self, account: &str, name: &str, listing: Option<&Listing>, turn: &mut Turn<'_>) {
+        let before = self.directory.remove(account, name);
+        for (own, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)] {
+            let Some(own) = own else { continue };
+            // Other servers would see a gap in a subject that an update keeps.
+            let kept: BTreeSet<_> =
+                other.iter().filter(|other| other.id == own.id).flat_map(|other| &other.subjects).collect();
+            for subject in own.subjects.iter().filter(|subject| !kept.contains(subject)) {
+                turn.host.listen(&own.account, subject, own.id, listens);
+            }
+        }
+        turn.host.listed(account, name, listing.is_some());
+        listing.into_iter().for_each(|listing| self.directory.insert(listing.clone()));
+        self.update_copiers(before.as_ref(), listing, turn);
+    }
+
+    fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
+        self.relist(&call.account, &call.stream, listing.as_ref(), turn);
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            return Note::Settled(call, listing, result).send(next, turn);
+        }
+        self.catalogue.settled(&call);
+        call.answer(result.map(|text| text.parse().expect("it was written from a value")), turn);
+    }
+
+    /// Logs a change of mirrors and sources in their origins before it is answered, so that every message
+    /// published afterwards is kept for them.
+    fn update_copiers(&mut self, before: Option<&Listing>, now: Option<&Listing>, turn: &Turn<'_>) {
+        let mut origins = self.link_copier(before, now);
+        if let Some(new) = now.filter(|_| before.is_none()) {
+            self.find_copiers(new.id);
+            origins.push(new.id);
+        }
+        for origin in origins {
+            self.rouse(origin, |stream| stream.log_copiers(turn));
+        }
+    }
+
+    fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {
+        for (name, info) in &mut survey.infos {
+            let id = self.directory.get(&survey.call.account, name).map(|listing| listing.id);
+            let Some(id) = id.filter(|id| self.is_there(*id) && self.streams[id].0.is_serving()) else {
+                continue;
+            };
+            let text = self.streams[&id].0.info(false, turn).to_string();
+            turn.budget.charge(json::steps(info.insert(text).len()));
+        }
+        if let Some(share) = self.usage.accounts.get(&survey.call.account) {
+            let own = share
+                .here_by_tier()
+                .map(|tier| [tier[Amount::Memory], tier[Amount::File], tier[Amount::Consumers]]);
+            add_to(survey.usage.as_flattened_mut(), own.as_flattened());
+        }
+        add_to(&mut survey.calls, turn.common.calls.get(&survey.call.account).unwrap_or(&[0; 2]));
+        if let Some(next) = turn.common.shard.checked_sub(1) {
+            return Note::Survey(survey).send(next, turn);
+        }
+        survey.nodes.retain(|&node| turn.common.network.view.is_reachable(node));
+        match survey.nodes.pop().unwrap_or(survey.origin) {
+            node if node == turn.common.network.node => self.answer_survey(survey, turn),
+            node => _ = Message::Survey(Box::new(survey)).send(node, METADATA, turn),
+        }
+    }
+
+    pub fn answer_survey(&self, survey: Survey, turn: &mut Turn<'_>) {
+        let Survey { call, answer, infos, usage, calls: [calls, errors], .. } = survey;
+        let mut answer = Value::Object(answer.parse().unwrap_or_default());
+        let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
+        if turn.common.network.is_enabled && !missing.is_empty() {
+            // Clients page until they have `total` infos.
+            answer["total"] =
+                answer["total"].as_u64().map(|total| total.saturating_sub(missing.len() as u64)).into();
+            answer["missing"] = json!(missing);
+        }
+        if call.verb == Verb::Account {
+            account_info::add_usage(&mut answer, *usage);
+            answer["api"] = json!({ "level": COMPATIBLE_API_LEVEL, "total": calls, "errors": errors });
+        } else {
+            answer["streams"] = json!([]);
+        }
+        let infos = infos.into_iter().filter_map(|(_, info)| info).collect::<Vec<String>>().join(",");
+        call.answer_with(Ok(answer), (r#""streams":["#, &infos), turn);
+    }
+
+    /// Returns when there is more to tell.
+    pub fn tell_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (own, has_failed) = (turn.common.shard, self.volumes.values().any(|volume| volume.has_failed));
+        // Large changes are reported at once, so that all shards together exceed the budget by little.
+        let (footprint, step) = (self.footprint(), turn.common.settings.memory_bytes_max / 32);
+        let has_moved = turn.common.shards > 1 && footprint.distance(self.usage.reported) > step;
+        if has_failed == self.told.1 && !has_moved {
+            let due = (turn.common.shards > 1 && !self.usage.untold.is_empty())
+                .then_some(self.told.0 + USAGE_NANOS)?;
+            if due > turn.clock.now {
+                return Some(due);
+            }
+        }
+        (self.told, self.usage.reported) = ((turn.clock.now, has_failed), footprint);
+        self.catalogue.failed.extend(has_failed.then_some(own));
+        let note = Note::Usage(own, has_failed, footprint, self.usage.news());
+        (0..turn.common.shards).filter(|&shard| shard != own).for_each(|shard| note.send(shard, turn));
+        None
+    }
+}

@@ -1,0 +1,163 @@
+//! A stream's part in an online backup or restore.
+
+use super::export_session::ExportSession;
+use crate::api::backup::{Answer, answer};
+use crate::base::error::{DISK_FULL, NO_STREAM, READ_ONLY, RESTORING, Result, SERVER_FULL, refuse};
+use crate::base::filter::Filter;
+use crate::base::time::SECOND;
+use crate::base::{frame, json};
+use crate::config::consumer::ConsumerConfig;
+use crate::config::stream::StreamConfig;
+use crate::context::host::Reply;
+use crate::context::tiers::{self, Tier};
+use crate::context::turn::Turn;
+use crate::machine::command::Message;
+use crate::machine::export::Exporter;
+use crate::machine::snapshot::{BATCH_BYTES, BATCH_BYTES_MAX, Record, invalid};
+use crate::machine::state::Removals;
+use crate::stream::consumers::{CONSUMERS_MAX, WILDCARD_BYTES_MAX};
+use crate::stream::state::Stream;
+
+/// How long a client may be silent, and how long while publishers wait for it.
+const SILENCE_NANOS: u64 = 20 * SECOND;
+const PAUSED_SILENCE_NANOS: u64 = 4 * SECOND;
+const TIMED_OUT: &str = "the server ended the backup because the command stalled";
+
+impl Stream {
+    pub fn retain_copied(&mut self, is_first: bool, turn: &mut Turn<'_>) -> Result<()> {
+        refuse! { !is_first && self.releases.retained_until.is_none() => 10003, "{TIMED_OUT}"; }
+        if is_first {
+            // The timeout of an earlier, abandoned export must not end this retention.
+            self.end_export(turn);
+        }
+        self.releases.retained_until = Some(turn.clock.now + SILENCE_NANOS);
+        Ok(())
+    }
+
+    pub fn request_export(&mut self, is_first: bool, reply: Reply) -> Result<()> {
+        RESTORING.when(self.machine.is_restoring)?;
+        let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
+        refuse! { is_catching_up => 10003, "a replica is catching up: try again when it is current"; }
+        refuse! { !is_first && self.export.is_none() => 10003, "{TIMED_OUT}"; }
+        if is_first {
+            let (exporter, batch) = (Exporter::new(&mut self.machine, 0), Vec::new());
+            self.export = Some(Box::new(ExportSession {
+                exporter,
+                batch,
+                reply: None,
+                answered_at: 0,
+                includes: None,
+            }));
+            // Only logged consumer progress is exported.
+            self.progress_due = Some(0);
+        }
+        self.export.as_mut().expect("the session exists").reply = Some(reply);
+        Ok(())
+    }
+
+    pub fn is_paused_by_export(&self) -> bool {
+        let of_catch_up = || self.group()?.leading.catch_up.as_ref()?.exporter.as_ref();
+        self.export
+            .as_ref()
+            .map(|own| &own.exporter)
+            .or_else(of_catch_up)
+            .is_some_and(|own| !self.is_applying && own.pauses(&self.machine))
+    }
+
+    pub fn end_export(&mut self, turn: &mut Turn<'_>) {
+        self.releases.retained_until = None;
+        if self.export.is_some() {
+            self.machine.removals = Removals::default();
+        }
+        if let Some(reply) = self.export.take().and_then(|session| session.reply) {
+            answer(reply.within(self.account()), Err(NO_STREAM), turn);
+        }
+    }
+
+    /// Returns when there is more to do.
+    pub fn serve_export(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (now, was_paused) = (turn.clock.now, self.is_paused_by_export());
+        self.releases.retained_until.take_if(|until| *until <= now && self.export.is_none());
+        let (session, machine) = (self.export.as_deref_mut()?, &mut self.machine);
+        if session.reply.is_none() {
+            let deadline =
+                session.answered_at + if was_paused { PAUSED_SILENCE_NANOS } else { SILENCE_NANOS };
+            if now < deadline && !session.exporter.is_done() && !turn.common.is_leaving {
+                return Some(deadline);
+            }
+            self.end_export(turn);
+            return Some(0);
+        }
+        let includes = *session.includes.get_or_insert(self.log.proposed);
+        if !self.log.has_applied(includes) && !self.is_full && !self.is_read_only {
+            return None;
+        }
+        session.includes = Some(0);
+        let is_applying = self.is_applying && !machine.is_broken;
+        while session.batch.len() < BATCH_BYTES && !session.exporter.is_done() {
+            if session.exporter.step(machine, is_applying, &mut session.batch, &mut turn.budget).is_pending()
+            {
+                // Otherwise the disk or the entry being applied wakes the stream.
+                return (turn.budget.is_spent() || was_paused != self.is_paused_by_export()).then_some(0);
+            }
+        }
+        let (reply, batch) = (session.reply.take()?, std::mem::take(&mut session.batch));
+        let records = Answer::Records(batch[..].into(), machine.messages.count);
+        answer(reply.within(&machine.birth.account), Ok(records), turn);
+        session.answered_at = now;
+        Some(0)
+    }
+
+    /// Checks untrusted records before they enter the log. Returns them with normalised consumers, and the
+    /// size of their messages as limits count it.
+    pub fn screen_import(&self, records: &[u8], turn: &mut Turn<'_>) -> Result<(Vec<u8>, u64)> {
+        refuse! { !self.machine.is_restoring => 10003, "the stream is not being restored"; }
+        READ_ONLY.when(self.is_read_only)?;
+        DISK_FULL.when(self.is_full)?;
+        SERVER_FULL.when(turn.common.is_tight)?;
+        let (mut rest, mut screened, mut bytes) = (records, Vec::with_capacity(records.len()), 0);
+        let mut totals = (self.machine.consumers.all.len(), self.machine.consumers.wildcard_bytes);
+        while !rest.is_empty() {
+            if records.len() - rest.len() >= BATCH_BYTES || records.len() > BATCH_BYTES_MAX {
+                return Err(invalid("a batch is too long"));
+            }
+            let mut record = Record::take(&mut rest)?;
+            match &mut record {
+                Record::Message { message: Message { subject, headers, payload }, .. } => {
+                    let length = headers.len() + payload.len();
+                    bytes += self.machine.messages.size(subject, !headers.is_empty(), length);
+                }
+                Record::Consumer(own) => own.config = self.screen_consumer(&own.config, &mut totals, turn)?,
+                _ => {}
+            }
+            frame::append(&record, &mut screened);
+            turn.budget.charge(2);
+        }
+        Ok((screened, bytes))
+    }
+
+    fn screen_consumer(
+        &self,
+        text: &str,
+        (count, wildcard_bytes): &mut (usize, usize),
+        turn: &mut Turn<'_>,
+    ) -> Result<String> {
+        turn.budget.charge(json::steps(text.len()));
+        let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
+        // The stream's own rules may have changed since the consumer was created, so they do not apply.
+        let mut lenient = StreamConfig::default();
+        lenient.num_replicas = self.machine.config.num_replicas;
+        let mut config: ConsumerConfig = json::parse(text.as_bytes(), false)?;
+        // The stream may have been scaled down, or be restored with fewer replicas than it was saved with.
+        config.num_replicas = config.num_replicas.min(lenient.num_replicas);
+        config.normalise(&lenient, (&turn.common.settings, limits), false)?;
+        *count += 1;
+        *wildcard_bytes += Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();
+        let is_over =
+            [CONSUMERS_MAX, limits.max_consumers].iter().any(|most| (1..*count as i64).contains(most));
+        refuse! {
+            is_over || *wildcard_bytes > WILDCARD_BYTES_MAX => 10026, "maximum consumers limit reached";
+        }
+        Ok(config.to_json().to_string())
+    }
+}

@@ -1,0 +1,233 @@
+//! Sends a stream to the client of a `STREAM.SNAPSHOT`, without pausing the stream.
+//!
+//! Consumers are saved before the messages, so a restored consumer may repeat a message but never skips one.
+
+use crate::api::requests::Snapshot;
+use crate::api::restore::SNAPSHOT_ACKS;
+use crate::archive::consumers::Saved;
+use crate::archive::decoder::Buffer;
+use crate::archive::records::Lineage;
+use crate::archive::{entries, s2};
+use crate::base::time::{MILLISECOND, SECOND, Time};
+use crate::context::content::{Content, Response, Status};
+use crate::context::host::{Address, Outgoing, Reach};
+use crate::context::turn::Turn;
+use crate::index::messages::Unread;
+use crate::machine::state::Machine;
+use crate::stream::log::Log;
+use serde_json::json;
+use std::task::{Poll, ready};
+
+const FRAME_BYTES: usize = 64 << 10;
+const INTEREST_NANOS: u64 = 2 * SECOND;
+const SILENCE_NANOS: u64 = 5 * SECOND;
+const POLL_NANOS: u64 = 2 * MILLISECOND;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Phase {
+    /// The key of the next consumer.
+    Consumers(usize),
+    /// Waits for this command, so that the messages which the saved consumers have released are gone.
+    State(u64),
+    Messages,
+    Done,
+}
+
+#[derive(Debug)]
+pub struct SnapshotSession {
+    id: String,
+    subject: String,
+    chunk_bytes: usize,
+    /// In chunks, like the next two.
+    window: u64,
+    sent: u64,
+    acknowledged: u64,
+    blocked_since: Option<u64>,
+    began: Time,
+    phase: Phase,
+    /// Their number and their entries, which must follow the state.
+    consumers: (u64, Vec<u8>),
+    /// The sequences that are left of those in the saved state.
+    left: std::ops::Range<u64>,
+    /// How many messages of that state are not saved, and how many later ones may replace them.
+    missing: u64,
+    replacements: u64,
+    plain: Buffer,
+    packed: Buffer,
+}
+
+impl SnapshotSession {
+    pub fn new(request: Snapshot, turn: &mut Turn<'_>) -> SnapshotSession {
+        let size = |asked: i64, default, most| if asked == 0 { default } else { asked.clamp(1 << 10, most) };
+        let (chunk_bytes, mut packed) = (size(request.chunk_size, 128 << 10, 1 << 20), Buffer::default());
+        packed.tail().extend_from_slice(s2::MAGIC);
+        SnapshotSession {
+            id: turn.random_name(22),
+            subject: request.deliver_subject,
+            chunk_bytes: chunk_bytes as usize,
+            window: (size(request.window_size, 8 << 20, 32 << 20) / chunk_bytes).max(1) as u64,
+            sent: 0,
+            acknowledged: 0,
+            blocked_since: None,
+            began: Time(turn.clock.unix),
+            phase: Phase::Consumers(if request.no_consumers { usize::MAX } else { 0 }),
+            consumers: (0, Vec::new()),
+            left: 0..0,
+            missing: 0,
+            replacements: 0,
+            plain: Buffer::default(),
+            packed,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.consumers.1.capacity() + self.plain.capacity() + self.packed.capacity()
+    }
+
+    pub fn acknowledge(&mut self, id: &str) {
+        self.acknowledged = self.sent.min(self.acknowledged + u64::from(id == self.id));
+    }
+
+    /// Returns when there is more to do, or `None` if the session has ended.
+    pub fn serve(&mut self, machine: &mut Machine, log: &Log, turn: &mut Turn<'_>) -> Option<u64> {
+        let failure = loop {
+            let (plain, packed, is_done) =
+                (self.plain.rest().len(), self.packed.rest().len(), self.phase == Phase::Done);
+            let progress = if turn.budget.is_spent() {
+                return Some(0);
+            } else if packed >= self.chunk_bytes || is_done && plain == 0 && packed > 0 {
+                self.send(machine, turn)
+            } else if plain >= FRAME_BYTES || is_done && plain > 0 {
+                turn.budget.charge_bytes(8 * plain.min(FRAME_BYTES));
+                s2::write_frame(self.plain.take(FRAME_BYTES), self.packed.tail());
+                continue;
+            } else if is_done {
+                break None;
+            } else {
+                self.write_entry(machine, log, turn)
+            };
+            match progress {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(status)) => break Some(status),
+                Poll::Pending => return Some(turn.clock.now + POLL_NANOS),
+            }
+        };
+        self.end(failure, machine, turn);
+        None
+    }
+
+    pub fn end(&self, failure: Option<Status>, machine: &Machine, turn: &mut Turn<'_>) {
+        let (account, name) = (&machine.birth.account, &machine.config.name);
+        match failure {
+            Some(status) => turn.status(Address::new(account, &self.subject), &status),
+            None => turn.confirm_ack(Address::new(account, &self.subject)),
+        }
+        let fields = json!({
+            "stream": name, "start": self.began, "end": Time(turn.clock.unix), "client": { "acc": account },
+        });
+        turn.advise(account, format_args!("STREAM.SNAPSHOT_COMPLETE.{name}"), "snapshot_complete", || fields);
+    }
+
+    fn send(&mut self, machine: &Machine, turn: &mut Turn<'_>) -> Poll<Result<(), Status>> {
+        let (to, now) = (Address::new(&machine.birth.account, &self.subject), turn.clock.now);
+        let (patience, why) = match turn.reach(to) {
+            Reach::Ready if self.sent < self.acknowledged + self.window => {
+                (self.sent, self.blocked_since) = (self.sent + 1, None);
+                let whole = self.packed.take(self.chunk_bytes);
+                let reply = format!(
+                    "{SNAPSHOT_ACKS}{}.{}.{}.{}",
+                    machine.config.name,
+                    self.id,
+                    whole.len(),
+                    self.sent
+                );
+                let chunk = Outgoing { reply: reply.as_bytes(), whole, ..Outgoing::default() };
+                turn.send(to, chunk, Content::Response(Response::default()));
+                return Poll::Ready(Ok(()));
+            }
+            Reach::Nobody => (if self.sent == 0 { INTEREST_NANOS } else { 0 }, "No Interest"),
+            Reach::Ready | Reach::Full => (SILENCE_NANOS, "No Flow Response"),
+        };
+        if now < *self.blocked_since.get_or_insert(now) + patience {
+            Poll::Pending
+        } else {
+            Poll::Ready(Err(Status::new(408, why)))
+        }
+    }
+
+    fn write_entry(
+        &mut self,
+        machine: &mut Machine,
+        log: &Log,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<(), Status>> {
+        turn.budget.charge(4);
+        match self.phase {
+            Phase::Consumers(key) if key < machine.consumers.all.capacity() => {
+                if let Some(consumer) = machine
+                    .consumers
+                    .all
+                    .get(key)
+                    .filter(|own| own.is_logged || !own.config.durable_name.is_empty())
+                {
+                    let text = serde_json::to_vec(&Saved::of(consumer, turn.clock.unix))
+                        .expect("keys are numbers or text");
+                    turn.budget.charge(text.len() / 4);
+                    let name = format!("{}{}", entries::CONSUMERS, consumer.config.name);
+                    entries::write_file(&name, self.began.0, &text, &mut self.consumers.1);
+                    self.consumers.0 += 1;
+                }
+                self.phase = Phase::Consumers(key + 1);
+            }
+            Phase::Consumers(_) => self.phase = Phase::State(log.proposed),
+            // A full disk must not prevent a snapshot.
+            Phase::State(command)
+                if !log.has_applied(command) && turn.clock.unix.abs_diff(self.began.0) < SECOND =>
+            {
+                return Poll::Pending;
+            }
+            Phase::State(_) if machine.is_storing_batch() => return Poll::Pending,
+            Phase::State(_) => self.write_state(machine),
+            Phase::Messages | Phase::Done => return self.write_message(machine),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn write_state(&mut self, machine: &Machine) {
+        let (mut state, (count, consumers), out) =
+            (machine.state(), std::mem::take(&mut self.consumers), self.plain.tail());
+        let lineage =
+            Lineage { created: machine.birth.created, positions: machine.counters.positions.clone() };
+        (state["consumer_count"], state["ringbolt"]) = (count.into(), json!(lineage));
+        out.extend_from_slice(entries::MAGIC);
+        entries::write_file(entries::STATE, self.began.0, state.to_string().as_bytes(), out);
+        out.extend_from_slice(&consumers);
+        (self.phase, self.left, self.missing) = (Phase::Messages, 0..machine.end(), machine.messages.count);
+        self.replacements = 4 * self.missing + (1 << 20);
+    }
+
+    fn write_message(&mut self, machine: &mut Machine) -> Poll<Result<(), Status>> {
+        // If a key of a bucket was overwritten before it was saved, its new value must be saved instead.
+        let follows =
+            self.missing > 0 && (machine.config.max_msgs_per_subject > 0 || machine.config.allow_rollup_hdrs);
+        let next = ready!(machine.messages.at_least(self.left.start)).map(|entry| entry.sequence);
+        let Some(sequence) = next.filter(|&next| next < self.left.end || follows) else {
+            if follows && machine.is_storing_batch() {
+                return Poll::Pending;
+            }
+            entries::write_file("", 0, b"", self.plain.tail());
+            self.phase = Phase::Done;
+            return Poll::Ready(Ok(()));
+        };
+        match machine.messages.read(sequence, true) {
+            Ok(message) => entries::write_message(message, self.plain.tail()),
+            Err(Unread::Cold) => return Poll::Pending,
+            Err(_) => Err(Status::owned(500, format!("message {sequence} cannot be read from disk")))?,
+        }
+        self.left.start = sequence + 1;
+        let count = if sequence < self.left.end { &mut self.missing } else { &mut self.replacements };
+        *count =
+            count.checked_sub(1).ok_or(Status::new(500, "the stream changes faster than it can be sent"))?;
+        Poll::Ready(Ok(()))
+    }
+}

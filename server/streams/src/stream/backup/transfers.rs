@@ -1,0 +1,77 @@
+//! The snapshots that a stream is sending, and the one that it is being restored from.
+
+use super::restore_session::RestoreSession;
+use super::snapshot_session::SnapshotSession;
+use crate::api::requests::Snapshot;
+use crate::api::restore::CHUNKS;
+use crate::api::subjects::first;
+use crate::base::error::{Result, refuse};
+use crate::base::filter;
+use crate::base::scheduler::earliest;
+use crate::context::content::Status;
+use crate::context::host::Incoming;
+use crate::context::turn::Turn;
+use crate::stream::state::Stream;
+use serde_json::json;
+
+const SNAPSHOTS_MAX: usize = 4;
+const SHARE_STEPS: i64 = 4096;
+
+impl Stream {
+    pub fn begin_snapshot(&mut self, request: Snapshot, turn: &mut Turn<'_>) -> Result<()> {
+        let (subject, name) = (&request.deliver_subject, self.machine.config.name.clone());
+        refuse! {
+            !filter::is_valid(subject) || !filter::is_literal(subject) => 10015, "deliver subject not valid";
+            self.snapshots.len() >= if turn.common.is_tight { 1 } else { SNAPSHOTS_MAX }
+                => 10064, "snapshot failed: too many snapshots of this stream are in progress";
+            request.jsck && self.machine.lost() > 0 => 10064, "snapshot failed: the stream has lost messages";
+        }
+        self.snapshots.push(SnapshotSession::new(request, turn));
+        let state = self.machine.state();
+        self.answer(Ok(json!({ "config": self.machine.config.to_json(), "state": state })), turn);
+        let fields = || json!({ "stream": name, "state": state, "client": { "acc": self.account() } });
+        turn.advise(self.account(), format_args!("STREAM.SNAPSHOT_CREATE.{name}"), "snapshot_create", fields);
+        Ok(())
+    }
+
+    /// Returns when there is more to do.
+    pub fn serve_snapshots(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let mut due = None;
+        self.snapshots.retain_mut(|session| {
+            let own = turn.share(SHARE_STEPS, |turn| session.serve(&mut self.machine, &self.log, turn));
+            due = earliest([due, own]);
+            own.is_some()
+        });
+        due
+    }
+
+    /// Call this when the stream is deleted, or this node stops serving it.
+    pub fn end_transfers(&mut self, turn: &mut Turn<'_>) {
+        self.restore = None;
+        for session in std::mem::take(&mut self.snapshots) {
+            session.end(
+                Some(Status::new(500, "the stream was deleted or has another leader")),
+                &self.machine,
+                turn,
+            );
+        }
+    }
+
+    pub fn restore_session(&mut self, turn: &Turn<'_>) -> Option<&mut RestoreSession> {
+        if !self.machine.is_restoring || self.machine.is_deleted || !self.is_serving() {
+            self.restore = None;
+        } else if self.restore.is_none() {
+            self.restore = RestoreSession::new(&self.machine, turn);
+        }
+        self.restore.as_deref_mut()
+    }
+
+    /// Takes a chunk of a restore, or the acknowledgement of a snapshot's chunk.
+    pub fn take_transfer(&mut self, rest: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+        if !incoming.subject.starts_with(CHUNKS) {
+            self.snapshots.iter_mut().for_each(|session| session.acknowledge(first(rest).0));
+        } else if let Some(session) = self.restore_session(turn) {
+            session.take_chunk(rest, incoming, turn);
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Decides which messages of an interest stream or work queue nobody needs any more. Mirrors and sources
+//! count as consumers: a message stays until each of them has stored it.
+
+use crate::base::budget::Budget;
+use crate::base::filter::Filter;
+use crate::config::stream::Retention;
+use crate::context::host::StreamId;
+use crate::index::page::Entry;
+use crate::index::sequences::Sequences;
+use crate::machine::command::{Command, CopierId};
+use crate::machine::state::{Handover, Machine};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+#[derive(Debug)]
+struct Copier {
+    patterns: Vec<String>,
+    filter: Filter,
+    /// Messages that it has stored and that were not examined since. It needs those from the end on.
+    stored: Range<u64>,
+    /// It is a mirror that can never continue, and so needs nothing.
+    is_detached: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Releases {
+    /// Messages that a consumer has finished with in this turn, and in earlier turns.
+    pub settled: Vec<u64>,
+    postponed: Sequences,
+    /// Messages of a work queue that only a copier still needs.
+    held: Sequences,
+    /// Those that are not proposed as held yet, and the positions that were last proposed.
+    newly_held: Vec<u64>,
+    examined: BTreeMap<CopierId, u64>,
+    /// From where on to examine all messages of an interest stream, or the held ones of a work queue.
+    sweep: Option<u64>,
+    /// After a start, each needs everything until it reports its position.
+    copiers: BTreeMap<CopierId, Copier>,
+    /// The logged patterns of the copiers may be out of date.
+    pub have_copiers_changed: bool,
+    /// Until then a backup needs what copiers have stored, so their reports are ignored.
+    pub retained_until: Option<u64>,
+}
+
+impl Releases {
+    pub fn new(Handover { examined, held }: Handover) -> Releases {
+        Releases { examined, held, have_copiers_changed: true, ..Releases::default() }
+    }
+
+    /// Continues from the logged state, as after a start.
+    pub fn restart(&mut self, handover: Handover) {
+        *self = Releases { copiers: std::mem::take(&mut self.copiers), ..Releases::new(handover) };
+        self.copiers.values_mut().for_each(|copier| (copier.stored, copier.is_detached) = (0..0, false));
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.postponed.heap_bytes() + self.held.heap_bytes()
+    }
+
+    pub fn sweep_anew(&mut self) {
+        self.sweep = Some(0);
+    }
+
+    /// Replaces the sources, given by key and patterns, with which `target` copies this stream.
+    pub fn set_copiers(&mut self, target: StreamId, sources: BTreeMap<String, Vec<String>>) {
+        self.copiers.retain(|(stream, key), _| *stream != target || sources.contains_key(key));
+        for (key, patterns) in sources {
+            let filter = Filter::new(patterns.iter().map(String::as_str));
+            self.copiers.entry((target, key)).or_insert(Copier {
+                patterns,
+                filter,
+                stored: 0..0,
+                is_detached: false,
+            });
+        }
+        self.have_copiers_changed = true;
+        self.sweep_anew();
+    }
+
+    pub fn copied_patterns(&self) -> Vec<String> {
+        let patterns: BTreeSet<&String> = self
+            .copiers
+            .values()
+            .filter(|copier| !copier.is_detached)
+            .flat_map(|copier| &copier.patterns)
+            .collect();
+        patterns.into_iter().cloned().collect()
+    }
+
+    pub fn is_detached(&self, id: &CopierId) -> bool {
+        self.copiers.get(id).is_some_and(|copier| copier.is_detached)
+    }
+
+    pub fn detach(&mut self, id: &CopierId) {
+        if let Some(copier) = self.copiers.get_mut(id).filter(|copier| !copier.is_detached) {
+            (copier.is_detached, copier.stored, self.have_copiers_changed) = (true, u64::MAX..u64::MAX, true);
+            self.sweep_anew();
+        }
+    }
+
+    /// The command that logs what a work queue must remember, if that has changed.
+    pub fn handover(&mut self) -> Option<Command<'static>> {
+        let positions = self.copiers.iter().filter_map(|(id, Copier { stored, .. })| {
+            Some((id, if stored.end == 0 { self.examined.get(id)? } else { &stored.start }))
+        });
+        if self.newly_held.is_empty() && positions.clone().eq(&self.examined) {
+            return None;
+        }
+        self.examined = positions.map(|(id, &position)| (id.clone(), position)).collect();
+        Some(Command::Handover(std::mem::take(&mut self.newly_held), self.examined.clone()))
+    }
+
+    /// A copier needs nothing below `from`. Unless it `starts` there, it has stored the messages before.
+    pub fn copied(&mut self, id: &CopierId, from: u64, starts: bool) {
+        if self.retained_until.is_some() && !starts {
+            return;
+        }
+        let Some(Copier { stored, .. }) = self.copiers.get_mut(id) else { return };
+        let is_first_report = stored.end == 0;
+        // Without a logged position, as after an upgrade, earlier copies remove nothing from a work queue.
+        let examined = if is_first_report { self.examined.get(id).copied() } else { Some(stored.start) };
+        *stored = examined.filter(|_| !starts).unwrap_or(from).min(from)..from;
+        if is_first_report {
+            self.sweep_anew();
+        }
+    }
+
+    pub fn postpone(&mut self, retention: Retention) {
+        let settled = self.settled.drain(..).filter(|_| retention != Retention::Limits);
+        settled.for_each(|sequence| self.postponed.insert(sequence));
+    }
+
+    pub fn has_postponed(&self) -> bool {
+        self.postponed.count() > 0
+    }
+
+    /// Adds the settled messages that can be removed to `unneeded`.
+    pub fn examine_settled(
+        &mut self,
+        machine: &Machine,
+        unneeded: &mut Vec<u64>,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let retention = machine.config.retention;
+        if retention == Retention::WorkQueue && self.copiers.is_empty() && machine.consumers.copiers == 0 {
+            unneeded.append(&mut self.settled);
+        }
+        self.postpone(retention);
+        while let Some(sequence) = self.postponed.at_least(0) {
+            ready!(budget.take(2));
+            if retention != Retention::Limits
+                && let Some(entry) = ready!(machine.messages.get(sequence))
+            {
+                self.examine(entry, machine, unneeded, budget);
+            }
+            self.postponed.remove(sequence);
+        }
+        Poll::Ready(())
+    }
+
+    /// Adds the messages that copiers have stored, or whose consumers are gone, to `unneeded`.
+    pub fn sweep(&mut self, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) -> Poll<()> {
+        let (messages, retention) = (&machine.messages, machine.config.retention);
+        if retention == Retention::Limits {
+            return Poll::Ready(());
+        }
+        while let Some(copier) = self.copiers.values_mut().find(|copier| !copier.stored.is_empty()) {
+            if let Some(entry) = ready!(messages.next(&copier.filter, &mut copier.stored, budget)) {
+                self.examine(entry, machine, unneeded, budget);
+            }
+        }
+        let end = self.sweep.map_or(0, |_| self.all_needed_from(machine));
+        while let Some(from) = self.sweep {
+            ready!(budget.take(2));
+            let next = match retention {
+                Retention::Interest if from < end => {
+                    ready!(messages.at_least(from)).map(|entry| entry.sequence)
+                }
+                _ => self.held.at_least(from),
+            };
+            if let Some(sequence) = next {
+                match ready!(messages.get(sequence)) {
+                    Some(entry) => self.examine(entry, machine, unneeded, budget),
+                    None => _ = self.held.remove(sequence),
+                }
+            }
+            self.sweep = next.map(|sequence| sequence + 1);
+        }
+        // Limits and purges also remove held messages.
+        while let Some(gone) = self.held.at_least(0).filter(|&held| held < machine.first()) {
+            ready!(budget.take(1));
+            self.held.remove(gone);
+        }
+        Poll::Ready(())
+    }
+
+    /// Where the backlog of the slowest reader without a filter begins. A sweep can stop there.
+    fn all_needed_from(&self, machine: &Machine) -> u64 {
+        let consumers = machine.consumers.all.iter().map(|(_, own)| (&own.filter, own.backlog.all_from()));
+        let all = consumers.chain(self.copiers.values().map(|copier| (&copier.filter, copier.stored.end)));
+        all.filter(|(filter, _)| filter.is_all()).map(|(_, from)| from).min().unwrap_or(u64::MAX)
+    }
+
+    fn examine(&mut self, entry: Entry, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) {
+        let was_held = self.held.remove(entry.sequence);
+        if machine.consumers.need(entry, false, &machine.messages, budget) {
+            return;
+        }
+        let is_sourced =
+            machine.consumers.copiers > 0 && machine.consumers.need(entry, true, &machine.messages, budget);
+        let subject = machine.messages.subject(entry);
+        let needs = |copier: &Copier| {
+            budget.charge(copier.filter.steps(subject));
+            entry.sequence >= copier.stored.end && copier.filter.matches(subject)
+        };
+        if !is_sourced && !self.copiers.values().any(needs) {
+            unneeded.push(entry.sequence);
+        } else if machine.config.retention == Retention::WorkQueue {
+            self.held.insert(entry.sequence);
+            self.newly_held.extend((!was_held).then_some(entry.sequence));
+        }
+    }
+}

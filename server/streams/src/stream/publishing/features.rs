@@ -1,0 +1,122 @@
+//! Directs a message to the feature that it uses, and ends batches whose publishers have gone.
+
+use super::eviction::evicts_unroutable;
+use super::state::Publishing;
+use crate::base::error::{Result, refuse};
+use crate::base::features::Features;
+use crate::base::headers::put;
+use crate::base::scheduler::earliest;
+use crate::context::content::Content;
+use crate::context::host::{Address, Incoming};
+use crate::context::turn::Turn;
+use crate::machine::command::Message;
+use crate::machine::schedule_headers::{self, Schedule};
+use crate::stream::state::Stream;
+use ringbolt_protocol::headers;
+use std::fmt::Arguments;
+
+impl Stream {
+    pub fn publishing(&mut self) -> &mut Publishing {
+        self.publishing.get_or_insert_default()
+    }
+
+    pub fn configure_publishing(&mut self) {
+        let config = &self.machine.config;
+        let (atomic, counts) = (config.allow_atomic, config.allow_msg_counter);
+        self.log.needs_totals = counts;
+        if atomic || counts || config.allow_batched || config.allow_msg_schedules || evicts_unroutable(config)
+        {
+            self.publishing();
+        }
+        if let Some(publishing) = self.publishing.as_mut().filter(|_| !atomic) {
+            publishing.atomic.clear();
+            publishing.staged_bytes = 0;
+        }
+    }
+
+    /// Takes a message that may use a feature. A refusal comes here too, because it affects a batch.
+    #[inline(never)]
+    pub fn publish_with_features(
+        &mut self,
+        incoming: &Incoming<'_>,
+        admitted: Result<Message<'_>>,
+        turn: &mut Turn<'_>,
+    ) {
+        let mut rewritten = None;
+        let checked = admitted.and_then(|message| {
+            rewritten = self.check_schedule(message, turn)?;
+            Ok(message)
+        });
+        let checked =
+            checked.map(|own| Message { headers: rewritten.as_deref().unwrap_or(own.headers), ..own });
+        if incoming.is_fast_batch() {
+            return self.publish_fast(incoming, checked, turn);
+        }
+        match (headers::find(incoming.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
+            (Some(id), checked) => self.publish_atomic(id, incoming, checked, turn),
+            (None, Ok(message)) => match self.make_room(message, turn) {
+                Ok(()) => self.propose_message(message, self.reply_to(incoming), turn),
+                Err(error) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+            },
+            (None, Err(error)) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+        }
+    }
+
+    /// Returns the headers to store, if the message is a schedule.
+    fn check_schedule(&self, message: Message<'_>, turn: &mut Turn<'_>) -> Result<Option<Vec<u8>>> {
+        let (Message { subject, headers, .. }, config) = (message, &self.machine.config);
+        if !config.allow_msg_schedules {
+            return Ok(None);
+        }
+        schedule_headers::check_cancellation(subject, headers)?;
+        let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
+        refuse! {
+            schedule_headers::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
+                => 10223, "message schedules time zone Local needs all servers of the cluster to be upgraded";
+        }
+        turn.budget.charge(schedule.steps() + config.subjects.len());
+        schedule.admit(subject, headers, config, turn.clock.unix).map(Some)
+    }
+
+    /// Sends an acknowledgement with further JSON members, each of which begins with a comma.
+    pub fn confirm_with(&self, to: Address<'_>, sequence: u64, members: Arguments<'_>, turn: &mut Turn<'_>) {
+        let content = Content::PubAck { stream: &self.machine.config.name, sequence, duplicate: false };
+        turn.compose(to, b"", content, |out| {
+            put(out, format_args!("{}{sequence}{members}}}", self.ack_head));
+            0
+        });
+    }
+
+    /// Returns when there is more to do.
+    #[inline(never)]
+    pub fn tend_publishing(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        earliest([
+            self.supply_totals(turn),
+            self.time_out_batches(turn),
+            self.fire_schedules(turn),
+            self.find_unroutable(turn),
+        ])
+    }
+
+    fn time_out_batches(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (now, timeout, own) = (turn.clock.now, turn.common.batch_limits.timeout_nanos, self.publishing());
+        if own.atomic.is_empty() && own.fast.is_empty() {
+            return None;
+        }
+        if own.timeouts_due <= now {
+            turn.budget.charge(own.atomic.len() + own.fast.len());
+            own.timeouts_due = now + (timeout / 16).max(1);
+            let is_idle = |heard_at: u64| now.saturating_sub(heard_at) >= timeout;
+            for (_, batch) in
+                own.fast.extract_if(.., |_, batch| batch.pending == 0 && is_idle(batch.heard_at))
+            {
+                own.tokens.remove(&batch.id);
+            }
+            let idle = own.atomic.iter().filter(|(_, batch)| is_idle(batch.heard_at));
+            for id in idle.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+                self.abandon_batch(&id, "timeout", turn);
+            }
+        }
+        Some(self.publishing().timeouts_due)
+    }
+}

@@ -1,0 +1,404 @@
+//! A stream's turn in a cluster: it starts and stops serving, and follows its record in the metadata.
+
+use super::clustered::Clustered;
+use super::state::{Group, Replicator, put_local};
+use crate::api::subjects::Verb;
+use crate::base::error::NO_LEADER;
+use crate::base::members::{Assignment, EPOCH_SHIFT, METADATA, Members, Point, Targets};
+use crate::base::node::NodeId;
+use crate::base::scheduler::earliest;
+use crate::base::time::{SECOND, Time};
+use crate::cluster::wire::{Health, Message, ReplicaMessage, Request};
+use crate::config::metadata_records::{Phase, StreamRecord};
+use crate::consumer::state::Consumer;
+use crate::context::content::Status;
+use crate::context::turn::Turn;
+use crate::machine::command::{ClusterCommand, Command, Outcome};
+use crate::store::replica::Replica;
+use crate::stream::clock_steps::ClockEvent;
+use crate::stream::log::Waiter;
+use crate::stream::state::{Step, Stream};
+
+/// A leader whose disk takes longer hands over.
+const STALL_NANOS: u64 = SECOND;
+const REPORT_NANOS: u64 = 2 * SECOND;
+const CATCH_UP_STEPS: i64 = 4096;
+const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
+
+impl Stream {
+    pub fn clustered(&mut self) -> &mut Clustered {
+        self.cluster.as_deref_mut().expect("the stream is in a cluster")
+    }
+
+    pub fn replicator(&mut self, turn: &Turn<'_>) -> Option<Replicator<'_>> {
+        let (cluster, node) = (self.cluster.as_deref_mut()?, turn.common.network.node);
+        Some(Replicator {
+            group: cluster.group.as_deref_mut()?,
+            machine: &mut self.machine,
+            log: &mut self.log,
+            is_serving: cluster.tenure.is_some(),
+            is_applying: self.is_applying,
+            is_exporting: self.export.is_some(),
+            is_wanted: cluster.record.as_ref().is_none_or(|record| record.assignment.targets.contains(node)),
+            is_full: cluster.lacks_room,
+            is_backlogged: cluster.is_backlogged,
+            unsupported_until: &mut cluster.unsupported_until,
+        })
+    }
+
+    /// Like [`Stream::work`], which it calls.
+    pub fn work_in_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        self.synchronise(turn);
+        let due = self.work(turn);
+        let progress = |stream: &Stream| {
+            (
+                stream.log.commit_index(),
+                stream.log.proposed,
+                stream.is_serving(),
+                stream.is_paused_by_export(),
+            )
+        };
+        let before = progress(self);
+        self.synchronise(turn);
+        if turn.common.is_stopping {
+            return due;
+        }
+        let (reports, calls) = (self.follow_record(turn), self.release_early_calls(turn));
+        let mut ticks = None;
+        if let Some(mut replicator) = self.replicator(turn) {
+            ticks = replicator.run_timers(turn);
+            replicator.review(turn);
+            replicator.send_receipt(turn);
+            ticks = turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)).then_some(0).or(ticks);
+        }
+        self.propose_or_hand_over(turn);
+        self.synchronise(turn);
+        if let Some(mut replicator) = self.replicator(turn) {
+            replicator.compact(turn);
+            ticks = ticks.or(replicator.group.quiesced.is_none().then_some(0));
+        }
+        let has_more = self.advise_changes(turn) || progress(self) != before;
+        let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
+        earliest([due, reports, calls, ticks, resumes, has_more.then_some(0)])
+    }
+
+    fn propose_or_hand_over(&mut self, turn: &mut Turn<'_>) {
+        let is_calling = matches!(self.step, Step::Logged);
+        let hands_over = self
+            .group()
+            .is_some_and(|own| own.leading.successor.is_some() && (!is_calling || own.health > Health::Fit));
+        if hands_over && self.is_serving() {
+            self.log_all_progress(turn);
+        }
+        match self.replicator(turn) {
+            Some(mut replicator) if hands_over => replicator.hand_over(turn),
+            Some(mut replicator) => replicator.propose(false, turn),
+            None => {}
+        }
+    }
+
+    pub fn hear_replica(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+        if let ReplicaMessage::CatchUp(step) = &message {
+            self.hear_term(step.term, turn);
+            if self.group().is_some_and(|group| step.term > group.consensus.term()) {
+                self.stop_serving(&LEADERSHIP_CHANGE, turn);
+            }
+        }
+        self.check_health(turn);
+        match (self.replicator(turn), message) {
+            (Some(mut replicator), message) => replicator.receive(from, message, turn),
+            (None, ReplicaMessage::Raft(message)) => {
+                ReplicaMessage::Unable(message.to, Health::Missing).send(from, self.key.number, turn);
+            }
+            (None, ReplicaMessage::CatchUp(step)) => {
+                ReplicaMessage::Refusal(step.ticket).send(from, self.key.number, turn);
+            }
+            (None, _) => {}
+        }
+        if self.group().is_some_and(|group| group.is_dismissed) {
+            self.discard(false, turn);
+        } else if !self.may_serve(turn) {
+            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+        }
+    }
+
+    /// Notes that another node leads the stream in this term.
+    pub fn hear_term(&mut self, term: u64, turn: &mut Turn<'_>) {
+        // A repair may have cut the log before the stream became replicated.
+        let has_forgotten = self.machine.replication.is_lossy && self.group().is_none();
+        if has_forgotten || term >> EPOCH_SHIFT > self.clustered().term() >> EPOCH_SHIFT {
+            self.discard(false, turn);
+        }
+    }
+
+    fn synchronise(&mut self, turn: &mut Turn<'_>) {
+        self.check_health(turn);
+        if !self.may_serve(turn) {
+            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+        }
+        self.replicator(turn).iter_mut().for_each(|replicator| replicator.exchange(turn));
+        // A new leader has applied an entry of its own term once its log is empty.
+        if !self.is_serving() && self.log.is_empty() && self.may_serve(turn) {
+            self.start_serving(turn);
+        }
+    }
+
+    fn check_health(&mut self, turn: &Turn<'_>) {
+        let is_full = self.is_full || self.key.number != METADATA && self.clustered().lacks_room;
+        let is_unable = turn.common.is_leaving
+            || turn.common.wall_clock.error().is_some()
+            || self.clustered().lacks_account
+            || self.clustered().is_unsupported(turn.clock.now);
+        let (is_on_disk, now) = (self.is_on_disk(), turn.clock.now);
+        let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
+        let is_stalled = group.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS);
+        let health = match () {
+            () if self.machine.replication.is_lossy || self.is_read_only => Health::Lossy,
+            () if group.base.is_partial => Health::Partial,
+            () if !is_on_disk || self.machine.messages.unreadable.count() > 0 => Health::Damaged,
+            () if is_full => Health::Full,
+            () if is_stalled || is_unable => Health::Unfit,
+            () => Health::Fit,
+        };
+        if std::mem::replace(&mut group.health, health) != health {
+            group.leading.needs_review = true;
+            group.wake(now);
+        }
+        let is_intact =
+            |&replica: &u64| replica != group.base.replica && group.health_of(replica) < Health::Damaged;
+        let has_intact = group.consensus.members.voters.keys().any(is_intact);
+        if std::mem::replace(&mut self.machine.messages.has_intact_replica, has_intact) && !has_intact {
+            self.thaw();
+        }
+    }
+
+    /// Whether this replica has all that the stream has committed, and counts in its quorum.
+    pub fn is_current_replica(&self) -> bool {
+        let is_current = match self.group() {
+            Some(group) => group.is_confirmed && group.health <= Health::Unfit && group.has_full_vote(),
+            None => self.is_serving(),
+        };
+        is_current && !self.machine.is_deleted
+    }
+
+    fn is_only_target(&self, turn: &Turn<'_>) -> bool {
+        self.record().is_some_and(|record| record.assignment.targets.voters == [turn.common.network.node])
+    }
+
+    /// Whether this node's metadata is at least as new as what the stream has logged.
+    fn has_current_record(&self, turn: &Turn<'_>) -> bool {
+        (turn.common.network.view.is_loaded || self.is_serving())
+            && self.record().is_some_and(|own| own.assignment.revision >= self.machine.replication.revision)
+    }
+
+    fn may_serve(&self, turn: &Turn<'_>) -> bool {
+        let leads = match self.group() {
+            Some(group) => group.is_leader() && group.consensus.takes_proposals(),
+            None => {
+                !self.machine.replication.is_lossy
+                    && self.machine.counters.index > 0
+                    && (self.is_only_target(turn) || self.is_serving())
+            }
+        };
+        leads
+            && self
+                .cluster
+                .as_ref()
+                .is_some_and(|own| !own.is_discarded && !own.is_unsupported(turn.clock.now))
+            && (self.key.number == METADATA || self.has_current_record(turn))
+    }
+
+    fn start_serving(&mut self, turn: &mut Turn<'_>) {
+        let (tenure, machine) = (turn.random(), &mut self.machine);
+        turn.budget.charge(64 + machine.consumers.bytes / 256);
+        machine.consumers.change_all(Consumer::resume);
+        machine.consumers.moved.clear();
+        self.releases.restart(machine.handover.clone());
+        self.copies.restart(tenure);
+        self.copied.clone_from(&machine.counters.copied);
+        let revision = machine.replication.revision;
+        self.configured();
+        let cluster = self.clustered();
+        (cluster.tenure, cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
+        cluster.serving_since = Time(turn.clock.unix);
+        cluster.group.iter_mut().for_each(|group| group.leading.needs_review = true);
+        Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
+        self.log_clock(ClockEvent::Start, turn);
+        self.advise_election(turn);
+    }
+
+    /// Drops all that is not in the log. Requests that have had no effect go to the next leader.
+    fn stop_serving(&mut self, status: &Status, turn: &mut Turn<'_>) {
+        if self.clustered().tenure.take().is_none() {
+            return;
+        }
+        self.log.forget_callers();
+        let is_replicated = self.log.is_replicated();
+        for waiter in self.log.withdraw(|_| is_replicated) {
+            self.tell(waiter, Outcome::Refused(NO_LEADER), turn);
+        }
+        if matches!(self.step, Step::Logged) {
+            self.take_call();
+        }
+        while !self.calls.is_empty() {
+            let call = self.take_call();
+            if !call.kind.is_empty() {
+                Request::Call(Box::new(call), 0).submit(self.key.number, turn);
+            }
+        }
+        for (call, revision, _) in std::mem::take(&mut self.clustered().early_calls) {
+            Request::Call(Box::new(call), revision).submit(self.key.number, turn);
+        }
+        if self.export.is_some() {
+            self.end_export(turn);
+        }
+        self.end_transfers(turn);
+        self.acknowledgers.clear();
+        self.copies.restart(0);
+        self.publishing.iter_mut().for_each(|publishing| **publishing = Default::default());
+        for (name, key) in self.machine.consumers.names.clone() {
+            turn.budget.charge(8);
+            if !self.with_consumer(key, |consumer, origin| consumer.suspend(status, origin.account, turn)) {
+                self.machine.consumers.remove(&name);
+            }
+        }
+    }
+
+    pub fn forget_record(&mut self, turn: &mut Turn<'_>) {
+        if self.clustered().record.take().is_some() && self.is_serving() {
+            self.log_all_progress(turn);
+            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+        }
+    }
+
+    /// Deletes this node's replica. `is_deleted`: so do all other nodes.
+    pub fn discard(&mut self, is_deleted: bool, turn: &mut Turn<'_>) {
+        if is_deleted {
+            self.copies.end();
+        }
+        self.clustered().announces_deletion |= is_deleted && self.is_serving();
+        self.stop_serving(&if is_deleted { Status::CONSUMER_DELETED } else { LEADERSHIP_CHANGE }, turn);
+        if self.is_read_only && !is_deleted || std::mem::replace(&mut self.clustered().is_discarded, true) {
+            return;
+        }
+        self.clustered().group = None;
+        if !is_deleted {
+            let name = &self.machine.config.name;
+            turn.host.log(
+                false,
+                format_args!("deleting this node's replica of stream {name:?}, which other nodes have"),
+            );
+        }
+        if self.is_read_only {
+            return;
+        }
+        if self.log.is_replicated() {
+            let mut commands = Vec::new();
+            // The leader may have confirmed these erases before this replica heard of their commit.
+            turn.budget.charge_bytes(self.log.bytes);
+            self.log
+                .pending_erasures()
+                .for_each(|sequence| put_local(Command::Erase(sequence), &mut commands));
+            put_local(Command::Delete, &mut commands);
+            self.log.put_local(commands);
+        } else {
+            self.log.propose(turn.clock.unix, &Command::Delete, Waiter::Nobody);
+        }
+    }
+
+    /// Makes this replica the only voter, from `point` on. An unreplicated log must be empty.
+    pub fn lead_alone(&mut self, point: Point, commands: Vec<u8>, turn: &mut Turn<'_>) {
+        if !self.log.is_replicated() {
+            self.log.follow(Replica::default());
+        }
+        let (id, replica) = (self.key.number, turn.random() | 1);
+        let members = Members::only(replica, turn.common.network.node);
+        let group = Group::rebase(id, (replica, point, false), members, commands, &mut self.log);
+        self.clustered().group = Some(Box::new(group));
+    }
+
+    /// Returns when to look again.
+    fn follow_record(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (is_alone, network) = (self.is_only_target(turn), &turn.common.network);
+        let is_only_member = self.machine.replication.members.all().all(|member| member.1 == network.node);
+        if is_alone
+            && is_only_member
+            && network.view.is_current
+            && std::mem::take(&mut self.machine.replication.is_lossy)
+        {
+            return Some(0);
+        }
+        if self.key.number == METADATA || !self.clustered().leads() || self.machine.counters.index == 0 {
+            return None;
+        }
+        let Some(record) = self.clustered().record.clone().filter(|_| self.has_current_record(turn)) else {
+            return self.ask_for_adoption(turn);
+        };
+        if self.is_read_only || self.machine.replication.is_lossy {
+            return None;
+        }
+        if !is_alone && self.group().is_none() {
+            if self.is_serving() {
+                self.log_all_progress(turn);
+                self.stop_serving(&LEADERSHIP_CHANGE, turn);
+            }
+            return self
+                .log
+                .is_empty()
+                .then(|| self.lead_alone(Point { term: 1, index: 1 }, Vec::new(), turn))
+                .and(Some(0));
+        }
+        if self.is_serving() && record.assignment.revision > self.clustered().proposed_revision {
+            self.prepare_to_configure(&record.config(), turn);
+            self.assign(record.assignment.clone(), turn);
+        }
+        if record.phase == Phase::Creating
+            && self.is_serving()
+            && self.is_settled(turn)
+            && self.clustered().report_at == 0
+        {
+            self.clustered().report_at = turn.clock.now;
+            self.report_prepared(0, Ok(self.machine.config_text.clone()), turn);
+        }
+        None
+    }
+
+    pub fn assign(&mut self, assignment: Assignment, turn: &Turn<'_>) {
+        self.clustered().proposed_revision = assignment.revision;
+        // A new configuration expires messages by the command's time.
+        self.log.propose(turn.expiry_time(), &ClusterCommand::Assign(assignment).into(), Waiter::Assigner);
+    }
+
+    fn ask_for_adoption(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let (machine, cluster, now) = (&self.machine, self.cluster.as_mut()?, turn.clock.now);
+        if cluster.report_at <= now && turn.common.network.view.is_current {
+            cluster.report_at = now + REPORT_NANOS;
+            let (revision, own) = (
+                machine.replication.revision,
+                Targets { voters: vec![turn.common.network.node], learners: Vec::new() },
+            );
+            let targets = if revision == 0 { own } else { machine.replication.targets.clone() };
+            let mut record = StreamRecord::new(&machine.birth.account, &machine.config);
+            (record.assignment.revision, record.assignment.targets) = (revision, targets);
+            Request::Adopt(cluster.id, turn.common.network.node, Box::new(record)).submit(METADATA, turn);
+        }
+        Some(cluster.report_at).filter(|&due| due > now)
+    }
+
+    /// The answer to a change waits for its revision, and until its deadline also for new replicas.
+    fn release_early_calls(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let mut due = None;
+        for (call, revision, deadline) in std::mem::take(&mut self.clustered().early_calls) {
+            let (is_late, is_logged) =
+                (deadline <= turn.clock.now, self.machine.replication.revision >= revision);
+            if is_logged && (is_late || call.verb != Verb::Info || self.is_settled(turn)) {
+                self.call(call);
+                due = Some(0);
+            } else if !is_late {
+                self.clustered().early_calls.push((call, revision, deadline));
+                due = earliest([due, Some(deadline)]);
+            }
+        }
+        due
+    }
+}

@@ -1,0 +1,82 @@
+//! Requests that reach a stream without the catalogue: acks, pulls and direct gets.
+
+use super::reads::Read;
+use super::state::Stream;
+use crate::api::requests::Get;
+use crate::api::subjects::{Asks, Target, first};
+use crate::base::json;
+use crate::config::consumer::AckPolicy;
+use crate::context::content::Status;
+use crate::context::host::{Incoming, Reply};
+use crate::context::turn::Turn;
+
+impl Stream {
+    /// Returns whether anybody listens there.
+    pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {
+        let (reply, (name, more)) = (incoming.reply(), first(target.rest));
+        if self.machine.is_restoring {
+            return false;
+        }
+        if matches!(target.asks, Asks::Direct) {
+            let config = &self.machine.config;
+            let answers = config.allow_direct && config.name == target.stream
+                || config.stands_in_for() == Some(target.stream) && !self.copies.is_catching_up();
+            if answers && let Err(status) = self.get(target.rest, incoming, reply, turn) {
+                turn.status(incoming.reply().within(incoming.account), &status);
+            }
+            return answers;
+        }
+        let Some(key) = self.machine.consumers.find(name) else { return false };
+        let consumer = &self.machine.consumers.all[key];
+        let (is_logged, acknowledges) =
+            (consumer.is_logged && self.is_on_disk(), consumer.config.ack_policy != AckPolicy::None);
+        match target.asks {
+            Asks::Acknowledge(delivery) if acknowledges => {
+                let is_known = self.with_consumer(key, |consumer, origin| {
+                    consumer.acknowledge(delivery, incoming.payload, &reply, origin, turn)
+                });
+                if is_known && !reply.subject.is_empty() && self.log.bytes <= turn.overflow_bytes() {
+                    if is_logged || !self.is_on_disk() {
+                        self.acknowledgers.push(reply);
+                    } else {
+                        turn.confirm_ack(reply.within(incoming.account));
+                    }
+                }
+            }
+            Asks::Next if more.is_empty() => self
+                .with_consumer(key, |consumer, origin| consumer.pull(incoming.payload, reply, origin, turn)),
+            Asks::Flow => self.with_consumer(key, |own, origin| own.answer_flow(incoming, origin, turn)),
+            _ => return false,
+        }
+        self.machine.consumers.agenda.wake(key);
+        true
+    }
+
+    fn get(
+        &mut self,
+        subject: &str,
+        incoming: Incoming<'_>,
+        reply: Reply,
+        turn: &mut Turn<'_>,
+    ) -> std::result::Result<(), Status> {
+        let mut get: Get = match incoming.payload {
+            b"" => Get::default(),
+            text => json::parse(text, false).map_err(|_| Status::new(408, "Malformed Request"))?,
+        };
+        match (subject.is_empty(), get.selects()) {
+            (true, false) => return Err(Status::new(408, "Empty Request")),
+            (false, true) => return Err(Status::new(408, "Bad Request")),
+            (true, true) => {}
+            (false, false) => get.last_by_subj = subject.to_owned(),
+        }
+        let wildcards = get.multi_last.iter().filter(|pattern| !crate::base::filter::is_literal(pattern));
+        if !get.is_sound() || wildcards.map(String::len).sum::<usize>() > 16 << 10 {
+            return Err(Status::new(408, "Bad Request"));
+        }
+        if let Err(error) = self.reads.push(Read::new(&get, reply, true, &self.machine), turn) {
+            turn.refusal(incoming.account, &self.machine.config.name, error);
+            return Err(Status::new(429, "Too Many Requests"));
+        }
+        Ok(())
+    }
+}
