@@ -34,8 +34,10 @@ pub use config::native::NativeBody;
 pub use config::shared::is_name;
 pub use consumer::lanes::GROUPS;
 pub use context::content::{Content, DeliveryInfo, Response};
+#[doc(hidden)]
+pub use context::host::Requester;
 pub use context::host::{
-    ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId,
+    ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
 };
 pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;

@@ -188,7 +188,7 @@ impl Inboxes {
             turn.host.listen_inbox(&self.account, subject, self.stream, self.listens);
         }
         if let Some(next) = turn.common.shard.checked_sub(1) {
-            Note::Inboxes(self).send(next, turn);
+            ShardMessage::Inboxes(self).send(next, turn);
         } else if let Some([subject, headers, payload]) = &self.request {
             turn.request(
                 &self.account,
@@ -202,7 +202,7 @@ impl Inboxes {
 
 /// Those that every shard is to see go from the last shard down to shard 0.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Note {
+pub enum ShardMessage {
     /// From the catalogue to a stream's shard. With `true` the stream is new.
     Call(StreamId, Call, bool),
     /// A stream was made, changed or deleted, or not. It is answered when every shard knows.
@@ -214,16 +214,16 @@ pub enum Note {
     Usage(u16, bool, Footprint, Vec<(String, AccountUsage)>),
     Fetch(Fetch),
     Fetched(StreamId, u64, Result<Fetched>),
-    Cluster(ClusterNote),
+    Cluster(ClusterMessage),
     Inboxes(Inboxes),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum ClusterNote {
+pub enum ClusterMessage {
     /// Items of a frame from that node and cluster, for this shard.
     Items(NodeId, u64, serde_bytes::ByteBuf),
     /// An encoded request for the leader of a group.
-    Route(GroupId, serde_bytes::ByteBuf),
+    Forward(GroupId, serde_bytes::ByteBuf),
     View(View),
     /// For every shard: a record of the metadata, with its listing if the stream is active.
     Record(GroupId, Box<StreamRecord>, Option<Box<Listing>>),
@@ -242,20 +242,21 @@ pub enum ClusterNote {
     Current(Vec<(GroupId, bool)>),
 }
 
-impl Note {
+impl ShardMessage {
     pub fn send(&self, shard: u16, turn: &mut Turn<'_>) {
         let bytes = frame::encode(self);
         turn.budget.charge_bytes(4 * bytes.len());
         turn.host.tell(shard, &bytes);
     }
 
-    pub fn send_round(&self, turn: &mut Turn<'_>) {
+    pub fn send_to_all_shards(&self, turn: &mut Turn<'_>) {
         self.send(turn.common.shards - 1, turn);
     }
 }
 
 impl Fetch {
     pub fn answer(&self, result: Result<Fetched>, turn: &mut Turn<'_>) {
-        Note::Fetched(self.target, self.ticket, result).send(self.target.shard(turn.common.shards), turn);
+        ShardMessage::Fetched(self.target, self.ticket, result)
+            .send(self.target.shard(turn.common.shards), turn);
     }
 }

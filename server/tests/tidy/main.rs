@@ -34,10 +34,8 @@ const CRATES: &[&str] = &[
 const GENERATED: &[&str] = &["protocol/src/native/generated/", "protocol/messages/src/generated/"];
 
 /// Functions that may be longer, each with its reason.
-const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
-    ("protocol/src/native/control.rs", "decode", "one arm for each control frame"),
-    ("protocol/src/native/control.rs", "build", "one arm for each control frame"),
-];
+const LONG_FUNCTIONS: &[(&str, &str, &str)] =
+    &[("protocol/src/native/control.rs", "build", "one arm for each control frame")];
 
 /// Modules of the server and those each may name, lowest first. Siblings never name each other.
 const SERVER_LAYERS: &[(&str, &[&str])] = &[

@@ -73,7 +73,7 @@ const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
 ];
 
 #[derive(Clone, Copy, Debug)]
-pub enum Asks {
+pub enum RequestKind {
     Acknowledge(Delivery),
     Flow,
     Next,
@@ -88,7 +88,7 @@ pub enum Asks {
 /// What is asked of which stream; `rest` follows its name, and begins with the consumer's if there is one.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    pub asks: Asks,
+    pub kind: RequestKind,
     pub stream: &'a str,
     pub rest: &'a str,
 }
@@ -102,7 +102,7 @@ pub fn is_request(subject: &[u8]) -> bool {
 
 /// If a subject is that of an API call: the type of its response, like `stream_info`.
 pub fn response_kind(subject: &str) -> Option<&'static str> {
-    if let Asks::Call(_, kind) = read(subject)?.asks { Some(kind) } else { None }
+    if let RequestKind::Call(_, kind) = read(subject)?.kind { Some(kind) } else { None }
 }
 
 /// The first token, and the others.
@@ -112,9 +112,9 @@ pub fn first(text: &str) -> (&str, &str) {
 
 /// `None`: nobody answers there.
 pub fn read(subject: &str) -> Option<Target<'_>> {
-    let target = |asks, names| {
+    let target = |kind, names| {
         let (stream, rest) = first(names);
-        Some(Target { asks, stream, rest })
+        Some(Target { kind, stream, rest })
     };
     if let Some(names) = subject.strip_prefix("$JS.ACK.") {
         let (stream, rest) = first(names);
@@ -126,30 +126,34 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
         let has_two_more =
             numbers.iter().rposition(|&byte| byte == b'.').is_some_and(|dot| !numbers[..dot].contains(&b'.'));
-        return has_two_more.then_some(Target { asks: Asks::Acknowledge(delivery), stream, rest });
+        return has_two_more.then_some(Target { kind: RequestKind::Acknowledge(delivery), stream, rest });
     }
-    for (prefix, asks) in [
-        ("$JS.API.DIRECT.GET.", Asks::Direct),
-        ("$JS.API.CONSUMER.MSG.NEXT.", Asks::Next),
-        ("$JS.FC.", Asks::Flow),
-        (restore::CHUNKS, Asks::Transfer),
-        (restore::SNAPSHOT_ACKS, Asks::Transfer),
-        (backup::CALL, Asks::Backup),
-        ("$CLUSTER.", Asks::Call(Verb::Operate, "cluster")),
-        (backup::FINISH, Asks::Call(Verb::Update, backup::FINISH_KIND)),
+    for (prefix, kind) in [
+        ("$JS.API.DIRECT.GET.", RequestKind::Direct),
+        ("$JS.API.CONSUMER.MSG.NEXT.", RequestKind::Next),
+        ("$JS.FC.", RequestKind::Flow),
+        (restore::CHUNKS, RequestKind::Transfer),
+        (restore::SNAPSHOT_ACKS, RequestKind::Transfer),
+        (backup::CALL, RequestKind::Backup),
+        ("$CLUSTER.", RequestKind::Call(Verb::Operate, "cluster")),
+        (backup::FINISH, RequestKind::Call(Verb::Update, backup::FINISH_KIND)),
     ] {
         if let Some(names) = subject.strip_prefix(prefix) {
-            return target(asks, names);
+            return target(kind, names);
         }
     }
     // An import of the API under a prefix also receives the prefixed subjects of buckets, which are no calls.
     let words = subject.strip_prefix("$JS.API.").filter(|words| !words.starts_with('$'))?;
     let served = ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
         let names = words.strip_prefix(prefix)?;
-        target(Asks::Call(verb, kind), names)
+        target(RequestKind::Call(verb, kind), names)
             .filter(|_| (least..=most).contains(&names.split_terminator('.').count()))
     });
     served.or_else(|| {
-        Some(Target { asks: Asks::Call(Verb::Unsupported, unserved::kind(words)), stream: "", rest: words })
+        Some(Target {
+            kind: RequestKind::Call(Verb::Unsupported, unserved::kind(words)),
+            stream: "",
+            rest: words,
+        })
     })
 }

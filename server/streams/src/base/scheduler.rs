@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
-pub struct Agenda<K> {
+pub struct Scheduler<K> {
     line: VecDeque<K>,
     timers: BTreeSet<(u64, K)>,
     /// Whether it is in line, and its timer.
     marks: BTreeMap<K, (bool, Option<u64>)>,
 }
 
-impl<K: Copy + Ord> Agenda<K> {
+impl<K: Copy + Ord> Scheduler<K> {
     pub fn wake(&mut self, key: K) {
         if !std::mem::replace(&mut self.marks.entry(key).or_default().0, true) {
             self.line.push_back(key);

@@ -39,7 +39,7 @@ pub struct Window {
 
 /// The way to a stream that this node does not serve.
 #[derive(Debug, Default)]
-pub struct Route {
+pub struct ForwardQueue {
     pub leader: Option<Leader>,
     pub window: Option<Window>,
     /// Encoded requests with their deadlines. The first `returned` ones have come back from a leader.
@@ -51,7 +51,7 @@ pub struct Route {
     pub has_timed_out: bool,
 }
 
-impl Route {
+impl ForwardQueue {
     pub fn unconfirmed(&self) -> usize {
         self.window.as_ref().map_or(0, |window| window.sent - window.confirmed)
     }
@@ -119,7 +119,7 @@ impl Route {
         Some(bytes)
     }
 
-    pub fn hear(&mut self, node: NodeId, message: Message<'_>, turn: &Turn<'_>) {
+    pub fn on_message(&mut self, node: NodeId, message: Message<'_>, turn: &Turn<'_>) {
         let view = &turn.common.network.view;
         match message {
             Message::Leads { term, tenure }

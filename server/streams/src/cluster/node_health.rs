@@ -39,7 +39,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn hear(&mut self, cluster: u64, beat: Beat, advertisement: Option<Advertisement>, now: u64) {
+    pub fn on_heartbeat(&mut self, cluster: u64, beat: Beat, advertisement: Option<Advertisement>, now: u64) {
         if beat.boot != self.beat.boot {
             (self.changes, self.successes) = (self.changes + 1, 0);
             self.clock = None;

@@ -12,7 +12,7 @@ use crate::context::host::Incoming;
 use crate::context::tiers::StoredByTier;
 use crate::context::turn::Turn;
 use crate::machine::command::Birth;
-use crate::shard_message::{ClusterNote, Fetch, Fetched, Note, Survey};
+use crate::shard_message::{ClusterMessage, Fetch, Fetched, ShardMessage, Survey};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
@@ -250,7 +250,8 @@ impl Beat {
 impl Request<'_> {
     /// Has the engine take it to the leader of a group.
     pub fn submit(&self, group: GroupId, turn: &mut Turn<'_>) {
-        Note::Cluster(ClusterNote::Route(group, frame::encode(self).into())).send(turn.common.shard, turn);
+        ShardMessage::Cluster(ClusterMessage::Forward(group, frame::encode(self).into()))
+            .send(turn.common.shard, turn);
     }
 }
 

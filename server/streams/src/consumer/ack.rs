@@ -70,7 +70,7 @@ impl Consumer {
             }
             (Some((AckKind::Term, reason)), _) => {
                 if self.has_dead_letters() {
-                    self.condemn(sequence, Death::Rejected);
+                    self.mark_dead_letter(sequence, Death::Rejected);
                 } else {
                     self.settle(delivery, origin, turn);
                 }

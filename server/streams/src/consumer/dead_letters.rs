@@ -35,7 +35,7 @@ impl Consumer {
     }
 
     /// Makes a dead letter of a message, if it is pending.
-    pub(super) fn condemn(&mut self, sequence: u64, death: Death) {
+    pub(super) fn mark_dead_letter(&mut self, sequence: u64, death: Death) {
         if let Some(&pending) = self.progress.pending.get(&sequence) {
             let pending = Pending { death: Some(death), next: Next::Unknown, ..pending };
             self.progress.set(sequence, Standing::Pending(pending));
@@ -87,7 +87,7 @@ impl Consumer {
             write(message, &id, (pending, death), out)
         });
         // The more are stuck, the less often each is tried.
-        5 * SECOND + self.progress.condemned as u64 * 10 * MILLISECOND
+        5 * SECOND + self.progress.dead_letters as u64 * 10 * MILLISECOND
     }
 }
 

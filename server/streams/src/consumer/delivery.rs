@@ -137,7 +137,7 @@ impl Consumer {
         let is_idle = self.config.inactive_threshold > 0
             && !self.is_bound
             && self.pulls.count() == 0
-            && self.progress.condemned == 0;
+            && self.progress.dead_letters == 0;
         Some(self.times.active.filter(|_| is_idle)? + self.config.inactive_threshold as u64)
     }
 
@@ -216,7 +216,7 @@ impl Consumer {
             return self.progress.line_up(sequence);
         }
         if self.has_dead_letters() {
-            self.condemn(sequence, Death::Exhausted);
+            self.mark_dead_letter(sequence, Death::Exhausted);
         } else {
             self.progress.set(sequence, Standing::Exhausted);
         }
@@ -298,7 +298,7 @@ impl Consumer {
     }
 
     fn pending_max(&self) -> usize {
-        (self.config.max_ack_pending as usize).saturating_add(self.progress.condemned).min(PENDING_MAX)
+        (self.config.max_ack_pending as usize).saturating_add(self.progress.dead_letters).min(PENDING_MAX)
     }
 
     /// Whether the next new message must wait for an acknowledgement.

@@ -71,7 +71,7 @@ impl Consumer {
         let mut next = None;
         for (deadlines, most) in parked.chain([(&mut lanes.in_flight, usize::MAX)]) {
             while let Some(&(_, sequence)) = deadlines.first().filter(|first| first.0 <= unix)
-                && self.progress.condemned < most
+                && self.progress.dead_letters < most
             {
                 ready!(turn.budget.take(4));
                 deadlines.pop_first();
@@ -86,7 +86,7 @@ impl Consumer {
                     self.progress.set(sequence, Standing::Pending(pending));
                     self.has_moved = true;
                 } else if self.progress.pending.get(&sequence).is_some_and(|own| own.death.is_none()) {
-                    self.condemn(sequence, Death::Expired);
+                    self.mark_dead_letter(sequence, Death::Expired);
                 }
             }
             next = deadlines.range((unix + 1, 0)..).next().map(|first| first.0).into_iter().chain(next).min();

@@ -88,7 +88,7 @@ pub struct Progress {
     /// Those of them that were delivered more than once.
     pub redelivered: u64,
     /// Those that wait to be stored as dead letters.
-    pub condemned: usize,
+    pub dead_letters: usize,
     /// Delivered as often as they may be. They stay in the stream. In a durable group: parked messages.
     pub exhausted: Sequences,
     /// The due times and sequences of pending messages, except for those in the line or above `timed`.
@@ -142,7 +142,7 @@ impl Progress {
         };
         if let Some(before) = before {
             self.redelivered -= u64::from(before.deliveries > 1);
-            self.condemned -= usize::from(before.death.is_some());
+            self.dead_letters -= usize::from(before.death.is_some());
             match before.next {
                 _ if sequence > self.timed => {}
                 Next::Timer(due) => drop(self.timers.remove(&(due, sequence))),
@@ -156,7 +156,7 @@ impl Progress {
                     self.exhausted.remove(sequence);
                 }
                 self.redelivered += u64::from(pending.deliveries > 1);
-                self.condemned += usize::from(pending.death.is_some());
+                self.dead_letters += usize::from(pending.death.is_some());
                 match pending.next {
                     _ if sequence > self.timed => {}
                     Next::Timer(due) => drop(self.timers.insert((due, sequence))),

@@ -3,7 +3,7 @@
 use super::progress::Progress;
 use super::state::{Consumer, Definition};
 use crate::base::budget::Budget;
-use crate::base::scheduler::Agenda;
+use crate::base::scheduler::Scheduler;
 use crate::config::consumer::PriorityPolicy;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
@@ -23,7 +23,7 @@ pub struct Consumers {
     /// How many feed a mirror or a source, and how many of those are unlisted.
     pub copiers: usize,
     pub direct: usize,
-    pub agenda: Agenda<usize>,
+    pub scheduler: Scheduler<usize>,
     /// Logged ones whose progress is not.
     pub moved: BTreeSet<usize>,
     /// Deliver subjects that came and went, for whoever watches interest.
@@ -56,7 +56,7 @@ impl Consumers {
             self.moved.insert(key);
         }
         self.list(key, true);
-        self.agenda.wake(key);
+        self.scheduler.wake(key);
         key
     }
 
@@ -70,7 +70,7 @@ impl Consumers {
     pub fn remove(&mut self, name: &str) -> Option<Box<Consumer>> {
         let key = self.names.remove(name)?;
         self.list(key, false);
-        self.agenda.forget(key);
+        self.scheduler.forget(key);
         self.moved.remove(&key);
         Some(self.all.remove(key))
     }
@@ -130,7 +130,7 @@ impl Consumers {
         keys.extend(self.matching(subject, budget));
         for key in keys.drain(..) {
             if self.change(key, &tell) {
-                self.agenda.wake(key);
+                self.scheduler.wake(key);
             }
         }
         self.matching = keys;
@@ -147,7 +147,7 @@ impl Consumers {
     pub fn change_all(&mut self, change: impl Fn(&mut Consumer)) {
         for key in self.names.values().copied().collect::<Vec<usize>>() {
             self.change(key, &change);
-            self.agenda.wake(key);
+            self.scheduler.wake(key);
         }
     }
 

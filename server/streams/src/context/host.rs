@@ -24,7 +24,7 @@ impl StreamId {
 
 /// Who asked for something. Streams only give it back with the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Asker {
+pub struct Requester {
     pub shard: u16,
     pub slot: u32,
     pub generation: u32,
@@ -32,10 +32,10 @@ pub struct Asker {
     pub correlation_id: u64,
 }
 
-impl Asker {
+impl Requester {
     /// Stands for no client: the output is to be published on that shard.
-    pub fn relay(shard: u16) -> Asker {
-        Asker { shard, slot: u32::MAX, generation: u32::MAX, ..Asker::default() }
+    pub fn relay(shard: u16) -> Requester {
+        Requester { shard, slot: u32::MAX, generation: u32::MAX, ..Requester::default() }
     }
 }
 
@@ -43,7 +43,7 @@ impl Asker {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Incoming<'a> {
     pub account: &'a str,
-    pub asker: Asker,
+    pub asker: Requester,
     pub subject: &'a str,
     /// Empty: no answer is wanted.
     pub reply: &'a str,
@@ -81,7 +81,7 @@ impl Incoming<'_> {
 /// Where an answer goes; nowhere, if the subject is empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Reply {
-    pub asker: Asker,
+    pub asker: Requester,
     pub subject: Box<str>,
 }
 
@@ -102,7 +102,7 @@ pub struct Address<'a> {
     /// If not empty, only members of this queue group count as interest.
     pub group: &'a str,
     /// Who named the subject, and whose rights count for it.
-    pub asker: Option<Asker>,
+    pub asker: Option<Requester>,
 }
 
 impl<'a> Address<'a> {
@@ -217,7 +217,7 @@ pub trait Host {
     fn set_republisher(&mut self, _republisher: Option<(StreamId, u8)>) {}
 
     /// Somebody sends faster than it is dealt with.
-    fn slow_down(&mut self, asker: Asker, bytes: usize);
+    fn slow_down(&mut self, asker: Requester, bytes: usize);
 
     /// `None`: the account may have no streams.
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
@@ -228,7 +228,7 @@ pub trait Host {
     }
 
     /// Whether a server itself asks. Such requests are not counted, and may delete orphaned streams.
-    fn is_internal(&self, _asker: Asker) -> bool {
+    fn is_internal(&self, _asker: Requester) -> bool {
         false
     }
 

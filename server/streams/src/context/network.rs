@@ -3,7 +3,7 @@
 //! A frame is a version byte and the cluster's id, followed by items. An item is a group id, a length and a
 //! postcard value.
 
-use super::host::{Address, Asker, Host, Reply};
+use super::host::{Address, Host, Reply, Requester};
 use crate::base::features::{Features, Release};
 use crate::base::frame;
 use crate::base::members::GroupId;
@@ -25,7 +25,7 @@ pub const ELECTION_TICKS: usize = 6;
 /// Input that cannot be decoded makes the node not ready for this long. A sender that needs it repeats it.
 const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
 const WARNING_NANOS: u64 = 10 * SECOND;
-/// Set in [`Asker::shard`] if the asker is a client of another node.
+/// Set in [`Requester::shard`] if the asker is a client of another node.
 const REMOTE: u16 = 1 << 15;
 
 /// Characters per number in a remote reply subject.
@@ -183,7 +183,7 @@ pub fn take_item<'a>(items: &mut &'a [u8]) -> Option<(GroupId, &'a [u8])> {
     Some((group, items.split_off(..ITEM_HEAD_BYTES + length)?))
 }
 
-/// The node of a remote asker. It precedes the reply subject, because [`Asker`] cannot gain a field.
+/// The node of a remote asker. It precedes the reply subject, because [`Requester`] cannot gain a field.
 #[derive(Clone, Copy, Debug)]
 pub struct Ingress {
     pub node: NodeId,
@@ -192,12 +192,12 @@ pub struct Ingress {
 }
 
 impl Ingress {
-    pub fn is_remote(asker: Asker) -> bool {
+    pub fn is_remote(asker: Requester) -> bool {
         asker.shard & REMOTE != 0
     }
 
     /// Marks an asker as remote, unless it is already, and writes its new reply subject.
-    pub fn mark(self, asker: &mut Asker, reply: &str, out: &mut String) {
+    pub fn mark(self, asker: &mut Requester, reply: &str, out: &mut String) {
         out.clear();
         if !Ingress::is_remote(*asker) && !reply.is_empty() {
             let digits = [self.node.0, self.interest_due].map(|number| {
@@ -214,8 +214,8 @@ impl Ingress {
     pub fn relay(reply: Address<'_>, subject: &str) -> Option<Box<Reply>> {
         let shard = reply.asker.filter(|&asker| Ingress::is_remote(asker))?.shard;
         let (ingress, mut marked) = (Ingress { interest_due: 1, ..Ingress::split(reply)?.0 }, String::new());
-        ingress.mark(&mut Asker::default(), subject, &mut marked);
-        Some(Box::new(Reply { asker: Asker::relay(shard), subject: marked.into() }))
+        ingress.mark(&mut Requester::default(), subject, &mut marked);
+        Some(Box::new(Reply { asker: Requester::relay(shard), subject: marked.into() }))
     }
 
     /// Splits the address of a remote asker into its node and its address there.
@@ -223,7 +223,7 @@ impl Ingress {
         let (asker, (digits, subject)) = (to.asker?, to.subject.split_at_checked(2 * DIGITS)?);
         let number = |digits: &[u8]| digits.iter().rfold(0, |number, &digit| number << 7 | u64::from(digit));
         let (node, due) = digits.as_bytes().split_at(DIGITS);
-        let asker = Some(Asker { shard: asker.shard & !REMOTE, ..asker });
+        let asker = Some(Requester { shard: asker.shard & !REMOTE, ..asker });
         Some((
             Ingress { node: NodeId(number(node)), interest_due: number(due) },
             Address { subject, asker, ..to },

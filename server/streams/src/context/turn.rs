@@ -1,7 +1,7 @@
 //! What everything but the application of commands may use while a shard gives streams their turn.
 
 use super::content::{Content, Response, Status};
-use super::host::{ADVISED, Address, Asker, Host, Incident, Outgoing, Reach};
+use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach, Requester};
 use super::network::{Ingress, Network, OUTPUT};
 use crate::base::budget::Budget;
 use crate::base::error::{Error, Result};
@@ -157,7 +157,7 @@ impl Turn<'_> {
     }
 
     /// The clients of other nodes are slowed down by their windows instead.
-    pub fn slow_down(&mut self, asker: Asker, bytes: usize) {
+    pub fn slow_down(&mut self, asker: Requester, bytes: usize) {
         if !Ingress::is_remote(asker) {
             self.host.slow_down(asker, bytes);
         }

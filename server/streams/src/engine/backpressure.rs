@@ -1,7 +1,7 @@
 //! Tells the host which queues are so long that their senders should pause.
 
 use super::entry_points::Streams;
-use crate::api::subjects::{self, Asks};
+use crate::api::subjects::{self, RequestKind};
 use crate::context::host::StreamId;
 
 /// Where a request may have to wait.
@@ -18,11 +18,11 @@ pub enum RequestQueue {
 impl Streams {
     pub fn queue_of(&self, account: &str, subject: &str) -> RequestQueue {
         let Some(target) = subjects::read(subject) else { return RequestQueue::None };
-        match (target.asks, self.find(account, target.stream)) {
-            (Asks::Call(..), id) => RequestQueue::Calls(id),
-            (Asks::Acknowledge(_), Some(id)) => RequestQueue::Log(id),
-            (Asks::Direct, Some(id)) => RequestQueue::Reads(id),
-            (Asks::Next, Some(id)) if self.common.network.is_enabled => RequestQueue::Reads(id),
+        match (target.kind, self.find(account, target.stream)) {
+            (RequestKind::Call(..), id) => RequestQueue::Calls(id),
+            (RequestKind::Acknowledge(_), Some(id)) => RequestQueue::Log(id),
+            (RequestKind::Direct, Some(id)) => RequestQueue::Reads(id),
+            (RequestKind::Next, Some(id)) if self.common.network.is_enabled => RequestQueue::Reads(id),
             _ => RequestQueue::None,
         }
     }

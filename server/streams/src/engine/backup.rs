@@ -36,11 +36,12 @@ impl Engine {
                 Ok(Some(Answer::Streams(listed.collect())))
             }
             Request::Retain { is_first } => {
-                self.rouse(id?, |stream| stream.retain_copied(is_first, turn)).transpose()?;
+                self.update_and_wake(id?, |stream| stream.retain_copied(is_first, turn)).transpose()?;
                 Ok(Some(Answer::Done))
             }
             Request::Export { is_first } => {
-                self.rouse(id?, |stream| stream.request_export(is_first, incoming.reply())).transpose()?;
+                self.update_and_wake(id?, |stream| stream.request_export(is_first, incoming.reply()))
+                    .transpose()?;
                 Ok(None)
             }
             Request::Health => READ_ONLY.when(!self.catalogue.failed.is_empty()).map(|()| Some(Answer::Done)),
@@ -65,7 +66,7 @@ impl Engine {
             self.room(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
         }
         let (command, waiter) = (Command::Import(records[..].into()), Waiter::Importer(reply));
-        self.rouse(id, |stream| stream.log.propose(turn.clock.unix, &command, waiter));
+        self.update_and_wake(id, |stream| stream.log.propose(turn.clock.unix, &command, waiter));
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::context::host::StreamId;
 use crate::context::tiers;
 use crate::context::turn::{Common, Turn};
-use crate::shard_message::{Listing, Note, Survey};
+use crate::shard_message::{Listing, ShardMessage, Survey};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Poll, ready};
@@ -174,7 +174,7 @@ impl Catalogue {
                     *proposal = Some((listing, compared));
                     return Poll::Pending;
                 } else {
-                    self.afford(&listing, directory, turn)
+                    self.check_limits(&listing, directory, turn)
                         .map_err(|error| turn.refusal(&call.account, &call.stream, error))?;
                 }
                 let id = listing.id;
@@ -191,7 +191,7 @@ impl Catalogue {
         };
         // In a cluster, changes go to the controller on this shard.
         let is_controlled = turn.common.network.is_enabled && call.verb.is_change();
-        Note::Call(id, call.clone(), known.is_none())
+        ShardMessage::Call(id, call.clone(), known.is_none())
             .send(if is_controlled { 0 } else { id.shard(turn.common.shards) }, turn);
         Poll::Ready(Ok(()))
     }
@@ -304,7 +304,7 @@ impl Catalogue {
         Poll::Ready(Ok(()))
     }
 
-    fn afford(&self, own: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+    fn check_limits(&self, own: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
         let (limits, tier) = tiers::limits_of(&own.account, own.tier, turn)?;
         let (kind, before) = (own.storage as usize, directory.get(&own.account, &own.name));
         let all = self.others(own, directory).chain([own]);
@@ -382,7 +382,7 @@ fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()>
     let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
     // For the other shards, which do at once what they are told.
     turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
-    Note::Survey(Survey {
+    ShardMessage::Survey(Survey {
         call: call.clone(),
         answer: answer.to_string(),
         infos,
@@ -391,6 +391,6 @@ fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()>
         nodes: turn.common.network.reachable_peers(),
         origin: turn.common.network.node,
     })
-    .send_round(turn);
+    .send_to_all_shards(turn);
     Ok(())
 }

@@ -5,13 +5,13 @@ use super::state::Engine;
 use super::wildcards;
 use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
-use crate::api::subjects::{Asks, Target, Verb};
+use crate::api::subjects::{RequestKind, Target, Verb};
 use crate::api::{restore, unserved};
 use crate::base::error::{Error, NOT_ENABLED};
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
 use crate::context::content::{Content, Status};
-use crate::context::host::{Asker, Incoming, StreamId};
+use crate::context::host::{Incoming, Requester, StreamId};
 use crate::context::turn::Turn;
 use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
@@ -62,7 +62,7 @@ impl Engine {
             self.credit = None;
             turn.slow_down(incoming.asker, incoming.bytes());
         }
-        self.rouse(id, |stream| {
+        self.update_and_wake(id, |stream| {
             if !wildcards::may_matter(&incoming) {
                 return stream.publish(incoming, room, turn);
             }
@@ -74,7 +74,7 @@ impl Engine {
     }
 
     /// Reports a client to a host that does not pause clients by itself.
-    pub fn throttle_requester(&self, id: StreamId, asker: Asker, bytes: usize, turn: &mut Turn<'_>) {
+    pub fn throttle_requester(&self, id: StreamId, asker: Requester, bytes: usize, turn: &mut Turn<'_>) {
         if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) {
             turn.slow_down(asker, bytes);
         }
@@ -82,11 +82,11 @@ impl Engine {
 
     pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
-        if let Asks::Call(Verb::Unsupported, kind) = target.asks {
+        if let RequestKind::Call(Verb::Unsupported, kind) = target.kind {
             let error = unserved::error(target.rest, is_clustered);
             return turn.answer(incoming.reply().within(incoming.account), kind, Err(error));
         }
-        if let Asks::Call(verb, kind) = target.asks {
+        if let RequestKind::Call(verb, kind) = target.kind {
             let [account, kind, stream, rest] =
                 [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
             let mut call = Call {
@@ -115,9 +115,11 @@ impl Engine {
         match self.directory.serving(incoming.account, target) {
             Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
             Some(listing) => self.serve_request(listing.id, target, incoming, turn),
-            None if matches!(target.asks, Asks::Backup) => self.backup_request(target.stream, incoming, turn),
+            None if matches!(target.kind, RequestKind::Backup) => {
+                self.backup_request(target.stream, incoming, turn)
+            }
             // The stream may be beyond a leaf connection.
-            None if matches!(target.asks, Asks::Transfer) => {}
+            None if matches!(target.kind, RequestKind::Transfer) => {}
             None => no_responders(incoming, turn),
         }
     }
@@ -132,22 +134,24 @@ impl Engine {
     ) {
         self.settle_credit();
         turn.common.is_tight = self.memory_for(incoming.account, turn).1;
-        if matches!(target.asks, Asks::Backup) {
+        if matches!(target.kind, RequestKind::Backup) {
             return self.backup_request(target.stream, incoming, turn);
         }
-        if matches!(target.asks, Asks::Direct) {
+        if matches!(target.kind, RequestKind::Direct) {
             self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
         }
-        if matches!(target.asks, Asks::Transfer) {
-            self.rouse(id, |stream| stream.take_transfer(target.rest, incoming, turn));
+        if matches!(target.kind, RequestKind::Transfer) {
+            self.update_and_wake(id, |stream| stream.take_transfer(target.rest, incoming, turn));
             return;
         }
         let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
         if is_open && incoming.is_too_new() {
             turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
-        } else if !is_open || self.rouse(id, |stream| stream.request(target, incoming, turn)) != Some(true) {
+        } else if !is_open
+            || self.update_and_wake(id, |stream| stream.request(target, incoming, turn)) != Some(true)
+        {
             no_responders(incoming, turn);
-        } else if matches!(target.asks, Asks::Acknowledge(_)) {
+        } else if matches!(target.kind, RequestKind::Acknowledge(_)) {
             self.credit = Some((id, 0));
         }
     }

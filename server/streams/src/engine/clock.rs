@@ -27,7 +27,7 @@ impl Engine {
         }
         turn.budget.charge(self.streams.len());
         for id in self.streams.keys().copied().collect::<Vec<StreamId>>() {
-            self.rouse(id, |stream| {
+            self.update_and_wake(id, |stream| {
                 if let Some(event) = event {
                     stream.log_clock(event, turn);
                 }

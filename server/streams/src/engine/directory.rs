@@ -2,7 +2,7 @@
 //!
 //! It is not stored. A stream exists because its volume, or the cluster's metadata, says so.
 
-use crate::api::subjects::{Asks, Target};
+use crate::api::subjects::{RequestKind, Target};
 use crate::base::error::{Result, refuse};
 use crate::config::stream::StreamConfig;
 use crate::context::turn::Turn;
@@ -32,7 +32,7 @@ impl Directory {
     /// The stream that a request goes to. A mirror answers direct gets if its origin does not do so here.
     pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
         let named = self.get(account, target.stream);
-        if !matches!(target.asks, Asks::Direct) || named.is_some_and(|own| own.allows_direct) {
+        if !matches!(target.kind, RequestKind::Direct) || named.is_some_and(|own| own.allows_direct) {
             return named;
         }
         let next = self.stand_ins.range([account, target.stream, ""].map(str::to_owned)..).next();

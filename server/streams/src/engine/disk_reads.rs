@@ -65,9 +65,9 @@ impl Engine {
     fn locate(&mut self, read: Read) -> Option<Location> {
         let location = self.streams.get(&read.stream)?.0.machine.messages.locate(read.load);
         if location.is_none() {
-            self.rouse(read.stream, |stream| {
+            self.update_and_wake(read.stream, |stream| {
                 stream.machine.messages.pager.finish(read.load);
-                stream.thaw();
+                stream.resume_after_read();
             });
         }
         location
@@ -102,7 +102,7 @@ impl Engine {
                 });
             }
         }
-        self.rouse(id, |stream| stream.thaw());
+        self.update_and_wake(id, |stream| stream.resume_after_read());
         self.add_to_cache(id, load, turn.clock.now);
     }
 
@@ -121,21 +121,21 @@ impl Engine {
         // Compaction leaves the chunk where it is. Readers never skip a message because of an error.
         let gives_up = load.part == Part::Bodies;
         self.reads.retries.extend((!gives_up).then_some((now + SECOND, read)));
-        self.rouse(id, |stream| {
+        self.update_and_wake(id, |stream| {
             stream.machine.messages.pager.set_failing(load);
             gives_up.then(|| stream.machine.messages.pager.finish(load));
-            stream.thaw();
+            stream.resume_after_read();
         });
     }
 
     fn lose_page(&mut self, Read { stream: id, load, .. }: Read, location: Location, turn: &mut Turn<'_>) {
-        let finding = self.rouse(id, |stream| {
-            stream.thaw();
+        let finding = self.update_and_wake(id, |stream| {
+            stream.resume_after_read();
             stream.machine.lose(load, pages::extent(id.volume, location, 0).0)
         });
         self.volume(id.volume).has_failed = true;
         let advice = "is read-only: check the disk, stop the server and run `ringbolt-server streams check`";
-        self.troubled(
+        self.report_disk_failure(
             id.volume,
             &format!("{}; volume {} {advice}", finding.unwrap_or_default(), id.volume),
             turn,

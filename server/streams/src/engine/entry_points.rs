@@ -4,7 +4,7 @@ use super::client_input::no_responders;
 use super::cluster::state::METADATA_ID;
 use super::state::Engine;
 use super::usage::Amount;
-use crate::api::subjects::{self, Asks, Target, Verb};
+use crate::api::subjects::{self, RequestKind, Target, Verb};
 use crate::base::budget::Budget;
 use crate::base::disk::{Done, Tag};
 use crate::base::filter::{covers, is_literal};
@@ -108,9 +108,9 @@ impl Streams {
 
     /// Whether a request is an API call that the engine serves, or its stream exists in this account.
     pub fn has_target(&self, account: &str, subject: &str) -> bool {
-        subjects::read(subject).is_some_and(|target| match target.asks {
-            Asks::Call(verb, _) => verb != Verb::Unsupported,
-            Asks::Backup => true,
+        subjects::read(subject).is_some_and(|target| match target.kind {
+            RequestKind::Call(verb, _) => verb != Verb::Unsupported,
+            RequestKind::Backup => true,
             _ => self.engine.directory.serving(account, target).is_some(),
         })
     }
@@ -132,7 +132,7 @@ impl Streams {
     pub fn shard_of(&self, account: &str, subject: &str) -> u16 {
         let Common { shard, shards, .. } = self.common;
         match (shards > 1).then(|| subjects::read(subject)).flatten() {
-            Some(target) if matches!(target.asks, Asks::Call(..)) => 0,
+            Some(target) if matches!(target.kind, RequestKind::Call(..)) => 0,
             target => target
                 .and_then(|target| self.engine.directory.serving(account, target))
                 .map_or(shard, |listing| listing.id.shard(shards)),
@@ -187,7 +187,7 @@ impl Streams {
     pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {
         let Some(target) = subjects::read(incoming.subject) else { return 0 };
         // Like messages, consecutive acknowledgements are counted together.
-        if matches!(target.asks, Asks::Acknowledge(_))
+        if matches!(target.kind, RequestKind::Acknowledge(_))
             && incoming.headers.is_empty()
             && let Some(clock) = self.common.wall_clock.read(clock)
             && let Some((stream, _)) = self.engine.credit.and_then(|(id, _)| self.engine.streams.get_mut(&id))
@@ -212,17 +212,18 @@ impl Streams {
         host: &mut dyn Host,
         clock: Clock,
     ) -> usize {
-        let Some(Target { asks: Asks::Acknowledge(delivery), stream, rest }) = subjects::read(reply) else {
+        let Some(Target { kind: RequestKind::Acknowledge(delivery), stream, rest }) = subjects::read(reply)
+        else {
             return 0;
         };
         let Some(id) = self.find(account, stream).filter(|&id| self.engine.is_there(id)) else { return 0 };
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            engine.rouse(id, |stream| {
+            engine.update_and_wake(id, |stream| {
                 let Some(key) = stream.machine.consumers.find(subjects::first(rest).0) else { return };
                 stream.with_consumer(key, |consumer, origin| {
                     consumer.confirm_dead_letter(delivery, origin, turn);
                 });
-                stream.machine.consumers.agenda.wake(key);
+                stream.machine.consumers.scheduler.wake(key);
             });
         })
     }
@@ -230,13 +231,13 @@ impl Streams {
     /// What some shard's [`Host::tell`] was given.
     pub fn note(&mut self, note: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
         let note = postcard::from_bytes(note).expect("another shard has written it");
-        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.hear(note, turn))
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.on_shard_message(note, turn))
     }
 
     pub fn disk(&mut self, Done { tag, result }: Done, host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match tag {
             Tag::Flush(volume) => engine.flushed(volume, result.map(drop), turn),
-            Tag::Upkeep(volume) => engine.kept_up(volume, result, turn),
+            Tag::Upkeep(volume) => engine.on_maintenance_complete(volume, result, turn),
             Tag::Read(read) => engine.read_done(read, result, turn),
         })
     }
@@ -258,7 +259,7 @@ impl Streams {
             .map(|&(.., id, key)| (id, key))
             .collect();
         for (id, key) in woken {
-            self.engine.rouse(id, |stream| stream.machine.consumers.agenda.wake(key));
+            self.engine.update_and_wake(id, |stream| stream.machine.consumers.scheduler.wake(key));
             self.due = Some(0);
         }
     }
@@ -276,7 +277,7 @@ impl Streams {
             turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
             turn.share(steps, |turn| {
                 while !turn.budget.is_spent()
-                    && let Some(id) = engine.agenda.next(clock.now)
+                    && let Some(id) = engine.scheduler.next(clock.now)
                 {
                     engine.work(id, turn);
                     turn.budget.charge(8);
@@ -286,15 +287,15 @@ impl Streams {
             if turn.common.network.is_enabled && !is_stopping {
                 due = earliest([due, engine.work_cluster(turn)]);
             }
-            let (is_last, mut number) = (is_stopping && engine.agenda.due() != Some(0), turn.common.shard);
+            let (is_last, mut number) = (is_stopping && engine.scheduler.due() != Some(0), turn.common.shard);
             while engine.volumes.contains_key(&number) {
-                turn.share(steps, |turn| engine.keep_up(number, is_last, turn));
+                turn.share(steps, |turn| engine.run_maintenance(number, is_last, turn));
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
                 number += turn.common.shards;
             }
             let (evicts, reads) = (engine.evict(turn), engine.start_reads(turn));
             let calls = engine.catalogue.has_work().then_some(0);
-            due = earliest([due, calls, evicts, reads, engine.agenda.due(), engine.tell_usage(turn)]);
+            due = earliest([due, calls, evicts, reads, engine.scheduler.due(), engine.send_usage(turn)]);
         });
         self.due = due;
         taken
@@ -305,7 +306,7 @@ impl Streams {
         self.common.is_leaving = true;
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             for id in engine.streams.keys().copied().collect::<Vec<StreamId>>() {
-                engine.rouse(id, |stream| {
+                engine.update_and_wake(id, |stream| {
                     for key in stream.machine.consumers.names.values().copied().collect::<Vec<usize>>() {
                         stream.with_consumer(key, |consumer, origin| {
                             while let Some(pull) = consumer.pulls.pop() {
@@ -320,8 +321,9 @@ impl Streams {
 
     /// Whether something is ordered or asked that is not answered yet.
     pub fn is_busy(&self) -> bool {
-        let hands_over =
-            self.common.network.is_enabled && self.common.is_leaving && self.engine.agenda.due() == Some(0);
+        let hands_over = self.common.network.is_enabled
+            && self.common.is_leaving
+            && self.engine.scheduler.due() == Some(0);
         hands_over
             || self.engine.cluster.routes.values().any(|route| !route.is_idle())
             || self.engine.usage.all.here[Amount::Busy] > 0

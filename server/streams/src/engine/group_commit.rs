@@ -101,23 +101,25 @@ impl Engine {
 
     pub fn flushed(&mut self, number: u16, result: Result<(), Failure>, turn: &mut Turn<'_>) {
         let (volume, now) = (self.volume(number), turn.clock.now);
-        match volume.wal.landed(&volume.root, result, now) {
+        match volume.wal.on_write_complete(&volume.root, result, now) {
             _ if volume.has_failed => {}
             Ok(streams) => {
                 for stream in streams {
                     self.volume(number).changed_since.get_or_insert(now);
-                    self.rouse(StreamId { volume: number, number: stream }, |stream| stream.log.flushed());
+                    self.update_and_wake(StreamId { volume: number, number: stream }, |stream| {
+                        stream.log.flushed()
+                    });
                 }
             }
             Err(failure) => {
-                let words = format!("writing the log: {}", volume.suffer(&failure, now));
-                self.troubled(number, &words, turn);
+                let words = format!("writing the log: {}", volume.record_failure(&failure, now));
+                self.report_disk_failure(number, &words, turn);
             }
         }
     }
 
     /// Tells the operator, and those whose commands will not come to the disk.
-    pub fn troubled(&mut self, number: u16, words: &str, turn: &mut Turn<'_>) {
+    pub fn report_disk_failure(&mut self, number: u16, words: &str, turn: &mut Turn<'_>) {
         turn.host.report(Incident::Disk, format_args!("{words}"));
         // Streams that a failed checkpoint has paused must continue.
         let (ids, volume) = (self.wake_volume(number), self.volume(number));
@@ -131,7 +133,7 @@ impl Engine {
             turn.advise_operator("SERVER.OUT_OF_STORAGE", "server_out_of_space", fields);
         }
         for id in ids {
-            self.rouse(id, |stream| {
+            self.update_and_wake(id, |stream| {
                 stream.is_read_only = error != DISK_FULL;
                 stream.refuse(stream.is_read_only || stream.machine.counters.index == 0, &error, turn);
             });

@@ -16,8 +16,8 @@ impl Streams {
     ) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             let room = engine.room(id, incoming.bytes(), turn);
-            engine.rouse(id, |stream| {
-                stream.copies.hear(incoming, room, (id, &stream.machine), &mut stream.log, turn);
+            engine.update_and_wake(id, |stream| {
+                stream.copies.on_message(incoming, room, (id, &stream.machine), &mut stream.log, turn);
             });
         })
     }

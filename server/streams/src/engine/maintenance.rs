@@ -9,7 +9,7 @@ use crate::store::checkpoint::{Cursor, Written};
 
 impl Engine {
     /// `is_last`: the server is stopping.
-    pub fn keep_up(&mut self, number: u16, is_last: bool, turn: &mut Turn<'_>) {
+    pub fn run_maintenance(&mut self, number: u16, is_last: bool, turn: &mut Turn<'_>) {
         let (now, sizes) = (turn.clock.now, turn.common.settings.sizes);
         let volume = self.volume(number);
         if volume.has_failed {
@@ -44,14 +44,14 @@ impl Engine {
         if let Some(operation) = self.volume(number).next(sizes, now) {
             turn.host.disk(operation);
             for stream in std::mem::take(&mut self.volume(number).throttled) {
-                self.agenda.wake(StreamId { volume: number, number: stream });
+                self.scheduler.wake(StreamId { volume: number, number: stream });
             }
         }
     }
 
     pub fn wake_volume(&mut self, number: u16) -> Vec<StreamId> {
         let ids = self.of_volume(number);
-        ids.iter().for_each(|&id| self.agenda.wake(id));
+        ids.iter().for_each(|&id| self.scheduler.wake(id));
         ids
     }
 
@@ -94,9 +94,14 @@ impl Engine {
         }
     }
 
-    pub fn kept_up(&mut self, number: u16, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
-        match self.volume(number).landed(result, turn.common.settings.sizes, turn.clock.now) {
-            Err(words) => self.troubled(number, &words, turn),
+    pub fn on_maintenance_complete(
+        &mut self,
+        number: u16,
+        result: Result<Vec<u8>, Failure>,
+        turn: &mut Turn<'_>,
+    ) {
+        match self.volume(number).on_write_complete(result, turn.common.settings.sizes, turn.clock.now) {
+            Err(words) => self.report_disk_failure(number, &words, turn),
             Ok(None) => {}
             Ok(Some(chunks)) => {
                 for Written { stream, page, places } in chunks {

@@ -15,7 +15,7 @@ use crate::context::host::StreamId;
 use crate::context::turn::Turn;
 use crate::machine::command::Birth;
 use crate::machine::state::Machine;
-use crate::shard_message::{Fetched, Listing, Note, Survey};
+use crate::shard_message::{Fetched, Listing, ShardMessage, Survey};
 use crate::stream::state::Stream;
 use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
 use serde_json::{Value, json};
@@ -25,58 +25,60 @@ use std::collections::BTreeSet;
 const USAGE_NANOS: u64 = 10 * MILLISECOND;
 
 impl Engine {
-    pub fn hear(&mut self, note: Note, turn: &mut Turn<'_>) {
+    pub fn on_shard_message(&mut self, note: ShardMessage, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
         match note {
-            Note::Cluster(note) => self.hear_cluster_note(note, turn),
-            Note::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
+            ShardMessage::Cluster(note) => self.on_cluster_message(note, turn),
+            ShardMessage::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
                 self.begin_change(id, call, is_new, turn);
             }
-            Note::Call(id, call, _) if is_clustered => {
+            ShardMessage::Call(id, call, _) if is_clustered => {
                 self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn);
             }
-            Note::Call(id, call, is_new) => self.call(id, call, is_new, turn),
-            Note::Settled(call, listing, result) => self.settle(call, listing, result, turn),
-            Note::Inboxes(inboxes) => inboxes.visit(turn),
-            Note::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
-            Note::Submit(call) => self.catalogue.take(call, turn),
-            Note::Survey(survey) => self.survey(survey, turn),
-            Note::Usage(shard, has_failed, footprint, accounts) => {
-                self.usage.hear_footprint(shard, footprint);
+            ShardMessage::Call(id, call, is_new) => self.call(id, call, is_new, turn),
+            ShardMessage::Settled(call, listing, result) => self.settle(call, listing, result, turn),
+            ShardMessage::Inboxes(inboxes) => inboxes.visit(turn),
+            ShardMessage::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
+            ShardMessage::Submit(call) => self.catalogue.take(call, turn),
+            ShardMessage::Survey(survey) => self.survey(survey, turn),
+            ShardMessage::Usage(shard, has_failed, footprint, accounts) => {
+                self.usage.on_footprint(shard, footprint);
                 self.catalogue.failed.extend(has_failed.then_some(shard));
-                accounts.into_iter().for_each(|(account, stored)| self.usage.hear(shard, account, stored));
+                accounts
+                    .into_iter()
+                    .for_each(|(account, stored)| self.usage.on_account_usage(shard, account, stored));
             }
-            Note::Fetch(fetch) => {
+            ShardMessage::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
                     Some(id) if is_clustered => {
                         self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn);
                     }
                     Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
-                        Note::Fetch(fetch).send(id.shard(turn.common.shards), turn);
+                        ShardMessage::Fetch(fetch).send(id.shard(turn.common.shards), turn);
                     }
                     Some(id) if self.is_there(id) => {
-                        self.rouse(id, |stream| stream.copies.admit(fetch, turn));
+                        self.update_and_wake(id, |stream| stream.copies.admit(fetch, turn));
                     }
                     _ => fetch.answer(Err(NO_STREAM), turn),
                 }
             }
-            Note::Fetched(key, ticket, fetched) if is_clustered => {
+            ShardMessage::Fetched(key, ticket, fetched) if is_clustered => {
                 self.route(key.number, Request::Fetched(ticket, fetched), turn);
             }
-            Note::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+            ShardMessage::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
         }
     }
 
     pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
         if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
-            return self.postponed.push_back(Note::Fetched(stream.key, ticket, fetched));
+            return self.postponed.push_back(ShardMessage::Fetched(stream.key, ticket, fetched));
         }
         let room = self.room(
             id,
             fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
             turn,
         );
-        self.rouse(id, |stream| match room.and(fetched) {
+        self.update_and_wake(id, |stream| match room.and(fetched) {
             Ok(fetched) => {
                 stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
             }
@@ -91,7 +93,7 @@ impl Engine {
                 return Some(turn.clock.now + MILLISECOND);
             }
             let note = self.postponed.pop_front()?;
-            self.hear(note, turn);
+            self.on_shard_message(note, turn);
         }
         None
     }
@@ -104,7 +106,7 @@ impl Engine {
         self.throttle_requester(id, call.reply.asker, call.bytes(), turn);
         if is_new && let Err(error) = self.make(id, &call, turn) {
             let error = turn.refusal(&call.account, &call.stream, error);
-            return Note::Settled(call, None, Err(error)).send_round(turn);
+            return ShardMessage::Settled(call, None, Err(error)).send_to_all_shards(turn);
         }
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
         let most = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
@@ -115,9 +117,9 @@ impl Engine {
         if stream.cluster.is_some() && call.verb == Verb::Info {
             let mirrors = self.directory.mirrors_of(&call.account, &call.stream);
             turn.budget.charge(mirrors.iter().map(|name| json::steps(name.len())).sum());
-            self.rouse(id, |stream| stream.clustered().mirrors = mirrors);
+            self.update_and_wake(id, |stream| stream.clustered().mirrors = mirrors);
         }
-        self.rouse(id, |stream| stream.call(call));
+        self.update_and_wake(id, |stream| stream.call(call));
     }
 
     fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
@@ -153,7 +155,7 @@ impl Engine {
     fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
         self.relist(&call.account, &call.stream, listing.as_ref(), turn);
         if let Some(next) = turn.common.shard.checked_sub(1) {
-            return Note::Settled(call, listing, result).send(next, turn);
+            return ShardMessage::Settled(call, listing, result).send(next, turn);
         }
         self.catalogue.settled(&call);
         call.answer(result.map(|text| text.parse().expect("it was written from a value")), turn);
@@ -168,7 +170,7 @@ impl Engine {
             origins.push(new.id);
         }
         for origin in origins {
-            self.rouse(origin, |stream| stream.log_copiers(turn));
+            self.update_and_wake(origin, |stream| stream.log_copiers(turn));
         }
     }
 
@@ -189,7 +191,7 @@ impl Engine {
         }
         add_to(&mut survey.calls, turn.common.calls.get(&survey.call.account).unwrap_or(&[0; 2]));
         if let Some(next) = turn.common.shard.checked_sub(1) {
-            return Note::Survey(survey).send(next, turn);
+            return ShardMessage::Survey(survey).send(next, turn);
         }
         survey.nodes.retain(|&node| turn.common.network.view.is_reachable(node));
         match survey.nodes.pop().unwrap_or(survey.origin) {
@@ -219,13 +221,13 @@ impl Engine {
     }
 
     /// Returns when there is more to tell.
-    pub fn tell_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn send_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let (own, has_failed) = (turn.common.shard, self.volumes.values().any(|volume| volume.has_failed));
         // Large changes are reported at once, so that all shards together exceed the budget by little.
         let (footprint, step) = (self.footprint(), turn.common.settings.memory_bytes_max / 32);
         let has_moved = turn.common.shards > 1 && footprint.distance(self.usage.reported) > step;
         if has_failed == self.told.1 && !has_moved {
-            let due = (turn.common.shards > 1 && !self.usage.untold.is_empty())
+            let due = (turn.common.shards > 1 && !self.usage.unsent.is_empty())
                 .then_some(self.told.0 + USAGE_NANOS)?;
             if due > turn.clock.now {
                 return Some(due);
@@ -233,7 +235,7 @@ impl Engine {
         }
         (self.told, self.usage.reported) = ((turn.clock.now, has_failed), footprint);
         self.catalogue.failed.extend(has_failed.then_some(own));
-        let note = Note::Usage(own, has_failed, footprint, self.usage.news());
+        let note = ShardMessage::Usage(own, has_failed, footprint, self.usage.news());
         (0..turn.common.shards).filter(|&shard| shard != own).for_each(|shard| note.send(shard, turn));
         None
     }

@@ -6,10 +6,10 @@ use super::cluster::state::ClusterState;
 use super::directory::Directory;
 use super::read_queue::ReadQueue;
 use super::usage::{Usage, Weight};
-use crate::base::scheduler::Agenda;
+use crate::base::scheduler::Scheduler;
 use crate::context::host::{Incident, StreamId};
 use crate::context::turn::Turn;
-use crate::shard_message::{Listing, Note};
+use crate::shard_message::{Listing, ShardMessage};
 use crate::store::volume::Volume;
 use crate::stream::persistence::serve_volume;
 use crate::stream::state::Stream;
@@ -20,14 +20,14 @@ pub struct Engine {
     /// Each with what it was last counted as.
     pub streams: BTreeMap<StreamId, (Box<Stream>, Weight)>,
     pub volumes: BTreeMap<u16, Volume>,
-    pub agenda: Agenda<StreamId>,
+    pub scheduler: Scheduler<StreamId>,
     pub directory: Directory,
     pub catalogue: Catalogue,
     pub usage: Usage,
     /// When the other shards were last told of it, and whether a volume had failed then.
     pub told: (u64, bool),
     /// Fetched messages that wait until their mirror or sourcing stream has caught up with the disk.
-    pub postponed: VecDeque<Note>,
+    pub postponed: VecDeque<ShardMessage>,
     /// Push consumers by account and deliver subject.
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// See [`crate::Streams::set_blocked`].
@@ -44,12 +44,12 @@ impl Engine {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;
         self.streams.insert(id, (stream, Weight::default()));
-        self.rouse(id, |_| ());
+        self.update_and_wake(id, |_| ());
     }
 
     /// Changes a stream, which has its turn soon after.
-    pub fn rouse<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
-        self.change(id, change).inspect(|_| self.agenda.wake(id))
+    pub fn update_and_wake<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
+        self.change(id, change).inspect(|_| self.scheduler.wake(id))
     }
 
     pub fn change<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
@@ -83,7 +83,7 @@ impl Engine {
         stream.has_room = has_room;
         let due = if is_clustered { stream.work_in_cluster(turn) } else { stream.work(turn) };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
-        self.agenda.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
+        self.scheduler.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
         let (name, pager) = (&stream.machine.config.name, &mut stream.machine.messages.pager);
         pager.take_requests().into_iter().for_each(|load| self.reads.push(id, load));
         if let Some(sequence) = pager.damaged.take() {
@@ -107,7 +107,7 @@ impl Engine {
         }
         if self.change(id, |stream| stream.is_gone) == Some(true) {
             self.streams.remove(&id);
-            self.agenda.forget(id);
+            self.scheduler.forget(id);
         }
     }
 
@@ -120,7 +120,7 @@ impl Engine {
                     continue;
                 };
                 let sources = now.and_then(|now| now.sources.get(name)).cloned().unwrap_or_default();
-                self.rouse(origin, |stream| stream.releases.set_copiers(listing.key, sources));
+                self.update_and_wake(origin, |stream| stream.releases.set_copiers(listing.key, sources));
                 origins.push(origin);
             }
         }

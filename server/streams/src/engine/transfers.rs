@@ -12,7 +12,7 @@ impl Engine {
     #[cold]
     pub fn work_transfers(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let due = self.advance_transfers(id, turn);
-        self.agenda.wake_at(id, due, turn.clock.now);
+        self.scheduler.wake_at(id, due, turn.clock.now);
         let loads = self.change(id, |stream| stream.machine.messages.pager.take_requests());
         loads.into_iter().flatten().for_each(|load| self.reads.push(id, load));
     }

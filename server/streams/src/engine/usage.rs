@@ -132,7 +132,7 @@ pub struct Usage {
     /// The stored bytes of accounts with limits on the other nodes of the cluster.
     pub on_other_nodes: BTreeMap<String, StoredByTier>,
     /// Accounts of which the other shards have old news.
-    pub untold: BTreeSet<String>,
+    pub unsent: BTreeSet<String>,
     /// The memory that this shard last reported, the reports of the others, and their sum.
     pub reported: Footprint,
     footprints: BTreeMap<u16, Footprint>,
@@ -153,13 +153,13 @@ impl Usage {
         if after.1.replicas() > 1 {
             share.replicated[after.1.index()].replace(Weight::default(), after);
         }
-        if (before.summary() != after.summary() || before.1 != after.1) && !self.untold.contains(account) {
-            self.untold.insert(account.to_owned());
+        if (before.summary() != after.summary() || before.1 != after.1) && !self.unsent.contains(account) {
+            self.unsent.insert(account.to_owned());
         }
     }
 
     pub fn news(&mut self) -> Vec<(String, AccountUsage)> {
-        std::mem::take(&mut self.untold)
+        std::mem::take(&mut self.unsent)
             .into_iter()
             .map(|account| {
                 let share = &self.accounts[&account];
@@ -169,7 +169,7 @@ impl Usage {
             .collect()
     }
 
-    pub fn hear_footprint(&mut self, shard: u16, now: Footprint) {
+    pub fn on_footprint(&mut self, shard: u16, now: Footprint) {
         let (before, sum) = (self.footprints.insert(shard, now).unwrap_or_default(), self.others);
         self.others = Footprint {
             retained: sum.retained + now.retained - before.retained,
@@ -178,7 +178,7 @@ impl Usage {
         };
     }
 
-    pub fn hear(&mut self, shard: u16, account: String, now: AccountUsage) {
+    pub fn on_account_usage(&mut self, shard: u16, account: String, now: AccountUsage) {
         let share = self.accounts.entry(account).or_default();
         let before = share.by_shard.insert(shard, now).unwrap_or_default();
         for sums in [&mut share.elsewhere, &mut self.all.elsewhere] {

@@ -107,7 +107,7 @@ pub type Screened = Result<Option<u64>>;
 
 impl Machine {
     /// What would become of a message now, if that is soon known.
-    pub fn foresee(&self, time: u64, message: Message<'_>) -> Poll<Screened> {
+    pub fn precheck(&self, time: u64, message: Message<'_>) -> Poll<Screened> {
         self.screen(time, message, &Asked::read(message.headers), &mut self.end(), &mut Budget(16))
     }
 

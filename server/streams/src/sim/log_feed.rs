@@ -29,7 +29,7 @@ pub fn feed_record(streams: &mut Streams, id: StreamId, record: Record<'_>) -> b
         stream.log.follow(Replica::default());
         engine.add(stream);
     }
-    engine.rouse(id, |stream| append(&mut stream.log, record)) == Some(true)
+    engine.update_and_wake(id, |stream| append(&mut stream.log, record)) == Some(true)
 }
 
 /// Returns false, and changes nothing, if the record is malformed, leaves a gap or undoes a commit.

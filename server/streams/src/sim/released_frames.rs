@@ -12,7 +12,7 @@ use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
 use crate::config::metadata_records::MetadataRecord;
 use crate::context::content::Content;
-use crate::context::host::{Address, Asker, Host, Incident, Outgoing, Reach, StreamId};
+use crate::context::host::{Address, Host, Incident, Outgoing, Reach, Requester, StreamId};
 use crate::context::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
 use crate::machine::command::Command;
 use crate::machine::snapshot::Record;
@@ -112,7 +112,7 @@ impl Host for Frames {
 
     fn disk(&mut self, _: Operation) {}
 
-    fn slow_down(&mut self, _: Asker, _: usize) {}
+    fn slow_down(&mut self, _: Requester, _: usize) {}
 
     fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
         None
@@ -146,7 +146,7 @@ fn released_frame_keeps_its_head_and_items() {
 #[test]
 fn released_reply_subject_of_a_remote_asker_keeps_its_prefix() {
     let released = "\x01\x02\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\0inbox";
-    let mut asker = Asker { shard: 1, ..Asker::default() };
+    let mut asker = Requester { shard: 1, ..Requester::default() };
     let mut marked = String::new();
     Ingress { node: NodeId(0x101), interest_due: 3 }.mark(&mut asker, "inbox", &mut marked);
     assert_eq!((asker.shard, &*marked), (0x8001, released));

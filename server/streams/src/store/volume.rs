@@ -289,7 +289,7 @@ impl Volume {
     }
 
     /// Returns the chunks of a checkpoint that counts from now on. The error is for the operator.
-    pub fn landed(
+    pub fn on_write_complete(
         &mut self,
         result: std::result::Result<Vec<u8>, Failure>,
         sizes: Sizes,
@@ -325,11 +325,11 @@ impl Volume {
                 (self.changed_since, self.wal.bytes) = (Some(now), sizes.checkpoint_bytes);
             }
         }
-        Err(format!("{file}: {}", self.suffer(&failure, now)))
+        Err(format!("{file}: {}", self.record_failure(&failure, now)))
     }
 
     /// Returns what that means.
-    pub fn suffer(&mut self, failure: &Failure, now: u64) -> String {
+    pub fn record_failure(&mut self, failure: &Failure, now: u64) -> String {
         self.retry_at = Some(now + RETRY_NANOS);
         match failure {
             Failure::Broken(_) => self.has_failed = true,

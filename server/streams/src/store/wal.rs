@@ -179,7 +179,7 @@ impl Wal {
     }
 
     /// Returns the streams whose entries are committed.
-    pub fn landed(
+    pub fn on_write_complete(
         &mut self,
         root: &Root,
         result: Result<(), Failure>,

@@ -14,7 +14,7 @@ use crate::base::json;
 use crate::config::stream::{Retention, StreamConfig};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
-use crate::shard_message::{Listing, Note};
+use crate::shard_message::{Listing, ShardMessage};
 use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
@@ -234,6 +234,7 @@ impl Stream {
             (!self.machine.is_deleted).then(|| Listing::new(self.id, &call.account, &self.machine.config));
         turn.budget.charge(4 * json::steps(self.machine.config_text.len()));
         call.payload.clear();
-        Note::Settled(call, listing, result.map(|answer| answer.to_string())).send_round(turn);
+        ShardMessage::Settled(call, listing, result.map(|answer| answer.to_string()))
+            .send_to_all_shards(turn);
     }
 }

@@ -37,7 +37,7 @@ impl Stream {
                         => 10160, "Provided priority group does not exist for this consumer";
                 }
                 self.with_consumer(key, |consumer, origin| consumer.unpin(&group, "admin", origin, turn));
-                self.machine.consumers.agenda.wake(key);
+                self.machine.consumers.scheduler.wake(key);
                 self.answer(Ok(json!({})), turn);
             }
             Control::Reset(Reset { seq, .. }) => self.step = Step::Resetting(key, seq),
@@ -122,7 +122,7 @@ impl Stream {
         // A reset that could not be logged has left its consumer held.
         if let Some(key) = consumers.find(first(&call.rest).0) {
             consumers.all[key].is_held = false;
-            consumers.agenda.wake(key);
+            consumers.scheduler.wake(key);
         }
         let has_identity = |info: &Value| match call.verb {
             Verb::Reset => json::parse(&call.payload, false).is_ok_and(|own: Reset| own.identity.is_some()),

@@ -205,7 +205,7 @@ impl Stream {
 
     pub fn show(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
         ready!(self.count(key, turn));
-        self.machine.consumers.agenda.wake(key);
+        self.machine.consumers.scheduler.wake(key);
         let is_reset = self.first_call().verb == Verb::Reset;
         Poll::Ready(self.with_consumer(key, |consumer, origin| {
             consumer.look(origin, turn);
@@ -239,7 +239,7 @@ impl Stream {
         for &key in &keys {
             if !turn.budget.is_spent() {
                 self.with_consumer(key, |consumer, origin| consumer.look(origin, turn));
-                self.machine.consumers.agenda.wake(key);
+                self.machine.consumers.scheduler.wake(key);
             }
         }
         answer["consumers"] = keys

@@ -19,7 +19,7 @@ const EXPIRY_NANOS: u64 = 10 * MILLISECOND;
 
 impl Stream {
     /// Returns when there is more to do.
-    pub fn keep_house(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn propose_maintenance(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         if self.is_read_only || self.machine.counters.index == 0 {
             self.releases.settled.clear();
             self.acknowledgers.clear();

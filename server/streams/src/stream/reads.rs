@@ -117,7 +117,7 @@ impl Reads {
         }
     }
 
-    pub fn thaw(&mut self) {
+    pub fn resume_after_read(&mut self) {
         self.cold.drain(..).rev().for_each(|read| self.ready.push_front(read));
     }
 

@@ -3,7 +3,7 @@
 use super::reads::Read;
 use super::state::Stream;
 use crate::api::requests::Get;
-use crate::api::subjects::{Asks, Target, first};
+use crate::api::subjects::{RequestKind, Target, first};
 use crate::base::json;
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
@@ -17,7 +17,7 @@ impl Stream {
         if self.machine.is_restoring {
             return false;
         }
-        if matches!(target.asks, Asks::Direct) {
+        if matches!(target.kind, RequestKind::Direct) {
             let config = &self.machine.config;
             let answers = config.allow_direct && config.name == target.stream
                 || config.stands_in_for() == Some(target.stream) && !self.copies.is_catching_up();
@@ -30,8 +30,8 @@ impl Stream {
         let consumer = &self.machine.consumers.all[key];
         let (is_logged, acknowledges) =
             (consumer.is_logged && self.is_on_disk(), consumer.config.ack_policy != AckPolicy::None);
-        match target.asks {
-            Asks::Acknowledge(delivery) if acknowledges => {
+        match target.kind {
+            RequestKind::Acknowledge(delivery) if acknowledges => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
                     consumer.acknowledge(delivery, incoming.payload, &reply, origin, turn)
                 });
@@ -43,12 +43,14 @@ impl Stream {
                     }
                 }
             }
-            Asks::Next if more.is_empty() => self
+            RequestKind::Next if more.is_empty() => self
                 .with_consumer(key, |consumer, origin| consumer.pull(incoming.payload, reply, origin, turn)),
-            Asks::Flow => self.with_consumer(key, |own, origin| own.answer_flow(incoming, origin, turn)),
+            RequestKind::Flow => {
+                self.with_consumer(key, |own, origin| own.answer_flow(incoming, origin, turn))
+            }
             _ => return false,
         }
-        self.machine.consumers.agenda.wake(key);
+        self.machine.consumers.scheduler.wake(key);
         true
     }
 

@@ -169,7 +169,7 @@ impl Stream {
     pub fn wake_consumers(&mut self) {
         let consumers = &mut self.machine.consumers;
         for &key in consumers.names.values() {
-            consumers.agenda.wake(key);
+            consumers.scheduler.wake(key);
         }
     }
 
@@ -239,10 +239,10 @@ impl Stream {
     }
 
     /// The disk has given something.
-    pub fn thaw(&mut self) {
-        std::mem::take(&mut self.cold).into_iter().for_each(|key| self.machine.consumers.agenda.wake(key));
-        self.reads.thaw();
-        self.copies.thaw();
+    pub fn resume_after_read(&mut self) {
+        std::mem::take(&mut self.cold).into_iter().for_each(|key| self.machine.consumers.scheduler.wake(key));
+        self.reads.resume_after_read();
+        self.copies.resume_after_read();
     }
 
     /// `is_alone`: it is not in a list.

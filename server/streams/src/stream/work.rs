@@ -48,10 +48,17 @@ impl Stream {
             return earliest([(applies || self.is_behind()).then_some(0), reads]);
         }
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
-        let own = turn.share(SHARE_STEPS, |turn| self.keep_house(turn));
+        let own = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(turn));
         let export = turn.share(SHARE_STEPS, |turn| self.serve_export(turn));
         let is_behind = applies || calls || self.is_behind();
-        earliest([is_behind.then_some(0), followers, reads, own, export, self.machine.consumers.agenda.due()])
+        earliest([
+            is_behind.then_some(0),
+            followers,
+            reads,
+            own,
+            export,
+            self.machine.consumers.scheduler.due(),
+        ])
     }
 
     fn is_behind(&self) -> bool {
@@ -97,7 +104,7 @@ impl Stream {
                 self.machine.derived.iter().filter(|_| !waiters.is_empty())
             {
                 let message = Message { subject, headers, payload };
-                self.publish_again(message, *at, *before, turn);
+                self.republish_message(message, *at, *before, turn);
             }
             let Poll::Ready(outcome) = outcome else { break };
             turn.budget.charge(2);
@@ -106,10 +113,10 @@ impl Stream {
                 && !waiters.is_empty()
             {
                 let counters = &self.machine.counters;
-                self.publish_again(*message, (counters.last, counters.last_time), before, turn);
+                self.republish_message(*message, (counters.last, counters.last_time), before, turn);
             }
             if let Some((_, waiter)) = waiters.pop_front() {
-                self.tell(waiter, outcome, turn);
+                self.reply_to_waiter(waiter, outcome, turn);
             }
         }
         self.is_applying = applied < commands.len();
@@ -126,7 +133,7 @@ impl Stream {
         Poll::Ready(())
     }
 
-    pub fn tell(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
+    pub fn reply_to_waiter(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
         match (waiter, outcome) {
             (Waiter::Publisher(reply), Outcome::Stored(sequence, _)) => {
                 self.confirm(&reply, sequence, &Ok(None), turn);
@@ -170,7 +177,7 @@ impl Stream {
         }
     }
 
-    fn publish_again(
+    fn republish_message(
         &self,
         message: Message<'_>,
         (sequence, time): (u64, u64),
@@ -220,14 +227,14 @@ impl Stream {
             self.answer(Err(error.clone()), turn);
         }
         for waiter in self.log.withdraw(|waiter| everything || waiter.adds_message()) {
-            self.tell(waiter, Outcome::Refused(error.clone()), turn);
+            self.reply_to_waiter(waiter, Outcome::Refused(error.clone()), turn);
         }
     }
 
     fn serve_consumers(&mut self, turn: &mut Turn<'_>) {
         let now = turn.clock.now;
         while !turn.budget.is_spent()
-            && let Some(key) = self.machine.consumers.agenda.next(now)
+            && let Some(key) = self.machine.consumers.scheduler.next(now)
         {
             if !self.machine.consumers.all.contains(key) {
                 continue;
@@ -250,7 +257,7 @@ impl Stream {
                 Poll::Ready(_) => earliest([consumer.due(), consumer.expires()]),
             };
             self.cold.extend(is_cold.then_some(key));
-            self.machine.consumers.agenda.wake_at(key, due, now);
+            self.machine.consumers.scheduler.wake_at(key, due, now);
         }
     }
 

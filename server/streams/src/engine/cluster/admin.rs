@@ -11,7 +11,7 @@ use crate::cluster::wire::Message;
 use crate::config::metadata_records::{NodeRecord, NodeState, Phase};
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -44,12 +44,12 @@ impl Engine {
             ("STATUS", "") => call.answer(Ok(self.status(turn)), turn),
             ("BALANCE", "") => {
                 Message::Balance.broadcast(METADATA, turn);
-                Note::Cluster(ClusterNote::Balance).send_round(turn);
+                ShardMessage::Cluster(ClusterMessage::Balance).send_to_all_shards(turn);
                 answer(call, Ok(()), turn);
             }
             ("RECOVER", "") => self.recover(METADATA, call, turn),
             ("RECOVER", name) => match self.directory.get(&call.account, name) {
-                Some(own) => Note::Cluster(ClusterNote::Recover(own.key.number, call.clone()))
+                Some(own) => ShardMessage::Cluster(ClusterMessage::Recover(own.key.number, call.clone()))
                     .send(own.id.shard(turn.common.shards), turn),
                 None => answer(call, Err(NO_STREAM), turn),
             },
@@ -59,7 +59,7 @@ impl Engine {
     }
 
     pub(super) fn recover(&mut self, group: GroupId, call: &Call, turn: &mut Turn<'_>) {
-        let result = self.rouse(self.cluster.home(group), |stream| stream.force_recovery(turn));
+        let result = self.update_and_wake(self.cluster.home(group), |stream| stream.force_recovery(turn));
         answer(
             call,
             result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))),
@@ -71,7 +71,7 @@ impl Engine {
         let strict = turn.common.settings.strict;
         if call.verb == Verb::Operate && call.stream == "STEPDOWN" {
             let request = json::parse_optional(&call.payload, strict);
-            let result = self.rouse(METADATA_ID, |stream| stream.step_down(request?, turn));
+            let result = self.update_and_wake(METADATA_ID, |stream| stream.step_down(request?, turn));
             return answer(&call, result.expect("this node leads the metadata"), turn);
         }
         let written = json::parse(&call.payload, strict).and_then(|removal: Removal| {

@@ -17,7 +17,7 @@ use crate::context::host::{Reply, StreamId};
 use crate::context::turn::Turn;
 use crate::engine::catalogue::is_allowed;
 use crate::engine::state::Engine;
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use serde_json::json;
 
 const PLACING_NANOS: u64 = SECOND;
@@ -267,7 +267,7 @@ impl Engine {
             self.catalogue.adopt(self.listing_of(group, &record), &self.directory, turn)
         {
             if node == turn.common.network.node {
-                Note::Cluster(ClusterNote::Conflict(group, description.to_string()))
+                ShardMessage::Cluster(ClusterMessage::Conflict(group, description.to_string()))
                     .send(self.cluster.home_shard(group), turn);
             }
             _ = Message::Conflict(&description).send(node, group, turn);

@@ -43,7 +43,7 @@ impl Engine {
                 ..Controller::default()
             });
             self.cluster.nodes.is_view_stale = true;
-            self.agenda.wake(METADATA_ID);
+            self.scheduler.wake(METADATA_ID);
         }
         self.cluster.controller.is_some()
     }
@@ -80,7 +80,9 @@ impl Engine {
             headers: b"",
             payload: &frame::encode(record),
         });
-        self.rouse(METADATA_ID, |stream| stream.log.propose(turn.clock.unix, &command, Waiter::Nobody));
+        self.update_and_wake(METADATA_ID, |stream| {
+            stream.log.propose(turn.clock.unix, &command, Waiter::Nobody)
+        });
         turn.budget.charge(32);
         self.controller().written += 1;
         self.controller().written
@@ -226,7 +228,7 @@ impl Engine {
                 targets,
                 config: stream.machine.config_text.clone(),
             };
-            self.rouse(METADATA_ID, |stream| stream.assign(assignment, turn));
+            self.update_and_wake(METADATA_ID, |stream| stream.assign(assignment, turn));
         }
     }
 
@@ -365,7 +367,7 @@ impl Engine {
         {
             let command =
                 Command::Release(metadata.tombstones.range(..TOMBSTONES_KEPT).map(|own| own.0).collect());
-            self.rouse(METADATA_ID, |stream| {
+            self.update_and_wake(METADATA_ID, |stream| {
                 stream.log.is_empty().then(|| stream.log.propose(turn.clock.unix, &command, Waiter::Nobody))
             });
         }

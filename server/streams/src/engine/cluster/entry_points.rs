@@ -73,10 +73,10 @@ impl Streams {
 
     /// Names the accounts whose streams this node leads only if no other replica is fit to.
     pub fn avoid_leading(&mut self, accounts: Vec<String>) {
-        let Engine { cluster, streams, agenda, .. } = &mut self.engine;
+        let Engine { cluster, streams, scheduler, .. } = &mut self.engine;
         if cluster.avoided_accounts != accounts {
             (cluster.avoided_accounts, self.due) = (accounts, Some(0));
-            streams.keys().for_each(|&id| agenda.wake(id));
+            streams.keys().for_each(|&id| scheduler.wake(id));
         }
     }
 

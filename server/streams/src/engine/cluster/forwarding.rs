@@ -1,20 +1,20 @@
 //! Takes requests to the leader of their stream, in order and at most once.
 
-use crate::api::subjects::{self, Asks};
+use crate::api::subjects::{self, RequestKind};
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, TOO_MANY};
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
-use crate::cluster::forward_queue::{Leader, POLL_NANOS, Route, WINDOW_BYTES, deadline};
+use crate::cluster::forward_queue::{ForwardQueue, Leader, POLL_NANOS, WINDOW_BYTES, deadline};
 use crate::cluster::wire::{Health, Message, Request};
 use crate::context::content::Status;
 use crate::context::host::{Incoming, StreamId};
 use crate::context::network::Ingress;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use crate::stream::publishing::messages::refuse_publish;
 
 const INTEREST_NANOS: u64 = 2 * SECOND;
@@ -24,8 +24,8 @@ fn decode(bytes: &[u8]) -> Request<'_> {
     postcard::from_bytes(bytes).expect("this node has encoded it")
 }
 
-fn asks(incoming: &Incoming<'_>) -> Option<Asks> {
-    subjects::read(incoming.subject).map(|target| target.asks)
+fn request_kind(incoming: &Incoming<'_>) -> Option<RequestKind> {
+    subjects::read(incoming.subject).map(|target| target.kind)
 }
 
 impl Engine {
@@ -47,13 +47,13 @@ impl Engine {
     pub fn route(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let shard = self.cluster.home_shard(group);
         if shard != turn.common.shard {
-            return Note::Cluster(ClusterNote::Route(group, frame::encode(&request).into()))
+            return ShardMessage::Cluster(ClusterMessage::Forward(group, frame::encode(&request).into()))
                 .send(shard, turn);
         }
         let is_served = self.tenure(group).is_some();
         if self.reads_locally(group, &request, turn.clock.now) {
             return self.execute(group, request, turn);
-        } else if is_served && self.cluster.routes.get(&group).is_none_or(Route::is_idle) {
+        } else if is_served && self.cluster.routes.get(&group).is_none_or(ForwardQueue::is_idle) {
             return self.accept(group, request, turn);
         }
         let route = self.cluster.routes.entry(group).or_default();
@@ -85,7 +85,7 @@ impl Engine {
         let Request::Direct(incoming) = request else { return false };
         self.streams.get(&self.cluster.home(group)).is_some_and(|(stream, _)| {
             stream.machine.config.has_local_reads()
-                && matches!(asks(incoming), Some(Asks::Direct))
+                && matches!(request_kind(incoming), Some(RequestKind::Direct))
                 && !stream.machine.replication.is_partial()
                 && stream.cluster.as_ref().is_some_and(|cluster| !cluster.is_unsupported(now))
                 && stream.group().is_some_and(|group| group.health <= Health::Unfit)
@@ -134,7 +134,7 @@ impl Engine {
             replicator.group.wake(now);
             replicator.group.tick_at =
                 replicator.group.tick_at.clamp(1, now + turn.common.network.tick_nanos());
-            self.agenda.wake(id);
+            self.scheduler.wake(id);
         }
     }
 
@@ -149,7 +149,7 @@ impl Engine {
                     refuse_publish(incoming.reply().within(incoming.account), name, &error, turn);
                 }
             }
-            Request::Direct(incoming) if matches!(asks(&incoming), Some(Asks::Backup)) => {
+            Request::Direct(incoming) if matches!(request_kind(&incoming), Some(RequestKind::Backup)) => {
                 crate::api::backup::answer(incoming.reply().within(incoming.account), Err(error), turn);
             }
             // Clients take any other answer to an ack for its confirmation.
@@ -166,7 +166,9 @@ impl Engine {
     /// Takes a request for a stream that this node serves. Reads first wait for a quorum to confirm that.
     fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let reads = match &request {
-            Request::Direct(incoming) => matches!(asks(incoming), Some(Asks::Direct | Asks::Next)),
+            Request::Direct(incoming) => {
+                matches!(request_kind(incoming), Some(RequestKind::Direct | RequestKind::Next))
+            }
             request => matches!(request, Request::Call(..)),
         };
         let id = self.cluster.home(group);
@@ -181,7 +183,7 @@ impl Engine {
             (&mut cluster.group.as_mut().expect("it is replicated").leading, frame::encode(&request));
         (leading.wanted_round, cluster.reads_bytes) = (leading.round + 1, cluster.reads_bytes + bytes.len());
         cluster.reads.push_back((leading.wanted_round, bytes));
-        self.agenda.wake(id);
+        self.scheduler.wake(id);
     }
 
     /// Executes the reads whose round is confirmed, and routes them again if the tenure is over.
@@ -204,7 +206,7 @@ impl Engine {
             }
             self.execute(group, decode(&bytes), turn);
             if turn.budget.take(8).is_pending() {
-                return self.agenda.wake(id);
+                return self.scheduler.wake(id);
             }
         }
     }
@@ -221,11 +223,11 @@ impl Engine {
             }
             Request::Call(call, 0) => self.call(id, *call, false, turn),
             Request::Call(call, revision) => {
-                self.rouse(id, |stream| {
+                self.update_and_wake(id, |stream| {
                     stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS));
                 });
             }
-            Request::Fetch(fetch) => _ = self.rouse(id, |stream| stream.copies.admit(*fetch, turn)),
+            Request::Fetch(fetch) => _ = self.update_and_wake(id, |stream| stream.copies.admit(*fetch, turn)),
             Request::Fetched(ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
             Request::Prepared { .. } | Request::Adopt(..) => {}
         }
@@ -234,7 +236,7 @@ impl Engine {
     fn accept_remote(&mut self, node: NodeId, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let mut reply = std::mem::take(&mut self.cluster.reply);
         let pulls = matches!(&request, Request::Direct(incoming)
-            if !incoming.reply.is_empty() && !matches!(asks(incoming), Some(Asks::Direct)));
+            if !incoming.reply.is_empty() && !matches!(request_kind(incoming), Some(RequestKind::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
         let mut request = request;
         match &mut request {
@@ -252,7 +254,7 @@ impl Engine {
         self.cluster.reply = reply;
     }
 
-    pub(super) fn hear_routing(
+    pub(super) fn on_forwarding_message(
         &mut self,
         node: NodeId,
         group: GroupId,
@@ -277,9 +279,9 @@ impl Engine {
             }
             (message, _) => {
                 if let Message::Leads { term, .. } = message {
-                    self.rouse(id, |stream| stream.hear_term(term, turn));
+                    self.update_and_wake(id, |stream| stream.on_term(term, turn));
                 }
-                self.cluster.routes.entry(group).or_default().hear(node, message, turn);
+                self.cluster.routes.entry(group).or_default().on_message(node, message, turn);
                 self.cluster.busy_routes.wake(group);
                 self.cluster.nodes.is_view_stale |= group == METADATA;
             }

@@ -9,7 +9,7 @@ use crate::context::host::{Address, Outgoing};
 use crate::context::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use std::collections::BTreeMap;
 
 impl Engine {
@@ -34,7 +34,7 @@ impl Engine {
             }
         }
         for (shard, items) in elsewhere {
-            Note::Cluster(ClusterNote::Items(from, cluster, items.into())).send(shard, turn);
+            ShardMessage::Cluster(ClusterMessage::Items(from, cluster, items.into())).send(shard, turn);
         }
         if !is_valid || !items.is_empty() {
             self.refuse_input(from, None, format_args!("a frame"), turn);
@@ -57,7 +57,7 @@ impl Engine {
             && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
         match message {
             _ if turn.common.is_stopping || from == turn.common.network.node => {}
-            Message::Beat(beat) => self.hear_beat((from, cluster), *beat, advertisement, turn),
+            Message::Beat(beat) => self.on_heartbeat((from, cluster), *beat, advertisement, turn),
             _ if cluster != own && !invites && !lacks_metadata => {}
             Message::Gossip(packet) => {
                 self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn));
@@ -66,47 +66,49 @@ impl Engine {
             Message::Survey(survey) if survey.origin == turn.common.network.node => {
                 self.answer_survey(*survey, turn);
             }
-            Message::Survey(survey) => Note::Survey(*survey).send_round(turn),
-            Message::Balance => Note::Cluster(ClusterNote::Balance).send_round(turn),
+            Message::Survey(survey) => ShardMessage::Survey(*survey).send_to_all_shards(turn),
+            Message::Balance => ShardMessage::Cluster(ClusterMessage::Balance).send_to_all_shards(turn),
             Message::Conflict(why) => self.report_conflict(group, why, turn),
-            Message::Replica(message) => self.hear_replica(from, group, message, turn),
-            message => self.hear_routing(from, group, message, turn),
+            Message::Replica(message) => self.on_replica_message(from, group, message, turn),
+            message => self.on_forwarding_message(from, group, message, turn),
         }
     }
 
-    pub fn hear_cluster_note(&mut self, note: ClusterNote, turn: &mut Turn<'_>) {
+    pub fn on_cluster_message(&mut self, note: ClusterMessage, turn: &mut Turn<'_>) {
         match note {
-            ClusterNote::Items(from, cluster, items) => return self.take_items(from, cluster, &items, turn),
-            ClusterNote::Route(group, request) => return self.route_encoded(group, &request, turn),
-            ClusterNote::View(view) => return self.set_view(view, turn),
-            ClusterNote::Counts(shard, counts) => {
+            ClusterMessage::Items(from, cluster, items) => {
+                return self.take_items(from, cluster, &items, turn);
+            }
+            ClusterMessage::Forward(group, request) => return self.route_encoded(group, &request, turn),
+            ClusterMessage::View(view) => return self.set_view(view, turn),
+            ClusterMessage::Counts(shard, counts) => {
                 self.cluster.nodes.counts.insert(shard, counts);
                 return;
             }
-            ClusterNote::Current(changes) => return self.on_current_replicas(&changes, turn),
-            ClusterNote::Recover(group, call) => return self.recover(group, &call, turn),
-            ClusterNote::Conflict(group, why) => return self.report_conflict(group, &why, turn),
-            ClusterNote::Record(group, ref record, ref listing) => {
+            ClusterMessage::Current(changes) => return self.on_current_replicas(&changes, turn),
+            ClusterMessage::Recover(group, call) => return self.recover(group, &call, turn),
+            ClusterMessage::Conflict(group, why) => return self.report_conflict(group, &why, turn),
+            ClusterMessage::Record(group, ref record, ref listing) => {
                 self.take_record(group, record, listing.as_deref(), turn);
             }
-            ClusterNote::UnknownRecord(group, ref key) => {
+            ClusterMessage::UnknownRecord(group, ref key) => {
                 if self.cluster.home_shard(group) == turn.common.shard {
                     let problem = format!("the cluster's metadata has an unknown record {key:?}");
                     self.check_record(group, Some(problem), turn);
                 }
             }
-            ClusterNote::Applied(sequence) => self.take_applied(sequence, turn),
-            ClusterNote::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
-            ClusterNote::Balance => {
+            ClusterMessage::Applied(sequence) => self.take_applied(sequence, turn),
+            ClusterMessage::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
+            ClusterMessage::Balance => {
                 for (&id, (stream, _)) in &mut self.streams {
                     if stream.replicator(turn).is_some_and(|mut own| own.return_to_preferred(true, turn)) {
-                        self.agenda.wake(id);
+                        self.scheduler.wake(id);
                     }
                 }
             }
         }
         if let Some(next) = turn.common.shard.checked_sub(1) {
-            Note::Cluster(note).send(next, turn);
+            ShardMessage::Cluster(note).send(next, turn);
         }
     }
 
@@ -115,7 +117,7 @@ impl Engine {
         self.update_clock(turn.common.wall_clock.uncorrected(turn.clock), turn);
         turn.budget.charge(self.streams.len());
         for (&id, (stream, _)) in &mut self.streams {
-            self.agenda.wake(id);
+            self.scheduler.wake(id);
             // Replicas that a forced recovery has left behind may have come back.
             let cluster = stream.clustered();
             if let Some(tenure) = cluster.tenure.filter(|_| cluster.term() >> EPOCH_SHIFT > 0) {
@@ -156,8 +158,8 @@ impl Engine {
         self.settle_credit();
         self.answer_probes(turn);
         let counts = [turn.common.network.gauges.leaders, turn.common.network.gauges.replicas];
-        if std::mem::replace(&mut self.cluster.told_counts, counts) != counts {
-            Note::Cluster(ClusterNote::Counts(turn.common.shard, counts)).send(0, turn);
+        if std::mem::replace(&mut self.cluster.sent_counts, counts) != counts {
+            ShardMessage::Cluster(ClusterMessage::Counts(turn.common.shard, counts)).send(0, turn);
         }
         self.report_current_replicas(turn);
         let network = &mut turn.common.network;

@@ -7,7 +7,7 @@ use crate::config::metadata_records::{MetadataRecord, NodeState, Phase, StreamRe
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::index::messages::Unread;
-use crate::shard_message::{ClusterNote, Listing, Note};
+use crate::shard_message::{ClusterMessage, Listing, ShardMessage};
 use crate::stream::state::Stream;
 use std::task::{Poll, ready};
 
@@ -35,7 +35,7 @@ impl Engine {
             if before > 0 {
                 (self.cluster.metadata, self.cluster.nodes.is_view_stale) = (Metadata::default(), true);
                 self.cluster.readiness.forget_records();
-                Note::Cluster(ClusterNote::Applied(0)).send_round(turn);
+                ShardMessage::Cluster(ClusterMessage::Applied(0)).send_to_all_shards(turn);
             }
             return None;
         };
@@ -56,9 +56,10 @@ impl Engine {
         let pager = &mut self.streams.get_mut(&METADATA_ID)?.0.machine.messages.pager;
         pager.take_requests().into_iter().for_each(|load| self.reads.push(METADATA_ID, load));
         if self.cluster.metadata.read > before {
-            Note::Cluster(ClusterNote::Applied(self.cluster.metadata.read)).send_round(turn);
+            ShardMessage::Cluster(ClusterMessage::Applied(self.cluster.metadata.read))
+                .send_to_all_shards(turn);
         }
-        pager.damaged.map(|_| self.agenda.wake(METADATA_ID)).and(Some(0))
+        pager.damaged.map(|_| self.scheduler.wake(METADATA_ID)).and(Some(0))
     }
 
     fn read_record(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
@@ -75,7 +76,7 @@ impl Engine {
         match record {
             Some(Err(key)) => {
                 let group = MetadataRecord::group_of(&key).unwrap_or(METADATA);
-                Note::Cluster(ClusterNote::UnknownRecord(group, key)).send_round(turn);
+                ShardMessage::Cluster(ClusterMessage::UnknownRecord(group, key)).send_to_all_shards(turn);
             }
             Some(Ok(MetadataRecord::Release(node, release))) => {
                 metadata.releases.insert(node, release);
@@ -105,7 +106,8 @@ impl Engine {
                 metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
                 let listing =
                     (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));
-                Note::Cluster(ClusterNote::Record(group, Box::new(record), listing)).send_round(turn);
+                ShardMessage::Cluster(ClusterMessage::Record(group, Box::new(record), listing))
+                    .send_to_all_shards(turn);
             }
             _ => {}
         }
@@ -119,7 +121,7 @@ impl Engine {
             self.cluster.unsupported_records.clear();
             for (&id, (stream, _)) in &mut self.streams {
                 stream.forget_record(turn);
-                self.agenda.wake(id);
+                self.scheduler.wake(id);
             }
             for listing in self.directory.after("", "").cloned().collect::<Vec<Listing>>() {
                 self.relist(&listing.account, &listing.name, None, turn);

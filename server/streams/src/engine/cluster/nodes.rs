@@ -14,7 +14,7 @@ use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::engine::usage::add_to;
 use crate::machine::command::{Birth, Command};
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use crate::stream::replica::state::put_local;
 use std::collections::BTreeMap;
 
@@ -94,11 +94,11 @@ impl Engine {
             let echo = nodes.peers.get(&node).and_then(|peer| peer.echo(now));
             Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
         }
-        self.cluster.nodes.peers.entry(own).or_default().hear(0, beat, advertisement, now);
+        self.cluster.nodes.peers.entry(own).or_default().on_heartbeat(0, beat, advertisement, now);
         self.cluster.nodes.is_view_stale = true;
     }
 
-    pub(super) fn hear_beat(
+    pub(super) fn on_heartbeat(
         &mut self,
         (from, cluster): (NodeId, u64),
         beat: Beat,
@@ -112,7 +112,7 @@ impl Engine {
             (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
         let has_news = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.is_heard() || peer.beat.boot != beat.boot;
-        peer.hear(cluster, beat, advertisement, turn.clock.now);
+        peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
         self.cluster.nodes.is_view_stale |= has_news;
         let name = &peer.beat.profile.name;
         if is_new && *name == turn.common.settings.server_name {
@@ -123,7 +123,7 @@ impl Engine {
         }
         if peer.is_foreign(own) && stored == 0 && (peer.beat.stored > 0 || cluster < own) {
             // This node's cluster was never completed, and holds nothing.
-            self.rouse(METADATA_ID, |stream| stream.discard(true, turn));
+            self.update_and_wake(METADATA_ID, |stream| stream.discard(true, turn));
         } else if peer.is_foreign(own) && is_new && peer.beat.stored > 0 {
             turn.host.log(
                 true,
@@ -152,7 +152,7 @@ impl Engine {
                 .is_some_and(|all| !all.has_quorum(|replica| all.node_of(replica).is_some_and(is_present)));
         self.cluster.nodes.orphaned_beats = if is_orphaned { nodes.orphaned_beats + 1 } else { 0 };
         if self.cluster.nodes.orphaned_beats > ORPHANED_BEATS_MAX {
-            self.rouse(METADATA_ID, |stream| stream.discard(true, turn));
+            self.update_and_wake(METADATA_ID, |stream| stream.discard(true, turn));
         }
     }
 
@@ -179,7 +179,7 @@ impl Engine {
                 false,
                 format_args!("forming a new cluster of {} nodes", self.cluster.nodes.linked.len() + 1),
             );
-            self.rouse(id, |stream| stream.lead_alone(Point { term: 1, index: 1 }, commands, turn));
+            self.update_and_wake(id, |stream| stream.lead_alone(Point { term: 1, index: 1 }, commands, turn));
         }
     }
 
@@ -267,8 +267,9 @@ impl Engine {
             (controller.is_stirred, controller.needs_sweep) = (true, controller.needs_sweep || has_changed);
         }
         if has_changed {
-            (1..turn.common.shards)
-                .for_each(|shard| Note::Cluster(ClusterNote::View(view.clone())).send(shard, turn));
+            (1..turn.common.shards).for_each(|shard| {
+                ShardMessage::Cluster(ClusterMessage::View(view.clone())).send(shard, turn)
+            });
             self.set_view(view, turn);
         }
     }
@@ -317,7 +318,7 @@ impl Engine {
             add_to(sums.entry(account.clone()).or_default().as_flattened_mut(), stored.as_flattened());
         }
         if sums != self.usage.on_other_nodes {
-            Note::Cluster(ClusterNote::Usage(sums)).send_round(turn);
+            ShardMessage::Cluster(ClusterMessage::Usage(sums)).send_to_all_shards(turn);
         }
     }
 }

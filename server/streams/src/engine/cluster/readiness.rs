@@ -7,7 +7,7 @@ use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::shard_message::{ClusterNote, Note};
+use crate::shard_message::{ClusterMessage, ShardMessage};
 use std::collections::BTreeSet;
 
 impl Engine {
@@ -30,7 +30,7 @@ impl Engine {
     pub(super) fn report_current_replicas(&mut self, turn: &mut Turn<'_>) {
         if !self.cluster.current_changes.is_empty() {
             let changes = std::mem::take(&mut self.cluster.current_changes);
-            Note::Cluster(ClusterNote::Current(changes)).send(0, turn);
+            ShardMessage::Cluster(ClusterMessage::Current(changes)).send(0, turn);
         }
     }
 

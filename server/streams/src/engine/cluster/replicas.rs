@@ -49,7 +49,9 @@ impl Engine {
             let group = self.cluster.group_of(copier.id);
             for (name, sources) in &copier.sources {
                 let Some(&origin) = ids.get(&(&copier.account, name)) else { continue };
-                self.rouse(origin, |stream| stream.releases.set_copiers(key_of(group), sources.clone()));
+                self.update_and_wake(origin, |stream| {
+                    stream.releases.set_copiers(key_of(group), sources.clone())
+                });
                 self.cluster.unlisted_copiers.entry(group).or_default().push(origin);
             }
         }
@@ -99,7 +101,9 @@ impl Engine {
         turn: &mut Turn<'_>,
     ) {
         for origin in self.cluster.unlisted_copiers.remove(&group).unwrap_or_default() {
-            self.rouse(origin, |stream| stream.releases.set_copiers(key_of(group), BTreeMap::new()));
+            self.update_and_wake(origin, |stream| {
+                stream.releases.set_copiers(key_of(group), BTreeMap::new())
+            });
         }
         let listed = self.directory.get(&record.account, &record.name);
         if listed != listing && (listing.is_some() || listed.is_some_and(|listed| listed.key.number == group))
@@ -116,13 +120,14 @@ impl Engine {
             (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
         if record.phase == Phase::Deleted {
             self.cluster.busy_routes.wake(group);
-            _ = self.rouse(id, |stream| stream.discard(true, turn));
+            _ = self.update_and_wake(id, |stream| stream.discard(true, turn));
             return;
         }
         self.cluster.records.insert(group, record.clone());
-        let exists = self.rouse(id, |stream| stream.clustered().record = Some(record.clone())).is_some();
+        let exists =
+            self.update_and_wake(id, |stream| stream.clustered().record = Some(record.clone())).is_some();
         let is_founder = record.founder == Some(turn.common.network.view.boot);
-        self.rouse(id, |stream| {
+        self.update_and_wake(id, |stream| {
             let is_replaced = record.founder.is_some()
                 || (1..record.refounded).contains(&stream.machine.replication.revision);
             if is_replaced && !is_founder && !stream.is_on_disk() {
@@ -138,7 +143,7 @@ impl Engine {
             self.found(group, &record, turn);
         }
         if let Some((from, bytes)) = early {
-            self.hear_replica(
+            self.on_replica_message(
                 from,
                 group,
                 postcard::from_bytes(&bytes).expect("this node has encoded it"),
@@ -157,7 +162,7 @@ impl Engine {
             turn,
         ) {
             Ok(id) => {
-                _ = self.rouse(id, |stream| {
+                _ = self.update_and_wake(id, |stream| {
                     stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)
                 });
             }
@@ -167,7 +172,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn hear_replica(
+    pub(super) fn on_replica_message(
         &mut self,
         from: NodeId,
         group: GroupId,
@@ -199,7 +204,7 @@ impl Engine {
             _ => return,
         }
         self.measure_room(id, turn);
-        self.rouse(id, |stream| stream.hear_replica(from, message, turn));
+        self.update_and_wake(id, |stream| stream.on_replica_message(from, message, turn));
     }
 
     fn create_follower(&mut self, group: GroupId, first: &CatchUp<'_>, turn: &mut Turn<'_>) -> Option<()> {
@@ -208,7 +213,7 @@ impl Engine {
         (create.is_well_formed() && first.members.is_valid()).then(|| put_local(create, &mut commands))?;
         let id = self.create_replica(group, (birth.clone(), config), true, turn).ok()?;
         self.cluster.nodes.is_view_stale |= group == METADATA;
-        self.rouse(id, |stream| {
+        self.update_and_wake(id, |stream| {
             stream.log.follow(Replica::default());
             stream.log.set_hard_state(HardState { term: first.term, ..HardState::default() });
             let base = (turn.random() | 1, first.point, true);

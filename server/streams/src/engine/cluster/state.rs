@@ -4,9 +4,9 @@ use crate::api::requests::Call;
 use crate::base::features::Release;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::{NodeId, NodeLoad};
-use crate::base::scheduler::Agenda;
+use crate::base::scheduler::Scheduler;
 use crate::cluster::detector::Detector;
-use crate::cluster::forward_queue::Route;
+use crate::cluster::forward_queue::ForwardQueue;
 use crate::cluster::node_health::Peer;
 use crate::cluster::placement::Assigned;
 use crate::cluster::readiness::Readiness;
@@ -110,8 +110,8 @@ pub struct ClusterState {
     pub unlisted_copiers: BTreeMap<GroupId, Vec<StreamId>>,
     /// Of the groups whose home is this shard.
     pub records: BTreeMap<GroupId, Arc<StreamRecord>>,
-    pub routes: BTreeMap<GroupId, Route>,
-    pub busy_routes: Agenda<GroupId>,
+    pub routes: BTreeMap<GroupId, ForwardQueue>,
+    pub busy_routes: Scheduler<GroupId>,
     /// Probes that wait for a backlogged stream: the tenure and the bytes.
     pub probes: BTreeMap<(GroupId, NodeId), (u64, usize)>,
     pub probed_second: u64,
@@ -120,7 +120,7 @@ pub struct ClusterState {
     /// First steps of catch-ups that have overtaken their records.
     pub early_catch_ups: BTreeMap<GroupId, (NodeId, Vec<u8>)>,
     pub replicas_created: u64,
-    pub told_counts: [u64; 2],
+    pub sent_counts: [u64; 2],
     /// Replicas that have become current or ceased to be, until shard 0 is told.
     pub current_changes: Vec<(GroupId, bool)>,
     /// The groups of this shard whose record this version cannot decode.

@@ -17,7 +17,9 @@ impl Engine {
     ) {
         let until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
         if let Some(group) = group {
-            self.rouse(self.cluster.home(group), |stream| stream.clustered().unsupported_until = until);
+            self.update_and_wake(self.cluster.home(group), |stream| {
+                stream.clustered().unsupported_until = until
+            });
         }
     }
 
@@ -33,6 +35,6 @@ impl Engine {
             Some(_) => {}
             None => _ = self.cluster.unsupported_records.remove(&group),
         }
-        self.rouse(self.cluster.home(group), |_| ());
+        self.update_and_wake(self.cluster.home(group), |_| ());
     }
 }

@@ -11,7 +11,7 @@ use crate::context::host::{Incoming, Reply};
 use crate::context::turn::Turn;
 use crate::machine::snapshot::BATCH_BYTES;
 use crate::machine::state::Machine;
-use crate::shard_message::Note;
+use crate::shard_message::ShardMessage;
 use serde_json::json;
 
 /// A restore without a chunk for this long is abandoned.
@@ -144,6 +144,6 @@ impl RestoreSession {
         // If the request is lost with the metadata leader, the deletion that follows answers the client.
         let reply = self.ended.get_or_insert(self.last.take().unwrap_or_default()).clone();
         let [account, stream, rest] = [account, name, &self.marker.id].map(String::clone);
-        Note::Submit(Call { account, reply, verb, kind, stream, rest, payload }).send(0, turn);
+        ShardMessage::Submit(Call { account, reply, verb, kind, stream, rest, payload }).send(0, turn);
     }
 }

@@ -18,7 +18,7 @@ use crate::context::turn::Turn;
 use crate::index::messages::Unread;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::state::Machine;
-use crate::shard_message::{Copied, Fetch, Fetched, Note};
+use crate::shard_message::{Copied, Fetch, Fetched, ShardMessage};
 use crate::stream::interest_retention::Releases;
 use crate::stream::log::{Log, Waiter};
 use serde_json::{Value, json};
@@ -133,7 +133,7 @@ pub struct Copies {
     tickets: u64,
     pub has_sessions: bool,
     /// The notes that end the sessions of former copiers.
-    closings: Vec<Note>,
+    closings: Vec<ShardMessage>,
     followers: VecDeque<Follower>,
     /// Followers that have not been looked at since the stream last changed, and its end then.
     unserved: usize,
@@ -160,7 +160,7 @@ impl Copies {
     }
 
     /// Takes a message on the inbox of a session. `room`: what the limits say.
-    pub fn hear(
+    pub fn on_message(
         &mut self,
         incoming: Incoming<'_>,
         room: Result<()>,
@@ -176,7 +176,7 @@ impl Copies {
             };
             let target = Target { id, source: &copier.source, machine, position: copier.position };
             let (heard, lag, needs_sync) =
-                (session.hear(incoming, target, log, now), session.lag, session.needs_sync());
+                (session.on_message(incoming, target, log, now), session.lag, session.needs_sync());
             let copied = heard.and_then(|delivery| {
                 let Some((at, subject)) = delivery else { return Ok(()) };
                 room?;
@@ -274,7 +274,7 @@ impl Copies {
                 since: source.opt_start_time.map_or(0, |time| time.0),
                 patterns: source.mappings().into_iter().map(|mapping| mapping.src).collect(),
             };
-            Note::Fetch(fetch).send(turn.common.shard, turn);
+            ShardMessage::Fetch(fetch).send(turn.common.shard, turn);
         }
         due
     }
@@ -330,7 +330,7 @@ impl Copies {
     }
 
     /// A read from disk has completed.
-    pub fn thaw(&mut self) {
+    pub fn resume_after_read(&mut self) {
         self.unserved = self.followers.len();
     }
 
@@ -346,7 +346,7 @@ impl Copies {
             self.end();
         }
         while let Some(note) = self.closings.pop() {
-            note.send_round(turn);
+            note.send_to_all_shards(turn);
         }
         if std::mem::replace(&mut self.end, machine.end()) != self.end
             || self.followers_due.is_some_and(|due| due <= now)

@@ -10,7 +10,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::Position;
 use crate::machine::snapshot::NUMBER_MAX;
 use crate::machine::state::Machine;
-use crate::shard_message::{Inboxes, Note};
+use crate::shard_message::{Inboxes, ShardMessage};
 use crate::stream::log::Log;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{decimal, headers};
@@ -130,10 +130,10 @@ impl Session {
     }
 
     /// Returns the note that stops listening. `is_final`: it also deletes the consumer.
-    pub fn close(&mut self, is_final: bool) -> Option<Note> {
+    pub fn close(&mut self, is_final: bool) -> Option<ShardMessage> {
         let request =
             self.deletion.take_if(|_| is_final).map(|subject| [subject, String::new(), String::new()]);
-        Some(Note::Inboxes(Inboxes { listens: false, request, ..self.inboxes.take()? }))
+        Some(ShardMessage::Inboxes(Inboxes { listens: false, request, ..self.inboxes.take()? }))
     }
 
     pub fn has_timed_out(&self, now: u64) -> bool {
@@ -149,7 +149,7 @@ impl Session {
     }
 
     pub fn connect(&mut self, target: Target<'_>, turn: &mut Turn<'_>) {
-        self.close(false).inspect(|note| note.send_round(turn));
+        self.close(false).inspect(|note| note.send_to_all_shards(turn));
         let source = target.source;
         let (deliver, (subject, payload)) = if let Some(consumer) = &source.consumer {
             let subject = format!("{}.CONSUMER.RESET.{}.{}", source.api(), source.name, consumer.name);
@@ -169,7 +169,7 @@ impl Session {
             listens: true,
             request: None,
         };
-        Note::Inboxes(Inboxes { request: Some(request), ..inboxes.clone() }).send_round(turn);
+        ShardMessage::Inboxes(Inboxes { request: Some(request), ..inboxes.clone() }).send_to_all_shards(turn);
         (self.phase, self.inboxes, self.delivered) = (Phase::Requested, Some(inboxes), (0, 0));
         (self.due, self.is_ephemeral) = (turn.clock.now + self.backoff(), false);
     }
@@ -234,7 +234,7 @@ impl Session {
     }
 
     /// Takes a message on one of the inboxes. Returns its position and subject if it is to be copied.
-    pub fn hear<'a>(
+    pub fn on_message<'a>(
         &mut self,
         incoming: Incoming<'a>,
         target: Target<'_>,
@@ -248,7 +248,7 @@ impl Session {
             self.due = now + SILENCE_NANOS;
         }
         let Some(([sequence, number, time, pending], subject)) = read_delivery(incoming.reply) else {
-            self.hear_status(incoming, log, now);
+            self.on_status(incoming, log, now);
             return Ok(None);
         };
         // After a reset, the numbers start again.
@@ -280,7 +280,7 @@ impl Session {
         }
     }
 
-    fn hear_status(&mut self, incoming: Incoming<'_>, log: &Log, now: u64) {
+    fn on_status(&mut self, incoming: Incoming<'_>, log: &Log, now: u64) {
         let header = |name| headers::find(incoming.headers, name);
         match header("Nats-Last-Consumer").and_then(|text| decimal::parse(text, 19)) {
             Some(sent) if sent > self.delivered.0 => return self.missed_delivery(now),

@@ -71,7 +71,7 @@ impl Stream {
         // A Raft leader may have been deposed, so it refuses only through its log.
         if self.log.is_empty()
             && !self.log.is_replicated()
-            && let Poll::Ready(screened) = self.machine.foresee(turn.clock.unix, message)
+            && let Poll::Ready(screened) = self.machine.precheck(turn.clock.unix, message)
             && screened != Ok(None)
         {
             return self.confirm(&reply, 0, &screened, turn);

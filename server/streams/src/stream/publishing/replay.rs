@@ -65,7 +65,7 @@ impl Stream {
         let after = self.machine.counters.positions.get(&key).copied().unwrap_or_default();
         if after == at {
             self.confirm_replay(&incoming.reply(), turn);
-        } else if let Poll::Ready(Err(error)) = self.machine.foresee(turn.clock.unix, message)
+        } else if let Poll::Ready(Err(error)) = self.machine.precheck(turn.clock.unix, message)
             // The command itself checks for room, after the commands that may free some.
             && error.err_code != FULL
         {

@@ -186,9 +186,9 @@ impl Replicator<'_> {
         turn.common.network.gauges.catch_ups += 1;
         self.end_catch_up();
         while let Some(older) = self.group.replica_on(from).filter(|&older| older != replica) {
-            self.note(older, from, Health::Missing, turn.clock.now);
+            self.record_contact(older, from, Health::Missing, turn.clock.now);
         }
-        self.note(replica, from, Health::Fit, turn.clock.now);
+        self.record_contact(replica, from, Health::Fit, turn.clock.now);
         self.group.contacts.entry(replica).and_modify(|contact| contact.is_copied = true);
     }
 

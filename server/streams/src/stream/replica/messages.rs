@@ -30,7 +30,7 @@ impl Replicator<'_> {
             }
             _ if self.group.health == Health::Lossy => {}
             ReplicaMessage::Raft(message) => self.step(from, message, turn),
-            ReplicaMessage::Unable(replica, health) => self.note(replica, from, health, now),
+            ReplicaMessage::Unable(replica, health) => self.record_contact(replica, from, health, now),
             ReplicaMessage::Quiesce(last) => {
                 let agrees =
                     consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
@@ -72,7 +72,7 @@ impl Replicator<'_> {
         }
     }
 
-    pub(super) fn note(&mut self, replica: ReplicaId, node: NodeId, health: Health, heard_at: u64) {
+    pub(super) fn record_contact(&mut self, replica: ReplicaId, node: NodeId, health: Health, heard_at: u64) {
         let contact = self.group.contacts.entry(replica).or_insert(Contact {
             node,
             health: Health::Fit,
@@ -94,7 +94,7 @@ impl Replicator<'_> {
     }
 
     fn step(&mut self, from: NodeId, message: RaftMessage<'_>, turn: &mut Turn<'_>) {
-        self.note(message.from, from, message.health, turn.clock.now);
+        self.record_contact(message.from, from, message.health, turn.clock.now);
         turn.budget.charge(16);
         let mut entries = message.entries.iter();
         if entries.clone().any(|&(term, _)| term == 0) {

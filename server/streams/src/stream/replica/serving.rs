@@ -97,9 +97,9 @@ impl Stream {
         }
     }
 
-    pub fn hear_replica(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+    pub fn on_replica_message(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
         if let ReplicaMessage::CatchUp(step) = &message {
-            self.hear_term(step.term, turn);
+            self.on_term(step.term, turn);
             if self.group().is_some_and(|group| step.term > group.consensus.term()) {
                 self.stop_serving(&LEADERSHIP_CHANGE, turn);
             }
@@ -123,7 +123,7 @@ impl Stream {
     }
 
     /// Notes that another node leads the stream in this term.
-    pub fn hear_term(&mut self, term: u64, turn: &mut Turn<'_>) {
+    pub fn on_term(&mut self, term: u64, turn: &mut Turn<'_>) {
         // A repair may have cut the log before the stream became replicated.
         let has_forgotten = self.machine.replication.is_lossy && self.group().is_none();
         if has_forgotten || term >> EPOCH_SHIFT > self.clustered().term() >> EPOCH_SHIFT {
@@ -168,7 +168,7 @@ impl Stream {
             |&replica: &u64| replica != group.base.replica && group.health_of(replica) < Health::Damaged;
         let has_intact = group.consensus.members.voters.keys().any(is_intact);
         if std::mem::replace(&mut self.machine.messages.has_intact_replica, has_intact) && !has_intact {
-            self.thaw();
+            self.resume_after_read();
         }
     }
 
@@ -235,7 +235,7 @@ impl Stream {
         self.log.forget_callers();
         let is_replicated = self.log.is_replicated();
         for waiter in self.log.withdraw(|_| is_replicated) {
-            self.tell(waiter, Outcome::Refused(NO_LEADER), turn);
+            self.reply_to_waiter(waiter, Outcome::Refused(NO_LEADER), turn);
         }
         if matches!(self.step, Step::Logged) {
             self.take_call();
