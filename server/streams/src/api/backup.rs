@@ -5,7 +5,8 @@
 use crate::base::error::Result;
 use crate::base::frame;
 use crate::context::content::{Content, Response};
-use crate::context::host::{Address, Outgoing};
+use crate::context::host::Outgoing;
+use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -51,7 +52,7 @@ pub struct Listed {
     pub origins: Vec<String>,
 }
 
-pub fn answer(to: Address<'_>, result: Result<Answer<'_>>, turn: &mut Turn<'_>) {
+pub fn answer(to: Destination<'_>, result: Result<Answer<'_>>, turn: &mut Turn<'_>) {
     let message = Outgoing { whole: &frame::encode(&result), ..Outgoing::default() };
     turn.send(to, message, Content::Response(Response::default()));
 }

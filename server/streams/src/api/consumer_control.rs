@@ -6,7 +6,7 @@ use crate::base::json::{parse, parse_optional};
 use crate::base::time::Time;
 use crate::config::consumer_options::check_group_name;
 use crate::config::stream::SEQUENCE_MAX;
-use crate::context::host::Incoming;
+use crate::context::input::Input;
 use ringbolt_protocol::headers;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -62,13 +62,13 @@ impl Control {
 }
 
 /// The body of a call. Calls have no headers, so [`STREAM_IDENTITY`] becomes a member of it.
-pub fn body_of(verb: Verb, incoming: Incoming<'_>) -> Vec<u8> {
+pub fn body_of(verb: Verb, input: Input<'_>) -> Vec<u8> {
     if matches!(verb, Verb::Define | Verb::DefineDurable | Verb::Reset)
-        && let Some(identity) = headers::find(incoming.headers, STREAM_IDENTITY)
-        && let Ok(mut body) = parse::<Map<String, Value>>(incoming.payload, false)
+        && let Some(identity) = headers::find(input.headers, STREAM_IDENTITY)
+        && let Ok(mut body) = parse::<Map<String, Value>>(input.payload, false)
     {
         body.insert(STREAM_IDENTITY.to_owned(), String::from_utf8_lossy(identity).into());
         return Value::Object(body).to_string().into();
     }
-    incoming.payload.to_vec()
+    input.payload.to_vec()
 }

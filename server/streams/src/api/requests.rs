@@ -10,7 +10,7 @@ use crate::base::time::Time;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::native::NativeBody;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
-use crate::context::host::{Address, Reply};
+use crate::context::reply::{Destination, Reply};
 use crate::context::turn::{Common, Turn};
 use crate::machine::command::Purge;
 use serde::{Deserialize, Serialize};
@@ -187,7 +187,7 @@ impl Call {
         turn.counted_answer(self.address(), kind, result)
     }
 
-    pub fn address(&self) -> Address<'_> {
+    pub fn address(&self) -> Destination<'_> {
         self.reply.within(&self.account)
     }
 

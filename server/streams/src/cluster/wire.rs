@@ -8,7 +8,7 @@ use crate::base::frame;
 use crate::base::members::{GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::{Lane, NodeId, NodeLoad};
 use crate::config::metadata_records::{Profile, StreamRecord};
-use crate::context::host::Incoming;
+use crate::context::input::Input;
 use crate::context::tiers::StoredByTier;
 use crate::context::turn::Turn;
 use crate::machine::command::Birth;
@@ -117,9 +117,9 @@ pub struct Advertisement {
 /// Work for the leader of a stream or of the metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request<'a> {
-    Publish(#[serde(borrow)] Incoming<'a>),
+    Publish(#[serde(borrow)] Input<'a>),
     /// An ack, a pull, a direct get or a backup request.
-    Direct(Incoming<'a>),
+    Direct(Input<'a>),
     /// The call waits until the leader has this revision of its assignment.
     Call(Box<Call>, u64),
     Fetch(Box<Fetch>),

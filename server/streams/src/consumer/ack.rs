@@ -7,7 +7,8 @@ use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
-use crate::context::host::{Incoming, Reply};
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use ringbolt_protocol::ack::{AckKind, parse_ack};
 use ringbolt_protocol::{decimal, headers};
@@ -91,9 +92,9 @@ impl Consumer {
 
     /// Takes the answer to a flow control request. Under that ack policy it names the last stored message.
     #[inline(never)]
-    pub fn answer_flow(&mut self, incoming: Incoming<'_>, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
-        let number = |name| headers::find(incoming.headers, name).and_then(|text| decimal::parse(text, 19));
-        if self.window.answered(incoming.subject)
+    pub fn answer_flow(&mut self, input: Input<'_>, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+        let number = |name| headers::find(input.headers, name).and_then(|text| decimal::parse(text, 19));
+        if self.window.answered(input.subject)
             && self.config.ack_policy == AckPolicy::FlowControl
             && let Some(last) = number("Nats-Last-Stream").filter(|last| (1..origin.end).contains(last))
         {

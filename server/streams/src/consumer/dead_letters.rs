@@ -8,7 +8,7 @@ use super::state::Consumer;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::context::content::Content;
-use crate::context::host::Address;
+use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::{Stored, Unread};
 use ringbolt_protocol::headers::{
@@ -83,7 +83,7 @@ impl Consumer {
         let owner =
             if self.is_of_group() { origin.name } else { &format!("{}.{}", origin.name, self.config.name) };
         let id = format!("{owner}:{sequence}:{}:{}", message.time, self.definition.created);
-        turn.compose(Address::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
+        turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
             write(message, &id, (pending, death), out)
         });
         // The more are stuck, the less often each is tried.

@@ -13,7 +13,7 @@ use crate::base::json::without_empty;
 use crate::base::time::Time;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::context::content::Status;
-use crate::context::host::{Address, Reply};
+use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
@@ -207,11 +207,14 @@ impl Consumer {
             + self.lanes.as_ref().map_or(0, |lanes| lanes.bytes())
     }
 
-    pub fn address<'a>(&'a self, account: &'a str) -> Address<'a> {
+    pub fn address<'a>(&'a self, account: &'a str) -> Destination<'a> {
         if let Some(relay) = &self.relay {
             return relay.within(account);
         }
-        Address { group: &self.config.deliver_group, ..Address::new(account, &self.config.deliver_subject) }
+        Destination {
+            group: &self.config.deliver_group,
+            ..Destination::new(account, &self.config.deliver_subject)
+        }
     }
 
     /// Call this before a message that the filter matches is removed.

@@ -4,8 +4,6 @@ use super::content::Content;
 use crate::base::disk::Operation;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
-use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
-use ringbolt_protocol::{decimal, headers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -57,38 +55,6 @@ impl Incoming<'_> {
     /// Precedes a subject that the stream has stored before, and so must not transform again. No client can
     /// publish to such a subject.
     pub const REPLAYED: char = ' ';
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.subject.len() + self.reply.len() + self.headers.len() + self.payload.len()
-    }
-
-    pub(crate) fn is_too_new(&self) -> bool {
-        let level = headers::find(self.headers, "Nats-Required-Api-Level");
-        level.is_some_and(|text| {
-            decimal::parse(text, 9).is_none_or(|level| level > COMPATIBLE_API_LEVEL.into())
-        })
-    }
-
-    pub(crate) fn is_fast_batch(&self) -> bool {
-        self.reply.as_bytes().last_chunk() == Some(b".$FI")
-    }
-
-    pub(crate) fn reply(&self) -> Reply {
-        Reply { asker: self.asker, subject: self.reply.into() }
-    }
-}
-
-/// Where an answer goes; nowhere, if the subject is empty.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Reply {
-    pub asker: Requester,
-    pub subject: Box<str>,
-}
-
-impl Reply {
-    pub fn within<'a>(&'a self, account: &'a str) -> Address<'a> {
-        Address { asker: Some(self.asker), ..Address::new(account, &self.subject) }
-    }
 }
 
 /// As the group of an address: other streams count as interest too.

@@ -2,6 +2,8 @@
 
 pub mod content;
 pub mod host;
+pub mod input;
 pub mod network;
+pub mod reply;
 pub mod tiers;
 pub mod turn;

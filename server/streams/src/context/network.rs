@@ -3,7 +3,7 @@
 //! A frame is a version byte and the cluster's id, followed by items. An item is a group id, a length and a
 //! postcard value.
 
-use super::host::{Address, Host, Reply, Requester};
+use super::host::Host;
 use crate::base::features::{Features, Release};
 use crate::base::frame;
 use crate::base::members::GroupId;
@@ -25,11 +25,6 @@ pub const ELECTION_TICKS: usize = 6;
 /// Input that cannot be decoded makes the node not ready for this long. A sender that needs it repeats it.
 const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
 const WARNING_NANOS: u64 = 10 * SECOND;
-/// Set in [`Requester::shard`] if the asker is a client of another node.
-const REMOTE: u16 = 1 << 15;
-
-/// Characters per number in a remote reply subject.
-const DIGITS: usize = 10;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeView {
@@ -181,52 +176,4 @@ pub fn take_item<'a>(items: &mut &'a [u8]) -> Option<(GroupId, &'a [u8])> {
     let (group, rest) = items.split_first_chunk()?;
     let (group, length) = (u64::from_le_bytes(*group), u32::from_le_bytes(*rest.first_chunk()?) as usize);
     Some((group, items.split_off(..ITEM_HEAD_BYTES + length)?))
-}
-
-/// The node of a remote asker. It precedes the reply subject, because [`Requester`] cannot gain a field.
-#[derive(Clone, Copy, Debug)]
-pub struct Ingress {
-    pub node: NodeId,
-    /// For a pull: until then, interest in the reply subject may still be on its way over the routes.
-    pub interest_due: u64,
-}
-
-impl Ingress {
-    pub fn is_remote(asker: Requester) -> bool {
-        asker.shard & REMOTE != 0
-    }
-
-    /// Marks an asker as remote, unless it is already, and writes its new reply subject.
-    pub fn mark(self, asker: &mut Requester, reply: &str, out: &mut String) {
-        out.clear();
-        if !Ingress::is_remote(*asker) && !reply.is_empty() {
-            let digits = [self.node.0, self.interest_due].map(|number| {
-                std::array::from_fn::<_, DIGITS, _>(|place| (number >> (7 * place)) as u8 & 0x7f)
-            });
-            out.push_str(str::from_utf8(digits.as_flattened()).expect("the digits are ASCII"));
-        }
-        out.push_str(reply);
-        asker.shard |= REMOTE;
-    }
-
-    /// If `reply` is remote: the address by which output reaches `subject` through the asker's node and
-    /// shard. Other shards of that node may not know the asker's subscription yet.
-    pub fn relay(reply: Address<'_>, subject: &str) -> Option<Box<Reply>> {
-        let shard = reply.asker.filter(|&asker| Ingress::is_remote(asker))?.shard;
-        let (ingress, mut marked) = (Ingress { interest_due: 1, ..Ingress::split(reply)?.0 }, String::new());
-        ingress.mark(&mut Requester::default(), subject, &mut marked);
-        Some(Box::new(Reply { asker: Requester::relay(shard), subject: marked.into() }))
-    }
-
-    /// Splits the address of a remote asker into its node and its address there.
-    pub fn split(to: Address<'_>) -> Option<(Ingress, Address<'_>)> {
-        let (asker, (digits, subject)) = (to.asker?, to.subject.split_at_checked(2 * DIGITS)?);
-        let number = |digits: &[u8]| digits.iter().rfold(0, |number, &digit| number << 7 | u64::from(digit));
-        let (node, due) = digits.as_bytes().split_at(DIGITS);
-        let asker = Some(Requester { shard: asker.shard & !REMOTE, ..asker });
-        Some((
-            Ingress { node: NodeId(number(node)), interest_due: number(due) },
-            Address { subject, asker, ..to },
-        ))
-    }
 }

@@ -1,13 +1,14 @@
 //! What everything but the application of commands may use while a shard gives streams their turn.
 
 use super::content::{Content, Response, Status};
-use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach, Requester};
-use super::network::{Ingress, Network, OUTPUT};
+use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
+use super::network::{Network, OUTPUT};
+use super::reply::{Client, Destination, Ingress};
 use crate::base::budget::Budget;
 use crate::base::error::{Error, Result};
 use crate::base::headers::put;
 use crate::base::json;
-use crate::base::node::Lane;
+use crate::base::node::{Lane, NodeId};
 use crate::base::settings::{BatchLimits, Settings};
 use crate::base::time::{Clock, Time};
 use crate::base::wall_clock::WallClock;
@@ -121,55 +122,72 @@ impl Turn<'_> {
         (0..letters).map(|_| char::from(LETTERS[self.random() as usize % LETTERS.len()])).collect()
     }
 
-    pub fn send(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
-        if to.asker.is_some_and(Ingress::is_remote) {
-            self.send_remote(to, message, content);
-        } else if !to.subject.is_empty() {
-            self.host.send_typed(to, message, content);
-            self.budget.charge_bytes(message.whole.len());
-            self.budget.charge(self.host.steps());
+    pub fn send(&mut self, to: Destination<'_>, message: Outgoing<'_>, content: Content<'_>) {
+        if to.subject.is_empty() {
+            return;
+        }
+        match to.ingress() {
+            Some(Ingress { node, .. }) if node != self.common.network.node => {
+                self.send_remote(node, to.address(), message, content);
+            }
+            _ => {
+                self.host.send_typed(to.address(), message, content);
+                self.budget.charge_bytes(message.whole.len());
+                self.budget.charge(self.host.steps());
+            }
         }
     }
 
     #[inline(never)]
-    fn send_remote(&mut self, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
-        let Some((Ingress { node, .. }, to)) = Ingress::split(to) else { return };
-        if node == self.common.network.node {
-            return self.send(to, message, content);
-        }
+    fn send_remote(&mut self, node: NodeId, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
         let bytes = self.common.network.push((node, Lane::Data), OUTPUT, &(to, message, content), self.host);
         self.budget.charge_bytes(bytes);
     }
 
+    /// The clients of other nodes are slowed down by their windows instead.
+    pub fn slow_down(&mut self, client: Client, bytes: usize) {
+        if client.ingress.is_none() {
+            self.host.slow_down(client.requester, bytes);
+        }
+    }
+
+    /// Whether a server, on any node, has sent the request.
+    pub fn is_internal(&self, client: Client) -> bool {
+        self.host.is_internal(client.requester)
+    }
+
+    pub fn reach(&mut self, to: Destination<'_>) -> Reach {
+        match to.ingress() {
+            Some(ingress) => self.reach_remote(ingress, to.address()),
+            None => self.reach_local(to.address()),
+        }
+    }
+
+    fn reach_local(&mut self, to: Address<'_>) -> Reach {
+        let reach = self.host.reach(to);
+        self.budget.charge(self.host.steps());
+        reach
+    }
+
     #[inline(never)]
-    fn reach_remote(&mut self, to: Address<'_>) -> Reach {
-        let Some((Ingress { node, interest_due }, to)) = Ingress::split(to) else { return Reach::Nobody };
+    fn reach_remote(&mut self, Ingress { node, interest_due }: Ingress, to: Address<'_>) -> Reach {
         let view = &self.common.network.view;
-        if view.is_down(node) {
+        if to.subject.is_empty() || view.is_down(node) {
             return Reach::Nobody;
         }
         let is_open = view.is_reachable(node) && !self.host.is_congested(node);
-        match if interest_due == 0 { Reach::Ready } else { self.reach(Address { asker: None, ..to }) } {
+        let interest =
+            if interest_due == 0 { Reach::Ready } else { self.reach_local(Address { asker: None, ..to }) };
+        match interest {
             Reach::Nobody if self.clock.now >= interest_due => Reach::Nobody,
             Reach::Ready if is_open => Reach::Ready,
             _ => Reach::Full,
         }
     }
 
-    /// The clients of other nodes are slowed down by their windows instead.
-    pub fn slow_down(&mut self, asker: Requester, bytes: usize) {
-        if !Ingress::is_remote(asker) {
-            self.host.slow_down(asker, bytes);
-        }
-    }
-
-    pub fn reach(&mut self, to: Address<'_>) -> Reach {
-        if to.asker.is_some_and(Ingress::is_remote) {
-            return self.reach_remote(to);
-        }
-        let reach = self.host.reach(to);
-        self.budget.charge(self.host.steps());
-        reach
+    /// Whether a client or a stream receives the advisories on a subject.
+    fn has_advisory_receiver(&mut self, account: &str, subject: &str) -> bool {
+        self.reach_local(Address { group: ADVISED, ..Address::new(account, subject) }) != Reach::Nobody
     }
 
     /// Publishes to a subject, with a reply subject, for a mirror or source.
@@ -188,7 +206,7 @@ impl Turn<'_> {
     /// Sends what `write` writes; that returns how much of it is headers.
     pub fn compose(
         &mut self,
-        to: Address<'_>,
+        to: Destination<'_>,
         reply: &[u8],
         content: Content<'_>,
         write: impl FnOnce(&mut Vec<u8>) -> usize,
@@ -201,14 +219,14 @@ impl Turn<'_> {
         self.common.scratch = whole;
     }
 
-    pub fn status(&mut self, to: Address<'_>, status: &Status) {
+    pub fn status(&mut self, to: Destination<'_>, status: &Status) {
         self.status_with(to, status, format_args!(""));
     }
 
     /// Sends a status with header lines, each of which ends in CRLF.
     pub fn status_with(
         &mut self,
-        to: Address<'_>,
+        to: Destination<'_>,
         Status { code, description }: &Status,
         headers: Arguments<'_>,
     ) {
@@ -219,11 +237,11 @@ impl Turn<'_> {
     }
 
     /// Confirms a client's acknowledgement with an empty message.
-    pub fn confirm_ack(&mut self, to: Address<'_>) {
+    pub fn confirm_ack(&mut self, to: Destination<'_>) {
         self.send(to, Outgoing::default(), Content::Response(Response::default()));
     }
 
-    fn send_json(&mut self, to: Address<'_>, value: &Value, (after, more): (&str, &str)) {
+    fn send_json(&mut self, to: Destination<'_>, value: &Value, (after, more): (&str, &str)) {
         let mut text = value.to_string();
         self.budget.charge(json::steps(text.len()));
         if let Some(place) = text.find(after) {
@@ -233,18 +251,24 @@ impl Turn<'_> {
     }
 
     /// Answers a request of the API, and counts it.
-    pub fn answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) {
+    pub fn answer(&mut self, to: Destination<'_>, kind: &str, result: Result<Value>) {
         self.answer_with(to, kind, result, ("", ""));
     }
 
     /// Likewise, with JSON that is text already, and what it goes after.
-    pub fn answer_with(&mut self, to: Address<'_>, kind: &str, result: Result<Value>, more: (&str, &str)) {
+    pub fn answer_with(
+        &mut self,
+        to: Destination<'_>,
+        kind: &str,
+        result: Result<Value>,
+        more: (&str, &str),
+    ) {
         let value = self.counted_answer(to, kind, result);
         self.send_json(to, &value, more);
     }
 
-    pub fn counted_answer(&mut self, to: Address<'_>, kind: &str, result: Result<Value>) -> Value {
-        if !to.asker.is_some_and(|asker| self.host.is_internal(asker)) {
+    pub fn counted_answer(&mut self, to: Destination<'_>, kind: &str, result: Result<Value>) -> Value {
+        if !to.client.is_some_and(|client| self.is_internal(client)) {
             let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
             *total += u64::from(result.is_err() || kind != "stream_msg_get");
             *errors += u64::from(result.is_err());
@@ -281,8 +305,8 @@ impl Turn<'_> {
         kind: Arguments<'_>,
         fields: impl FnOnce() -> Value,
     ) {
-        let to = Address::new(account, subject);
-        if self.reach(Address { group: ADVISED, ..to }) != Reach::Nobody {
+        let to = Destination::new(account, subject);
+        if self.has_advisory_receiver(account, subject) {
             let mut value = self.with_domain(fields());
             value["type"] = format!("io.nats.jetstream.{kind}").into();
             value["id"] = self.random_name(22).into();

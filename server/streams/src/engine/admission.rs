@@ -6,7 +6,8 @@
 use super::state::Engine;
 use super::usage::Amount;
 use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
-use crate::context::host::{Incoming, StreamId};
+use crate::context::host::StreamId;
+use crate::context::input::Input;
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Footprint;
@@ -121,13 +122,14 @@ impl Engine {
     }
 
     /// Like [`Engine::room`], but a message that adds no subject and no id needs no memory in a file stream.
-    pub fn room_for(&self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> Result<()> {
+    pub fn room_for(&self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) -> Result<()> {
         let is_known = self.streams.get(&id).is_some_and(|(stream, _)| {
-            let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
-            stream.machine.messages.subjects.number(mapped.as_deref().unwrap_or(incoming.subject)).is_some()
+            let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
+            stream.machine.messages.subjects.number(mapped.as_deref().unwrap_or(input.subject)).is_some()
         });
-        let retains_nothing = is_known && headers::find(incoming.headers, "Nats-Msg-Id").is_none();
-        self.admit(id, incoming.bytes() - incoming.reply.len(), retains_nothing, turn)
+        let retains_nothing =
+            is_known && !input.has_stored_subject && headers::find(input.headers, "Nats-Msg-Id").is_none();
+        self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn)
     }
 
     fn admit(&self, id: StreamId, bytes: usize, retains_nothing: bool, turn: &mut Turn<'_>) -> Result<()> {

@@ -3,7 +3,9 @@
 use super::state::Engine;
 use crate::api::backup::{Answer, Listed, Request, answer};
 use crate::base::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
-use crate::context::host::{Incoming, Reply, StreamId};
+use crate::context::host::StreamId;
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use crate::stream::log::Waiter;
@@ -11,9 +13,9 @@ use crate::stream::log::Waiter;
 const LISTED_MAX: usize = 256;
 
 impl Engine {
-    pub fn backup_request(&mut self, name: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-        if let Some(result) = self.try_backup_request(name, incoming, turn).transpose() {
-            answer(incoming.reply().within(incoming.account), result, turn);
+    pub fn backup_request(&mut self, name: &str, input: Input<'_>, turn: &mut Turn<'_>) {
+        if let Some(result) = self.try_backup_request(name, input, turn).transpose() {
+            answer(input.reply().within(input.account), result, turn);
         }
     }
 
@@ -21,12 +23,12 @@ impl Engine {
     fn try_backup_request(
         &mut self,
         name: &str,
-        incoming: Incoming<'_>,
+        input: Input<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<Option<Answer<'static>>> {
-        let id = self.directory.get(incoming.account, name).map(|listing| listing.id);
+        let id = self.directory.get(input.account, name).map(|listing| listing.id);
         let id = id.filter(|&id| self.is_there(id)).ok_or(NO_STREAM);
-        match postcard::from_bytes(incoming.payload).map_err(|_| BAD_REQUEST)? {
+        match postcard::from_bytes(input.payload).map_err(|_| BAD_REQUEST)? {
             Request::List(account, name) => {
                 let listed = self.directory.after(account, name).take(LISTED_MAX).map(|listing| Listed {
                     account: listing.account.clone(),
@@ -40,15 +42,13 @@ impl Engine {
                 Ok(Some(Answer::Done))
             }
             Request::Export { is_first } => {
-                self.update_and_wake(id?, |stream| stream.request_export(is_first, incoming.reply()))
+                self.update_and_wake(id?, |stream| stream.request_export(is_first, input.reply()))
                     .transpose()?;
                 Ok(None)
             }
             Request::Health => READ_ONLY.when(!self.catalogue.failed.is_empty()).map(|()| Some(Answer::Done)),
             Request::Import(_) if self.is_backlogged(id.clone()?, turn.common) => Ok(Some(Answer::Busy)),
-            Request::Import(records) => {
-                self.propose_import(id?, records, incoming.reply(), turn).map(|()| None)
-            }
+            Request::Import(records) => self.propose_import(id?, records, input.reply(), turn).map(|()| None),
         }
     }
 

@@ -68,7 +68,7 @@ fn reserved<'a>(listings: impl Iterator<Item = &'a Listing>, storage: Storage) -
 /// A call needs an account with JetStream, unless the server purges that account.
 pub fn is_allowed(call: &Call, turn: &mut Turn<'_>) -> bool {
     turn.host.allowance(&call.account).is_some()
-        || matches!(call.verb, Verb::Names | Verb::Delete) && turn.host.is_internal(call.reply.asker)
+        || matches!(call.verb, Verb::Names | Verb::Delete) && turn.is_internal(call.reply.client)
 }
 
 impl Catalogue {

@@ -11,7 +11,9 @@ use crate::base::error::{Error, NOT_ENABLED};
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
 use crate::context::content::{Content, Status};
-use crate::context::host::{Incoming, Requester, StreamId};
+use crate::context::host::StreamId;
+use crate::context::input::Input;
+use crate::context::reply::Client;
 use crate::context::turn::Turn;
 use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
@@ -32,10 +34,10 @@ fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
 impl Engine {
     /// Messages that follow one another are admitted and counted together.
     #[inline]
-    pub fn use_credit(&mut self, id: StreamId, incoming: Incoming<'_>) -> Option<&mut Stream> {
+    pub fn use_credit(&mut self, id: StreamId, input: Input<'_>) -> Option<&mut Stream> {
         let (_, credit) =
-            self.credit.as_mut().filter(|(own, _)| *own == id && !wildcards::may_matter(&incoming))?;
-        *credit = credit.checked_sub(incoming.bytes() + MESSAGE_OVERHEAD_BYTES)?;
+            self.credit.as_mut().filter(|(own, _)| *own == id && !wildcards::may_matter(&input))?;
+        *credit = credit.checked_sub(input.bytes() + MESSAGE_OVERHEAD_BYTES)?;
         self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
     }
 
@@ -46,64 +48,64 @@ impl Engine {
     }
 
     /// Takes a message for a stream that this shard serves.
-    pub fn ingest(&mut self, id: StreamId, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-        if let Some(stream) = self.use_credit(id, incoming) {
-            return stream.publish(incoming, Ok(()), turn);
+    pub fn ingest(&mut self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) {
+        if let Some(stream) = self.use_credit(id, input) {
+            return stream.publish(input, Ok(()), turn);
         }
         self.settle_credit();
         if !self.is_there(id) {
-            return no_responders(incoming, turn);
+            return no_responders(input, turn);
         }
         let ample = self
-            .room(id, incoming.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn)
+            .room(id, input.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn)
             .inspect(|()| self.credit = Some((id, CREDIT_BYTES)));
-        let room = ample.or_else(|_| self.room_for(id, incoming, turn));
+        let room = ample.or_else(|_| self.room_for(id, input, turn));
         if !turn.host.pauses_publishers() && self.is_backlogged(id, turn.common) {
             self.credit = None;
-            turn.slow_down(incoming.asker, incoming.bytes());
+            turn.slow_down(input.client, input.bytes());
         }
         self.update_and_wake(id, |stream| {
-            if !wildcards::may_matter(&incoming) {
-                return stream.publish(incoming, room, turn);
+            if !wildcards::may_matter(&input) {
+                return stream.publish(input, room, turn);
             }
-            match wildcards::review(stream, &incoming) {
-                Ok(Some(headers)) => stream.publish(Incoming { headers: &headers, ..incoming }, room, turn),
-                result => stream.publish(incoming, result.and(room), turn),
+            match wildcards::review(stream, &input) {
+                Ok(Some(headers)) => stream.publish(Input { headers: &headers, ..input }, room, turn),
+                result => stream.publish(input, result.and(room), turn),
             }
         });
     }
 
     /// Reports a client to a host that does not pause clients by itself.
-    pub fn throttle_requester(&self, id: StreamId, asker: Requester, bytes: usize, turn: &mut Turn<'_>) {
+    pub fn throttle_requester(&self, id: StreamId, client: Client, bytes: usize, turn: &mut Turn<'_>) {
         if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) {
-            turn.slow_down(asker, bytes);
+            turn.slow_down(client, bytes);
         }
     }
 
-    pub fn take_request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+    pub fn take_request(&mut self, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
         if let RequestKind::Call(Verb::Unsupported, kind) = target.kind {
             let error = unserved::error(target.rest, is_clustered);
-            return turn.answer(incoming.reply().within(incoming.account), kind, Err(error));
+            return turn.answer(input.reply().within(input.account), kind, Err(error));
         }
         if let RequestKind::Call(verb, kind) = target.kind {
             let [account, kind, stream, rest] =
-                [incoming.account, kind, target.stream, target.rest].map(str::to_owned);
+                [input.account, kind, target.stream, target.rest].map(str::to_owned);
             let mut call = Call {
                 account,
-                reply: incoming.reply(),
+                reply: input.reply(),
                 verb,
                 kind,
                 stream,
                 rest,
-                payload: body_of(verb, incoming),
+                payload: body_of(verb, input),
             };
-            if !turn.host.pauses_publishers() && self.catalogue.has_backlog(incoming.account, turn.common) {
-                turn.slow_down(incoming.asker, call.bytes());
+            if !turn.host.pauses_publishers() && self.catalogue.has_backlog(input.account, turn.common) {
+                turn.slow_down(input.client, call.bytes());
             }
             let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
             return match Error::new(10185, "JetStream minimum api level required")
-                .when(incoming.is_too_new())
+                .when(input.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
                 .and_then(|()| prepare(&mut call, turn))
             {
@@ -112,57 +114,48 @@ impl Engine {
                 Err(error) => call.answer(Err(error), turn),
             };
         }
-        match self.directory.serving(incoming.account, target) {
-            Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(incoming), turn),
-            Some(listing) => self.serve_request(listing.id, target, incoming, turn),
+        match self.directory.serving(input.account, target) {
+            Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(input), turn),
+            Some(listing) => self.serve_request(listing.id, target, input, turn),
             None if matches!(target.kind, RequestKind::Backup) => {
-                self.backup_request(target.stream, incoming, turn)
+                self.backup_request(target.stream, input, turn)
             }
             // The stream may be beyond a leaf connection.
             None if matches!(target.kind, RequestKind::Transfer) => {}
-            None => no_responders(incoming, turn),
+            None => no_responders(input, turn),
         }
     }
 
     /// Takes an ack, a pull, a direct get or a backup request for a stream of this shard.
-    pub fn serve_request(
-        &mut self,
-        id: StreamId,
-        target: Target<'_>,
-        incoming: Incoming<'_>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub fn serve_request(&mut self, id: StreamId, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
         self.settle_credit();
-        turn.common.is_tight = self.memory_for(incoming.account, turn).1;
+        turn.common.is_tight = self.memory_for(input.account, turn).1;
         if matches!(target.kind, RequestKind::Backup) {
-            return self.backup_request(target.stream, incoming, turn);
+            return self.backup_request(target.stream, input, turn);
         }
         if matches!(target.kind, RequestKind::Direct) {
-            self.throttle_requester(id, incoming.asker, incoming.bytes(), turn);
+            self.throttle_requester(id, input.client, input.bytes(), turn);
         }
         if matches!(target.kind, RequestKind::Transfer) {
-            self.update_and_wake(id, |stream| stream.take_transfer(target.rest, incoming, turn));
+            self.update_and_wake(id, |stream| stream.take_transfer(target.rest, input, turn));
             return;
         }
-        let is_open = turn.host.allowance(incoming.account).is_some() && self.is_there(id);
-        if is_open && incoming.is_too_new() {
-            turn.status(incoming.reply().within(incoming.account), &Status::new(412, "Required Api Level"));
+        let is_open = turn.host.allowance(input.account).is_some() && self.is_there(id);
+        if is_open && input.is_too_new() {
+            turn.status(input.reply().within(input.account), &Status::new(412, "Required Api Level"));
         } else if !is_open
-            || self.update_and_wake(id, |stream| stream.request(target, incoming, turn)) != Some(true)
+            || self.update_and_wake(id, |stream| stream.request(target, input, turn)) != Some(true)
         {
-            no_responders(incoming, turn);
+            no_responders(input, turn);
         } else if matches!(target.kind, RequestKind::Acknowledge(_)) {
             self.credit = Some((id, 0));
         }
     }
 }
 
-pub fn no_responders(incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-    turn.compose(incoming.reply().within(incoming.account), b"", Content::NoResponders, |out| {
-        put(
-            out,
-            format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(incoming.subject)),
-        );
+pub fn no_responders(input: Input<'_>, turn: &mut Turn<'_>) {
+    turn.compose(input.reply().within(input.account), b"", Content::NoResponders, |out| {
+        put(out, format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(input.subject)));
         out.len()
     });
 }

@@ -14,6 +14,7 @@ use crate::base::time::Clock;
 use crate::cluster::wire::Request;
 use crate::context::content::Status;
 use crate::context::host::{Gauges, Host, Incoming, StreamId};
+use crate::context::input::Input;
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Listing;
 use crate::store::recovery::Recovered;
@@ -167,18 +168,19 @@ impl Streams {
         host: &mut dyn Host,
         clock: Clock,
     ) -> usize {
+        let input = Input::from(incoming);
         if let Some(clock) = self.common.wall_clock.read(clock)
-            && let Some(stream) = self.engine.use_credit(id, incoming)
+            && let Some(stream) = self.engine.use_credit(id, input)
         {
             let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
-            stream.publish(incoming, Ok(()), &mut turn);
+            stream.publish(input, Ok(()), &mut turn);
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             if turn.common.network.is_enabled {
-                engine.route(engine.cluster.group_of(id), Request::Publish(incoming), turn);
+                engine.route(engine.cluster.group_of(id), Request::Publish(input), turn);
             } else {
-                engine.ingest(id, incoming, turn);
+                engine.ingest(id, input, turn);
             }
         })
     }
@@ -186,21 +188,22 @@ impl Streams {
     /// A message to a subject of which [`crate::is_request`] holds.
     pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {
         let Some(target) = subjects::read(incoming.subject) else { return 0 };
+        let input = Input::from(incoming);
         // Like messages, consecutive acknowledgements are counted together.
         if matches!(target.kind, RequestKind::Acknowledge(_))
-            && incoming.headers.is_empty()
+            && input.headers.is_empty()
             && let Some(clock) = self.common.wall_clock.read(clock)
             && let Some((stream, _)) = self.engine.credit.and_then(|(id, _)| self.engine.streams.get_mut(&id))
             && stream.machine.config.name == target.stream
-            && stream.account() == incoming.account
+            && stream.account() == input.account
         {
             let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(INTAKE_STEPS) };
-            if !stream.request(target, incoming, &mut turn) {
-                no_responders(incoming, &mut turn);
+            if !stream.request(target, input, &mut turn) {
+                no_responders(input, &mut turn);
             }
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
-        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.take_request(target, incoming, turn))
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.take_request(target, input, turn))
     }
 
     /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then

@@ -3,6 +3,7 @@
 use super::entry_points::{INTAKE_STEPS, Streams};
 use crate::base::time::Clock;
 use crate::context::host::{Host, Incoming, StreamId};
+use crate::context::input::Input;
 
 impl Streams {
     /// A message to a subject of [`Host::listen_inbox`]. In a consumer's delivery, the reply subject is
@@ -14,10 +15,11 @@ impl Streams {
         host: &mut dyn Host,
         clock: Clock,
     ) -> usize {
+        let input = Input::from(incoming);
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            let room = engine.room(id, incoming.bytes(), turn);
+            let room = engine.room(id, input.bytes(), turn);
             engine.update_and_wake(id, |stream| {
-                stream.copies.on_message(incoming, room, (id, &stream.machine), &mut stream.log, turn);
+                stream.copies.on_message(input, room, (id, &stream.machine), &mut stream.log, turn);
             });
         })
     }

@@ -103,7 +103,7 @@ impl Engine {
     }
 
     pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
-        self.throttle_requester(id, call.reply.asker, call.bytes(), turn);
+        self.throttle_requester(id, call.reply.client, call.bytes(), turn);
         if is_new && let Err(error) = self.make(id, &call, turn) {
             let error = turn.refusal(&call.account, &call.stream, error);
             return ShardMessage::Settled(call, None, Err(error)).send_to_all_shards(turn);

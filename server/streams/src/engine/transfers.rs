@@ -2,7 +2,8 @@
 
 use super::state::Engine;
 use crate::base::time::MILLISECOND;
-use crate::context::host::{Reply, StreamId};
+use crate::context::host::StreamId;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
 const SHARE_STEPS: i64 = 4096;

@@ -6,25 +6,25 @@
 use crate::base::error::{Result, refuse};
 use crate::base::filter::is_literal;
 use crate::base::headers::with_header;
-use crate::context::host::Incoming;
+use crate::context::input::Input;
 use crate::machine::Asked;
 use crate::stream::state::Stream;
 
 /// Only headers can make a wildcard matter.
 #[inline]
-pub fn may_matter(incoming: &Incoming<'_>) -> bool {
-    !incoming.headers.is_empty() && !is_literal(incoming.subject)
+pub fn may_matter(input: &Input<'_>) -> bool {
+    !input.headers.is_empty() && !is_literal(input.subject)
 }
 
 /// Returns other headers, if the message needs them to have the same result as in nats-server.
 #[cold]
-pub fn review(stream: &Stream, incoming: &Incoming<'_>) -> Result<Option<Vec<u8>>> {
-    let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
-    let subject = mapped.as_deref().unwrap_or(incoming.subject);
+pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
+    let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
+    let subject = mapped.as_deref().unwrap_or(input.subject);
     if is_literal(subject) {
         return Ok(None);
     }
-    let (asked, config) = (Asked::read(incoming.headers), &stream.machine.config);
+    let (asked, config) = (Asked::read(input.headers), &stream.machine.config);
     refuse! {
         asked.schedule.is_some() && config.allow_msg_schedules
             => 10192, "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
@@ -33,5 +33,5 @@ pub fn review(stream: &Stream, incoming: &Incoming<'_>) -> Result<Option<Vec<u8>
     }
     let expects_filter = asked.last_of_subject.is_some() && asked.subject.is_none();
     Ok(expects_filter
-        .then(|| with_header(incoming.headers, "Nats-Expected-Last-Subject-Sequence-Subject", subject)))
+        .then(|| with_header(input.headers, "Nats-Expected-Last-Subject-Sequence-Subject", subject)))
 }

@@ -12,8 +12,10 @@ use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
 use crate::config::metadata_records::MetadataRecord;
 use crate::context::content::Content;
-use crate::context::host::{Address, Host, Incident, Outgoing, Reach, Requester, StreamId};
-use crate::context::network::{ITEM_HEAD_BYTES, Ingress, Network, open_frame, take_item};
+use crate::context::host::{Address, Host, Incident, Incoming, Outgoing, Reach, Requester, StreamId};
+use crate::context::input::Input;
+use crate::context::network::{ITEM_HEAD_BYTES, Network, open_frame, take_item};
+use crate::context::reply::{Client, Ingress, Reply};
 use crate::machine::command::Command;
 use crate::machine::snapshot::Record;
 use serde::{Deserialize, Serialize};
@@ -144,14 +146,22 @@ fn released_frame_keeps_its_head_and_items() {
 }
 
 #[test]
-fn released_reply_subject_of_a_remote_asker_keeps_its_prefix() {
-    let released = "\x01\x02\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\0inbox";
-    let mut asker = Requester { shard: 1, ..Requester::default() };
-    let mut marked = String::new();
-    Ingress { node: NodeId(0x101), interest_due: 3 }.mark(&mut asker, "inbox", &mut marked);
-    assert_eq!((asker.shard, &*marked), (0x8001, released));
+fn released_reply_subject_of_a_remote_client_keeps_its_prefix() {
+    let subject = "\x01\x02\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\0inbox";
+    let asker = Requester { shard: 0x8001, ..Requester::default() };
+    let client = Client {
+        requester: Requester { shard: 1, ..Requester::default() },
+        ingress: Some(Ingress { node: NodeId(0x101), interest_due: 3 }),
+    };
 
-    let address = Address { asker: Some(asker), ..Address::new("A", released) };
-    let (ingress, address) = Ingress::split(address).expect("a remote address");
-    assert_eq!((ingress.node, ingress.interest_due, address.subject), (NodeId(0x101), 3, "inbox"));
+    let released = frame::encode(&(asker, subject));
+    let reply: Reply = postcard::from_bytes(&released).expect("a reply");
+    assert_eq!((reply.client, &*reply.subject), (client, "inbox"));
+    assert_eq!(frame::encode(&reply), released);
+
+    let released = frame::encode(&Incoming { asker, subject: " a", reply: subject, ..Incoming::default() });
+    let input: Input<'_> = postcard::from_bytes(&released).expect("a message");
+    assert_eq!((input.client, input.reply), (client, "inbox"));
+    assert_eq!((input.subject, input.has_stored_subject), ("a", true));
+    assert_eq!(frame::encode(&input), released);
 }

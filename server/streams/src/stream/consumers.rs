@@ -10,8 +10,8 @@ use crate::config::stream::Retention;
 use crate::consumer::lanes::GROUPS;
 use crate::consumer::state::{Consumer, Definition};
 use crate::context::content::Status;
-use crate::context::host::{Reach, Reply};
-use crate::context::network::Ingress;
+use crate::context::host::Reach;
+use crate::context::reply::Reply;
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
@@ -155,7 +155,10 @@ impl Stream {
         }
         let key = self.machine.consumers.define(definition, false);
         let config = &self.machine.consumers.all[key].config;
-        let relay = Ingress::relay(self.first_call().reply.within(""), &config.deliver_subject)
+        let relay = self
+            .first_call()
+            .reply
+            .relay(&config.deliver_subject)
             .filter(|_| config.flow_control && config.deliver_group.is_empty());
         if self.first_call().verb != Verb::Pause {
             self.with_consumer(key, |consumer, _| consumer.relay = relay);

@@ -2,7 +2,7 @@
 //! and applied, and several entries can be in each of these stages.
 
 use crate::base::frame;
-use crate::context::host::Reply;
+use crate::context::reply::Reply;
 use crate::machine::command::{self, Command};
 use crate::store::flush::{HardState, Mark, Record};
 use crate::store::replica::Replica;

@@ -6,11 +6,13 @@ use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
 use crate::base::filter::Filter;
 use crate::base::headers::{put, put_headers};
 use crate::base::json::without_empty;
+use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::Time;
 use crate::consumer::delivery::{Halt, retry_time};
 use crate::context::content::{Content, Status};
-use crate::context::host::{Address, Reach, Reply};
+use crate::context::host::Reach;
+use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Stored, Unread};
 use crate::index::search::SubjectCursor;
@@ -29,6 +31,9 @@ const LASTS_MAX: usize = 1024;
 const BATCH_BYTES: i64 = 64 << 20;
 const END_OF_BATCH: Status = Status::new(204, "EOB");
 const NOT_FOUND: Status = Status::new(404, "Message Not Found");
+
+/// The node, shard and slot of a client's connection.
+type ClientKey = (Option<NodeId>, u16, u32);
 
 #[derive(Debug)]
 enum Search {
@@ -74,7 +79,7 @@ pub struct Reads {
     resting: Vec<Read>,
     rested: Option<u64>,
     /// The bytes of the reads that have waited for their receivers, by client and in total.
-    by_client: BTreeMap<(u16, u32), usize>,
+    by_client: BTreeMap<ClientKey, usize>,
     rested_bytes: usize,
     pub bytes: usize,
 }
@@ -84,7 +89,7 @@ impl Reads {
     pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
         let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
         if let Some(&own) = self.by_client.get(&read.client()) {
-            turn.slow_down(read.reply.asker, read.bytes());
+            turn.slow_down(read.reply.client, read.bytes());
             TOO_MANY.when(own > most.saturating_sub(self.rested_bytes))?;
         }
         TOO_MANY.when(self.bytes > turn.requests_overflow_bytes())?;
@@ -205,8 +210,9 @@ impl Read {
         }
     }
 
-    fn client(&self) -> (u16, u32) {
-        (self.reply.asker.shard, self.reply.asker.slot)
+    fn client(&self) -> ClientKey {
+        let client = self.reply.client;
+        (client.ingress.map(|ingress| ingress.node), client.requester.shard, client.requester.slot)
     }
 
     fn bytes(&self) -> usize {
@@ -317,7 +323,7 @@ impl Read {
         Poll::Ready(found.ok_or(NOT_FOUND))
     }
 
-    fn send(&self, message: Stored<'_>, stream: &str, to: Address<'_>, turn: &mut Turn<'_>) {
+    fn send(&self, message: Stored<'_>, stream: &str, to: Destination<'_>, turn: &mut Turn<'_>) {
         let (block, payload) = message.parts();
         if !self.is_direct {
             let [headers, data] = [if self.no_headers { b"" } else { block }, payload]

@@ -7,13 +7,14 @@ use crate::api::subjects::{RequestKind, Target, first};
 use crate::base::json;
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
-use crate::context::host::{Incoming, Reply};
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
 impl Stream {
     /// Returns whether anybody listens there.
-    pub fn request(&mut self, target: Target<'_>, incoming: Incoming<'_>, turn: &mut Turn<'_>) -> bool {
-        let (reply, (name, more)) = (incoming.reply(), first(target.rest));
+    pub fn request(&mut self, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) -> bool {
+        let (reply, (name, more)) = (input.reply(), first(target.rest));
         if self.machine.is_restoring {
             return false;
         }
@@ -21,8 +22,8 @@ impl Stream {
             let config = &self.machine.config;
             let answers = config.allow_direct && config.name == target.stream
                 || config.stands_in_for() == Some(target.stream) && !self.copies.is_catching_up();
-            if answers && let Err(status) = self.get(target.rest, incoming, reply, turn) {
-                turn.status(incoming.reply().within(incoming.account), &status);
+            if answers && let Err(status) = self.get(target.rest, input, reply, turn) {
+                turn.status(input.reply().within(input.account), &status);
             }
             return answers;
         }
@@ -33,21 +34,20 @@ impl Stream {
         match target.kind {
             RequestKind::Acknowledge(delivery) if acknowledges => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
-                    consumer.acknowledge(delivery, incoming.payload, &reply, origin, turn)
+                    consumer.acknowledge(delivery, input.payload, &reply, origin, turn)
                 });
                 if is_known && !reply.subject.is_empty() && self.log.bytes <= turn.overflow_bytes() {
                     if is_logged || !self.is_on_disk() {
                         self.acknowledgers.push(reply);
                     } else {
-                        turn.confirm_ack(reply.within(incoming.account));
+                        turn.confirm_ack(reply.within(input.account));
                     }
                 }
             }
-            RequestKind::Next if more.is_empty() => self
-                .with_consumer(key, |consumer, origin| consumer.pull(incoming.payload, reply, origin, turn)),
-            RequestKind::Flow => {
-                self.with_consumer(key, |own, origin| own.answer_flow(incoming, origin, turn))
+            RequestKind::Next if more.is_empty() => {
+                self.with_consumer(key, |consumer, origin| consumer.pull(input.payload, reply, origin, turn))
             }
+            RequestKind::Flow => self.with_consumer(key, |own, origin| own.answer_flow(input, origin, turn)),
             _ => return false,
         }
         self.machine.consumers.scheduler.wake(key);
@@ -57,11 +57,11 @@ impl Stream {
     fn get(
         &mut self,
         subject: &str,
-        incoming: Incoming<'_>,
+        input: Input<'_>,
         reply: Reply,
         turn: &mut Turn<'_>,
     ) -> std::result::Result<(), Status> {
-        let mut get: Get = match incoming.payload {
+        let mut get: Get = match input.payload {
             b"" => Get::default(),
             text => json::parse(text, false).map_err(|_| Status::new(408, "Malformed Request"))?,
         };
@@ -76,7 +76,7 @@ impl Stream {
             return Err(Status::new(408, "Bad Request"));
         }
         if let Err(error) = self.reads.push(Read::new(&get, reply, true, &self.machine), turn) {
-            turn.refusal(incoming.account, &self.machine.config.name, error);
+            turn.refusal(input.account, &self.machine.config.name, error);
             return Err(Status::new(429, "Too Many Requests"));
         }
         Ok(())

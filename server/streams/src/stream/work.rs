@@ -11,7 +11,8 @@ use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::consumer::delivery::Halt;
 use crate::context::content::Content;
-use crate::context::host::{Address, Incident, Reply};
+use crate::context::host::Incident;
+use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Message, Outcome};
@@ -201,7 +202,7 @@ impl Stream {
             Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
         turn.host.set_republisher(Some((self.id, hops as u8 + 1)));
         turn.compose(
-            Address::new(self.account(), &subject),
+            Destination::new(self.account(), &subject),
             b"",
             Content::stored(stored, &config.name),
             |out| {

@@ -10,8 +10,9 @@ use crate::base::time::SECOND;
 use crate::cluster::forward_queue::{ForwardQueue, Leader, POLL_NANOS, WINDOW_BYTES, deadline};
 use crate::cluster::wire::{Health, Message, Request};
 use crate::context::content::Status;
-use crate::context::host::{Incoming, StreamId};
-use crate::context::network::Ingress;
+use crate::context::host::StreamId;
+use crate::context::input::Input;
+use crate::context::reply::Ingress;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::shard_message::{ClusterMessage, ShardMessage};
@@ -24,8 +25,8 @@ fn decode(bytes: &[u8]) -> Request<'_> {
     postcard::from_bytes(bytes).expect("this node has encoded it")
 }
 
-fn request_kind(incoming: &Incoming<'_>) -> Option<RequestKind> {
-    subjects::read(incoming.subject).map(|target| target.kind)
+fn request_kind(input: &Input<'_>) -> Option<RequestKind> {
+    subjects::read(input.subject).map(|target| target.kind)
 }
 
 impl Engine {
@@ -82,10 +83,10 @@ impl Engine {
     }
 
     fn reads_locally(&self, group: GroupId, request: &Request<'_>, now: u64) -> bool {
-        let Request::Direct(incoming) = request else { return false };
+        let Request::Direct(input) = request else { return false };
         self.streams.get(&self.cluster.home(group)).is_some_and(|(stream, _)| {
             stream.machine.config.has_local_reads()
-                && matches!(request_kind(incoming), Some(RequestKind::Direct))
+                && matches!(request_kind(input), Some(RequestKind::Direct))
                 && !stream.machine.replication.is_partial()
                 && stream.cluster.as_ref().is_some_and(|cluster| !cluster.is_unsupported(now))
                 && stream.group().is_some_and(|group| group.health <= Health::Unfit)
@@ -142,21 +143,19 @@ impl Engine {
     fn refuse(&mut self, group: GroupId, request: Request<'_>, error: Error, turn: &mut Turn<'_>) {
         turn.common.network.gauges.refused_without_leader += u64::from(error == NO_LEADER);
         match request {
-            Request::Publish(incoming) => {
+            Request::Publish(input) => {
                 let name = self.cluster.records.get(&group).map_or("", |record| &record.name);
-                let error = turn.refusal(incoming.account, name, error);
-                if !self.directory.get(incoming.account, name).is_some_and(|listing| listing.no_ack) {
-                    refuse_publish(incoming.reply().within(incoming.account), name, &error, turn);
+                let error = turn.refusal(input.account, name, error);
+                if !self.directory.get(input.account, name).is_some_and(|listing| listing.no_ack) {
+                    refuse_publish(input.reply().within(input.account), name, &error, turn);
                 }
             }
-            Request::Direct(incoming) if matches!(request_kind(&incoming), Some(RequestKind::Backup)) => {
-                crate::api::backup::answer(incoming.reply().within(incoming.account), Err(error), turn);
+            Request::Direct(input) if matches!(request_kind(&input), Some(RequestKind::Backup)) => {
+                crate::api::backup::answer(input.reply().within(input.account), Err(error), turn);
             }
             // Clients take any other answer to an ack for its confirmation.
-            Request::Direct(incoming) => turn.status(
-                incoming.reply().within(incoming.account),
-                &Status::owned(503, error.description.into()),
-            ),
+            Request::Direct(input) => turn
+                .status(input.reply().within(input.account), &Status::owned(503, error.description.into())),
             Request::Call(call, 0) => call.answer(Err(error), turn),
             Request::Fetch(fetch) => fetch.answer(Err(error), turn),
             Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
@@ -166,8 +165,8 @@ impl Engine {
     /// Takes a request for a stream that this node serves. Reads first wait for a quorum to confirm that.
     fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let reads = match &request {
-            Request::Direct(incoming) => {
-                matches!(request_kind(incoming), Some(RequestKind::Direct | RequestKind::Next))
+            Request::Direct(input) => {
+                matches!(request_kind(input), Some(RequestKind::Direct | RequestKind::Next))
             }
             request => matches!(request, Request::Call(..)),
         };
@@ -215,11 +214,11 @@ impl Engine {
         let id = self.cluster.home(group);
         match request {
             request if group == METADATA => self.control(request, turn),
-            Request::Publish(incoming) => self.ingest(id, incoming, turn),
-            Request::Direct(incoming) => {
-                subjects::read(incoming.subject)
+            Request::Publish(input) => self.ingest(id, input, turn),
+            Request::Direct(input) => {
+                subjects::read(input.subject)
                     .into_iter()
-                    .for_each(|target| self.serve_request(id, target, incoming, turn));
+                    .for_each(|target| self.serve_request(id, target, input, turn));
             }
             Request::Call(call, 0) => self.call(id, *call, false, turn),
             Request::Call(call, revision) => {
@@ -233,25 +232,20 @@ impl Engine {
         }
     }
 
-    fn accept_remote(&mut self, node: NodeId, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
-        let mut reply = std::mem::take(&mut self.cluster.reply);
-        let pulls = matches!(&request, Request::Direct(incoming)
-            if !incoming.reply.is_empty() && !matches!(request_kind(incoming), Some(RequestKind::Direct)));
+    fn accept_remote(&mut self, node: NodeId, group: GroupId, mut request: Request<'_>, turn: &mut Turn<'_>) {
+        let pulls = matches!(&request, Request::Direct(input)
+            if !input.reply.is_empty() && !matches!(request_kind(input), Some(RequestKind::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
-        let mut request = request;
-        match &mut request {
-            Request::Publish(incoming) | Request::Direct(incoming) => {
-                ingress.mark(&mut incoming.asker, incoming.reply, &mut reply);
-                incoming.reply = &reply;
-            }
-            Request::Call(call, _) => {
-                ingress.mark(&mut call.reply.asker, &call.reply.subject, &mut reply);
-                call.reply.subject = reply.as_str().into();
-            }
-            _ => {}
+        let client = match &mut request {
+            Request::Publish(input) | Request::Direct(input) => Some(&mut input.client),
+            Request::Call(call, _) => Some(&mut call.reply.client),
+            _ => None,
+        };
+        // A former leader passes on the requests of third nodes.
+        if let Some(client) = client {
+            client.ingress.get_or_insert(ingress);
         }
         self.accept(group, request, turn);
-        self.cluster.reply = reply;
     }
 
     pub(super) fn on_forwarding_message(

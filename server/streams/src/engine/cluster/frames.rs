@@ -175,5 +175,5 @@ fn send_output(bytes: &[u8], turn: &mut Turn<'_>) -> Option<()> {
     let own_bytes = if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
     let is_sound = to.asker.is_none_or(|asker| asker.shard < turn.common.shards)
         && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
-    is_sound.then(|| turn.send(to, message, content))
+    is_sound.then(|| turn.send(to.into(), message, content))
 }

@@ -125,7 +125,6 @@ pub struct ClusterState {
     pub current_changes: Vec<(GroupId, bool)>,
     /// The groups of this shard whose record this version cannot decode.
     pub unsupported_records: BTreeSet<GroupId>,
-    pub reply: String,
     /// These four are used only on shard 0.
     pub readiness: Readiness,
     pub nodes: Nodes,

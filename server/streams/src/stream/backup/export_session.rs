@@ -1,6 +1,6 @@
 //! An export that a client pulls batch by batch.
 
-use crate::context::host::Reply;
+use crate::context::reply::Reply;
 use crate::machine::export::Exporter;
 
 #[derive(Debug)]

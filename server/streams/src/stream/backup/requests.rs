@@ -8,7 +8,7 @@ use crate::base::time::SECOND;
 use crate::base::{frame, json};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
-use crate::context::host::Reply;
+use crate::context::reply::Reply;
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::Turn;
 use crate::machine::command::Message;

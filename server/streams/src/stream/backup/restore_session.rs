@@ -7,7 +7,8 @@ use crate::api::subjects::Verb;
 use crate::archive::decoder::Decoder;
 use crate::archive::records::{Records, State};
 use crate::base::time::{SECOND, Time};
-use crate::context::host::{Incoming, Reply};
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::snapshot::BATCH_BYTES;
 use crate::machine::state::Machine;
@@ -66,24 +67,24 @@ impl RestoreSession {
         }
     }
 
-    pub fn take_chunk(&mut self, id: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
+    pub fn take_chunk(&mut self, id: &str, input: Input<'_>, turn: &mut Turn<'_>) {
         if id != self.marker.id || self.last.is_some() || self.ended.is_some() {
             return;
         }
         self.deadline = turn.clock.now + SILENCE_NANOS;
-        self.received_bytes += incoming.payload.len();
+        self.received_bytes += input.payload.len();
         if self.unanswered_bytes > UNANSWERED_BYTES_MAX {
             self.fail("too many chunks were sent without waiting for their answers");
         }
         match &mut self.decoder {
-            _ if incoming.payload.is_empty() => self.last = Some(incoming.reply()),
+            _ if input.payload.is_empty() => self.last = Some(input.reply()),
             Ok(decoder) => {
-                turn.budget.charge_bytes(incoming.payload.len());
-                decoder.input.tail().extend_from_slice(incoming.payload);
-                self.unanswered.push(incoming.reply());
-                self.unanswered_bytes += incoming.bytes() + (4 << 10);
+                turn.budget.charge_bytes(input.payload.len());
+                decoder.input.tail().extend_from_slice(input.payload);
+                self.unanswered.push(input.reply());
+                self.unanswered_bytes += input.bytes() + (4 << 10);
             }
-            Err(_) => turn.confirm_ack(incoming.reply().within(incoming.account)),
+            Err(_) => turn.confirm_ack(input.reply().within(input.account)),
         }
     }
 

@@ -10,7 +10,8 @@ use crate::archive::records::Lineage;
 use crate::archive::{entries, s2};
 use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::context::content::{Content, Response, Status};
-use crate::context::host::{Address, Outgoing, Reach};
+use crate::context::host::{Outgoing, Reach};
+use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::Unread;
 use crate::machine::state::Machine;
@@ -119,8 +120,8 @@ impl SnapshotSession {
     pub fn end(&self, failure: Option<Status>, machine: &Machine, turn: &mut Turn<'_>) {
         let (account, name) = (&machine.birth.account, &machine.config.name);
         match failure {
-            Some(status) => turn.status(Address::new(account, &self.subject), &status),
-            None => turn.confirm_ack(Address::new(account, &self.subject)),
+            Some(status) => turn.status(Destination::new(account, &self.subject), &status),
+            None => turn.confirm_ack(Destination::new(account, &self.subject)),
         }
         let fields = json!({
             "stream": name, "start": self.began, "end": Time(turn.clock.unix), "client": { "acc": account },
@@ -129,7 +130,7 @@ impl SnapshotSession {
     }
 
     fn send(&mut self, machine: &Machine, turn: &mut Turn<'_>) -> Poll<Result<(), Status>> {
-        let (to, now) = (Address::new(&machine.birth.account, &self.subject), turn.clock.now);
+        let (to, now) = (Destination::new(&machine.birth.account, &self.subject), turn.clock.now);
         let (patience, why) = match turn.reach(to) {
             Reach::Ready if self.sent < self.acknowledged + self.window => {
                 (self.sent, self.blocked_since) = (self.sent + 1, None);

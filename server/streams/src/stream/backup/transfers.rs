@@ -9,7 +9,7 @@ use crate::base::error::{Result, refuse};
 use crate::base::filter;
 use crate::base::scheduler::earliest;
 use crate::context::content::Status;
-use crate::context::host::Incoming;
+use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::stream::state::Stream;
 use serde_json::json;
@@ -67,11 +67,11 @@ impl Stream {
     }
 
     /// Takes a chunk of a restore, or the acknowledgement of a snapshot's chunk.
-    pub fn take_transfer(&mut self, rest: &str, incoming: Incoming<'_>, turn: &mut Turn<'_>) {
-        if !incoming.subject.starts_with(CHUNKS) {
+    pub fn take_transfer(&mut self, rest: &str, input: Input<'_>, turn: &mut Turn<'_>) {
+        if !input.subject.starts_with(CHUNKS) {
             self.snapshots.iter_mut().for_each(|session| session.acknowledge(first(rest).0));
         } else if let Some(session) = self.restore_session(turn) {
-            session.take_chunk(rest, incoming, turn);
+            session.take_chunk(rest, input, turn);
         }
     }
 }

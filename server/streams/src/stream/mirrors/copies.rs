@@ -13,7 +13,8 @@ use crate::base::time::SECOND;
 use crate::base::transform::Transform;
 use crate::config::source::Source;
 use crate::config::stream::{Retention, StreamConfig};
-use crate::context::host::{Incoming, StreamId};
+use crate::context::host::StreamId;
+use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::index::messages::Unread;
 use crate::machine::command::{Command, Message, Position};
@@ -162,21 +163,21 @@ impl Copies {
     /// Takes a message on the inbox of a session. `room`: what the limits say.
     pub fn on_message(
         &mut self,
-        incoming: Incoming<'_>,
+        input: Input<'_>,
         room: Result<()>,
         (id, machine): (StreamId, &Machine),
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) {
-        let (Incoming { headers, payload, .. }, now) = (incoming, turn.clock.now);
+        let (Input { headers, payload, .. }, now) = (input, turn.clock.now);
         turn.budget.charge(self.copiers.len() / 4);
         for copier in &mut self.copiers {
-            let Some(session) = copier.session.as_mut().filter(|own| own.listens(incoming.subject)) else {
+            let Some(session) = copier.session.as_mut().filter(|own| own.listens(input.subject)) else {
                 continue;
             };
             let target = Target { id, source: &copier.source, machine, position: copier.position };
             let (heard, lag, needs_sync) =
-                (session.on_message(incoming, target, log, now), session.lag, session.needs_sync());
+                (session.on_message(input, target, log, now), session.lag, session.needs_sync());
             let copied = heard.and_then(|delivery| {
                 let Some((at, subject)) = delivery else { return Ok(()) };
                 room?;

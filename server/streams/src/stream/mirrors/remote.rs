@@ -5,7 +5,8 @@ use crate::base::error::{Error, Result};
 use crate::base::json::without_empty;
 use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::config::source::Source;
-use crate::context::host::{Incoming, StreamId};
+use crate::context::host::StreamId;
+use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::Position;
 use crate::machine::snapshot::NUMBER_MAX;
@@ -236,19 +237,19 @@ impl Session {
     /// Takes a message on one of the inboxes. Returns its position and subject if it is to be copied.
     pub fn on_message<'a>(
         &mut self,
-        incoming: Incoming<'a>,
+        input: Input<'a>,
         target: Target<'_>,
         log: &Log,
         now: u64,
     ) -> Result<Option<(Position, &'a str)>> {
-        if self.inboxes.as_ref().is_some_and(|own| own.subjects[0] == incoming.subject) {
-            return self.answered(incoming, target, now).map(|()| None);
+        if self.inboxes.as_ref().is_some_and(|own| own.subjects[0] == input.subject) {
+            return self.answered(input, target, now).map(|()| None);
         }
         if self.phase == Phase::Active {
             self.due = now + SILENCE_NANOS;
         }
-        let Some(([sequence, number, time, pending], subject)) = read_delivery(incoming.reply) else {
-            self.on_status(incoming, log, now);
+        let Some(([sequence, number, time, pending], subject)) = read_delivery(input.reply) else {
+            self.on_status(input, log, now);
             return Ok(None);
         };
         // After a reset, the numbers start again.
@@ -280,8 +281,8 @@ impl Session {
         }
     }
 
-    fn on_status(&mut self, incoming: Incoming<'_>, log: &Log, now: u64) {
-        let header = |name| headers::find(incoming.headers, name);
+    fn on_status(&mut self, input: Input<'_>, log: &Log, now: u64) {
+        let header = |name| headers::find(input.headers, name);
         match header("Nats-Last-Consumer").and_then(|text| decimal::parse(text, 19)) {
             Some(sent) if sent > self.delivered.0 => return self.missed_delivery(now),
             Some(_) => self.failures = 0,
@@ -289,16 +290,15 @@ impl Session {
         }
         let stalled = header("Nats-Consumer-Stalled").and_then(|text| str::from_utf8(text).ok());
         // The origin must not be able to make this server publish anywhere else.
-        if let Some(subject) =
-            stalled.or(Some(incoming.reply)).filter(|subject| subject.starts_with("$JS.FC."))
+        if let Some(subject) = stalled.or(Some(input.reply)).filter(|subject| subject.starts_with("$JS.FC."))
         {
             self.flow = Some((subject.to_owned(), self.delivered, log.proposed));
         }
     }
 
-    fn answered(&mut self, incoming: Incoming<'_>, target: Target<'_>, now: u64) -> Result<()> {
+    fn answered(&mut self, input: Input<'_>, target: Target<'_>, now: u64) -> Result<()> {
         let (mut answer, source) =
-            (serde_json::from_slice(incoming.payload).map_or(json!({}), Value::Object), target.source);
+            (serde_json::from_slice(input.payload).map_or(json!({}), Value::Object), target.source);
         if let Ok(error) = serde_json::from_value::<Error>(answer["error"].take()) {
             if error.err_code == 10225 && self.identity.replace(0) != Some(0) {
                 // A restored origin has a new identity too, so the times of its messages decide.
@@ -311,7 +311,7 @@ impl Session {
         }
         let name = answer["name"].as_str().filter(|name| crate::config::shared::is_name(name));
         let name = name.ok_or(target.error("the origin's JetStream API does not answer"))?;
-        self.identity = Some(headers::find(incoming.headers, IDENTITY).and_then(read_identity).unwrap_or(0));
+        self.identity = Some(headers::find(input.headers, IDENTITY).and_then(read_identity).unwrap_or(0));
         self.is_ephemeral = answer["config"]["ack_policy"] != "flow_control";
         if source.consumer.is_some() && self.is_ephemeral {
             let (code, role) = if target.is_mirror() { (10214, "mirror") } else { (10217, "source") };

@@ -4,7 +4,7 @@ use super::state::{AtomicBatch, BATCH_ID_BYTES_MAX};
 use crate::base::error::{Error, Result, refuse};
 use crate::base::frame;
 use crate::base::headers::with_header;
-use crate::context::host::Incoming;
+use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
 use crate::stream::log::{Committer, Waiter};
@@ -21,16 +21,16 @@ impl Stream {
     pub(super) fn publish_atomic(
         &mut self,
         id: &[u8],
-        incoming: &Incoming<'_>,
+        input: &Input<'_>,
         message: Result<Message<'_>>,
         turn: &mut Turn<'_>,
     ) {
-        match self.stage(id, incoming, message, turn) {
-            Ok(false) if incoming.reply.is_empty() => {}
-            Ok(false) => turn.confirm_ack(self.reply_to(incoming).within(incoming.account)),
+        match self.stage(id, input, message, turn) {
+            Ok(false) if input.reply.is_empty() => {}
+            Ok(false) => turn.confirm_ack(self.reply_to(input).within(input.account)),
             Ok(true) => {
                 let batch = self.publishing().take_atomic(id).expect("the batch is open");
-                let (reply, id) = (self.reply_to(incoming), String::from_utf8_lossy(id).into_owned());
+                let (reply, id) = (self.reply_to(input), String::from_utf8_lossy(id).into_owned());
                 let waiter = Waiter::Committer(Box::new(Committer { reply, id, count: batch.count }));
                 turn.budget.charge_bytes(batch.messages.len());
                 self.log.propose(turn.clock.unix, &Command::Batch(batch.messages[..].into()), waiter);
@@ -43,7 +43,7 @@ impl Stream {
                     10199 => self.abandon_batch(id, "large", turn),
                     _ => self.abandon_batch(id, "incomplete", turn),
                 }
-                self.confirm(&self.reply_to(incoming), 0, &Err(error), turn);
+                self.confirm(&self.reply_to(input), 0, &Err(error), turn);
             }
         }
     }
@@ -52,7 +52,7 @@ impl Stream {
     fn stage(
         &mut self,
         id: &[u8],
-        incoming: &Incoming<'_>,
+        input: &Input<'_>,
         message: Result<Message<'_>>,
         turn: &Turn<'_>,
     ) -> Result<bool> {
@@ -60,7 +60,7 @@ impl Stream {
             !self.machine.config.allow_atomic => 10174, "atomic publish is disabled";
             id.len() > BATCH_ID_BYTES_MAX => 10179, "atomic publish batch ID is invalid";
         }
-        let sequence = headers::find(incoming.headers, "Nats-Batch-Sequence")
+        let sequence = headers::find(input.headers, "Nats-Batch-Sequence")
             .and_then(|text| decimal::parse(text, 19))
             .ok_or(Error::new(10175, "atomic publish sequence is missing"))?;
         let (own, limits, shares) =
@@ -78,15 +78,15 @@ impl Stream {
             refuse! { sequence > most => 10199, "atomic publish batch is too large: {most}"; }
             return Err(Error::new(10176, "atomic publish batch is incomplete"));
         };
-        let commit = headers::find(incoming.headers, COMMIT);
+        let commit = headers::find(input.headers, COMMIT);
         let (is_end_marker, before) = (commit == Some(b"eob"), batch.messages.len());
         refuse! {
             !matches!(commit, None | Some(b"1" | b"eob")) => 10200, "atomic publish batch commit is invalid";
-            incoming.is_too_new() => 10185, "JetStream minimum api level required";
+            input.is_too_new() => 10185, "JetStream minimum api level required";
             sequence != batch.count + 1 || is_end_marker && sequence == 1
                 => 10176, "atomic publish batch is incomplete";
             sequence - u64::from(is_end_marker) > most => 10199, "atomic publish batch is too large: {most}";
-            before + incoming.bytes() > BATCH_BYTES_MAX
+            before + input.bytes() > BATCH_BYTES_MAX
                 => 10199, "atomic publish batch is too large: {BATCH_BYTES_MAX} bytes";
         }
         let message = message?;

@@ -4,7 +4,8 @@ use super::state::{BATCH_ID_BYTES_MAX, FastBatch};
 use crate::base::error::{Error, Result, refuse};
 use crate::base::headers::put;
 use crate::context::content::{Content, Response};
-use crate::context::host::{Incoming, Reply};
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
 use crate::stream::log::Waiter;
@@ -128,18 +129,19 @@ impl FastBatch {
 impl Stream {
     pub(super) fn publish_fast(
         &mut self,
-        incoming: &Incoming<'_>,
+        input: &Input<'_>,
         message: Result<Message<'_>>,
         turn: &mut Turn<'_>,
     ) {
-        let (token, Control { head, sequence, operation, .. }) = match self.find_fast(incoming, turn) {
+        let (token, Control { head, sequence, operation, .. }) = match self.find_fast(input, turn) {
             Ok(found) => found,
-            Err(error) => return self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+            Err(error) => return self.confirm(&self.reply_to(input), 0, &Err(error), turn),
         };
         let head = if self.machine.config.no_ack { "" } else { head };
-        let cause = Cause { account: incoming.account, sequence, operation };
+        let cause = Cause { account: input.account, sequence, operation };
         let batch = self.publishing().fast.get_mut(&token).expect("the batch is open");
-        (batch.reply.asker, batch.heard_at) = (incoming.asker, turn.clock.now);
+        batch.reply.client = input.client;
+        batch.heard_at = turn.clock.now;
         if *batch.reply.subject != *head {
             batch.reply.subject = head.into();
         }
@@ -161,12 +163,12 @@ impl Stream {
     }
 
     /// Returns the token of the message's batch, which its first message opens.
-    fn find_fast<'a>(&mut self, incoming: &Incoming<'a>, turn: &mut Turn<'_>) -> Result<(u64, Control<'a>)> {
+    fn find_fast<'a>(&mut self, input: &Input<'a>, turn: &mut Turn<'_>) -> Result<(u64, Control<'a>)> {
         refuse! { !self.machine.config.allow_batched => 10205, "batch publish is disabled"; }
         let control =
-            Control::read(incoming.reply).ok_or(Error::new(10206, "batch publish pattern is invalid"))?;
+            Control::read(input.reply).ok_or(Error::new(10206, "batch publish pattern is invalid"))?;
         let own = self.publishing();
-        if !incoming.headers.is_empty() && incoming.is_too_new() {
+        if !input.headers.is_empty() && input.is_too_new() {
             if let Some(&token) = own.tokens.get(control.id) {
                 self.close_fast(token, turn);
             }

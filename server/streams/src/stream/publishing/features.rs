@@ -7,7 +7,8 @@ use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::context::content::Content;
-use crate::context::host::{Address, Incoming};
+use crate::context::input::Input;
+use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::machine::command::Message;
 use crate::machine::schedule_headers::{self, Schedule};
@@ -38,7 +39,7 @@ impl Stream {
     #[inline(never)]
     pub fn publish_with_features(
         &mut self,
-        incoming: &Incoming<'_>,
+        input: &Input<'_>,
         admitted: Result<Message<'_>>,
         turn: &mut Turn<'_>,
     ) {
@@ -49,16 +50,16 @@ impl Stream {
         });
         let checked =
             checked.map(|own| Message { headers: rewritten.as_deref().unwrap_or(own.headers), ..own });
-        if incoming.is_fast_batch() {
-            return self.publish_fast(incoming, checked, turn);
+        if input.is_fast_batch() {
+            return self.publish_fast(input, checked, turn);
         }
-        match (headers::find(incoming.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
-            (Some(id), checked) => self.publish_atomic(id, incoming, checked, turn),
+        match (headers::find(input.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
+            (Some(id), checked) => self.publish_atomic(id, input, checked, turn),
             (None, Ok(message)) => match self.make_room(message, turn) {
-                Ok(()) => self.propose_message(message, self.reply_to(incoming), turn),
-                Err(error) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+                Ok(()) => self.propose_message(message, self.reply_to(input), turn),
+                Err(error) => self.confirm(&self.reply_to(input), 0, &Err(error), turn),
             },
-            (None, Err(error)) => self.confirm(&self.reply_to(incoming), 0, &Err(error), turn),
+            (None, Err(error)) => self.confirm(&self.reply_to(input), 0, &Err(error), turn),
         }
     }
 
@@ -79,7 +80,13 @@ impl Stream {
     }
 
     /// Sends an acknowledgement with further JSON members, each of which begins with a comma.
-    pub fn confirm_with(&self, to: Address<'_>, sequence: u64, members: Arguments<'_>, turn: &mut Turn<'_>) {
+    pub fn confirm_with(
+        &self,
+        to: Destination<'_>,
+        sequence: u64,
+        members: Arguments<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let content = Content::PubAck { stream: &self.machine.config.name, sequence, duplicate: false };
         turn.compose(to, b"", content, |out| {
             put(out, format_args!("{}{sequence}{members}}}", self.ack_head));

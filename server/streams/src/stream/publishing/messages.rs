@@ -3,7 +3,8 @@
 use crate::base::error::{Error, RESTORING, Result, TOO_MANY};
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
-use crate::context::host::{Address, Incoming, Reply};
+use crate::context::input::Input;
+use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::machine::Screened;
 use crate::machine::command::{Command, Message};
@@ -16,7 +17,7 @@ use std::task::Poll;
 
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-pub fn refuse_publish(to: Address<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
+pub fn refuse_publish(to: Destination<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
     let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
     let response =
         Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
@@ -30,38 +31,38 @@ pub fn refuse_publish(to: Address<'_>, stream: &str, error: &Error, turn: &mut T
 
 impl Stream {
     /// `room`: what the limits of the server and of the account say.
-    pub fn publish(&mut self, incoming: Incoming<'_>, room: Result<()>, turn: &mut Turn<'_>) {
+    pub fn publish(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
         if self.machine.is_restoring {
-            return self.publish_with_features(&incoming, Err(RESTORING), turn);
+            return self.publish_with_features(&input, Err(RESTORING), turn);
         }
-        let fits = Error::new(10077, "message too large").when(incoming.bytes() >= MESSAGE_BYTES_MAX);
+        let fits = Error::new(10077, "message too large").when(input.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
-            return self.publish_with_features(&incoming, Err(error), turn);
+            return self.publish_with_features(&input, Err(error), turn);
         }
-        if incoming.subject.starts_with(Incoming::REPLAYED) {
-            return self.take_back(&incoming, turn);
+        if input.has_stored_subject {
+            return self.take_back(&input, turn);
         }
-        let mapped = self.transform.as_ref().and_then(|transform| transform.apply(incoming.subject));
-        let stripped = headers::find(incoming.headers, REQUEST_INFO)
-            .map(|_| without_headers(incoming.headers, &[REQUEST_INFO]));
+        let mapped = self.transform.as_ref().and_then(|transform| transform.apply(input.subject));
+        let stripped = headers::find(input.headers, REQUEST_INFO)
+            .map(|_| without_headers(input.headers, &[REQUEST_INFO]));
         let (subject, headers) =
-            (mapped.as_deref().unwrap_or(incoming.subject), stripped.as_deref().unwrap_or(incoming.headers));
-        let message = Message { subject, headers, payload: incoming.payload };
-        if incoming.is_replay() && self.replay(message, &incoming, turn) {
+            (mapped.as_deref().unwrap_or(input.subject), stripped.as_deref().unwrap_or(input.headers));
+        let message = Message { subject, headers, payload: input.payload };
+        if input.has_replay_bookmark() && self.replay(message, &input, turn) {
             return;
         }
-        if self.publishing.is_some() || incoming.is_fast_batch() {
-            return self.publish_with_features(&incoming, Ok(message), turn);
+        if self.publishing.is_some() || input.is_fast_batch() {
+            return self.publish_with_features(&input, Ok(message), turn);
         }
-        self.propose_message(message, self.reply_to(&incoming), turn);
+        self.propose_message(message, self.reply_to(&input), turn);
     }
 
     #[inline(always)]
-    pub fn reply_to(&self, incoming: &Incoming<'_>) -> Reply {
+    pub fn reply_to(&self, input: &Input<'_>) -> Reply {
         Reply {
-            asker: incoming.asker,
-            subject: if self.machine.config.no_ack { "" } else { incoming.reply }.into(),
+            client: input.client,
+            subject: if self.machine.config.no_ack { "" } else { input.reply }.into(),
         }
     }
 

@@ -5,7 +5,9 @@
 //! that mirrors use stores the message and moves the bookmark in one step, on replicas of every version.
 
 use crate::base::error::{Error, TOO_MANY};
-use crate::context::host::{Incoming, Reply};
+use crate::context::host::Incoming;
+use crate::context::input::Input;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::snapshot::NUMBER_MAX;
@@ -25,9 +27,11 @@ impl Incoming<'_> {
     pub fn replay_reply(inbox: &str, sequence: u64, unix_nanos: u64) -> String {
         format!("{inbox}.{sequence}.{unix_nanos}{SUFFIX}")
     }
+}
 
+impl Input<'_> {
     #[inline]
-    pub(crate) fn is_replay(&self) -> bool {
+    pub fn has_replay_bookmark(&self) -> bool {
         self.reply.ends_with(SUFFIX)
     }
 }
@@ -43,36 +47,35 @@ fn bookmark(reply: &str) -> Option<(String, Position)> {
 impl Stream {
     /// Takes a consumer's message back under the subject that it was stored with.
     #[cold]
-    pub fn take_back(&mut self, incoming: &Incoming<'_>, turn: &mut Turn<'_>) {
-        let Incoming { subject, headers, payload, .. } = *incoming;
+    pub fn take_back(&mut self, input: &Input<'_>, turn: &mut Turn<'_>) {
+        let Input { subject, headers, payload, .. } = *input;
         if self.machine.config.mirror.is_some() {
             let error = Error::new(10003, "a mirror stores only the messages of its origin");
-            return self.confirm(&incoming.reply(), 0, &Err(error), turn);
+            return self.confirm(&input.reply(), 0, &Err(error), turn);
         }
-        let message = Message { subject: &subject[1..], headers, payload };
-        if !self.replay(message, incoming, turn) {
-            self.propose_message(message, incoming.reply(), turn);
+        let message = Message { subject, headers, payload };
+        if !self.replay(message, input, turn) {
+            self.propose_message(message, input.reply(), turn);
         }
     }
 
     /// Returns false, and does nothing, unless a server has identified the message as a dead letter's.
     #[cold]
-    pub fn replay(&mut self, message: Message<'_>, incoming: &Incoming<'_>, turn: &mut Turn<'_>) -> bool {
-        let Some((key, at)) = bookmark(incoming.reply).filter(|_| turn.host.is_internal(incoming.asker))
-        else {
+    pub fn replay(&mut self, message: Message<'_>, input: &Input<'_>, turn: &mut Turn<'_>) -> bool {
+        let Some((key, at)) = bookmark(input.reply).filter(|_| turn.is_internal(input.client)) else {
             return false;
         };
         let after = self.machine.counters.positions.get(&key).copied().unwrap_or_default();
         if after == at {
-            self.confirm_replay(&incoming.reply(), turn);
+            self.confirm_replay(&input.reply(), turn);
         } else if let Poll::Ready(Err(error)) = self.machine.precheck(turn.clock.unix, message)
             // The command itself checks for room, after the commands that may free some.
             && error.err_code != FULL
         {
-            self.confirm(&incoming.reply(), 0, &Err(error), turn);
+            self.confirm(&input.reply(), 0, &Err(error), turn);
         } else {
             let command = Command::Copy { origin: &key, after, at, message };
-            self.log.propose(turn.clock.unix, &command, Waiter::Publisher(incoming.reply()));
+            self.log.propose(turn.clock.unix, &command, Waiter::Publisher(input.reply()));
         }
         true
     }

@@ -1,7 +1,7 @@
 //! What a leader holds for batches, counters, schedules and dead letters. None of it is stored or replicated.
 
 use crate::base::counter::Totals;
-use crate::context::host::Reply;
+use crate::context::reply::Reply;
 use crate::index::search::SubjectCursor;
 use crate::machine::command::Position;
 use std::collections::{BTreeMap, VecDeque};
