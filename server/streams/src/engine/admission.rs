@@ -6,11 +6,13 @@
 use super::state::Engine;
 use super::usage::Amount;
 use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::base::members::METADATA;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Footprint;
+use crate::stream::conditions::Conditions;
 use ringbolt_protocol::headers;
 
 /// More would add latency and no throughput.
@@ -114,6 +116,30 @@ impl Engine {
             left = left.min(allowed.saturating_sub(own));
         }
         (left.saturating_sub(reserve), left == 0)
+    }
+
+    pub fn conditions(&self, id: StreamId, turn: &mut Turn<'_>) -> Conditions {
+        let mut conditions = Conditions::default();
+        let (Some((stream, _)), Some(volume)) = (self.streams.get(&id), self.volumes.get(&id.volume)) else {
+            return conditions;
+        };
+        conditions.takes_own_messages = (stream.machine.config.allow_msg_schedules
+            || stream.copies.has_sessions)
+            && self.room(id, 0, turn).is_ok()
+            && !self.is_backlogged(id, turn.common);
+        if stream.is_on_disk() {
+            conditions.is_disk_full = volume.is_full;
+            conditions.is_disk_cramped = volume.is_cramped(turn.common.settings.sizes);
+        }
+        if turn.common.network.is_enabled {
+            conditions.is_node_full =
+                volume.is_full || self.retained_bytes() > turn.common.retained_bytes_max();
+            conditions.is_behind_disk = self.is_behind_disk(id, turn.common);
+            let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
+            conditions.avoids_leading = stream.key.number != METADATA
+                && (is_avoided || turn.host.allowance(stream.account()).is_none());
+        }
+        conditions
     }
 
     /// Whether a stream may store this many more bytes. It is decided once, before they enter the log.

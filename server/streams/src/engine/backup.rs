@@ -59,8 +59,9 @@ impl Engine {
         reply: Reply,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
+        let conditions = self.conditions(id, turn);
         let (stream, _) = &self.streams[&id];
-        let (records, bytes) = stream.screen_import(records, turn)?;
+        let (records, bytes) = stream.screen_import(records, conditions, turn)?;
         if bytes > 0 {
             // `room` adds the overhead of one message.
             self.room(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;

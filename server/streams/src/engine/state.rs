@@ -64,24 +64,18 @@ impl Engine {
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let Some((stream, _)) = self.streams.get(&id) else { return };
         turn.common.is_tight = self.memory_for(stream.account(), turn).1;
-        let has_room = (stream.machine.config.allow_msg_schedules || stream.copies.has_sessions)
-            && self.room(id, 0, turn).is_ok()
-            && !self.is_backlogged(id, turn.common);
+        let conditions = self.conditions(id, turn);
         let is_clustered = turn.common.network.is_enabled;
-        if is_clustered {
-            self.measure_room(id, turn);
-        }
         let has_memory = !turn.common.is_leaving && self.may_compact(turn);
         let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))
         else {
             return;
         };
-        if stream.is_on_disk() {
-            (stream.is_full, stream.is_cramped) =
-                (volume.is_full, volume.is_cramped(turn.common.settings.sizes));
-        }
-        stream.has_room = has_room;
-        let due = if is_clustered { stream.work_in_cluster(turn) } else { stream.work(turn) };
+        let due = if is_clustered {
+            stream.work_in_cluster(conditions, turn)
+        } else {
+            stream.work(conditions, turn)
+        };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
         self.scheduler.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
         let (name, pager) = (&stream.machine.config.name, &mut stream.machine.messages.pager);

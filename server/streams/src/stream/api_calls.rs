@@ -1,5 +1,6 @@
 //! API calls to one stream. They run in order, each after all commands proposed before it.
 
+use super::conditions::Conditions;
 use super::details::Listed;
 use super::log::Waiter;
 use super::reads::Read;
@@ -33,11 +34,11 @@ impl Stream {
             && self.calls.front().is_some_and(|&(after, _)| self.log.has_applied(after))
     }
 
-    pub fn do_calls(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+    pub fn do_calls(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
         while self.has_call_to_do() {
             ready!(turn.budget.take(0));
             let mut step = std::mem::take(&mut self.step);
-            match self.advance(&mut step, turn) {
+            match self.advance(&mut step, conditions, turn) {
                 Poll::Pending => {
                     self.step = step;
                     return Poll::Pending;
@@ -50,12 +51,12 @@ impl Stream {
     }
 
     /// Answers the first call, or sets its next step.
-    fn advance(&mut self, step: &mut Step, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+    fn advance(&mut self, step: &mut Step, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<Result<()>> {
         match step {
             Step::Logged => unreachable!("it waits for its outcome"),
-            Step::Waiting => self.begin(turn)?,
-            Step::Placing(define, range) => ready!(self.place(&define.config, range, turn))?,
-            Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, turn))?,
+            Step::Waiting => self.begin(conditions, turn)?,
+            Step::Placing(define, range) => ready!(self.place(&define.config, range, conditions, turn))?,
+            Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, conditions, turn))?,
             Step::Showing(key) => {
                 let info = ready!(self.show(*key, turn));
                 self.answer(Ok(self.with_cluster(info, turn)), turn);
@@ -76,7 +77,7 @@ impl Stream {
         Poll::Ready(Ok(()))
     }
 
-    fn begin(&mut self, turn: &mut Turn<'_>) -> Result<()> {
+    fn begin(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
         let (call, config) = (self.first_call(), &self.machine.config);
         turn.budget.charge(json::steps(call.payload.len()));
         let (request, consumer) = (call.read(turn.common)?, self.machine.consumers.find(&call.rest));
@@ -90,7 +91,7 @@ impl Stream {
         match request {
             Request::Create(_) if self.machine.counters.index == 0 => {
                 let text = self.machine.config_text.clone();
-                self.order(&Command::Create(self.machine.birth.clone(), &text), turn)?;
+                self.order(&Command::Create(self.machine.birth.clone(), &text), conditions, turn)?;
             }
             Request::Create(wanted) => {
                 refuse! {
@@ -98,25 +99,29 @@ impl Stream {
                 }
                 self.answer(Ok(self.info(true, turn)), turn);
             }
-            Request::Update(wanted) => self.update(*wanted, turn)?,
-            Request::Delete => self.order(&Command::Delete, turn)?,
+            Request::Update(wanted) => self.update(*wanted, conditions, turn)?,
+            Request::Delete => self.order(&Command::Delete, conditions, turn)?,
             // In a cluster, the answer to a create or an update.
             Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
             Request::Info(details) => self.step = Step::Details(Listed::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
-                self.order(&Command::Purge(purge), turn)?;
+                self.order(&Command::Purge(purge), conditions, turn)?;
             }
             Request::Snapshot(request) => self.begin_snapshot(request, turn)?,
             Request::Remove(Removal { seq, no_erase }) => {
                 refuse! { config.deny_delete => 10057, "message delete not permitted"; }
-                self.order(&if no_erase { Command::Remove(seq) } else { Command::Erase(seq) }, turn)?;
+                self.order(
+                    &if no_erase { Command::Remove(seq) } else { Command::Erase(seq) },
+                    conditions,
+                    turn,
+                )?;
             }
             Request::Get(get) => {
                 self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;
                 self.take_call();
             }
-            Request::Define(define) => self.define(define, turn)?,
+            Request::Define(define) => self.define(define, conditions, turn)?,
             Request::StepDown(request) => {
                 NO_CONSUMER.when(!call.rest.is_empty() && consumer.is_none())?;
                 self.step_down(request, turn)?;
@@ -124,21 +129,29 @@ impl Stream {
             }
             Request::Consumers(page) => self.step = Step::Listing(page),
             Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
-            Request::Control(control) => self.control(consumer.ok_or(NO_CONSUMER)?, control, turn)?,
-            Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, turn)?,
+            Request::Control(control) => {
+                self.control(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?
+            }
+            Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, conditions, turn)?,
         }
         Ok(())
     }
 
-    pub fn order(&mut self, command: &Command<'_>, turn: &Turn<'_>) -> Result<()> {
+    pub fn order(&mut self, command: &Command<'_>, conditions: Conditions, turn: &Turn<'_>) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
-        DISK_FULL.when(self.is_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
+        DISK_FULL
+            .when(conditions.is_disk_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
         self.log.propose(turn.clock.unix, command, Waiter::Caller);
         self.step = Step::Logged;
         Ok(())
     }
 
-    fn update(&mut self, mut config: StreamConfig, turn: &mut Turn<'_>) -> Result<()> {
+    fn update(
+        &mut self,
+        mut config: StreamConfig,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         config.succeed(&self.machine.config)?;
         let (limits, consumers, text) =
             (config.consumer_limits, &self.machine.consumers, config.to_json().to_string());
@@ -161,7 +174,7 @@ impl Stream {
             return Ok(());
         }
         self.prepare_to_configure(&config, turn);
-        self.order(&Command::Configure(&text), turn)
+        self.order(&Command::Configure(&text), conditions, turn)
     }
 
     /// Logs what decides which messages a new configuration keeps: the clock, and possibly all consumers.

@@ -1,5 +1,6 @@
 //! Pauses, unpins and resets consumers, and adapts those that mirrors and sources ask for.
 
+use super::conditions::Conditions;
 use super::state::{Step, Stream};
 use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
 use crate::api::requests::{Call, Define};
@@ -17,7 +18,13 @@ use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
 impl Stream {
-    pub fn control(&mut self, key: usize, control: Control, turn: &mut Turn<'_>) -> Result<()> {
+    pub fn control(
+        &mut self,
+        key: usize,
+        control: Control,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         let consumer = &self.machine.consumers.all[key];
         turn.budget.charge(json::steps(consumer.definition.config.len()));
         match control {
@@ -28,7 +35,7 @@ impl Stream {
                 if config == consumer.config {
                     self.answer_pause(key, turn);
                 } else {
-                    self.enact(definition, consumer.is_logged, turn)?;
+                    self.enact(definition, consumer.is_logged, conditions, turn)?;
                 }
             }
             Control::Unpin(Unpin { group }) => {
@@ -53,7 +60,13 @@ impl Stream {
     }
 
     /// Sequence 0 stands for the first unacknowledged message.
-    pub fn reset_to(&mut self, key: usize, sequence: u64, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+    pub fn reset_to(
+        &mut self,
+        key: usize,
+        sequence: u64,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
         let consumer = &self.machine.consumers.all[key];
         let (least, fault) = match consumer.config.deliver_policy {
             DeliverPolicy::All => (0, ""),
@@ -68,15 +81,26 @@ impl Stream {
         let start = if sequence == 0 { consumer.ack_floor().stream_seq + 1 } else { sequence };
         // The ids of dead letters contain this time, and a failure after a reset is not a duplicate.
         let created = consumer.definition.created.saturating_add(consumer.has_dead_letters().into());
-        Poll::Ready(self.reset(key, Definition { start, created, ..consumer.definition.clone() }, turn))
+        Poll::Ready(self.reset(
+            key,
+            Definition { start, created, ..consumer.definition.clone() },
+            conditions,
+            turn,
+        ))
     }
 
     /// The working copy restarts at once, so that all progress after the command in the log builds on it.
-    pub(super) fn reset(&mut self, key: usize, definition: Definition, turn: &mut Turn<'_>) -> Result<()> {
+    pub(super) fn reset(
+        &mut self,
+        key: usize,
+        definition: Definition,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         let (consumer, start) = (&self.machine.consumers.all[key], definition.start);
         turn.budget.charge(consumer.bytes() / 512);
         if consumer.is_logged {
-            self.order(&Command::Reset(definition), turn)?;
+            self.order(&Command::Reset(definition), conditions, turn)?;
         } else {
             self.machine.consumers.reset(definition, false);
             self.step = Step::Showing(key);

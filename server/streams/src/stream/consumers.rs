@@ -1,5 +1,6 @@
 //! The calls that make, change, show and delete consumers.
 
+use super::conditions::Conditions;
 use super::state::{Step, Stream};
 use crate::api::requests::{Action, Call, Define, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::subjects::Verb;
@@ -26,7 +27,12 @@ pub const WILDCARD_BYTES_MAX: usize = 256 << 10;
 const COMPARED_BYTES_MAX: usize = 4 << 20;
 
 impl Stream {
-    pub fn define(&mut self, mut define: Box<Define>, turn: &mut Turn<'_>) -> Result<()> {
+    pub fn define(
+        &mut self,
+        mut define: Box<Define>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         self.adapt(&mut define, turn)?;
         let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         let config = &mut define.config;
@@ -74,9 +80,14 @@ impl Stream {
         }
         let definition = Definition { config: config.to_json().to_string(), ..old.definition };
         if config.sourcing {
-            return self.reset(key, Definition { start: old.ack_floor().stream_seq + 1, ..definition }, turn);
+            return self.reset(
+                key,
+                Definition { start: old.ack_floor().stream_seq + 1, ..definition },
+                conditions,
+                turn,
+            );
         }
-        self.enact(definition, old.is_logged || config.wants_dead_letters(), turn)
+        self.enact(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)
     }
 
     fn check_worker(&self, config: &ConsumerConfig, is_new: bool, turn: &mut Turn<'_>) -> Result<()> {
@@ -114,6 +125,7 @@ impl Stream {
         &mut self,
         config: &ConsumerConfig,
         range: &mut Range<u64>,
+        conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
         let (messages, first, end) = (&self.machine.messages, self.machine.first(), self.machine.end());
@@ -140,6 +152,7 @@ impl Stream {
         Poll::Ready(self.enact(
             Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
             is_logged,
+            conditions,
             turn,
         ))
     }
@@ -148,10 +161,11 @@ impl Stream {
         &mut self,
         definition: Definition,
         is_logged: bool,
+        conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         if is_logged {
-            return self.order(&Command::Define(definition), turn);
+            return self.order(&Command::Define(definition), conditions, turn);
         }
         let key = self.machine.consumers.define(definition, false);
         let config = &self.machine.consumers.all[key].config;
@@ -275,13 +289,13 @@ impl Stream {
         });
     }
 
-    pub fn dismiss(&mut self, key: usize, turn: &mut Turn<'_>) -> Result<()> {
+    pub fn dismiss(&mut self, key: usize, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
         let (consumer, name) = (&self.machine.consumers.all[key], self.first_call().rest.clone());
         if self.first_call().kind.is_empty() && consumer.times.active.is_some() {
             // It has come to be used meanwhile.
             self.take_call();
         } else if consumer.is_logged {
-            self.order(&Command::Dismiss(&name), turn)?;
+            self.order(&Command::Dismiss(&name), conditions, turn)?;
         } else if let Some(consumer) = self.machine.consumers.remove(&name) {
             self.conclude(Outcome::Dismissed(consumer), turn);
         }

@@ -1,5 +1,6 @@
 //! Proposes the commands that no client asks for: releases, consumer progress and expiry.
 
+use super::conditions::Conditions;
 use super::log::Waiter;
 use super::state::Stream;
 use crate::base::scheduler::earliest;
@@ -19,14 +20,14 @@ const EXPIRY_NANOS: u64 = 10 * MILLISECOND;
 
 impl Stream {
     /// Returns when there is more to do.
-    pub fn propose_maintenance(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn propose_maintenance(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         if self.is_read_only || self.machine.counters.index == 0 {
             self.releases.settled.clear();
             self.acknowledgers.clear();
             return None;
         }
         let (now, unix) = (turn.clock.now, turn.clock.unix);
-        if self.is_full && self.spares_log(now) {
+        if conditions.is_disk_full && self.spares_log(conditions, now) {
             return Some(now + SECOND / 2);
         }
         let clock = self.review_clock(turn);
@@ -35,8 +36,8 @@ impl Stream {
         // A work queue is not swept after a crash, so its releases must precede the progress in the log.
         let mut progress = None;
         if self.machine.config.retention != Retention::WorkQueue || !self.releases.has_postponed() {
-            self.log_progress(false, turn);
-            progress = self.progress_due.or(self.is_full.then_some(now + SECOND));
+            self.log_due_progress(conditions, turn);
+            progress = self.progress_due.or(conditions.is_disk_full.then_some(now + SECOND));
         }
         if turn.common.is_leaving {
             return releases;
@@ -50,20 +51,20 @@ impl Stream {
         if expiry.take_if(|due| *due <= now).is_some() {
             self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
         }
-        earliest([expiry, clock, progress, releases, self.request_copies(turn)])
+        earliest([expiry, clock, progress, releases, self.request_copies(conditions, turn)])
     }
 
     /// A work queue removes what is copied, so a stream whose creation may still fail must not copy.
-    fn request_copies(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    fn request_copies(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         if self.record().is_some_and(|record| record.phase == Phase::Creating) {
             return None;
         }
-        self.copies.ask([self.id, self.key], (&self.machine, &self.log), self.has_room, turn)
+        self.copies.ask([self.id, self.key], (&self.machine, &self.log), conditions.takes_own_messages, turn)
     }
 
     /// On a full disk the log does not grow: it is used once a second, and at last not at all.
-    fn spares_log(&mut self, now: u64) -> bool {
-        if !self.is_cramped && now >= self.spent_at + SECOND {
+    fn spares_log(&mut self, conditions: Conditions, now: u64) -> bool {
+        if !conditions.is_disk_cramped && now >= self.spent_at + SECOND {
             self.spent_at = now;
             return false;
         }
@@ -115,34 +116,41 @@ impl Stream {
         if self.machine.config.retention != Retention::WorkQueue
             || self.releases.settled.is_empty() && !self.releases.has_postponed()
         {
-            self.log_progress(true, turn);
+            self.log_progress(turn);
+            self.log_acknowledgers(turn);
         }
     }
 
-    fn log_progress(&mut self, is_urgent: bool, turn: &mut Turn<'_>) {
+    /// Logs the consumers' progress if a client waits for it, or once it has waited for `PROGRESS_NANOS`.
+    fn log_due_progress(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
         let is_needed = self.is_on_disk() || self.export.is_some() || self.log.is_replicated();
-        let (now, unix, consumers) = (turn.clock.now, turn.clock.unix, &mut self.machine.consumers);
-        // A log without room is left to what frees some.
-        let may_wait = !is_needed || consumers.moved.is_empty() || self.is_full;
+        let now = turn.clock.now;
+        // A full disk leaves the write-ahead log to the commands that free space.
+        let may_wait = !is_needed || self.machine.consumers.moved.is_empty() || conditions.is_disk_full;
         self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
-        if is_urgent
-            || is_needed && (!self.acknowledgers.is_empty() || turn.common.is_leaving)
-            || self.progress_due.is_some_and(|due| due <= now)
-        {
-            let before = self.log.bytes;
-            while let Some(key) = consumers.moved.pop_first() {
-                let consumer = &mut *consumers.all[key];
-                self.log.propose(
-                    unix,
-                    &Command::Progress(&consumer.config.name, consumer.progress.update()),
-                    Waiter::Nobody,
-                );
-            }
-            turn.budget.charge((self.log.bytes - before) / 8);
-            self.progress_due = None;
+        let is_awaited = !self.acknowledgers.is_empty() || turn.common.is_leaving;
+        if is_needed && is_awaited || self.progress_due.is_some_and(|due| due <= now) {
+            self.log_progress(turn);
         }
+        self.log_acknowledgers(turn);
+    }
+
+    fn log_progress(&mut self, turn: &mut Turn<'_>) {
+        let consumers = &mut self.machine.consumers;
+        let bytes_before = self.log.bytes;
+        while let Some(key) = consumers.moved.pop_first() {
+            let consumer = &mut *consumers.all[key];
+            let command = Command::Progress(&consumer.config.name, consumer.progress.update());
+            self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
+        }
+        turn.budget.charge((self.log.bytes - bytes_before) / 8);
+        self.progress_due = None;
+    }
+
+    /// Each client that waits for its ack to be confirmed gets an empty command behind the progress.
+    fn log_acknowledgers(&mut self, turn: &Turn<'_>) {
         for reply in std::mem::take(&mut self.acknowledgers) {
-            self.log.propose(unix, &Command::Release(Vec::new()), Waiter::Acknowledger(reply));
+            self.log.propose(turn.clock.unix, &Command::Release(Vec::new()), Waiter::Acknowledger(reply));
         }
     }
 }

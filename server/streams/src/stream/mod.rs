@@ -3,6 +3,7 @@
 mod api_calls;
 mod backup;
 pub mod clock_steps;
+pub mod conditions;
 mod consumer_control;
 mod consumers;
 mod details;

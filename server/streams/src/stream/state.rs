@@ -72,8 +72,6 @@ pub struct Stream {
     pub copies: Copies,
     /// Only if the stream uses batches, counters or schedules.
     pub publishing: Option<Box<Publishing>>,
-    /// The limits and the disk allow more messages from schedules and external origins.
-    pub has_room: bool,
     pub export: Option<Box<ExportSession>>,
     pub snapshots: Vec<SnapshotSession>,
     pub restore: Option<Box<RestoreSession>>,
@@ -101,9 +99,7 @@ pub struct Stream {
     /// Consumers that wait for the disk.
     pub cold: BTreeSet<usize>,
     pub is_read_only: bool,
-    /// As its volume; and when it last used the log of its own accord while that was full.
-    pub is_full: bool,
-    pub is_cramped: bool,
+    /// When the stream last logged maintenance commands on a full disk.
     pub spent_at: u64,
     /// It is in its volume's line for a flush.
     pub is_lined_up: bool,
@@ -126,7 +122,6 @@ impl Stream {
             reads: Reads::default(),
             copies: Copies::default(),
             publishing: None,
-            has_room: false,
             export: None,
             snapshots: Vec::new(),
             restore: None,
@@ -145,8 +140,6 @@ impl Stream {
             clock: ClockState::default(),
             cold: BTreeSet::new(),
             is_read_only: false,
-            is_full: false,
-            is_cramped: false,
             spent_at: 0,
             is_lined_up: false,
             is_gone: false,

@@ -1,6 +1,7 @@
 //! A stream's turn: what is committed is applied, then calls, reads and consumers get a share each, and what
 //! they and the time have changed is ordered.
 
+use super::conditions::Conditions;
 use super::log::Waiter;
 use super::reads::describe;
 use super::state::{Step, Stream};
@@ -26,12 +27,12 @@ const REPUBLISHED_MAX: usize = 4;
 
 impl Stream {
     /// Returns when it has more to do that no message, note or disk brings.
-    pub fn work(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn work(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         let applies = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
         if self.machine.is_storing_batch() {
             return applies.then_some(0);
         }
-        let calls = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.do_calls(turn)));
+        let calls = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.do_calls(conditions, turn)));
         if self.machine.is_restoring && !self.machine.is_deleted {
             return (applies || calls || self.is_behind()).then_some(0);
         }
@@ -42,15 +43,17 @@ impl Stream {
             return Some(0);
         }
         let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
-        let publishing =
-            self.publishing.is_some().then(|| turn.share(SHARE_STEPS, |turn| self.tend_publishing(turn)));
+        let publishing = self
+            .publishing
+            .is_some()
+            .then(|| turn.share(SHARE_STEPS, |turn| self.tend_publishing(conditions, turn)));
         let reads = publishing.map_or(reads, |due| earliest([reads, due]));
         if !self.is_serving() {
             return earliest([(applies || self.is_behind()).then_some(0), reads]);
         }
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
-        let own = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(turn));
-        let export = turn.share(SHARE_STEPS, |turn| self.serve_export(turn));
+        let own = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(conditions, turn));
+        let export = turn.share(SHARE_STEPS, |turn| self.serve_export(conditions, turn));
         let is_behind = applies || calls || self.is_behind();
         earliest([
             is_behind.then_some(0),

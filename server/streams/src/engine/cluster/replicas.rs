@@ -36,8 +36,10 @@ impl Engine {
         stream.machine.replication.is_lossy |=
             stream.is_on_disk() && self.volumes[&stream.id.volume].has_failed;
         let record = self.cluster.records.get(&id).cloned();
-        (stream.key, stream.cluster) =
-            (key_of(id), Some(Box::new(Clustered { id, record, group, ..Clustered::default() })));
+        let has_unsupported_record = self.cluster.unsupported_records.contains(&id);
+        stream.key = key_of(id);
+        stream.cluster =
+            Some(Box::new(Clustered { id, record, group, has_unsupported_record, ..Clustered::default() }));
         self.add(stream);
     }
 
@@ -203,8 +205,8 @@ impl Engine {
             }
             _ => return,
         }
-        self.measure_room(id, turn);
-        self.update_and_wake(id, |stream| stream.on_replica_message(from, message, turn));
+        let conditions = self.conditions(id, turn);
+        self.update_and_wake(id, |stream| stream.on_replica_message(from, message, conditions, turn));
     }
 
     fn create_follower(&mut self, group: GroupId, first: &CatchUp<'_>, turn: &mut Turn<'_>) -> Option<()> {
@@ -220,21 +222,6 @@ impl Engine {
             let group = Group::rebase(group, base, first.members.clone(), commands, &mut stream.log);
             stream.clustered().group = Some(Box::new(group));
         })
-    }
-
-    /// Tells a replica whether it can take more entries.
-    pub fn measure_room(&mut self, id: StreamId, turn: &mut Turn<'_>) {
-        let is_backlogged = self.is_behind_disk(id, turn.common);
-        let lacks_room = self.retained_bytes() > turn.common.retained_bytes_max()
-            || self.volumes.get(&id.volume).is_some_and(|own| own.is_full);
-        if let Some((stream, _)) = self.streams.get_mut(&id) {
-            (stream.clustered().is_backlogged, stream.clustered().lacks_room) = (is_backlogged, lacks_room);
-            stream.clustered().has_unsupported_record =
-                self.cluster.unsupported_records.contains(&stream.key.number);
-            let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
-            stream.clustered().lacks_account = stream.key.number != METADATA
-                && (is_avoided || turn.host.allowance(stream.account()).is_none());
-        }
     }
 
     /// Follows each turn of a stream.

@@ -35,6 +35,9 @@ impl Engine {
             Some(_) => {}
             None => _ = self.cluster.unsupported_records.remove(&group),
         }
-        self.update_and_wake(self.cluster.home(group), |_| ());
+        let is_unsupported = self.cluster.unsupported_records.contains(&group);
+        self.update_and_wake(self.cluster.home(group), |stream| {
+            stream.clustered().has_unsupported_record = is_unsupported;
+        });
     }
 }

@@ -15,6 +15,7 @@ use crate::machine::command::Message;
 use crate::machine::export::Exporter;
 use crate::machine::snapshot::{BATCH_BYTES, BATCH_BYTES_MAX, Record, invalid};
 use crate::machine::state::Removals;
+use crate::stream::conditions::Conditions;
 use crate::stream::consumers::{CONSUMERS_MAX, WILDCARD_BYTES_MAX};
 use crate::stream::state::Stream;
 
@@ -75,7 +76,7 @@ impl Stream {
     }
 
     /// Returns when there is more to do.
-    pub fn serve_export(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn serve_export(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         let (now, was_paused) = (turn.clock.now, self.is_paused_by_export());
         self.releases.retained_until.take_if(|until| *until <= now && self.export.is_none());
         let (session, machine) = (self.export.as_deref_mut()?, &mut self.machine);
@@ -89,7 +90,7 @@ impl Stream {
             return Some(0);
         }
         let includes = *session.includes.get_or_insert(self.log.proposed);
-        if !self.log.has_applied(includes) && !self.is_full && !self.is_read_only {
+        if !self.log.has_applied(includes) && !conditions.is_disk_full && !self.is_read_only {
             return None;
         }
         session.includes = Some(0);
@@ -110,10 +111,15 @@ impl Stream {
 
     /// Checks untrusted records before they enter the log. Returns them with normalised consumers, and the
     /// size of their messages as limits count it.
-    pub fn screen_import(&self, records: &[u8], turn: &mut Turn<'_>) -> Result<(Vec<u8>, u64)> {
+    pub fn screen_import(
+        &self,
+        records: &[u8],
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<(Vec<u8>, u64)> {
         refuse! { !self.machine.is_restoring => 10003, "the stream is not being restored"; }
         READ_ONLY.when(self.is_read_only)?;
-        DISK_FULL.when(self.is_full)?;
+        DISK_FULL.when(conditions.is_disk_full)?;
         SERVER_FULL.when(turn.common.is_tight)?;
         let (mut rest, mut screened, mut bytes) = (records, Vec::with_capacity(records.len()), 0);
         let mut totals = (self.machine.consumers.all.len(), self.machine.consumers.wildcard_bytes);

@@ -8,6 +8,7 @@ use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
+use crate::stream::conditions::Conditions;
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use ringbolt_protocol::decimal;
@@ -170,7 +171,7 @@ impl Stream {
         let own = self.publishing();
         if !input.headers.is_empty() && input.is_too_new() {
             if let Some(&token) = own.tokens.get(control.id) {
-                self.close_fast(token, turn);
+                self.close_fast(token);
             }
             return Err(Error::new(10185, "JetStream minimum api level required"));
         }
@@ -216,7 +217,7 @@ impl Stream {
             }
             Outcome::Duplicate(_) => batch.applied = sequence,
             Outcome::Refused(error) if sequence == 1 && !batch.allows_gaps => {
-                let reply = self.close_fast(token, turn).reply_to(sequence, operation);
+                let reply = self.close_fast(token).reply_to(sequence, operation);
                 return self.confirm(&reply, 0, &Err(error), turn);
             }
             Outcome::Refused(error) if sequence <= batch.received => {
@@ -238,7 +239,7 @@ impl Stream {
         let batches = &mut self.publishing.get_or_insert_default().fast;
         let (open_batches, batch) = (batches.len(), batches.get_mut(&token).expect("the batch is open"));
         if let Some((sequence, operation)) = batch.end.filter(|_| batch.pending == 0) {
-            let batch = self.close_fast(token, turn);
+            let batch = self.close_fast(token);
             let duplicate = if batch.is_duplicate { r#","duplicate": true"# } else { "" };
             let members =
                 format_args!(r#"{duplicate},"batch":{},"count":{}"#, json!(batch.id), batch.received);
@@ -249,15 +250,25 @@ impl Stream {
         }
     }
 
-    fn close_fast(&mut self, token: u64, turn: &Turn<'_>) -> FastBatch {
+    fn close_fast(&mut self, token: u64) -> FastBatch {
         let own = self.publishing();
         let batch = own.fast.remove(&token).expect("the batch is open");
         own.tokens.remove(&batch.id);
         // A message that is still in the log may yet stop the batch.
         let may_stop = batch.pending > 0 || self.machine.has_stopped(token);
-        if may_stop && self.is_serving() && !self.is_read_only && !self.is_full {
-            self.log.propose(turn.clock.unix, &Command::ForgetBatch(token), Waiter::Nobody);
+        if may_stop {
+            self.publishing().closed_fast.push(token);
         }
         batch
+    }
+
+    /// Lets the state machine forget the batches that were closed since the last turn.
+    pub(super) fn forget_closed_batches(&mut self, conditions: Conditions, turn: &Turn<'_>) {
+        let tokens = std::mem::take(&mut self.publishing().closed_fast);
+        if self.is_serving() && !self.is_read_only && !conditions.is_disk_full {
+            for token in tokens {
+                self.log.propose(turn.clock.unix, &Command::ForgetBatch(token), Waiter::Nobody);
+            }
+        }
     }
 }

@@ -12,6 +12,7 @@ use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::machine::command::Message;
 use crate::machine::schedule_headers::{self, Schedule};
+use crate::stream::conditions::Conditions;
 use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
 use std::fmt::Arguments;
@@ -96,11 +97,12 @@ impl Stream {
 
     /// Returns when there is more to do.
     #[inline(never)]
-    pub fn tend_publishing(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn tend_publishing(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        self.forget_closed_batches(conditions, turn);
         earliest([
             self.supply_totals(turn),
             self.time_out_batches(turn),
-            self.fire_schedules(turn),
+            self.fire_schedules(conditions, turn),
             self.find_unroutable(turn),
         ])
     }

@@ -11,6 +11,7 @@ use crate::index::search::SubjectCursor;
 use crate::machine::ages::Ages;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::schedule_headers::Schedule;
+use crate::stream::conditions::Conditions;
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use std::task::{Poll, ready};
@@ -93,7 +94,7 @@ impl Stream {
     }
 
     /// Returns when there is more to do.
-    pub(super) fn fire_schedules(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    pub(super) fn fire_schedules(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         let (config, now, unix) = (&self.machine.config, turn.clock.now, turn.clock.unix);
         if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_leaving {
             return None;
@@ -116,7 +117,7 @@ impl Stream {
             }
         }
         if table.catch_up(&mut self.machine.messages, ages, turn).is_pending()
-            || self.fire_due(turn).is_pending()
+            || self.fire_due(conditions, turn).is_pending()
         {
             return Some(if turn.budget.is_spent() { 0 } else { now + SECOND / 4 });
         }
@@ -125,10 +126,10 @@ impl Stream {
         Some(now + (due - unix).min(60 * SECOND))
     }
 
-    fn fire_due(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+    fn fire_due(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
         let unix = turn.clock.unix;
         while let Some((timer @ (_, schedule), subject)) = self.publishing().timetable.first_due(unix) {
-            if !self.has_room {
+            if !conditions.takes_own_messages {
                 return Poll::Pending;
             }
             ready!(turn.budget.take(4));

@@ -18,6 +18,8 @@ pub struct Publishing {
     pub fast: BTreeMap<u64, FastBatch>,
     pub tokens: BTreeMap<Box<str>, u64>,
     pub timeouts_due: u64,
+    /// The tokens of closed fast batches that the state machine may remember as stopped.
+    pub closed_fast: Vec<u64>,
     pub lookup: Lookup,
     pub timetable: Timetable,
     pub unroutable: Candidates,

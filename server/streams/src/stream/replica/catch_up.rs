@@ -13,6 +13,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::{Machine, Removals};
+use crate::stream::conditions::Conditions;
 use std::task::{Poll, ready};
 
 /// The time for one step. It doubles with each failure in a row, and grows by a second per megabyte.
@@ -242,7 +243,13 @@ impl Replicator<'_> {
         false
     }
 
-    pub(super) fn take_catch_up(&mut self, node: NodeId, message: CatchUp<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn take_catch_up(
+        &mut self,
+        node: NodeId,
+        message: CatchUp<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) {
         let (CatchUp { term, leader, ticket, mut point, members, step }, base) = (message, self.group.base);
         let mut trim = Vec::new();
         let (commands, is_last, fits) = match step {
@@ -251,7 +258,7 @@ impl Replicator<'_> {
                 let (first, end) = (self.machine.first(), self.machine.end());
                 put_local(ClusterCommand::Gaps(std::iter::once(0..below).collect()), &mut trim);
                 let frees_room = self.machine.messages.count > 0 && below > first + (end - first) / 4;
-                (&trim[..], false, self.is_full && frees_room && self.has_applied_base())
+                (&trim[..], false, conditions.is_node_full && frees_room && self.has_applied_base())
             }
             // Repeated attempts must not pile up in front of a stalled disk.
             CatchUpStep::Begin(..) => (&[][..], false, base.local_index <= self.machine.counters.index + 1),
@@ -266,7 +273,10 @@ impl Replicator<'_> {
         if term < self.group.consensus.term() {
             return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, self.group.id, turn);
         }
-        if !fits || !members.is_valid() || self.is_full && !self.log.uses_reserve && trim.is_empty() {
+        if !fits
+            || !members.is_valid()
+            || conditions.is_node_full && !self.log.uses_reserve && trim.is_empty()
+        {
             return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
         }
         self.group.consensus.follow(term, leader);
@@ -286,12 +296,12 @@ impl Replicator<'_> {
         self.group.wake(turn.clock.now);
     }
 
-    pub fn send_receipt(&mut self, turn: &mut Turn<'_>) {
+    pub fn send_receipt(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
         let (Group { id, base, incoming: Some(incoming), .. }, machine) = (&mut *self.group, &*self.machine)
         else {
             return;
         };
-        let is_ready = !self.is_backlogged && !machine.replication.is_lossy;
+        let is_ready = !conditions.is_behind_disk && !machine.replication.is_lossy;
         if let Some(point) = incoming
             .unconfirmed
             .take_if(|point| is_ready && machine.counters.index >= base.to_local(point.index))

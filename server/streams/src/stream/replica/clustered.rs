@@ -42,10 +42,7 @@ pub struct Clustered {
     pub is_discarded: bool,
     /// This node served the stream when it was deleted.
     pub announces_deletion: bool,
-    /// As the engine found before the stream's turn or message.
-    pub lacks_room: bool,
-    pub lacks_account: bool,
-    pub is_backlogged: bool,
+    /// This version cannot decode the stream's record.
     pub has_unsupported_record: bool,
     /// Until then the stream is not served, because another node has sent it input that it cannot decode.
     pub unsupported_until: u64,

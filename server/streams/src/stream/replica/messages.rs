@@ -6,12 +6,19 @@ use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
 use crate::context::turn::Turn;
 use crate::machine::{command, supported};
+use crate::stream::conditions::Conditions;
 
 /// A leader with this many uncommitted entries collects further commands in one entry.
 const UNCOMMITTED_MAX: u64 = 2;
 
 impl Replicator<'_> {
-    pub fn receive(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+    pub fn receive(
+        &mut self,
+        from: NodeId,
+        message: ReplicaMessage<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) {
         let (own, now) = (self.group.base.replica, turn.clock.now);
         let (id, consensus) = (self.group.id, &mut self.group.consensus);
         match message {
@@ -29,7 +36,7 @@ impl Replicator<'_> {
                 ReplicaMessage::Unable(own, Health::Lossy).send(from, id, turn);
             }
             _ if self.group.health == Health::Lossy => {}
-            ReplicaMessage::Raft(message) => self.step(from, message, turn),
+            ReplicaMessage::Raft(message) => self.step(from, message, conditions, turn),
             ReplicaMessage::Unable(replica, health) => self.record_contact(replica, from, health, now),
             ReplicaMessage::Quiesce(last) => {
                 let agrees =
@@ -40,7 +47,7 @@ impl Replicator<'_> {
                     self.quiesce(turn);
                 }
             }
-            ReplicaMessage::CatchUp(step) => self.take_catch_up(from, *step, turn),
+            ReplicaMessage::CatchUp(step) => self.take_catch_up(from, *step, conditions, turn),
             ReplicaMessage::Receipt(receipt) => self.take_receipt(from, receipt, turn),
             ReplicaMessage::Refusal(ticket) => self.take_refusal(ticket, now),
             ReplicaMessage::LaterTerm(term) => {
@@ -93,7 +100,7 @@ impl Replicator<'_> {
         false
     }
 
-    fn step(&mut self, from: NodeId, message: RaftMessage<'_>, turn: &mut Turn<'_>) {
+    fn step(&mut self, from: NodeId, message: RaftMessage<'_>, conditions: Conditions, turn: &mut Turn<'_>) {
         self.record_contact(message.from, from, message.health, turn.clock.now);
         turn.budget.charge(16);
         let mut entries = message.entries.iter();
@@ -114,8 +121,10 @@ impl Replicator<'_> {
             group.ahead = Some((from, turn.clock.now));
         }
         // The leader sends dropped entries again.
-        let lacks_room = self.is_backlogged && self.log.is_draining()
-            || self.is_full && group.id != METADATA && entries.any(|entry| command::add_messages(entry.1));
+        let lacks_room = conditions.is_behind_disk && self.log.is_draining()
+            || conditions.is_node_full
+                && group.id != METADATA
+                && entries.any(|entry| command::add_messages(entry.1));
         if message.is_append() && (group.base.is_partial || lacks_room) {
             return;
         }

@@ -16,6 +16,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::{ClusterCommand, Command, Outcome};
 use crate::store::replica::Replica;
 use crate::stream::clock_steps::ClockEvent;
+use crate::stream::conditions::Conditions;
 use crate::stream::log::Waiter;
 use crate::stream::state::{Step, Stream};
 
@@ -40,16 +41,14 @@ impl Stream {
             is_applying: self.is_applying,
             is_exporting: self.export.is_some(),
             is_wanted: cluster.record.as_ref().is_none_or(|record| record.assignment.targets.contains(node)),
-            is_full: cluster.lacks_room,
-            is_backlogged: cluster.is_backlogged,
             unsupported_until: &mut cluster.unsupported_until,
         })
     }
 
     /// Like [`Stream::work`], which it calls.
-    pub fn work_in_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        self.synchronise(turn);
-        let due = self.work(turn);
+    pub fn work_in_cluster(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        self.synchronise(conditions, turn);
+        let due = self.work(conditions, turn);
         let progress = |stream: &Stream| {
             (
                 stream.log.commit_index(),
@@ -59,7 +58,7 @@ impl Stream {
             )
         };
         let before = progress(self);
-        self.synchronise(turn);
+        self.synchronise(conditions, turn);
         if turn.common.is_stopping {
             return due;
         }
@@ -68,11 +67,11 @@ impl Stream {
         if let Some(mut replicator) = self.replicator(turn) {
             ticks = replicator.run_timers(turn);
             replicator.review(turn);
-            replicator.send_receipt(turn);
+            replicator.send_receipt(conditions, turn);
             ticks = turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)).then_some(0).or(ticks);
         }
         self.propose_or_hand_over(turn);
-        self.synchronise(turn);
+        self.synchronise(conditions, turn);
         if let Some(mut replicator) = self.replicator(turn) {
             replicator.compact(turn);
             ticks = ticks.or(replicator.group.quiesced.is_none().then_some(0));
@@ -97,16 +96,22 @@ impl Stream {
         }
     }
 
-    pub fn on_replica_message(&mut self, from: NodeId, message: ReplicaMessage<'_>, turn: &mut Turn<'_>) {
+    pub fn on_replica_message(
+        &mut self,
+        from: NodeId,
+        message: ReplicaMessage<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) {
         if let ReplicaMessage::CatchUp(step) = &message {
             self.on_term(step.term, turn);
             if self.group().is_some_and(|group| step.term > group.consensus.term()) {
                 self.stop_serving(&LEADERSHIP_CHANGE, turn);
             }
         }
-        self.check_health(turn);
+        self.check_health(conditions, turn);
         match (self.replicator(turn), message) {
-            (Some(mut replicator), message) => replicator.receive(from, message, turn),
+            (Some(mut replicator), message) => replicator.receive(from, message, conditions, turn),
             (None, ReplicaMessage::Raft(message)) => {
                 ReplicaMessage::Unable(message.to, Health::Missing).send(from, self.key.number, turn);
             }
@@ -131,8 +136,8 @@ impl Stream {
         }
     }
 
-    fn synchronise(&mut self, turn: &mut Turn<'_>) {
-        self.check_health(turn);
+    fn synchronise(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
+        self.check_health(conditions, turn);
         if !self.may_serve(turn) {
             self.stop_serving(&LEADERSHIP_CHANGE, turn);
         }
@@ -143,11 +148,11 @@ impl Stream {
         }
     }
 
-    fn check_health(&mut self, turn: &Turn<'_>) {
-        let is_full = self.is_full || self.key.number != METADATA && self.clustered().lacks_room;
+    fn check_health(&mut self, conditions: Conditions, turn: &Turn<'_>) {
+        let is_full = conditions.is_disk_full || self.key.number != METADATA && conditions.is_node_full;
         let is_unable = turn.common.is_leaving
             || turn.common.wall_clock.error().is_some()
-            || self.clustered().lacks_account
+            || conditions.avoids_leading
             || self.clustered().is_unsupported(turn.clock.now);
         let (is_on_disk, now) = (self.is_on_disk(), turn.clock.now);
         let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
@@ -265,6 +270,7 @@ impl Stream {
     }
 
     pub fn forget_record(&mut self, turn: &mut Turn<'_>) {
+        self.clustered().has_unsupported_record = false;
         if self.clustered().record.take().is_some() && self.is_serving() {
             self.log_all_progress(turn);
             self.stop_serving(&LEADERSHIP_CHANGE, turn);

@@ -257,9 +257,6 @@ pub struct Replicator<'a> {
     pub is_exporting: bool,
     /// The metadata wants a replica on this node, or says nothing.
     pub is_wanted: bool,
-    /// The disk or the memory is too full for more messages, or must first take those that are pending.
-    pub is_full: bool,
-    pub is_backlogged: bool,
     pub unsupported_until: &'a mut u64,
 }
 
