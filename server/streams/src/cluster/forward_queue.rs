@@ -1,4 +1,7 @@
-//! The way from this node to a stream's leader: who leads, what was sent, and what waits.
+//! The requests of this node for the leader of one stream: those that wait, and those that were sent.
+//!
+//! A request is sent to one *tenure* of a leader. If that tenure has ended, its node returns the request, and
+//! the queue sends it to the next leader ahead of newer requests.
 
 use super::wire::{Message, Request};
 use crate::base::frame;
@@ -11,7 +14,9 @@ use std::collections::VecDeque;
 
 /// How long a request waits for a leader, beyond the time of an election.
 const WAIT_NANOS: u64 = 1400 * MILLISECOND;
+/// The interval of probes, and of searches for a leader.
 pub const POLL_NANOS: u64 = 100 * MILLISECOND;
+/// How long newer requests wait for those that an ended tenure may return.
 const DRAIN_NANOS: u64 = SECOND;
 /// Requests for one stream that may be queued here or on their way to the leader before publishers pause.
 pub const WINDOW_BYTES: usize = 2 << 20;
@@ -21,60 +26,82 @@ pub struct Leader {
     pub node: NodeId,
     pub term: u64,
     pub tenure: u64,
-    /// The changes of that node when this was learned.
+    /// [`View::changes`] of that node when it announced its tenure.
     pub node_changes: u64,
 }
 
-/// The bytes of requests sent to one tenure.
+/// Counts the bytes of the requests that were sent to one tenure.
 #[derive(Debug)]
-pub struct Window {
-    pub leader: Leader,
-    pub sent: usize,
-    pub probed: usize,
-    pub confirmed: usize,
-    pub probe_at: u64,
-    /// The tenure is over. Until then, newer requests wait for those that it may return.
-    pub drain_until: Option<u64>,
+struct Window {
+    leader: Leader,
+    sent: usize,
+    /// The value of `sent` in the last probe.
+    probed: usize,
+    /// The value of `sent` in the last probe that the leader has answered.
+    confirmed: usize,
+    probe_at: u64,
+    /// Set once the tenure is over. Until this time, newer requests wait for those that it may return.
+    drain_until: Option<u64>,
 }
 
-/// The way to a stream that this node does not serve.
+impl Window {
+    fn new(leader: Leader) -> Window {
+        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, drain_until: None }
+    }
+
+    fn probe(&mut self, group: GroupId, turn: &mut Turn<'_>) {
+        self.probed = self.sent;
+        self.probe_at = turn.clock.now + POLL_NANOS;
+        Message::Probe { tenure: self.leader.tenure, bytes: self.sent }.send(self.leader.node, group, turn);
+    }
+}
+
+#[derive(Debug)]
+struct Waiting {
+    deadline: u64,
+    /// An encoded [`Request`].
+    request: Vec<u8>,
+}
+
+impl Waiting {
+    fn new(request: &Request<'_>, turn: &Turn<'_>) -> Waiting {
+        let deadline = turn.clock.now + WAIT_NANOS + 4 * turn.common.network.settings.election_nanos;
+        Waiting { deadline, request: frame::encode(request) }
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct ForwardQueue {
-    pub leader: Option<Leader>,
-    pub window: Option<Window>,
-    /// Encoded requests with their deadlines. The first `returned` ones have come back from a leader.
-    pub waiting: VecDeque<(u64, Vec<u8>)>,
-    pub returned: usize,
-    pub waiting_bytes: usize,
+    leader: Option<Leader>,
+    window: Option<Window>,
+    waiting: VecDeque<Waiting>,
+    /// How many requests at the front of `waiting` have come back from a leader.
+    returned: usize,
+    waiting_bytes: usize,
+    /// When to ask the other nodes for the leader next.
     pub locate_at: u64,
     /// Requests have timed out since the last leader, so publishers are refused instead of paused.
     pub has_timed_out: bool,
 }
 
 impl ForwardQueue {
-    pub fn unconfirmed(&self) -> usize {
-        self.window.as_ref().map_or(0, |window| window.sent - window.confirmed)
+    pub fn push(&mut self, request: &Request<'_>, turn: &Turn<'_>) {
+        let waiting = Waiting::new(request, turn);
+        self.waiting_bytes += waiting.request.len();
+        self.waiting.push_back(waiting);
     }
 
-    pub fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.unconfirmed() == 0
+    /// Removes the first waiting request, and returns it encoded.
+    pub fn pop(&mut self) -> Option<Vec<u8>> {
+        let Waiting { request, .. } = self.waiting.pop_front()?;
+        self.waiting_bytes -= request.len();
+        self.returned = self.returned.saturating_sub(1);
+        Some(request)
     }
 
-    pub fn live_leader(&self, view: &View) -> Option<Leader> {
-        self.leader.filter(|leader| {
-            view.is_reachable(leader.node) && view.changes(leader.node) == leader.node_changes
-        })
-    }
-
-    pub fn forward(&mut self, leader: Leader, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
-        let window = self.window.get_or_insert(Window {
-            leader,
-            sent: 0,
-            probed: 0,
-            confirmed: 0,
-            probe_at: 0,
-            drain_until: None,
-        });
+    pub fn send(&mut self, leader: Leader, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
+        let window = self.window.get_or_insert(Window::new(leader));
+        assert_eq!(window.leader.tenure, leader.tenure, "a window counts the requests of one tenure");
         if window.sent == window.confirmed {
             window.probe_at = turn.clock.now + POLL_NANOS;
         }
@@ -85,40 +112,35 @@ impl ForwardQueue {
         }
     }
 
-    /// Probes the window, and closes it once a past tenure has returned all that it will. Returns whether
-    /// requests may go to `next`, and when to look again.
-    pub fn tend_window(
+    /// Probes the window, and closes it once an ended tenure has returned all that it will. Returns whether
+    /// requests may go to `next`, and when to probe again.
+    pub fn update_window(
         &mut self,
         next: Option<Leader>,
         group: GroupId,
         turn: &mut Turn<'_>,
     ) -> (bool, Option<u64>) {
-        let (Some(window), now) = (&mut self.window, turn.clock.now) else { return (true, None) };
+        let now = turn.clock.now;
+        let Some(window) = &mut self.window else { return (true, None) };
         if next.is_some_and(|next| next.tenure == window.leader.tenure) {
             window.drain_until = None;
         } else if window.drain_until.is_none() {
-            (window.drain_until, window.probe_at) = (Some(now + DRAIN_NANOS), 0);
+            window.drain_until = Some(now + DRAIN_NANOS);
+            window.probe_at = 0;
         }
         let is_lost = next.is_some() && !turn.common.network.view.is_reachable(window.leader.node);
-        if window.drain_until.is_some_and(|until| until <= now || is_lost || window.confirmed == window.sent)
-        {
+        let is_confirmed = window.confirmed == window.sent;
+        if window.drain_until.is_some_and(|until| until <= now || is_lost || is_confirmed) {
             self.window = None;
             return (true, None);
         }
-        if window.confirmed < window.sent && window.probe_at <= now {
+        if !is_confirmed && window.probe_at <= now {
             window.probe(group, turn);
         }
-        (window.drain_until.is_none(), (window.confirmed < window.sent).then_some(window.probe_at))
+        (window.drain_until.is_none(), (!is_confirmed).then_some(window.probe_at))
     }
 
-    pub fn pop_if(&mut self, goes: impl Fn(u64) -> bool) -> Option<Vec<u8>> {
-        self.waiting.front().filter(|first| goes(first.0))?;
-        let (_, bytes) = self.waiting.pop_front()?;
-        (self.waiting_bytes, self.returned) =
-            (self.waiting_bytes - bytes.len(), self.returned.saturating_sub(1));
-        Some(bytes)
-    }
-
+    /// Handles what a leader, or a former one, sends to the nodes that forward to it.
     pub fn on_message(&mut self, node: NodeId, message: Message<'_>, turn: &Turn<'_>) {
         let view = &turn.common.network.view;
         match message {
@@ -131,9 +153,9 @@ impl ForwardQueue {
                 self.leader.take_if(|leader| leader.tenure == tenure);
                 // Once the window is closed, newer requests have gone ahead, and this one counts as lost.
                 if self.window.as_ref().is_some_and(|window| window.leader.tenure == tenure) {
-                    let bytes = frame::encode(&request);
-                    self.waiting_bytes += bytes.len();
-                    self.waiting.insert(self.returned, (deadline(turn), bytes));
+                    let waiting = Waiting::new(&request, turn);
+                    self.waiting_bytes += waiting.request.len();
+                    self.waiting.insert(self.returned, waiting);
                     self.returned += 1;
                 }
             }
@@ -146,15 +168,49 @@ impl ForwardQueue {
             _ => {}
         }
     }
-}
 
-impl Window {
-    fn probe(&mut self, group: GroupId, turn: &mut Turn<'_>) {
-        (self.probed, self.probe_at) = (self.sent, turn.clock.now + POLL_NANOS);
-        Message::Probe { tenure: self.leader.tenure, bytes: self.sent }.send(self.leader.node, group, turn);
+    pub fn forget_leader(&mut self) {
+        self.leader = None;
     }
-}
 
-pub fn deadline(turn: &Turn<'_>) -> u64 {
-    turn.clock.now + WAIT_NANOS + 4 * turn.common.network.settings.election_nanos
+    /// The leader, unless its node has been unreachable or has restarted since it announced its tenure.
+    pub fn live_leader(&self, view: &View) -> Option<Leader> {
+        self.leader.filter(|leader| {
+            view.is_reachable(leader.node) && view.changes(leader.node) == leader.node_changes
+        })
+    }
+
+    /// The leader, if a new request can go to it without overtaking an earlier one.
+    pub fn direct_leader(&self, view: &View) -> Option<Leader> {
+        let leader = self.live_leader(view)?;
+        let is_same_tenure = self.window.as_ref().is_none_or(|window| window.leader.tenure == leader.tenure);
+        (self.waiting.is_empty() && is_same_tenure).then_some(leader)
+    }
+
+    /// When the first waiting request times out.
+    pub fn first_deadline(&self) -> Option<u64> {
+        self.waiting.front().map(|first| first.deadline)
+    }
+
+    pub fn unconfirmed_bytes(&self) -> usize {
+        self.window.as_ref().map_or(0, |window| window.sent - window.confirmed)
+    }
+
+    /// The bytes of waiting and unconfirmed requests.
+    pub fn bytes(&self) -> usize {
+        self.waiting_bytes + self.unconfirmed_bytes()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.unconfirmed_bytes() == 0
+    }
+
+    pub fn check(&self) {
+        let bytes: usize = self.waiting.iter().map(|waiting| waiting.request.len()).sum();
+        assert_eq!(self.waiting_bytes, bytes, "the bytes of waiting requests");
+        assert!(self.returned <= self.waiting.len(), "returned requests are waiting");
+        if let Some(window) = &self.window {
+            assert!(window.confirmed <= window.sent && window.probed <= window.sent, "{window:?}");
+        }
+    }
 }

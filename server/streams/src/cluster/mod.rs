@@ -4,6 +4,7 @@ pub mod clocks;
 pub mod consensus;
 pub mod detector;
 pub mod forward_queue;
+pub mod forwarder;
 pub mod node_health;
 pub mod placement;
 pub mod readiness;

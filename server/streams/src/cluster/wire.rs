@@ -248,6 +248,11 @@ impl Beat {
 }
 
 impl Request<'_> {
+    /// Decodes a request that this node has encoded.
+    pub fn decode_own(bytes: &[u8]) -> Request<'_> {
+        postcard::from_bytes(bytes).expect("this node has encoded the request")
+    }
+
     /// Has the engine take it to the leader of a group.
     pub fn submit(&self, group: GroupId, turn: &mut Turn<'_>) {
         ShardMessage::Cluster(ClusterMessage::Forward(group, frame::encode(self).into()))

@@ -79,7 +79,7 @@ impl Engine {
             return self.is_behind_disk(id, common);
         }
         let is_served = self.streams.get(&id).is_some_and(|(stream, _)| stream.is_serving());
-        self.route_is_backlogged(id) || is_served && (throttles() || self.is_behind_disk(id, common))
+        self.has_forwarding_backlog(id) || is_served && (throttles() || self.is_behind_disk(id, common))
     }
 
     pub fn has_request_backlog(&self, id: StreamId, common: &Common) -> bool {
@@ -88,7 +88,7 @@ impl Engine {
             stream.calls_bytes + stream.reads.active_bytes() + unconfirmed
         });
         queued > common.settings.requests_pause_bytes()
-            || common.network.is_enabled && self.route_is_backlogged(id)
+            || common.network.is_enabled && self.has_forwarding_backlog(id)
     }
 
     pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {

@@ -48,7 +48,7 @@ impl Engine {
     }
 
     /// Takes a message for a stream that this shard serves.
-    pub fn ingest(&mut self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) {
+    pub fn publish_locally(&mut self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) {
         if let Some(stream) = self.use_credit(id, input) {
             return stream.publish(input, Ok(()), turn);
         }
@@ -115,7 +115,9 @@ impl Engine {
             };
         }
         match self.directory.serving(input.account, target) {
-            Some(listing) if is_clustered => self.route(listing.key.number, Request::Direct(input), turn),
+            Some(listing) if is_clustered => {
+                self.send_to_leader(listing.key.number, Request::Direct(input), turn)
+            }
             Some(listing) => self.serve_request(listing.id, target, input, turn),
             None if matches!(target.kind, RequestKind::Backup) => {
                 self.backup_request(target.stream, input, turn)

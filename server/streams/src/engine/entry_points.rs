@@ -178,9 +178,9 @@ impl Streams {
         }
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             if turn.common.network.is_enabled {
-                engine.route(engine.cluster.group_of(id), Request::Publish(input), turn);
+                engine.send_to_leader(engine.cluster.homes.group_of(id), Request::Publish(input), turn);
             } else {
-                engine.ingest(id, input, turn);
+                engine.publish_locally(id, input, turn);
             }
         })
     }
@@ -328,7 +328,7 @@ impl Streams {
             && self.common.is_leaving
             && self.engine.scheduler.due() == Some(0);
         hands_over
-            || self.engine.cluster.routes.values().any(|route| !route.is_idle())
+            || self.engine.cluster.forwarder.has_requests()
             || self.engine.usage.all.here[Amount::Busy] > 0
             || self.engine.catalogue.has_work()
     }
@@ -377,8 +377,18 @@ impl Streams {
         }
     }
 
-    /// Recounts every running sum, and panics where one is off.
+    /// Checks the logs, the replicas, the forwarded requests and the controller. This takes little time.
+    pub(crate) fn check_replication(&self) {
+        for (stream, _) in self.engine.streams.values() {
+            stream.check_log(self.common.is_stopping);
+        }
+        self.engine.cluster.forwarder.check();
+        self.engine.check_controller();
+    }
+
+    /// Recounts every running sum and checks every invariant. Panics if one is wrong.
     pub fn check(&self) {
+        self.check_replication();
         let streams = || self.engine.streams.values().map(|(stream, _)| stream);
         streams()
             .filter(|stream| !stream.machine.is_deleted && !stream.machine.is_broken)

@@ -33,7 +33,7 @@ impl Engine {
                 self.begin_change(id, call, is_new, turn);
             }
             ShardMessage::Call(id, call, _) if is_clustered => {
-                self.route(self.cluster.group_of(id), Request::Call(Box::new(call), 0), turn);
+                self.send_to_leader(self.cluster.homes.group_of(id), Request::Call(Box::new(call), 0), turn);
             }
             ShardMessage::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             ShardMessage::Settled(call, listing, result) => self.settle(call, listing, result, turn),
@@ -51,7 +51,11 @@ impl Engine {
             ShardMessage::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
                     Some(id) if is_clustered => {
-                        self.route(self.cluster.group_of(id), Request::Fetch(Box::new(fetch)), turn);
+                        self.send_to_leader(
+                            self.cluster.homes.group_of(id),
+                            Request::Fetch(Box::new(fetch)),
+                            turn,
+                        );
                     }
                     Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                         ShardMessage::Fetch(fetch).send(id.shard(turn.common.shards), turn);
@@ -63,7 +67,7 @@ impl Engine {
                 }
             }
             ShardMessage::Fetched(key, ticket, fetched) if is_clustered => {
-                self.route(key.number, Request::Fetched(ticket, fetched), turn);
+                self.send_to_leader(key.number, Request::Fetched(ticket, fetched), turn);
             }
             ShardMessage::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
         }

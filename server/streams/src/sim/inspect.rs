@@ -115,3 +115,8 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
     );
     lines
 }
+
+/// The part of [`Streams::check`] that is quick enough to follow every event.
+pub fn check_replication(streams: &Streams) {
+    streams.check_replication();
+}

@@ -165,6 +165,7 @@ impl Log {
     pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
         let position = (index - self.applied - 1) as usize;
         if self.batches.get(position).is_none_or(|batch| batch.term != term) {
+            assert!(index > self.hard_state().commit, "entry {index} is committed and cannot be replaced");
             self.truncate(position);
             self.push_replicated(term, commands.to_vec());
         }
@@ -191,6 +192,12 @@ impl Log {
     }
 
     pub fn set_hard_state(&mut self, hard_state: HardState) {
+        let old = self.hard_state();
+        assert!(hard_state.term >= old.term, "the term decreases from {old:?} to {hard_state:?}");
+        assert!(
+            (old.commit..=self.last_index()).contains(&hard_state.commit),
+            "the commit index decreases or leaves the log, from {old:?} to {hard_state:?}"
+        );
         self.replicated().hard_state = hard_state;
     }
 
@@ -414,8 +421,14 @@ impl Log {
         (self.commit_index() > self.applied).then(|| &mut self.batches[0])
     }
 
+    /// Whether this node has written an entry and, if the log is replicated, a quorum has too.
+    pub fn is_durable(&self, index: u64) -> bool {
+        index <= self.written_index() && (!self.is_replicated() || index <= self.hard_state().commit)
+    }
+
     /// The first entry is applied.
     pub fn finish(&mut self) {
+        assert!(self.is_durable(self.applied + 1), "only written and committed entries are applied");
         let batch = self.batches.pop_front().expect("an entry was being applied");
         (self.bytes, self.applied) = (self.bytes - batch.bytes, self.applied + 1);
         (self.handed, self.written) = (self.handed - 1, self.written - 1);
@@ -451,5 +464,23 @@ impl Log {
             }
         }
         gone
+    }
+
+    pub fn check(&self) {
+        assert!(self.written <= self.handed && self.handed <= self.sealed(), "entries are written in order");
+        assert_eq!(
+            self.bytes,
+            self.batches.iter().map(|batch| batch.bytes).sum::<usize>(),
+            "the bytes of a log"
+        );
+        assert!(self.batches.iter().skip(1).all(|batch| batch.applied == 0), "entries are applied in order");
+        let numbers = self.batches.iter().flat_map(|batch| &batch.waiters).map(|&(number, _)| number);
+        assert!(numbers.chain([self.proposed]).is_sorted(), "commands keep the order of their proposal");
+        if let Some(state) = &self.replicated {
+            let stages = [state.written, state.handed, state.hard_state];
+            assert!(stages.is_sorted_by_key(|stage| stage.term), "the term decreases: {stages:?}");
+            assert!(stages.is_sorted_by_key(|stage| stage.commit), "the commit index decreases: {stages:?}");
+            assert!(self.applied <= state.hard_state.commit, "only committed entries are applied");
+        }
     }
 }

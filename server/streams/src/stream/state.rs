@@ -239,6 +239,23 @@ impl Stream {
         self.copies.resume_after_read();
     }
 
+    /// Checks the log and the replica. While the server stops, a leader that has stepped down may keep its
+    /// tenure, because no request arrives any more.
+    pub fn check_log(&self, is_stopping: bool) {
+        self.log.check();
+        assert_eq!(self.log.applied_index(), self.machine.counters.index, "the log and the state agree");
+        let Some(cluster) = &self.cluster else { return };
+        assert_eq!(
+            cluster.reads_bytes,
+            cluster.reads.iter().map(|(_, request)| request.len()).sum::<usize>()
+        );
+        if let Some(group) = &cluster.group {
+            group.check(&self.machine, &self.log);
+        }
+        let may_serve = cluster.leads() || is_stopping;
+        assert!(may_serve || !self.is_serving(), "a stream with a Raft group serves only while it leads");
+    }
+
     /// `is_alone`: it is not in a list.
     pub fn info(&self, is_alone: bool, turn: &Turn<'_>) -> Value {
         let config = &self.machine.config;

@@ -91,6 +91,8 @@ impl Stream {
     }
 
     fn apply_entry(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+        let index = self.machine.counters.index + 1;
+        assert!(self.log.is_durable(index), "clients are answered only for a written and committed entry");
         let batch = self.log.committed().expect("an entry is committed");
         let (commands, mut waiters, mut applied) =
             (std::mem::take(&mut batch.commands), std::mem::take(&mut batch.waiters), batch.applied);

@@ -297,6 +297,9 @@ impl World {
             let before = bus.flying.len();
             let steps = self.shards[shard].work(self.turn_steps, bus, self.clock);
             self.collect_entries(before);
+            if self.shards[shard].gauges().streams <= 16 && self.turns.is_multiple_of(4) {
+                sim::check_replication(&self.shards[shard]);
+            }
             self.resume_clients();
             steps
         } else if let Some((&(_, shard), notes)) = bus.notes.iter_mut().nth(choice - due.len()) {

@@ -1,36 +1,14 @@
-//! The requests of operators: status, step-down, removal of nodes and replicas, balancing, forced recovery.
+//! The requests of administrators that any node answers: status, balancing and forced recovery.
 
-use super::state::METADATA_ID;
 use crate::api::requests::Call;
-use crate::api::subjects::Verb;
-use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result, refuse};
-use crate::base::json;
+use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result};
 use crate::base::members::{GroupId, METADATA};
-use crate::base::node::NodeId;
 use crate::cluster::wire::Message;
-use crate::config::metadata_records::{NodeRecord, NodeState, Phase};
+use crate::config::metadata_records::NodeState;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::shard_message::{ClusterMessage, ShardMessage};
-use serde::Deserialize;
 use serde_json::{Value, json};
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Removal {
-    peer: String,
-    peer_id: String,
-}
-
-impl Removal {
-    fn names(&self, node: NodeId, name: &str) -> bool {
-        if self.peer_id.is_empty() {
-            self.peer == name || self.peer == node.to_string()
-        } else {
-            self.peer_id == node.to_string()
-        }
-    }
-}
 
 fn answer(call: &Call, result: Result<()>, turn: &mut Turn<'_>) {
     call.answer(result.map(|()| json!({ "success": true })), turn);
@@ -59,66 +37,12 @@ impl Engine {
     }
 
     pub(super) fn recover(&mut self, group: GroupId, call: &Call, turn: &mut Turn<'_>) {
-        let result = self.update_and_wake(self.cluster.home(group), |stream| stream.force_recovery(turn));
+        let result = self.update_and_wake(self.cluster.homes.id(group), |stream| stream.force_recovery(turn));
         answer(
             call,
             result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))),
             turn,
         );
-    }
-
-    pub(super) fn operate(&mut self, call: Call, turn: &mut Turn<'_>) {
-        let strict = turn.common.settings.strict;
-        if call.verb == Verb::Operate && call.stream == "STEPDOWN" {
-            let request = json::parse_optional(&call.payload, strict);
-            let result = self.update_and_wake(METADATA_ID, |stream| stream.step_down(request?, turn));
-            return answer(&call, result.expect("this node leads the metadata"), turn);
-        }
-        let written = json::parse(&call.payload, strict).and_then(|removal: Removal| {
-            BAD_REQUEST.when(removal.peer.is_empty() && removal.peer_id.is_empty())?;
-            if call.verb == Verb::Operate {
-                self.remove_node(&removal, turn)
-            } else {
-                self.remove_replica(&call, &removal, turn)
-            }
-        });
-        match written {
-            Ok(sequence) => self.await_record(call, METADATA, sequence, turn),
-            Err(error) => answer(&call, Err(error), turn),
-        }
-    }
-
-    fn remove_node(&mut self, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
-        let members = self.candidates();
-        let Some(member) = members.iter().find(|own| removal.names(own.node, &own.profile.name)) else {
-            return Err(Error::new(10044, "server is not a member of the cluster"));
-        };
-        refuse! { members.len() == 1 => 10003, "the last server cannot be removed"; }
-        let fields = json!({ "server": member.profile.name, "server_id": member.node.to_string() });
-        turn.advise_operator("SERVER.REMOVED", "server_removed", fields);
-        Ok(self.write_node(
-            member.node,
-            NodeRecord { profile: member.profile.clone(), state: NodeState::Removed },
-            turn,
-        ))
-    }
-
-    fn remove_replica(&mut self, call: &Call, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
-        let group = self.directory.get(&call.account, &call.stream).ok_or(NO_STREAM)?.key.number;
-        let record =
-            self.stream_record(group).filter(|own| own.phase == Phase::Active).ok_or(NO_STREAM)?.clone();
-        let node = record
-            .assignment
-            .targets
-            .all()
-            .find(|&node| removal.names(node, &turn.common.network.view.name(node)));
-        let voters = self.place_stream(group, &record, node, turn);
-        refuse! {
-            node.is_none() => 10040, "peer not a member";
-            voters.len() < record.replicas => 10075, "peer remap failed";
-        }
-        let record = self.moved(&record, voters);
-        Ok(self.write_stream(group, record, turn))
     }
 
     fn status(&self, turn: &Turn<'_>) -> Value {

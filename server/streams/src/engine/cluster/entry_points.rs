@@ -1,6 +1,6 @@
 //! The entry points that only the host of a cluster node calls.
 
-use crate::base::frame;
+use super::homes::Homes;
 use crate::base::members::METADATA;
 use crate::base::node::{ClusterGauges, ClusterSettings, NodeId, NodeLoad};
 use crate::base::settings::Settings;
@@ -27,19 +27,8 @@ impl Streams {
         let (node, mut engine) =
             (own.first().expect("each shard has a volume").store.root.node_id(), Engine::default());
         // The catalogue's numbers only stand in until the controller draws a group id.
-        (engine.cluster.shards, engine.catalogue.last_number) = (shards.1, METADATA / 2);
-        for &Listing { id, .. } in &all {
-            if id.number < METADATA {
-                engine
-                    .cluster
-                    .adopted
-                    .insert(id, frame::seed(node.0, id.volume.into(), id.number) | METADATA);
-            }
-            let group = engine.cluster.group_of(id);
-            if engine.cluster.home(group) != id {
-                engine.cluster.homes.insert(group, id);
-            }
-        }
+        engine.catalogue.last_number = METADATA / 2;
+        engine.cluster.homes = Homes::new(node, shards.1, &all);
         let network = Network::new(node, cluster);
         let mut streams = Streams::start(
             engine,

@@ -3,7 +3,7 @@
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
-use crate::cluster::wire::{Advertisement, Message, ReplicaMessage};
+use crate::cluster::wire::{Advertisement, Message, ReplicaMessage, Request};
 use crate::context::content::Content;
 use crate::context::host::{Address, Outgoing};
 use crate::context::network::{ITEM_HEAD_BYTES, OUTPUT, View, take_item};
@@ -20,7 +20,7 @@ impl Engine {
         let is_foreign = cluster != 0 && cluster != turn.common.network.view.cluster;
         while let Some((group, item)) = take_item(&mut items) {
             turn.budget.charge_bytes(item.len());
-            match (group, self.cluster.home_shard(group)) {
+            match (group, self.cluster.homes.shard(group)) {
                 (OUTPUT, _) => is_valid &= send_output(&item[ITEM_HEAD_BYTES..], turn).is_some(),
                 (..METADATA, _) => is_valid = false,
                 (_, shard) if shard != turn.common.shard => {
@@ -79,7 +79,9 @@ impl Engine {
             ClusterMessage::Items(from, cluster, items) => {
                 return self.take_items(from, cluster, &items, turn);
             }
-            ClusterMessage::Forward(group, request) => return self.route_encoded(group, &request, turn),
+            ClusterMessage::Forward(group, request) => {
+                return self.send_to_leader(group, Request::decode_own(&request), turn);
+            }
             ClusterMessage::View(view) => return self.set_view(view, turn),
             ClusterMessage::Counts(shard, counts) => {
                 self.cluster.nodes.counts.insert(shard, counts);
@@ -92,7 +94,7 @@ impl Engine {
                 self.take_record(group, record, listing.as_deref(), turn);
             }
             ClusterMessage::UnknownRecord(group, ref key) => {
-                if self.cluster.home_shard(group) == turn.common.shard {
+                if self.cluster.homes.shard(group) == turn.common.shard {
                     let problem = format!("the cluster's metadata has an unknown record {key:?}");
                     self.check_record(group, Some(problem), turn);
                 }
@@ -124,12 +126,7 @@ impl Engine {
                 Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
             }
         }
-        for (&group, route) in
-            self.cluster.routes.iter_mut().filter(|(group, route)| !route.is_idle() || **group == METADATA)
-        {
-            route.locate_at = 0;
-            self.cluster.busy_routes.wake(group);
-        }
+        self.cluster.forwarder.on_view_change();
     }
 
     /// Runs after the streams have had their turns. Returns when there is more to do.
@@ -146,12 +143,9 @@ impl Engine {
         }
         turn.share(steps, |turn| {
             while !turn.budget.is_spent()
-                && let Some(group) = self.cluster.busy_routes.next(now)
+                && let Some(group) = self.cluster.forwarder.next_due(now)
             {
-                match self.work_route(group, turn) {
-                    None => self.cluster.busy_routes.forget(group),
-                    due => self.cluster.busy_routes.wake_at(group, due, now),
-                }
+                self.drain_forwarded(group, turn);
                 turn.budget.charge(4);
             }
         });
@@ -165,7 +159,7 @@ impl Engine {
         let network = &mut turn.common.network;
         network.flush(turn.host);
         network.unsupported_until.take_if(|until| *until <= now);
-        earliest([due, self.cluster.busy_routes.due(), network.unsupported_until])
+        earliest([due, self.cluster.forwarder.due(), network.unsupported_until])
     }
 }
 

@@ -1,9 +1,10 @@
 //! Reads this node's copy of the metadata stream, and passes its records to all shards.
 
-use super::state::{METADATA_ID, Metadata, key_of};
+use super::metadata_copy::{Metadata, TOMBSTONES_KEPT};
+use super::state::METADATA_ID;
 use crate::base::json;
-use crate::base::members::{GroupId, METADATA};
-use crate::config::metadata_records::{MetadataRecord, NodeState, Phase, StreamRecord};
+use crate::base::members::METADATA;
+use crate::config::metadata_records::{MetadataRecord, NodeState, Phase};
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::index::messages::Unread;
@@ -19,13 +20,6 @@ impl Engine {
     /// 0 if this node is in no cluster.
     pub(super) fn cluster_id(&self) -> u64 {
         self.metadata_stream().map_or(0, |stream| stream.machine.birth.seed)
-    }
-
-    pub(super) fn listing_of(&self, group: GroupId, record: &StreamRecord) -> Listing {
-        Listing {
-            key: key_of(group),
-            ..Listing::new(self.cluster.home(group), &record.account, &record.config())
-        }
     }
 
     /// Reads one turn's worth of records, once all shards have the earlier ones. Returns when to continue.
@@ -86,7 +80,9 @@ impl Engine {
                 metadata.nodes.insert(node, record);
                 self.find_predecessors(turn);
                 self.cluster.nodes.is_view_stale = true;
-                self.cluster.controller.iter_mut().for_each(|controller| controller.needs_sweep = true);
+                if let Some(controller) = &mut self.cluster.controller {
+                    controller.request_sweep();
+                }
             }
             Some(Ok(MetadataRecord::Stream(group, record))) if group > METADATA => {
                 self.cluster.readiness.update(group, Some(&record), turn.common.network.node);
@@ -102,16 +98,30 @@ impl Engine {
                     && record.assignment.targets.all().any(|node| {
                         metadata.nodes.get(&node).is_some_and(|own| own.state == NodeState::Removed)
                     });
-                self.cluster.controller.iter_mut().for_each(|own| own.needs_sweep |= is_adopted);
+                if is_adopted && let Some(controller) = &mut self.cluster.controller {
+                    controller.request_sweep();
+                }
                 metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
-                let listing =
-                    (record.phase == Phase::Active).then(|| Box::new(self.listing_of(group, &record)));
+                let listing = (record.phase == Phase::Active)
+                    .then(|| Box::new(self.cluster.homes.listing(group, &record)));
                 ShardMessage::Cluster(ClusterMessage::Record(group, Box::new(record), listing))
                     .send_to_all_shards(turn);
             }
             _ => {}
         }
         Poll::Ready(())
+    }
+
+    /// Drops the records of deleted streams whose tombstones the metadata leader has removed.
+    pub(super) fn forget_tombstones(&mut self) {
+        while self.cluster.metadata.tombstones.len() > TOMBSTONES_KEPT
+            && let Some(&(sequence, group)) = self.cluster.metadata.tombstones.front()
+            && let Some(stream) = self.metadata_stream()
+            && stream.machine.messages.contains(sequence) == Poll::Ready(false)
+        {
+            self.cluster.metadata.tombstones.pop_front();
+            self.cluster.metadata.streams.remove(&group);
+        }
     }
 
     pub(super) fn take_applied(&mut self, sequence: u64, turn: &mut Turn<'_>) {
@@ -129,7 +139,9 @@ impl Engine {
         }
         if turn.common.shard == 0 && sequence <= self.cluster.metadata.read {
             self.cluster.metadata.applied = sequence;
-            self.cluster.controller.iter_mut().for_each(|controller| controller.is_stirred = true);
+            if let Some(controller) = &mut self.cluster.controller {
+                controller.wake();
+            }
             self.send_beats(turn);
         }
     }

@@ -2,15 +2,17 @@
 //! watches the other nodes, reads the metadata and, on the metadata leader, runs the controller.
 
 mod admin;
-mod changes;
 mod controller;
 mod entry_points;
 mod forwarding;
 mod frames;
+mod homes;
+mod leader_requests;
 mod metadata;
+mod metadata_copy;
+mod metadata_leader;
 mod negotiation;
 mod nodes;
-mod quota;
 mod readiness;
 mod replicas;
 pub mod state;

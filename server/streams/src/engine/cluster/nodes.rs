@@ -43,8 +43,7 @@ impl Engine {
             self.send_beats(turn);
             self.abandon_unfinished_cluster(turn);
             self.form_cluster(turn);
-            self.cluster.routes.entry(METADATA).or_default();
-            self.cluster.busy_routes.wake(METADATA);
+            self.cluster.forwarder.watch_metadata_leader();
         }
         if std::mem::take(&mut self.cluster.nodes.is_view_stale) {
             self.update_view(turn);
@@ -190,7 +189,7 @@ impl Engine {
             .is_some_and(|group| group.health < Health::Partial && group.consensus.leader().is_none());
         self.tenure(METADATA)
             .and(Some(own))
-            .or_else(|| Some(self.cluster.routes.get(&METADATA)?.live_leader(view)?.node))
+            .or_else(|| self.cluster.forwarder.leader(METADATA, view))
             .filter(|_| !has_lost_it)
     }
 
@@ -264,7 +263,10 @@ impl Engine {
         view.is_current = self.has_current_metadata(&view, before.is_current, own);
         let has_changed = view != *before;
         if let Some(controller) = &mut self.cluster.controller {
-            (controller.is_stirred, controller.needs_sweep) = (true, controller.needs_sweep || has_changed);
+            controller.wake();
+            if has_changed {
+                controller.request_sweep();
+            }
         }
         if has_changed {
             (1..turn.common.shards).for_each(|shard| {

@@ -1,6 +1,6 @@
 //! Creates this shard's replicas, passes them their records and messages, and counts them.
 
-use super::state::key_of;
+use super::homes::key_of;
 use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -27,7 +27,7 @@ const EARLY_CATCH_UPS_MAX: usize = 256;
 impl Engine {
     /// Adds a stream that was recovered or is about to be created.
     pub fn add_to_cluster(&mut self, mut stream: Box<Stream>, stored: Option<Replica>) {
-        let (id, mut group) = (self.cluster.group_of(stream.id), None);
+        let (id, mut group) = (self.cluster.homes.group_of(stream.id), None);
         stream.log.uses_reserve = id == METADATA;
         if let Some(base) = stream.machine.replication.base {
             stream.log.follow(stored.unwrap_or_default());
@@ -48,7 +48,7 @@ impl Engine {
         let standalone = all.iter().filter(|own| own.id.number < METADATA);
         let ids: BTreeMap<_, _> = standalone.clone().map(|own| ((&own.account, &own.name), own.id)).collect();
         for copier in standalone {
-            let group = self.cluster.group_of(copier.id);
+            let group = self.cluster.homes.group_of(copier.id);
             for (name, sources) in &copier.sources {
                 let Some(&origin) = ids.get(&(&copier.account, name)) else { continue };
                 self.update_and_wake(origin, |stream| {
@@ -67,8 +67,10 @@ impl Engine {
         is_replicated: bool,
         turn: &mut Turn<'_>,
     ) -> Result<StreamId> {
-        let (id, mut machine) =
-            (self.cluster.home(group), Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes));
+        let (id, mut machine) = (
+            self.cluster.homes.id(group),
+            Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes),
+        );
         SERVER_FULL.when(group != METADATA && self.memory_for(&machine.birth.account, turn).0 == 0)?;
         // An earlier replica had the same id.
         TOO_MANY.when(
@@ -112,16 +114,16 @@ impl Engine {
         {
             self.relist(&record.account, &record.name, listing, turn);
         }
-        if self.cluster.home_shard(group) != turn.common.shard {
+        if self.cluster.homes.shard(group) != turn.common.shard {
             return;
         }
         turn.budget.charge(json::steps(record.assignment.config.len()));
         self.check_record(group, record.unsupported_part(), turn);
-        let (id, record) = (self.cluster.home(group), Arc::new(record.clone()));
+        let (id, record) = (self.cluster.homes.id(group), Arc::new(record.clone()));
         let (before, early) =
             (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
         if record.phase == Phase::Deleted {
-            self.cluster.busy_routes.wake(group);
+            self.cluster.forwarder.on_deleted(group);
             _ = self.update_and_wake(id, |stream| stream.discard(true, turn));
             return;
         }
@@ -181,7 +183,7 @@ impl Engine {
         message: ReplicaMessage<'_>,
         turn: &mut Turn<'_>,
     ) {
-        let id = self.cluster.home(group);
+        let id = self.cluster.homes.id(group);
         match &message {
             _ if self.streams.contains_key(&id) => {}
             ReplicaMessage::Raft(message) => {
@@ -267,16 +269,13 @@ impl Engine {
         if std::mem::replace(&mut stream.clustered().is_reported_current, is_current) != is_current {
             self.cluster.current_changes.push((key, is_current));
         }
-        if let Some(route) = self.cluster.routes.get_mut(&key).filter(|_| is_serving) {
-            route.leader = None;
-            if !route.is_idle() {
-                self.cluster.busy_routes.wake(key);
-            }
+        if is_serving {
+            self.cluster.forwarder.on_served(key);
         }
     }
 
     pub(super) fn report_conflict(&mut self, group: GroupId, why: &str, turn: &mut Turn<'_>) {
-        if let Some((stream, _)) = self.streams.get_mut(&self.cluster.home(group))
+        if let Some((stream, _)) = self.streams.get_mut(&self.cluster.homes.id(group))
             && !std::mem::replace(&mut stream.clustered().has_conflict, true)
         {
             let (name, account) = (&stream.machine.config.name, stream.account());

@@ -1,22 +1,22 @@
 //! What an engine has only in a cluster.
 
-use crate::api::requests::Call;
-use crate::base::features::Release;
+use super::controller::ControllerState;
+use super::homes::Homes;
+use super::metadata_copy::Metadata;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::{NodeId, NodeLoad};
-use crate::base::scheduler::Scheduler;
 use crate::cluster::detector::Detector;
-use crate::cluster::forward_queue::ForwardQueue;
+use crate::cluster::forwarder::Forwarder;
 use crate::cluster::node_health::Peer;
-use crate::cluster::placement::Assigned;
 use crate::cluster::readiness::Readiness;
-use crate::config::metadata_records::{NodeRecord, StreamRecord};
+use crate::config::metadata_records::StreamRecord;
 use crate::context::host::StreamId;
 use crate::context::tiers::StoredByTier;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub const METADATA_ID: StreamId = StreamId { volume: 0, number: METADATA };
+
 #[derive(Debug, Default)]
 pub struct Nodes {
     pub linked: Vec<NodeId>,
@@ -38,80 +38,14 @@ pub struct Nodes {
     pub counts: BTreeMap<u16, [u64; 2]>,
 }
 
-/// This node's copy of the metadata.
-#[derive(Debug, Default)]
-pub struct Metadata {
-    /// The last sequence that was read, and the last that all shards know.
-    pub read: u64,
-    pub applied: u64,
-    pub is_loaded: bool,
-    pub nodes: BTreeMap<NodeId, NodeRecord>,
-    pub releases: BTreeMap<NodeId, Release>,
-    pub streams: BTreeMap<GroupId, StreamRecord>,
-    pub assigned: BTreeMap<NodeId, Assigned>,
-    /// Sequences and groups.
-    pub tombstones: VecDeque<(u64, GroupId)>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
-    /// Any call, before the catalogue sees it: this node is loading its account.
-    Loading,
-    /// Not enough nodes are available yet.
-    Placing,
-    /// The stream is being created, or is checking an update, under this ticket.
-    Preparing(u64),
-    /// The record with this sequence is on its way to all nodes.
-    Publishing(u64),
-}
-
-/// A create, update, delete, adoption or removal that is under way.
-#[derive(Debug)]
-pub struct Change {
-    pub call: Call,
-    pub group: GroupId,
-    pub stage: Stage,
-    pub deadline: u64,
-}
-
-/// What an account will store once the replicas of recent updates are copied.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ExpectedUsage {
-    pub bytes: u64,
-    pub until: u64,
-}
-
-/// It exists for one tenure of the metadata leader.
-#[derive(Debug, Default)]
-pub struct Controller {
-    pub tenure: u64,
-    /// The sequences of the last proposed record, and of the last about a node.
-    pub written: u64,
-    pub node_written: u64,
-    /// Proposed records that were not read back yet, with their sequences.
-    pub proposed: BTreeMap<GroupId, (u64, StreamRecord)>,
-    pub changes: Vec<Change>,
-    /// By account, tier if the account has tiers, and kind of storage.
-    pub expected_usage: BTreeMap<(String, Option<usize>, usize), ExpectedUsage>,
-    /// The next stream to compare with the nodes, and whether they have changed since that pass began.
-    pub sweep: Option<GroupId>,
-    pub needs_sweep: bool,
-    pub is_stirred: bool,
-}
-
 #[derive(Debug, Default)]
 pub struct ClusterState {
-    pub shards: u16,
-    /// Where the replicas were found at the start.
-    pub homes: BTreeMap<GroupId, StreamId>,
-    /// The groups of streams that a standalone server created.
-    pub adopted: BTreeMap<StreamId, GroupId>,
-    /// Those of them that have no record yet, with the streams of this shard that they copy.
+    pub homes: Homes,
+    /// The groups of standalone streams that have no record yet, with the streams of this shard that they copy.
     pub unlisted_copiers: BTreeMap<GroupId, Vec<StreamId>>,
     /// Of the groups whose home is this shard.
     pub records: BTreeMap<GroupId, Arc<StreamRecord>>,
-    pub routes: BTreeMap<GroupId, ForwardQueue>,
-    pub busy_routes: Scheduler<GroupId>,
+    pub forwarder: Forwarder,
     /// Probes that wait for a backlogged stream: the tenure and the bytes.
     pub probes: BTreeMap<(GroupId, NodeId), (u64, usize)>,
     pub probed_second: u64,
@@ -129,26 +63,5 @@ pub struct ClusterState {
     pub readiness: Readiness,
     pub nodes: Nodes,
     pub metadata: Metadata,
-    pub controller: Option<Controller>,
-}
-
-impl ClusterState {
-    /// A group's id on this node, whether or not the node has a replica.
-    pub fn home(&self, group: GroupId) -> StreamId {
-        let volume = (group.wrapping_sub(METADATA) % u64::from(self.shards)) as u16;
-        self.homes.get(&group).copied().unwrap_or(StreamId { volume, number: group })
-    }
-
-    pub fn home_shard(&self, group: GroupId) -> u16 {
-        self.home(group).shard(self.shards)
-    }
-
-    pub fn group_of(&self, id: StreamId) -> GroupId {
-        self.adopted.get(&id).copied().unwrap_or(id.number)
-    }
-}
-
-/// The id by which mirrors and sources are known on all nodes.
-pub fn key_of(group: GroupId) -> StreamId {
-    StreamId { volume: 0, number: group }
+    pub controller: Option<ControllerState>,
 }

@@ -17,7 +17,7 @@ impl Engine {
     ) {
         let until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
         if let Some(group) = group {
-            self.update_and_wake(self.cluster.home(group), |stream| {
+            self.update_and_wake(self.cluster.homes.id(group), |stream| {
                 stream.clustered().unsupported_until = until
             });
         }
@@ -36,7 +36,7 @@ impl Engine {
             None => _ = self.cluster.unsupported_records.remove(&group),
         }
         let is_unsupported = self.cluster.unsupported_records.contains(&group);
-        self.update_and_wake(self.cluster.home(group), |stream| {
+        self.update_and_wake(self.cluster.homes.id(group), |stream| {
             stream.clustered().has_unsupported_record = is_unsupported;
         });
     }

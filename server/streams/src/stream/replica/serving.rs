@@ -214,6 +214,7 @@ impl Stream {
     }
 
     fn start_serving(&mut self, turn: &mut Turn<'_>) {
+        assert!(self.clustered().leads(), "a stream with a Raft group serves only while it leads");
         let (tenure, machine) = (turn.random(), &mut self.machine);
         turn.budget.charge(64 + machine.consumers.bytes / 256);
         machine.consumers.change_all(Consumer::resume);

@@ -233,6 +233,19 @@ impl Group {
         members.voters.contains_key(own) && (!members.is_joint() || members.outgoing.contains_key(own))
     }
 
+    pub fn check(&self, machine: &Machine, log: &Log) {
+        let consensus = &self.consensus;
+        assert!(log.is_replicated() && consensus.id() == self.base.replica);
+        assert!(consensus.members.is_valid(), "{consensus:?}");
+        assert!(log.hard_state().term <= consensus.term(), "the log stores a term that Raft has reached");
+        assert!(self.leading.term <= consensus.term());
+        let commit = consensus.commit();
+        assert!((self.base.point.index..=consensus.last().index).contains(&commit), "{consensus:?}");
+        assert!(log.hard_state().commit <= self.base.to_local(commit), "only Raft commits entries");
+        assert!(self.base.to_raft(machine.counters.index) <= commit, "only committed entries are applied");
+        assert!(!self.base.is_partial || !consensus.is_leader(), "a partial replica does not lead");
+    }
+
     pub fn wake(&mut self, now: u64) {
         self.idle_ticks = 0;
         if self.quiesced.take().is_some() {

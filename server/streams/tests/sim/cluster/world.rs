@@ -6,7 +6,7 @@ use super::network::{Channel, Event, Network, Request};
 use crate::backpressure::{Paused, Window};
 use crate::world::{BURST, MILLISECOND, SECOND, World};
 use ringbolt_protocol::subject::{Pattern, Subject};
-use ringbolt_streams::sim::{Dice, Disk};
+use ringbolt_streams::sim::{self, Dice, Disk};
 use ringbolt_streams::{
     Clock, ClusterSettings, Done, Files, Incoming, NodeId, Operation, Settings, StreamId, Streams,
 };
@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub const ACCOUNT: &str = "SHOP";
 /// More events than this at one instant are a busy loop.
 const BURST_MAX: u64 = 300_000;
+const CHECKED_STREAMS_MAX: u64 = 16;
 /// How long a healthy cluster may take to reach an expected state.
 pub const PATIENCE: u64 = 60 * SECOND;
 
@@ -142,7 +143,12 @@ impl Cluster {
         let Node { id, ref mut shards, ref mut listeners, disk_latency, skew, .. } = self.nodes[node];
         let clock = Clock { now: self.env.now.wrapping_add(skew.now), unix: self.env.now + skew.unix };
         let mut host = ShardHost { env: &mut self.env, listeners, node, id, shard, disk_latency };
-        call(&mut shards[usize::from(shard)], &mut host, clock);
+        let streams = &mut shards[usize::from(shard)];
+        call(streams, &mut host, clock);
+        // With many streams, checking all of them after each event would take most of the time.
+        if streams.gauges().streams <= CHECKED_STREAMS_MAX {
+            sim::check_replication(streams);
+        }
     }
 
     /// Collects the events that can happen first, and returns their time.
@@ -214,7 +220,7 @@ impl Cluster {
             }
             (Channel::Frames { node: from, shard, lane }, Event::Frame(id, frame)) => {
                 if self.env.trace_level >= 3 {
-                    for item in ringbolt_streams::sim::describe_frame(&frame).lines() {
+                    for item in sim::describe_frame(&frame).lines() {
                         self.env.trace(3, node, format_args!("from n{from}: {item:.400}"));
                     }
                 }

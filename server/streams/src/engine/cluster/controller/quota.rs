@@ -1,13 +1,12 @@
 //! Checks on the metadata leader that an account can store a stream with another number of replicas.
 
-use super::state::ExpectedUsage;
+use super::state::{Controller, ExpectedUsage};
 use crate::base::error::{Error, Result};
 use crate::base::json;
 use crate::base::time::SECOND;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::Turn;
-use crate::engine::state::Engine;
 use serde::Deserialize;
 
 /// New replicas are assumed to show in the nodes' usage after this delay plus a copy at this rate.
@@ -22,7 +21,7 @@ struct Size {
     stored_bytes: u64,
 }
 
-impl Engine {
+impl Controller<'_> {
     /// The bytes on all nodes, in one tier or in the whole account.
     fn reported_bytes(&self, account: &str, tier: Option<Tier>, kind: usize) -> u64 {
         let here = self.usage.accounts.get(account).map(|share| share.stored_by_tier());
@@ -37,7 +36,8 @@ impl Engine {
     pub(super) fn reserve_replicas(
         &mut self,
         account: &str,
-        (old, new): (&StreamConfig, &StreamConfig),
+        old: &StreamConfig,
+        new: &StreamConfig,
         checked: &str,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
@@ -56,7 +56,7 @@ impl Engine {
         let own = stored_bytes.saturating_mul(counted_replicas.into());
         let reported = self.reported_bytes(account, tier, kind).max(own);
         let key = (account.to_owned(), tier.map(Tier::index), kind);
-        let expected = &mut self.controller().expected_usage;
+        let expected = &mut self.state.expected_usage;
         turn.budget.charge(expected.len());
         expected.retain(|_, usage| usage.until > now);
         let earlier = expected.get(&key).copied().unwrap_or_default();

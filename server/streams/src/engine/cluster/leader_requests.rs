@@ -1,0 +1,168 @@
+//! The leader's side of a request: it confirms its leadership for reads, carries the request out, and returns
+//! credit to the nodes that forward to it.
+
+use crate::api::subjects::{self, RequestKind};
+use crate::base::error::{Error, NO_LEADER, TOO_MANY};
+use crate::base::frame;
+use crate::base::members::{GroupId, METADATA};
+use crate::base::node::NodeId;
+use crate::base::time::SECOND;
+use crate::cluster::forward_queue::WINDOW_BYTES;
+use crate::cluster::wire::{Message, Request};
+use crate::context::content::Status;
+use crate::context::host::StreamId;
+use crate::context::input::Input;
+use crate::context::reply::Ingress;
+use crate::context::turn::Turn;
+use crate::engine::state::Engine;
+use crate::stream::publishing::messages::refuse_publish;
+
+/// How long interest in the reply subject of a forwarded pull may take to arrive over the routes.
+const INTEREST_NANOS: u64 = 2 * SECOND;
+/// How long a call waits for the revision of the assignment that it needs.
+const REVISION_NANOS: u64 = 2 * SECOND;
+
+pub fn request_kind(input: &Input<'_>) -> Option<RequestKind> {
+    subjects::read(input.subject).map(|target| target.kind)
+}
+
+impl Engine {
+    /// Takes a request for a stream that this node serves. Reads first wait for a quorum to confirm that.
+    pub(super) fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
+        let reads = match &request {
+            Request::Direct(input) => {
+                matches!(request_kind(input), Some(RequestKind::Direct | RequestKind::Next))
+            }
+            request => matches!(request, Request::Call(..)),
+        };
+        let id = self.cluster.homes.id(group);
+        let cluster = reads.then(|| self.streams.get_mut(&id)?.0.cluster.as_deref_mut()).flatten();
+        let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else {
+            return self.execute(group, request, turn);
+        };
+        if cluster.reads_bytes > turn.requests_overflow_bytes().max(WINDOW_BYTES) {
+            return self.refuse(group, request, TOO_MANY, turn);
+        }
+        let (leading, bytes) =
+            (&mut cluster.group.as_mut().expect("it is replicated").leading, frame::encode(&request));
+        (leading.wanted_round, cluster.reads_bytes) = (leading.round + 1, cluster.reads_bytes + bytes.len());
+        cluster.reads.push_back((leading.wanted_round, bytes));
+        self.scheduler.wake(id);
+    }
+
+    /// Executes the reads whose round is confirmed, and routes them again if the tenure is over.
+    pub(super) fn release_reads(&mut self, id: StreamId, turn: &mut Turn<'_>) {
+        while let Some(cluster) =
+            self.streams.get_mut(&id).and_then(|(stream, _)| stream.cluster.as_deref_mut())
+            && let Some(&(round, _)) = cluster.reads.front()
+        {
+            let (group, is_served) = (cluster.id, cluster.tenure.is_some());
+            let is_confirmed =
+                cluster.group.as_ref().is_some_and(|own| own.consensus.confirmed_round >= round);
+            if is_served && (!is_confirmed || group == METADATA && self.cluster.controller.is_none()) {
+                return;
+            }
+            let (_, bytes) = cluster.reads.pop_front().expect("there is a first");
+            cluster.reads_bytes -= bytes.len();
+            if !is_served {
+                self.send_to_leader(group, Request::decode_own(&bytes), turn);
+                continue;
+            }
+            self.execute(group, Request::decode_own(&bytes), turn);
+            if turn.budget.take(8).is_pending() {
+                return self.scheduler.wake(id);
+            }
+        }
+    }
+
+    pub(super) fn execute(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
+        let id = self.cluster.homes.id(group);
+        match request {
+            request if group == METADATA => self.control(request, turn),
+            Request::Publish(input) => self.publish_locally(id, input, turn),
+            Request::Direct(input) => {
+                subjects::read(input.subject)
+                    .into_iter()
+                    .for_each(|target| self.serve_request(id, target, input, turn));
+            }
+            Request::Call(call, 0) => self.call(id, *call, false, turn),
+            Request::Call(call, revision) => {
+                self.update_and_wake(id, |stream| {
+                    stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS));
+                });
+            }
+            Request::Fetch(fetch) => _ = self.update_and_wake(id, |stream| stream.copies.admit(*fetch, turn)),
+            Request::Fetched(ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+            Request::Prepared { .. } | Request::Adopt(..) => {}
+        }
+    }
+
+    pub(super) fn accept_remote(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        mut request: Request<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let pulls = matches!(&request, Request::Direct(input)
+            if !input.reply.is_empty() && !matches!(request_kind(input), Some(RequestKind::Direct)));
+        let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
+        let client = match &mut request {
+            Request::Publish(input) | Request::Direct(input) => Some(&mut input.client),
+            Request::Call(call, _) => Some(&mut call.reply.client),
+            _ => None,
+        };
+        // A former leader passes on the requests of third nodes.
+        if let Some(client) = client {
+            client.ingress.get_or_insert(ingress);
+        }
+        self.accept(group, request, turn);
+    }
+
+    /// Tells a client that its request has had no effect.
+    pub(super) fn refuse(&mut self, group: GroupId, request: Request<'_>, error: Error, turn: &mut Turn<'_>) {
+        turn.common.network.gauges.refused_without_leader += u64::from(error == NO_LEADER);
+        match request {
+            Request::Publish(input) => {
+                let name = self.cluster.records.get(&group).map_or("", |record| &record.name);
+                let error = turn.refusal(input.account, name, error);
+                if !self.directory.get(input.account, name).is_some_and(|listing| listing.no_ack) {
+                    refuse_publish(input.reply().within(input.account), name, &error, turn);
+                }
+            }
+            Request::Direct(input) if matches!(request_kind(&input), Some(RequestKind::Backup)) => {
+                crate::api::backup::answer(input.reply().within(input.account), Err(error), turn);
+            }
+            // Clients take any other answer to an ack for its confirmation.
+            Request::Direct(input) => turn
+                .status(input.reply().within(input.account), &Status::owned(503, error.description.into())),
+            Request::Call(call, 0) => call.answer(Err(error), turn),
+            Request::Fetch(fetch) => fetch.answer(Err(error), turn),
+            Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
+        }
+    }
+
+    /// Answers the probes of streams that can take more, or that this node no longer serves.
+    pub(super) fn answer_probes(&mut self, turn: &mut Turn<'_>) {
+        let mut probes = std::mem::take(&mut self.cluster.probes);
+        // A node's window mixes all hop counts, so streams that republish to each other across nodes could
+        // wait for each other. Once a second, only a stream's own backlog counts.
+        let second = turn.clock.now / SECOND;
+        let is_blocked = |key: &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.homes.id(key.0));
+        let is_new = probes.keys().any(is_blocked)
+            && std::mem::replace(&mut self.cluster.probed_second, second) != second;
+        let hops = if is_new { u8::MAX } else { 0 };
+        probes.retain(|&(group, node), &mut (tenure, bytes)| {
+            let has_ended = self.tenure(group) != Some(tenure);
+            let id = self.cluster.homes.id(group);
+            let waits = !has_ended
+                && (self.is_backlogged_after(id, hops, turn.common)
+                    || self.has_request_backlog(id, turn.common));
+            if !waits {
+                Message::Credit { tenure, bytes, has_ended }.send(node, group, turn);
+            }
+            waits
+        });
+        self.cluster.probes = probes;
+    }
+}
