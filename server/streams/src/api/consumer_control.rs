@@ -1,6 +1,7 @@
 //! The bodies of the requests that pause, unpin and reset a consumer.
 
 use super::subjects::Verb;
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::json::{parse, parse_optional};
 use crate::base::time::Time;
@@ -47,13 +48,13 @@ impl Control {
             Verb::Pause => parse_optional(text, strict).map(Control::Pause),
             Verb::Unpin => {
                 let unpin: Unpin = parse(text, false)?;
-                refuse! { unpin.group.is_empty() => 10025, "invalid JSON: consumer group not specified"; }
+                refuse! { unpin.group.is_empty() => codes::INVALID_JSON, "invalid JSON: consumer group not specified"; }
                 check_group_name(&unpin.group).map(|()| Control::Unpin(unpin))
             }
             _ => {
                 let reset: Reset = parse(text, strict)?;
                 refuse! {
-                    reset.seq >= SEQUENCE_MAX => 10204, "invalid reset: seq must be below {SEQUENCE_MAX}";
+                    reset.seq >= SEQUENCE_MAX => codes::INVALID_RESET, "invalid reset: seq must be below {SEQUENCE_MAX}";
                 }
                 Ok(Control::Reset(reset))
             }

@@ -4,6 +4,7 @@ use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
 use super::restore::{self, ABORT_KIND, BEGIN_KIND};
 use super::subjects::{Verb, first};
+use crate::base::codes;
 use crate::base::error::{BAD_REQUEST, Error, NOT_CLUSTERED, OTHER_NAME, REPLICATED, Result, refuse};
 use crate::base::json::{self, parse, parse_optional};
 use crate::base::time::Time;
@@ -263,7 +264,7 @@ impl Call {
             Verb::StepDown if is_clustered => Request::StepDown(parse_optional(text, strict)?),
             Verb::StepDown | Verb::RemovePeer | Verb::Operate => return Err(NOT_CLUSTERED),
             Verb::Unsupported => {
-                return Err(Error::new(10003, "this request is not supported by this server"));
+                return Err(Error::new(codes::BAD_REQUEST, "this request is not supported by this server"));
             }
             Verb::Account | Verb::Names | Verb::List => return Err(BAD_REQUEST),
         })

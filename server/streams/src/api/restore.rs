@@ -2,8 +2,8 @@
 //! stream itself later asks for the update that removes the marker, or for its deletion.
 
 use crate::base::error::{BAD_REQUEST, Error, Result, refuse};
-use crate::base::json;
 use crate::base::settings::Settings;
+use crate::base::{codes, json};
 use crate::config::positions::Positions;
 use crate::config::stream::{RESTORING_KEY, StreamConfig};
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ pub fn marked_config(body: &[u8], stream: &str, id: String, settings: &Settings)
     let mut config = config.to_json();
     let sequences = ["first_seq", "last_seq"].map(|name| state[name].as_u64().unwrap_or(0));
     let positions = Option::<Positions>::deserialize(&state["positions"])
-        .map_err(|why| Error::new(10003, format!("invalid positions: {why}")))?
+        .map_err(|why| Error::new(codes::BAD_REQUEST, format!("invalid positions: {why}")))?
         .unwrap_or_default();
     let marker = Marker { id, sequences, positions, deferred: DEFERRED.map(|name| config[name].take()) };
     config["metadata"][RESTORING_KEY] = json!(marker).to_string().into();
@@ -77,7 +77,7 @@ pub fn check(kind: &str, id: &str, existing: Option<Option<&str>>) -> Result<()>
     let is_ending = kind.starts_with(ABORT_KIND) || kind == FINISH_KIND && !id.is_empty();
     refuse! {
         kind == BEGIN_KIND && existing.is_some() => 10130, "stream name already in use, cannot restore";
-        is_ending && existing.flatten() != Some(id) => 10062, "{ABORT_KIND}the stream was deleted";
+        is_ending && existing.flatten() != Some(id) => codes::RESTORE_FAILED, "{ABORT_KIND}the stream was deleted";
     }
     Ok(())
 }
@@ -92,7 +92,9 @@ pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
     match kind {
         BEGIN_KIND => (kind, result.map(subject)),
         FINISH_KIND => ("stream_create", result),
-        _ if kind.starts_with(ABORT_KIND) => ("stream_create", Err(Error::new(10062, kind.to_owned()))),
+        _ if kind.starts_with(ABORT_KIND) => {
+            ("stream_create", Err(Error::new(codes::RESTORE_FAILED, kind.to_owned())))
+        }
         _ => (kind, result),
     }
 }

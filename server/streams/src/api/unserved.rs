@@ -1,5 +1,6 @@
 //! The calls under `$JS.API` that the engine does not carry out, and the errors that answer them.
 
+use crate::base::codes;
 use crate::base::error::{Error, NOT_CLUSTERED};
 use crate::base::filter::covers;
 
@@ -41,5 +42,5 @@ pub fn error(call: &str, is_clustered: bool) -> Error {
         Some((_, why)) => why,
         None => "is not a JetStream API call: check its spelling and its number of tokens",
     };
-    Error::new(10003, format!("$JS.API.{call:.255} {why}"))
+    Error::new(codes::BAD_REQUEST, format!("$JS.API.{call:.255} {why}"))
 }

@@ -1,5 +1,6 @@
 //! Errors of the API. Clients decide by `err_code`, some by the text: both are those of nats-server.
 
+use super::codes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -13,44 +14,50 @@ pub struct Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 pub const ACCOUNT_FULL: Error = known(10002, "resource limits exceeded for account");
-pub const BAD_REQUEST: Error = known(10003, "bad request");
+pub const BAD_REQUEST: Error = known(codes::BAD_REQUEST, "bad request");
 pub const NO_LEADER: Error =
-    known(10008, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
-pub const NOT_CLUSTERED: Error = known(10010, "JetStream clustering support required");
-pub const NO_CONSUMER: Error = known(10014, "consumer not found");
-pub const SERVER_FULL: Error = known(10023, "insufficient resources");
-pub const NO_MESSAGE: Error = known(10037, "no message found");
-pub const NOT_ENABLED: Error = known(10039, "JetStream not enabled for account");
+    known(codes::NO_LEADER, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
+pub const NOT_CLUSTERED: Error = known(codes::NOT_CLUSTERED, "JetStream clustering support required");
+pub const NO_CONSUMER: Error = known(codes::NO_CONSUMER, "consumer not found");
+pub const SERVER_FULL: Error = known(codes::NO_RESOURCES, "insufficient resources");
+pub const NO_MESSAGE: Error = known(codes::NO_MESSAGE, "no message found");
+pub const NOT_ENABLED: Error = known(codes::NOT_ENABLED, "JetStream not enabled for account");
 pub const OTHER_NAME: Error = known(10056, "stream name in subject does not match request");
-pub const NO_STREAM: Error = known(10059, "stream not found");
-pub const REPLICATED: Error = known(10074, "replicas > 1 not supported in non-clustered mode");
-pub const DISK_FULL: Error = known(10077, "no space left on device");
-pub const READ_ONLY: Error = known(10077, "the store is read-only after a disk fault");
-pub const LOST: Error = known(10077, "the message cannot be read from disk");
-pub const RESTORING: Error = known(10077, "the stream is being restored");
+pub const NO_STREAM: Error = known(codes::NO_STREAM, "stream not found");
+pub const REPLICATED: Error =
+    known(codes::NOT_REPLICATED, "replicas > 1 not supported in non-clustered mode");
+pub const DISK_FULL: Error = known(codes::STORE_FAILED, "no space left on device");
+pub const READ_ONLY: Error = known(codes::STORE_FAILED, "the store is read-only after a disk fault");
+pub const LOST: Error = known(codes::STORE_FAILED, "the message cannot be read from disk");
+pub const RESTORING: Error = known(codes::STORE_FAILED, "the stream is being restored");
 pub const SEALED: Error = known(10109, "invalid operation on sealed stream");
-pub const TOO_MANY: Error = known(10167, "too many requests");
+pub const TOO_MANY: Error = known(codes::TOO_MANY_REQUESTS, "too many requests");
 
 const fn status(err_code: u16) -> u16 {
     match err_code {
-        10014 | 10037 | 10059 => 404,
-        10185 => 412,
-        10167 | 10210 | 10211 => 429,
-        10012
-        | 10028
-        | 10029
-        | 10045
-        | 10047
+        codes::NO_CONSUMER | codes::NO_MESSAGE | codes::NO_STREAM => 404,
+        codes::API_LEVEL => 412,
+        codes::TOO_MANY_REQUESTS | codes::ATOMIC_LIMIT | codes::FAST_BATCH_LIMIT => 429,
+        codes::CONSUMER_INVALID
+        | codes::MEMORY_LIMIT
+        | codes::MIRROR_FAILED
+        | codes::SOURCE_FAILED
+        | codes::STORAGE_LIMIT
         | 10049..=10053
-        | 10057
-        | 10062
-        | 10064
-        | 10069
-        | 10074
-        | 10110
-        | 10111
-        | 10117 => 500,
-        10008 | 10010 | 10023 | 10039 | 10075 | 10077 => 503,
+        | codes::DELETE_FAILED
+        | codes::RESTORE_FAILED
+        | codes::SNAPSHOT_FAILED
+        | codes::UPDATE_FAILED
+        | codes::NOT_REPLICATED
+        | codes::PURGE_FAILED
+        | codes::ROLLUP_FAILED
+        | codes::DETAILS_TOO_LARGE => 500,
+        codes::NO_LEADER
+        | codes::NOT_CLUSTERED
+        | codes::NO_RESOURCES
+        | codes::NOT_ENABLED
+        | codes::REMAP_FAILED
+        | codes::STORE_FAILED => 503,
         _ => 400,
     }
 }

@@ -1,5 +1,6 @@
 //! Requests as Go reads them: a member that is `null` is absent, and names are known in capitals too.
 
+use super::codes;
 use super::error::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -13,8 +14,9 @@ pub fn steps(bytes: usize) -> usize {
 }
 
 pub fn parse<T: DeserializeOwned>(text: &[u8], strict: bool) -> Result<T> {
-    let invalid =
-        |why: &dyn std::fmt::Display| Error::new(10025, format!("invalid JSON: {:.200}", why.to_string()));
+    let invalid = |why: &dyn std::fmt::Display| {
+        Error::new(codes::INVALID_JSON, format!("invalid JSON: {:.200}", why.to_string()))
+    };
     if text.len() > REQUEST_BYTES_MAX {
         return Err(invalid(&"the request exceeds 256KiB"));
     }

@@ -1,6 +1,7 @@
 //! Types and functions that depend on nothing else in the crate: errors, time, ids, encodings and settings.
 
 pub mod budget;
+pub mod codes;
 pub mod counter;
 pub mod delivery;
 pub mod disk;

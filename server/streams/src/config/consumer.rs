@@ -2,6 +2,7 @@
 
 use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
 use super::stream::{Retention, SEQUENCE_MAX, StreamConfig};
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::filter::{self, Filter, covers};
 use crate::base::json::without_empty;
@@ -185,7 +186,7 @@ impl ConsumerConfig {
             ("inactive_threshold", &mut self.inactive_threshold),
             ("priority_timeout", &mut self.priority_timeout),
         ] {
-            refuse! { pedantic && *amount < 0 => 10157, "pedantic mode: {name} must not be negative"; }
+            refuse! { pedantic && *amount < 0 => codes::PEDANTIC, "pedantic mode: {name} must not be negative"; }
             *amount = (*amount).max(0);
         }
         let acknowledges = self.ack_policy != AckPolicy::None;
@@ -195,7 +196,7 @@ impl ConsumerConfig {
         if let Some(&first) = self.backoff.first() {
             refuse! {
                 pedantic && first != self.ack_wait
-                    => 10157, "pedantic mode: first backoff value has to equal batch AckWait";
+                    => codes::PEDANTIC, "pedantic mode: first backoff value has to equal batch AckWait";
             }
             self.ack_wait = first;
         }
@@ -207,7 +208,7 @@ impl ConsumerConfig {
             if *amount == 0 && limit > 0 {
                 refuse! {
                     pedantic
-                        => 10157, "pedantic mode: {name} must be set if it's configured in stream limits";
+                        => codes::PEDANTIC, "pedantic mode: {name} must be set if it's configured in stream limits";
                 }
                 *amount = limit;
             }
@@ -220,11 +221,11 @@ impl ConsumerConfig {
 
     fn check_alone(&self, stream: &StreamConfig) -> Result<()> {
         refuse! {
-            !shared::is_name(&self.name) => 10052, "consumer name can not contain {NOT_IN_NAMES}";
+            !shared::is_name(&self.name) => codes::STREAM_INVALID, "consumer name can not contain {NOT_IN_NAMES}";
             self.name.len() > NAME_BYTES_MAX => 10102, "consumer name is too long, maximum allowed is 255";
             self.num_replicas > stream.num_replicas
                 => 10126, "consumer config replica count exceeds parent stream";
-            self.num_replicas < 0 => 10133, "replicas count cannot be negative";
+            self.num_replicas < 0 => codes::NEGATIVE_REPLICAS, "replicas count cannot be negative";
             self.backoff.iter().any(|&wait| wait < 0) => 10184, "consumer backoff needs to be positive";
             self.ack_wait < 0 => 10183, "consumer ack wait needs to be positive";
             (0..self.backoff.len() as i64).contains(&self.max_deliver)
@@ -241,7 +242,7 @@ impl ConsumerConfig {
             !filter::is_literal(subject) => 10079, "consumer deliver subject has wildcards";
             !filter::is_valid(subject) => 10112, "invalid push consumer deliver subject";
             self.deliver_group.len() > NAME_BYTES_MAX || self.deliver_group.contains(' ')
-                => 10012, "invalid deliver group";
+                => codes::CONSUMER_INVALID, "invalid deliver group";
             stream.subjects.iter().any(|own| covers(own, subject))
                 => 10081, "consumer deliver subject forms a cycle";
             self.max_waiting != 0 => 10080, "consumer in push mode can not set max waiting";
@@ -281,9 +282,9 @@ impl ConsumerConfig {
             !self.filter_subject.is_empty() && count > 1
                 => 10136, "consumer cannot have both FilterSubject and FilterSubjects specified";
             self.patterns().any(str::is_empty) => 10139, "consumer filter in FilterSubjects cannot be empty";
-            !self.patterns().all(filter::is_valid) => 10052, "invalid subject";
+            !self.patterns().all(filter::is_valid) => codes::STREAM_INVALID, "invalid subject";
             wildcards.len() * self.patterns().map(str::len).sum::<usize>() > COMPARED_BYTES_MAX
-                => 10012, "too many filters with wildcards";
+                => codes::CONSUMER_INVALID, "too many filters with wildcards";
             count > 1 && literals.len() + wildcards.len() < count || wildcards.iter().any(covers_others)
                 => 10138, "consumer subject filters cannot overlap";
         }
@@ -297,13 +298,13 @@ impl ConsumerConfig {
         let (by_sequence, by_time) =
             (policy == DeliverPolicy::ByStartSequence, policy == DeliverPolicy::ByStartTime);
         refuse! {
-            by_sequence && self.opt_start_seq == 0 => 10094, "{but} start sequence is not set";
-            by_time && self.opt_start_time.is_none() => 10094, "{but} start time is not set";
-            !by_sequence && self.opt_start_seq > 0 => 10094, "{but} start sequence is also set";
-            !by_time && self.opt_start_time.is_some() => 10094, "{but} start time is also set";
+            by_sequence && self.opt_start_seq == 0 => codes::DELIVER_POLICY, "{but} start sequence is not set";
+            by_time && self.opt_start_time.is_none() => codes::DELIVER_POLICY, "{but} start time is not set";
+            !by_sequence && self.opt_start_seq > 0 => codes::DELIVER_POLICY, "{but} start sequence is also set";
+            !by_time && self.opt_start_time.is_some() => codes::DELIVER_POLICY, "{but} start time is also set";
             policy == DeliverPolicy::LastPerSubject && self.patterns().next().is_none()
-                => 10094, "{but} filter subject is not set";
-            self.opt_start_seq >= SEQUENCE_MAX => 10094, "start sequence must be below {SEQUENCE_MAX}";
+                => codes::DELIVER_POLICY, "{but} filter subject is not set";
+            self.opt_start_seq >= SEQUENCE_MAX => codes::DELIVER_POLICY, "start sequence must be below {SEQUENCE_MAX}";
         }
         Ok(())
     }
@@ -311,19 +312,19 @@ impl ConsumerConfig {
     /// Checks that it may follow `old`.
     pub fn succeed(&self, old: &ConsumerConfig) -> Result<()> {
         refuse! {
-            self.deliver_policy != old.deliver_policy => 10012, "deliver policy can not be updated";
-            self.mem_storage != old.mem_storage => 10012, "storage type can not be updated";
-            self.direct != old.direct => 10012, "direct can not be updated";
-            self.sourcing != old.sourcing => 10012, "sourcing can not be updated";
-            self.opt_start_seq != old.opt_start_seq => 10012, "start sequence can not be updated";
-            self.opt_start_time != old.opt_start_time => 10012, "start time can not be updated";
-            self.ack_policy != old.ack_policy => 10012, "ack policy can not be updated";
-            self.replay_policy != old.replay_policy => 10012, "replay policy can not be updated";
-            self.idle_heartbeat != old.idle_heartbeat => 10012, "heart beats can not be updated";
-            self.flow_control != old.flow_control => 10012, "flow control can not be updated";
-            self.is_push() && !old.is_push() => 10012, "can not update pull consumer to push based";
-            old.is_push() && !self.is_push() => 10012, "can not update push consumer to pull based";
-            self.max_waiting != old.max_waiting => 10012, "max waiting can not be updated";
+            self.deliver_policy != old.deliver_policy => codes::CONSUMER_INVALID, "deliver policy can not be updated";
+            self.mem_storage != old.mem_storage => codes::CONSUMER_INVALID, "storage type can not be updated";
+            self.direct != old.direct => codes::CONSUMER_INVALID, "direct can not be updated";
+            self.sourcing != old.sourcing => codes::CONSUMER_INVALID, "sourcing can not be updated";
+            self.opt_start_seq != old.opt_start_seq => codes::CONSUMER_INVALID, "start sequence can not be updated";
+            self.opt_start_time != old.opt_start_time => codes::CONSUMER_INVALID, "start time can not be updated";
+            self.ack_policy != old.ack_policy => codes::CONSUMER_INVALID, "ack policy can not be updated";
+            self.replay_policy != old.replay_policy => codes::CONSUMER_INVALID, "replay policy can not be updated";
+            self.idle_heartbeat != old.idle_heartbeat => codes::CONSUMER_INVALID, "heart beats can not be updated";
+            self.flow_control != old.flow_control => codes::CONSUMER_INVALID, "flow control can not be updated";
+            self.is_push() && !old.is_push() => codes::CONSUMER_INVALID, "can not update pull consumer to push based";
+            old.is_push() && !self.is_push() => codes::CONSUMER_INVALID, "can not update push consumer to pull based";
+            self.max_waiting != old.max_waiting => codes::CONSUMER_INVALID, "max waiting can not be updated";
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use super::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy};
 use super::shared;
 use super::stream::StreamConfig;
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::filter::overlap;
 use crate::base::time::{SECOND, Time};
@@ -62,7 +63,7 @@ impl ConsumerConfig {
         refuse! {
             !self.is_push() => 10218, "flow control ack policy requires a push based consumer";
             !self.flow_control => 10219, "flow control ack policy requires flow control";
-            self.idle_heartbeat != SECOND as i64 => 10052, "flow control ack policy heartbeat needs to be 1s";
+            self.idle_heartbeat != SECOND as i64 => codes::STREAM_INVALID, "flow control ack policy heartbeat needs to be 1s";
             self.max_ack_pending <= 0 => 10220, "flow control ack policy requires max ack pending";
             self.ack_wait != 0 || !self.backoff.is_empty()
                 => 10221, "flow control ack policy requires unset ack wait";
@@ -93,11 +94,11 @@ impl ConsumerConfig {
         let is_wanted = self.wants_dead_letters();
         refuse! {
             !is_wanted && self.metadata.get(DEAD_LETTERS).is_some_and(|value| value != "false")
-                => 10012, "the metadata key {DEAD_LETTERS} must be \"true\" or \"false\"";
+                => codes::CONSUMER_INVALID, "the metadata key {DEAD_LETTERS} must be \"true\" or \"false\"";
             is_wanted && self.ack_policy != AckPolicy::Explicit
-                => 10012, "{DEAD_LETTERS} requires the ack policy explicit";
+                => codes::CONSUMER_INVALID, "{DEAD_LETTERS} requires the ack policy explicit";
             is_wanted && stream.subjects.iter().any(|own| overlap(own, "$DLQ.*.>"))
-                => 10012, "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
+                => codes::CONSUMER_INVALID, "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
         }
         self.set_pause(self.pause_until);
         Ok(())

@@ -1,5 +1,6 @@
 //! What the configurations of streams and of consumers have in common.
 
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use ringbolt_protocol::nats::{COMPATIBLE_API_LEVEL, COMPATIBLE_VERSION};
 use serde_json::Value;
@@ -34,7 +35,7 @@ pub fn with_version(mut config: Value) -> Value {
 
 /// Makes -1 of what means no limit.
 pub fn unlimited(name: &str, limit: &mut i64, pedantic: bool) -> Result<()> {
-    refuse! { pedantic && *limit < -1 => 10157, "pedantic mode: {name} must be set to -1"; }
+    refuse! { pedantic && *limit < -1 => codes::PEDANTIC, "pedantic mode: {name} must be set to -1"; }
     if *limit <= 0 {
         *limit = -1;
     }

@@ -2,10 +2,10 @@
 
 use super::shared::{NAME_BYTES_MAX, is_name};
 use crate::base::error::{Error, Result, refuse};
-use crate::base::filter;
 use crate::base::json::without_empty;
 use crate::base::time::Time;
 use crate::base::transform::Transform;
+use crate::base::{codes, filter};
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -74,8 +74,8 @@ impl Source {
                 => name, "{copied} stream name is invalid";
             is_filtered && !mappings.is_empty()
                 => both, "{role} with multiple subject transforms cannot also have a single subject filter";
-            is_filtered && !filter::is_valid(&self.filter_subject) => 10052, "invalid subject";
-            mappings.len() > TRANSFORMS_MAX => 10052, "a {role} is limited to {TRANSFORMS_MAX} transforms";
+            is_filtered && !filter::is_valid(&self.filter_subject) => codes::STREAM_INVALID, "invalid subject";
+            mappings.len() > TRANSFORMS_MAX => codes::STREAM_INVALID, "a {role} is limited to {TRANSFORMS_MAX} transforms";
         }
         for (place, Mapping { src, dest }) in mappings.iter().enumerate() {
             Transform::new(src, dest)
@@ -100,7 +100,7 @@ impl Source {
                 !is_subject(self.deliver_prefix())
                     => 10024, "stream external delivery prefix {deliver} must not contain wildcards";
                 !is_subject(self.api())
-                    => 10052, "stream external api prefix {api:?} must be a valid subject without wildcards";
+                    => codes::STREAM_INVALID, "stream external api prefix {api:?} must be a valid subject without wildcards";
                 api == "$JS.API" => 10021, "stream external api prefix {api} must not overlap with $JS.API";
             }
         }

@@ -2,6 +2,7 @@
 
 use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
 use super::source::{Mapping, Source};
+use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::filter::{self, covers, overlap};
 use crate::base::json::without_empty;
@@ -145,20 +146,20 @@ impl StreamConfig {
     pub fn normalise(&mut self, settings: &Settings) -> Result<()> {
         let pedantic = std::mem::take(&mut self.pedantic);
         refuse! {
-            i32::try_from(self.max_msg_size).is_err() => 10025, "invalid JSON: max_msg_size exceeds 32 bits";
+            i32::try_from(self.max_msg_size).is_err() => codes::INVALID_JSON, "invalid JSON: max_msg_size exceeds 32 bits";
             !shared::is_name(&self.name)
-                => 10052, "stream name is required and can not contain {NOT_IN_NAMES}";
+                => codes::STREAM_INVALID, "stream name is required and can not contain {NOT_IN_NAMES}";
             self.name.as_bytes() == ringbolt_protocol::headers::CONFIRMING
-                => 10052, "this stream name is reserved for ack groups";
-            self.name.len() > NAME_BYTES_MAX => 10052, "stream name is too long, maximum allowed is 255";
+                => codes::STREAM_INVALID, "this stream name is reserved for ack groups";
+            self.name.len() > NAME_BYTES_MAX => codes::STREAM_INVALID, "stream name is too long, maximum allowed is 255";
             self.description.len() > DESCRIPTION_BYTES_MAX
-                => 10052, "stream description is too long, maximum allowed is 4096";
+                => codes::STREAM_INVALID, "stream description is too long, maximum allowed is 4096";
             shared::is_too_large(&self.metadata)
-                => 10052, "stream metadata exceeds maximum size of 131072 bytes";
-            self.num_replicas > 5 => 10052, "maximum replicas is 5";
-            self.num_replicas < 0 => 10133, "replicas count cannot be negative";
-            self.first_seq >= SEQUENCE_MAX => 10052, "first sequence must be below {SEQUENCE_MAX}";
-            !self.placement.preferred.is_empty() => 10052, "preferred server not permitted in placement";
+                => codes::STREAM_INVALID, "stream metadata exceeds maximum size of 131072 bytes";
+            self.num_replicas > 5 => codes::STREAM_INVALID, "maximum replicas is 5";
+            self.num_replicas < 0 => codes::NEGATIVE_REPLICAS, "replicas count cannot be negative";
+            self.first_seq >= SEQUENCE_MAX => codes::STREAM_INVALID, "first sequence must be below {SEQUENCE_MAX}";
+            !self.placement.preferred.is_empty() => codes::STREAM_INVALID, "preferred server not permitted in placement";
         }
         self.num_replicas = self.num_replicas.max(1);
         for (name, limit) in [
@@ -190,24 +191,24 @@ impl StreamConfig {
         let most = settings.duplicate_window_max.unwrap_or(i64::MAX);
         let age = if self.max_age == 0 { i64::MAX } else { self.max_age };
         refuse! {
-            age < 0 => 10052, "max age can not be negative";
-            age < AGE_MIN => 10052, "max age needs to be >= 100ms";
+            age < 0 => codes::STREAM_INVALID, "max age can not be negative";
+            age < AGE_MIN => codes::STREAM_INVALID, "max age needs to be >= 100ms";
         }
         if self.duplicate_window == 0 && self.origins().next().is_none() {
             refuse! {
                 pedantic && most < DUPLICATE_WINDOW
-                    => 10157, "pedantic mode: duplicate window limits are higher than current limits";
+                    => codes::PEDANTIC, "pedantic mode: duplicate window limits are higher than current limits";
                 pedantic && age < DUPLICATE_WINDOW
-                    => 10157, "pedantic mode: duplicate window cannot be bigger than max age";
+                    => codes::PEDANTIC, "pedantic mode: duplicate window cannot be bigger than max age";
             }
             self.duplicate_window = DUPLICATE_WINDOW.min(most).min(age);
         }
         let (window, limit) = (self.duplicate_window, duration_text(most as u64));
         refuse! {
-            window < 0 => 10052, "duplicates window can not be negative";
-            window > age => 10052, "duplicates window can not be larger then max age";
-            window > most => 10052, "duplicates window can not be larger then server limit of {limit}";
-            (1..AGE_MIN).contains(&window) => 10052, "duplicates window needs to be >= 100ms";
+            window < 0 => codes::STREAM_INVALID, "duplicates window can not be negative";
+            window > age => codes::STREAM_INVALID, "duplicates window can not be larger then max age";
+            window > most => codes::STREAM_INVALID, "duplicates window can not be larger then server limit of {limit}";
+            (1..AGE_MIN).contains(&window) => codes::STREAM_INVALID, "duplicates window needs to be >= 100ms";
         }
         Ok(())
     }
@@ -215,20 +216,20 @@ impl StreamConfig {
     fn normalise_features(&mut self, pedantic: bool) -> Result<()> {
         let marker = self.subject_delete_marker_ttl;
         refuse! {
-            self.deny_purge && self.allow_rollup_hdrs => 10052, "roll-ups require the purge permission";
+            self.deny_purge && self.allow_rollup_hdrs => codes::STREAM_INVALID, "roll-ups require the purge permission";
             self.discard_new_per_subject && self.discard != Discard::New
-                => 10052, "discard new per subject requires discard new policy to be set";
+                => codes::STREAM_INVALID, "discard new per subject requires discard new policy to be set";
             self.discard_new_per_subject && self.max_msgs_per_subject < 0
-                => 10052, "discard new per subject requires max msgs per subject > 0";
-            marker < 0 => 10052, "subject delete marker TTL must not be negative";
+                => codes::STREAM_INVALID, "discard new per subject requires max msgs per subject > 0";
+            marker < 0 => codes::STREAM_INVALID, "subject delete marker TTL must not be negative";
             (1..SECOND as i64).contains(&marker)
-                => 10052, "subject delete marker TTL must be at least 1 second";
+                => codes::STREAM_INVALID, "subject delete marker TTL must be at least 1 second";
             pedantic && marker > 0 && !self.allow_msg_ttl
-                => 10052, "subject delete marker cannot be set if message TTLs are disabled";
+                => codes::STREAM_INVALID, "subject delete marker cannot be set if message TTLs are disabled";
             pedantic && marker > 0 && !self.allow_rollup_hdrs
-                => 10052, "subject delete marker cannot be set if roll-ups are disabled";
+                => codes::STREAM_INVALID, "subject delete marker cannot be set if roll-ups are disabled";
             self.persist_mode == PersistMode::Async && self.storage != Storage::File
-                => 10052, "async persist mode is only supported on file storage";
+                => codes::STREAM_INVALID, "async persist mode is only supported on file storage";
         }
         if marker > 0 {
             (self.allow_msg_ttl, self.allow_rollup_hdrs, self.deny_purge) = (true, true, false);
@@ -242,16 +243,16 @@ impl StreamConfig {
         // Sealing sets that policy, and a backup keeps it.
         let discards_new = self.discard == Discard::New && !self.sealed && !self.is_restoring();
         refuse! {
-            counts && discards_new => 10052, "counter stream cannot use discard new";
-            counts && self.allow_msg_ttl => 10052, "counter stream cannot use message TTLs";
-            counts && schedules => 10052, "counter stream cannot use message schedules";
+            counts && discards_new => codes::STREAM_INVALID, "counter stream cannot use discard new";
+            counts && self.allow_msg_ttl => codes::STREAM_INVALID, "counter stream cannot use message TTLs";
+            counts && schedules => codes::STREAM_INVALID, "counter stream cannot use message schedules";
             counts && self.retention != Retention::Limits
-                => 10052, "counter stream can only use limits retention";
-            schedules && discards_new => 10052, "message scheduling cannot use discard new";
+                => codes::STREAM_INVALID, "counter stream can only use limits retention";
+            schedules && discards_new => codes::STREAM_INVALID, "message scheduling cannot use discard new";
             schedules && pedantic && !self.allow_rollup_hdrs
-                => 10052, "message scheduling cannot be set if roll-ups are disabled";
+                => codes::STREAM_INVALID, "message scheduling cannot be set if roll-ups are disabled";
             self.allow_atomic && self.persist_mode == PersistMode::Async
-                => 10052, "async persist mode is not supported with atomic batch publish";
+                => codes::STREAM_INVALID, "async persist mode is not supported with atomic batch publish";
             is_mirror && counts => 10173, "stream mirrors can not also calculate counters";
             is_mirror && self.allow_atomic => 10198, "stream mirrors can not also use atomic publishing";
             is_mirror && self.allow_batched => 10209, "stream mirrors can not also use batch publishing";
@@ -270,12 +271,12 @@ impl StreamConfig {
                 self.first_seq > 0 => 10143, "stream mirrors can not have first sequence configured";
                 !self.subjects.is_empty() => 10034, "stream mirrors can not contain subjects";
                 !self.sources.is_empty() => 10031, "stream mirrors can not also contain other sources";
-                self.subject_delete_marker_ttl > 0 => 10052, "subject delete markers forbidden on mirrors";
+                self.subject_delete_marker_ttl > 0 => codes::STREAM_INVALID, "subject delete markers forbidden on mirrors";
             }
         }
-        refuse! { self.sources.len() > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} sources"; }
+        refuse! { self.sources.len() > SOURCES_MAX => codes::STREAM_INVALID, "a stream is limited to {SOURCES_MAX} sources"; }
         let transforms: usize = self.sources.iter().map(|source| source.subject_transforms.len()).sum();
-        refuse! { transforms > SOURCES_MAX => 10052, "a stream is limited to {SOURCES_MAX} transforms"; }
+        refuse! { transforms > SOURCES_MAX => codes::STREAM_INVALID, "a stream is limited to {SOURCES_MAX} transforms"; }
         let (mut keys, mut consumers) = (BTreeSet::new(), BTreeSet::new());
         for origin in self.origins() {
             origin.check(self.mirror.is_some())?;
@@ -296,21 +297,21 @@ impl StreamConfig {
         let bytes: usize = self.subjects.iter().map(String::len).sum();
         refuse! {
             self.subjects.len() > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => 10052, "a stream is limited to {SUBJECTS_MAX} subjects and {SUBJECTS_BYTES_MAX} bytes";
+                => codes::STREAM_INVALID, "a stream is limited to {SUBJECTS_MAX} subjects and {SUBJECTS_BYTES_MAX} bytes";
         }
         for (place, subject) in self.subjects.iter().enumerate() {
             let answers = |api, but| !self.no_ack && overlap(subject, api) && !covers(but, subject);
             refuse! {
-                !filter::is_valid(subject) => 10052, "invalid subject";
-                subject == ">" && !self.no_ack => 10052, "capturing all subjects requires no-ack to be true";
+                !filter::is_valid(subject) => codes::STREAM_INVALID, "invalid subject";
+                subject == ">" && !self.no_ack => codes::STREAM_INVALID, "capturing all subjects requires no-ack to be true";
                 ["$JS.>", "$JSC.>", "$NRG.>"].into_iter().any(|api| answers(api, "$JS.EVENT.>"))
-                    => 10052, "subjects that overlap with jetstream api require no-ack to be true";
+                    => codes::STREAM_INVALID, "subjects that overlap with jetstream api require no-ack to be true";
                 answers("$SYS.>", "$SYS.ACCOUNT.>")
-                    => 10052, "subjects that overlap with system api require no-ack to be true";
+                    => codes::STREAM_INVALID, "subjects that overlap with system api require no-ack to be true";
             }
             for other in &self.subjects[place + 1..] {
                 refuse! {
-                    overlap(subject, other) => 10052, "subject {subject:?} overlaps with {other:?}";
+                    overlap(subject, other) => codes::STREAM_INVALID, "subject {subject:?} overlaps with {other:?}";
                 }
             }
         }
@@ -320,15 +321,15 @@ impl StreamConfig {
     fn normalise_transforms(&mut self, pedantic: bool) -> Result<()> {
         if let Some(Republish { src, dest, .. }) = &mut self.republish {
             if src.is_empty() {
-                refuse! { pedantic => 10157, "pedantic mode: republish source can not be empty"; }
+                refuse! { pedantic => codes::PEDANTIC, "pedantic mode: republish source can not be empty"; }
                 src.push('>');
             }
             let what = "stream configuration for republish";
             refuse! {
                 self.subjects.iter().any(|subject| overlap(subject, dest))
-                    => 10052, "{what} destination forms a cycle";
+                    => codes::STREAM_INVALID, "{what} destination forms a cycle";
                 dest.is_empty() || Transform::new(src, dest).is_err()
-                    => 10052, "{what} with transform from '{src}' to '{dest}' not valid";
+                    => codes::STREAM_INVALID, "{what} with transform from '{src}' to '{dest}' not valid";
             }
         }
         if let Some(Mapping { src, dest }) = &self.subject_transform {
@@ -344,20 +345,20 @@ impl StreamConfig {
         let cannot = "stream configuration update can not";
         let is_queue = |config: &StreamConfig| config.retention == Retention::WorkQueue;
         refuse! {
-            self.storage != old.storage => 10052, "{cannot} change storage type";
-            is_queue(self) != is_queue(old) => 10052, "{cannot} change retention policy to/from workqueue";
-            self.is_restoring() => 10052, "{cannot} set {RESTORING_KEY}";
-            old.sealed && !self.sealed => 10052, "{cannot} unseal a sealed stream";
-            old.deny_delete && !self.deny_delete => 10052, "{cannot} cancel deny message deletes";
-            old.deny_purge && !self.deny_purge => 10052, "{cannot} cancel deny purge";
+            self.storage != old.storage => codes::STREAM_INVALID, "{cannot} change storage type";
+            is_queue(self) != is_queue(old) => codes::STREAM_INVALID, "{cannot} change retention policy to/from workqueue";
+            self.is_restoring() => codes::STREAM_INVALID, "{cannot} set {RESTORING_KEY}";
+            old.sealed && !self.sealed => codes::STREAM_INVALID, "{cannot} unseal a sealed stream";
+            old.deny_delete && !self.deny_delete => codes::STREAM_INVALID, "{cannot} cancel deny message deletes";
+            old.deny_purge && !self.deny_purge => codes::STREAM_INVALID, "{cannot} cancel deny purge";
             self.mirror.is_some() && self.mirror != old.mirror
                 => 10055, "stream mirror configuration can not be updated";
-            old.allow_msg_ttl && !self.allow_msg_ttl => 10052, "message TTL status can not be disabled";
+            old.allow_msg_ttl && !self.allow_msg_ttl => codes::STREAM_INVALID, "message TTL status can not be disabled";
             self.allow_msg_counter != old.allow_msg_counter
-                => 10052, "{cannot} change message counter setting";
+                => codes::STREAM_INVALID, "{cannot} change message counter setting";
             old.allow_msg_schedules && !self.allow_msg_schedules
-                => 10052, "message schedules can not be disabled";
-            self.persist_mode != old.persist_mode => 10052, "{cannot} change persist mode";
+                => codes::STREAM_INVALID, "message schedules can not be disabled";
+            self.persist_mode != old.persist_mode => codes::STREAM_INVALID, "{cannot} change persist mode";
         }
         if self.sealed {
             (self.max_age, self.discard) = (0, Discard::New);

@@ -9,7 +9,7 @@ use crate::base::error::{
     NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
 };
 use crate::base::filter::overlap;
-use crate::base::json;
+use crate::base::{codes, json};
 use crate::config::native::NativeBody;
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::context::host::StreamId;
@@ -108,7 +108,7 @@ impl Catalogue {
     pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
         let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
         let is_changing = self.changing.get(&own.account, &own.name).is_some();
-        refuse! { is_taken || is_changing => 10058, "stream name already in use"; }
+        refuse! { is_taken || is_changing => codes::NAME_IN_USE, "stream name already in use"; }
         let mut compared = 0;
         while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
         self.changing.insert(own);
@@ -206,9 +206,9 @@ impl Catalogue {
             OTHER_NAME.when(config.name != call.stream)?;
             refuse! {
                 config.name.contains(['/', '\\']) => 10128, "Stream name can not contain path separators";
-                config.sealed => 10052, "stream configuration for create can not be sealed";
+                config.sealed => codes::STREAM_INVALID, "stream configuration for create can not be sealed";
                 config.mirror_direct && config.mirror.is_none()
-                    => 10052, "stream has no mirror but does have mirror direct";
+                    => codes::STREAM_INVALID, "stream has no mirror but does have mirror direct";
             }
         }
         turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
@@ -220,7 +220,7 @@ impl Catalogue {
         REPLICATED.when(is_replicated && !is_clustered)?;
         refuse! {
             is_replicated && config.persist_mode == PersistMode::Async
-                => 10052, "async persist mode is not supported on replicated streams";
+                => codes::STREAM_INVALID, "async persist mode is not supported on replicated streams";
         }
         READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
         if let Some(origin) = config
@@ -274,7 +274,7 @@ impl Catalogue {
         let check = |is_taken: bool, is_cycle: bool| {
             refuse! {
                 is_taken => 10065, "subjects overlap with an existing stream";
-                is_cycle => 10052, "detected cycle";
+                is_cycle => codes::STREAM_INVALID, "detected cycle";
             }
             Ok(())
         };
@@ -333,15 +333,15 @@ impl Catalogue {
         let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
         refuse! {
             counted.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
-                => 10027, "maximum number of streams reached";
+                => codes::STREAM_LIMIT, "maximum number of streams reached";
             limits.max_bytes_required && own.reserved == 0
                 => 10113, "account requires a stream config to have max bytes set";
             stream_max > 0 && own.reserved / u64::from(own.tier.replicas()) > stream_max as u64
                 => 10122, "stream max bytes exceeds account limit max stream bytes";
-            is_over && own.storage == Storage::Memory => 10028, "insufficient memory resources available";
-            is_over => 10047, "insufficient storage resources available";
+            is_over && own.storage == Storage::Memory => codes::MEMORY_LIMIT, "insufficient memory resources available";
+            is_over => codes::STORAGE_LIMIT, "insufficient storage resources available";
             count > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => 10027, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
+                => codes::STREAM_LIMIT, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
         }
         let grows = before.is_none_or(|before| before.bytes() < own.bytes());
         SERVER_FULL

@@ -7,6 +7,7 @@ use crate::api::consumer_control::body_of;
 use crate::api::requests::Call;
 use crate::api::subjects::{RequestKind, Target, Verb};
 use crate::api::{restore, unserved};
+use crate::base::codes;
 use crate::base::error::{Error, NOT_ENABLED};
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
@@ -104,7 +105,7 @@ impl Engine {
                 turn.slow_down(input.client, call.bytes());
             }
             let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
-            return match Error::new(10185, "JetStream minimum api level required")
+            return match Error::new(codes::API_LEVEL, "JetStream minimum api level required")
                 .when(input.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
                 .and_then(|()| prepare(&mut call, turn))

@@ -3,6 +3,7 @@
 //! It is not stored. A stream exists because its volume, or the cluster's metadata, says so.
 
 use crate::api::subjects::{RequestKind, Target};
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::config::stream::StreamConfig;
 use crate::context::turn::Turn;
@@ -57,7 +58,7 @@ impl Directory {
                 turn.budget.charge(1);
                 let repeats = taken == ">" && copied.contains(further) && !config.is_restoring();
                 let is_new = || !is_old(&**further) || !is_old(&source.name);
-                refuse! { repeats && is_new() => 10052, "detected cycle"; }
+                refuse! { repeats && is_new() => codes::STREAM_INVALID, "detected cycle"; }
             }
             copied.insert(&source.name);
         }

@@ -3,6 +3,7 @@
 //! The log reads every subject literally, and replicas of all versions must agree on that. The leader
 //! therefore deals with these messages before they enter it.
 
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::filter::is_literal;
 use crate::base::headers::with_header;
@@ -27,9 +28,9 @@ pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
     let (asked, config) = (Asked::read(input.headers), &stream.machine.config);
     refuse! {
         asked.schedule.is_some() && config.allow_msg_schedules
-            => 10192, "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
+            => codes::SCHEDULE_ROLLUP, "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
         asked.rolls_up(b"sub") && config.allow_rollup_hdrs
-            => 10111, "rollup not permitted on {subject:.255?}, which has wildcards: purge with a filter";
+            => codes::ROLLUP_FAILED, "rollup not permitted on {subject:.255?}, which has wildcards: purge with a filter";
     }
     let expects_filter = asked.last_of_subject.is_some() && asked.subject.is_none();
     Ok(expects_filter

@@ -5,7 +5,7 @@ use super::state::{Chore, Counters, ERASURES, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Error;
 use crate::base::filter::Filter;
-use crate::base::json;
+use crate::base::{codes, json};
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
 use crate::consumer::progress::{Standing, Update};
@@ -146,11 +146,11 @@ impl Machine {
         match entry {
             Some(entry) => self.remove(entry, budget),
             None if sequence >= self.end() && self.config.storage == Storage::File => {
-                return Outcome::Refused(Error::new(10057, "stream store EOF"));
+                return Outcome::Refused(Error::new(codes::DELETE_FAILED, "stream store EOF"));
             }
             None if self.write_off(&(sequence..sequence.saturating_add(1))) => {}
             None if sequence < self.first() && self.config.storage == Storage::File => {
-                return Outcome::Refused(Error::new(10057, "no message found"));
+                return Outcome::Refused(Error::new(codes::DELETE_FAILED, "no message found"));
             }
             None => return Outcome::Refused(Error::new(10043, format!("sequence {sequence} not found"))),
         }

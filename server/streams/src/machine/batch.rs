@@ -4,6 +4,7 @@ use super::command::{Message, Outcome, Position};
 use super::publish::Asked;
 use super::state::{BatchProgress, Machine};
 use crate::base::budget::Budget;
+use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::time::SECOND;
 use crate::config::stream::Discard;
@@ -95,8 +96,8 @@ impl Machine {
         refuse! {
             is_duplicate || asked.id.is_some_and(|id| !progress.ids.insert(id.to_vec()))
                 => 10201, "atomic publish batch contains duplicate message id";
-            asked.rolls_up(b"sub") && earlier > 0 => 10111, "batch rollup sub invalid";
-            asked.rolls_up(b"all") && !is_first => 10111, "batch rollup all invalid";
+            asked.rolls_up(b"sub") && earlier > 0 => codes::ROLLUP_FAILED, "batch rollup sub invalid";
+            asked.rolls_up(b"all") && !is_first => codes::ROLLUP_FAILED, "batch rollup all invalid";
         }
         if config.allow_msg_counter {
             let counted = self.count(message, progress.totals.remove(subject).flatten(), budget)?;
@@ -109,11 +110,11 @@ impl Machine {
             progress.added_bytes += self.messages.size(subject, true, headers.len() + payload.len());
             refuse! {
                 replaces && config.discard_new_per_subject && asked.rollup.is_none()
-                    => 10077, "maximum messages per subject exceeded";
+                    => codes::STORE_FAILED, "maximum messages per subject exceeded";
                 !replaces && self.messages.count + progress.added > config.max_msgs as u64
-                    => 10077, "maximum messages exceeded";
+                    => codes::STORE_FAILED, "maximum messages exceeded";
                 self.messages.bytes + progress.added_bytes > config.max_bytes as u64
-                    => 10077, "maximum bytes exceeded";
+                    => codes::STORE_FAILED, "maximum bytes exceeded";
             }
         }
         Ok(())
@@ -163,14 +164,14 @@ fn check_conditions(
 ) -> Result<()> {
     if let Some(expected) = asked.last.filter(|_| progress.checked_bytes > 0) {
         let last = (last + progress.subjects.values().sum::<u64>()).to_string();
-        refuse! { expected != last.as_bytes() => 10071, "wrong last sequence: {last}"; }
-        return Err(Error::new(10164, "wrong last sequence"));
+        refuse! { expected != last.as_bytes() => codes::WRONG_SEQUENCE, "wrong last sequence: {last}"; }
+        return Err(Error::new(codes::SEQUENCE_CONFLICT, "wrong last sequence"));
     }
     let subject = || asked.subject.map_or(message.subject.into(), String::from_utf8_lossy);
     refuse! {
         asked.last_id.is_some() => 10177, "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id";
         asked.last_of_subject.is_some() && progress.subjects.contains_key(&*subject())
-            => 10164, "wrong last sequence";
+            => codes::SEQUENCE_CONFLICT, "wrong last sequence";
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use super::publish::Asked;
 use super::schedule_headers;
 use super::state::{BatchProgress, Chore, Derived, Machine};
 use crate::base::budget::Budget;
+use crate::base::codes;
 use crate::base::counter::{self, Counted, Total, Totals};
 use crate::base::error::{Result, TOO_MANY, refuse};
 use crate::base::filter::Filter;
@@ -68,8 +69,8 @@ impl Machine {
         let bytes = counted.headers.len() + counted.payload.len();
         budget.charge(8 + bytes / 4);
         refuse! {
-            bytes > self.config.max_msg_size as usize => 10054, "message size exceeds maximum allowed";
-            counted.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
+            bytes > self.config.max_msg_size as usize => codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed";
+            counted.headers.len() > u16::MAX.into() => codes::HEADERS_TOO_LARGE, "header size exceeds maximum allowed of 64k";
         }
         Ok(counted)
     }

@@ -4,11 +4,11 @@ use super::ages::CLOCK_STEP_MAX;
 use super::command::{Message, Outcome, Position};
 use super::state::{Chore, Machine};
 use crate::base::budget::Budget;
-use crate::base::counter;
 use crate::base::error::{Result, SEALED, refuse};
 use crate::base::filter::Filter;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::time::{SECOND, parse_duration};
+use crate::base::{codes, counter};
 use crate::config::stream::{Discard, Retention};
 use crate::index::messages::Fresh;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER, IS_SCHEDULE};
@@ -186,8 +186,8 @@ impl Machine {
         });
         refuse! {
             message.headers.len() + message.payload.len() > self.config.max_msg_size as usize
-                => 10054, "message size exceeds maximum allowed";
-            asked.batch.is_some() => 10174, "atomic publish is disabled";
+                => codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed";
+            asked.batch.is_some() => codes::ATOMIC_DISABLED, "atomic publish is disabled";
         }
         if let Some(increment) = asked.increment {
             self.check_increment(increment, message, asked)?;
@@ -196,12 +196,12 @@ impl Machine {
             asked.stream.is_some_and(|name| name != self.config.name.as_bytes())
                 => 10060, "expected stream does not match";
             !self.config.allow_msg_ttl && asked.life().is_some_and(|life| life != (0, 0))
-                => 10166, "per-message TTL is disabled";
+                => codes::TTL_DISABLED, "per-message TTL is disabled";
             differs(asked.last_of_subject, last_of_subject)
-                => 10071, "wrong last sequence: {last_of_subject}";
+                => codes::WRONG_SEQUENCE, "wrong last sequence: {last_of_subject}";
             asked.subject.is_some() && asked.last_of_subject.is_none()
                 => 10193, "missing sequence for expected last sequence per subject";
-            differs(asked.last, last) => 10071, "wrong last sequence: {last}";
+            differs(asked.last, last) => codes::WRONG_SEQUENCE, "wrong last sequence: {last}";
             // The leader adds the rollup when it has checked a schedule.
             asked.schedule.is_some() && !(self.config.allow_msg_schedules && asked.rollup.is_some())
                 => 10188, "message schedules is disabled";
@@ -224,15 +224,15 @@ impl Machine {
             refuse! {
                 asked.last_id.is_some_and(|id| id != last && self.erased_id(id) != last)
                     => 10070, "wrong last msg ID: {last_id}";
-                asked.rollup.is_some() && !self.config.allow_rollup_hdrs => 10111, "rollup not permitted";
+                asked.rollup.is_some() && !self.config.allow_rollup_hdrs => codes::ROLLUP_FAILED, "rollup not permitted";
                 asked.rollup.is_some() && !asked.rolls_up(b"sub") && !asked.rolls_up(b"all")
-                    => 10111, "rollup value invalid: {rollup:?}";
+                    => codes::ROLLUP_FAILED, "rollup value invalid: {rollup:?}";
             }
         }
         refuse! {
             self.config.allow_msg_counter && asked.increment.is_none()
                 => 10169, "message counter increment is missing";
-            message.headers.len() > u16::MAX.into() => 10097, "header size exceeds maximum allowed of 64k";
+            message.headers.len() > u16::MAX.into() => codes::HEADERS_TOO_LARGE, "header size exceeds maximum allowed of 64k";
             asked.life().is_none() => 10165, "invalid per-message TTL";
         }
         Ok(())
@@ -263,10 +263,10 @@ impl Machine {
         );
         refuse! {
             replaces && config.discard_new_per_subject && asked.rollup.is_none()
-                => 10077, "maximum messages per subject exceeded";
-            !replaces && messages.count >= config.max_msgs as u64 => 10077, "maximum messages exceeded";
+                => codes::STORE_FAILED, "maximum messages per subject exceeded";
+            !replaces && messages.count >= config.max_msgs as u64 => codes::STORE_FAILED, "maximum messages exceeded";
             freed < size && messages.bytes + size > config.max_bytes as u64
-                => 10077, "maximum bytes exceeded";
+                => codes::STORE_FAILED, "maximum bytes exceeded";
         }
         Ok(())
     }

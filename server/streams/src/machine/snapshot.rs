@@ -2,6 +2,7 @@
 
 use super::command::{Birth, Message};
 use super::state::Counters;
+use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::config::stream::SEQUENCE_MAX;
 use crate::consumer::progress::{Standing, Update};
@@ -56,7 +57,7 @@ pub enum Record<'a> {
 }
 
 pub fn invalid(why: &str) -> Error {
-    Error::new(10003, format!("invalid backup: {why}"))
+    Error::new(codes::BAD_REQUEST, format!("invalid backup: {why}"))
 }
 
 impl<'a> Record<'a> {

@@ -11,7 +11,7 @@ use crate::api::subjects::Verb;
 use crate::base::error::{
     DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
 };
-use crate::base::json;
+use crate::base::{codes, json};
 use crate::config::stream::{Retention, StreamConfig};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
@@ -95,7 +95,7 @@ impl Stream {
             }
             Request::Create(wanted) => {
                 refuse! {
-                    *wanted != *config => 10058, "stream name already in use with a different configuration";
+                    *wanted != *config => codes::NAME_IN_USE, "stream name already in use with a different configuration";
                 }
                 self.answer(Ok(self.info(true, turn)), turn);
             }
@@ -105,12 +105,12 @@ impl Stream {
             Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
             Request::Info(details) => self.step = Step::Details(Listed::new(details)),
             Request::Purge(purge) => {
-                refuse! { config.deny_purge => 10110, "stream purge not permitted"; }
+                refuse! { config.deny_purge => codes::PURGE_FAILED, "stream purge not permitted"; }
                 self.order(&Command::Purge(purge), conditions, turn)?;
             }
             Request::Snapshot(request) => self.begin_snapshot(request, turn)?,
             Request::Remove(Removal { seq, no_erase }) => {
-                refuse! { config.deny_delete => 10057, "message delete not permitted"; }
+                refuse! { config.deny_delete => codes::DELETE_FAILED, "message delete not permitted"; }
                 self.order(
                     &if no_erase { Command::Remove(seq) } else { Command::Erase(seq) },
                     conditions,
@@ -163,7 +163,7 @@ impl Stream {
                 || exceeds(own.max_ack_pending, limits.max_ack_pending)
         });
         let over = over.map(|own| own.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
-        refuse! { !over.is_empty() => 10069, "change to limits violates consumers: {over}"; }
+        refuse! { !over.is_empty() => codes::UPDATE_FAILED, "change to limits violates consumers: {over}"; }
         SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;
         if self.cluster.is_some() {

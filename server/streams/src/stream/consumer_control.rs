@@ -5,6 +5,7 @@ use super::state::{Step, Stream};
 use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
 use crate::api::requests::{Call, Define};
 use crate::api::subjects::{Verb, first};
+use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::headers::{put, put_headers};
 use crate::base::json::{self, without_empty};
@@ -77,7 +78,8 @@ impl Stream {
             }
             _ => (u64::MAX, "not allowed"),
         };
-        Error::new(10204, format!("invalid reset: {fault}")).when((1..least).contains(&sequence))?;
+        Error::new(codes::INVALID_RESET, format!("invalid reset: {fault}"))
+            .when((1..least).contains(&sequence))?;
         let start = if sequence == 0 { consumer.ack_floor().stream_seq + 1 } else { sequence };
         // The ids of dead letters contain this time, and a failure after a reset is not a duplicate.
         let created = consumer.definition.created.saturating_add(consumer.has_dead_letters().into());
@@ -118,7 +120,7 @@ impl Stream {
         let (Define { config, identity, .. }, own) = (define, self.identity());
         refuse! {
             config.is_copier() && !identity.is_empty() && *identity != own
-                => 10225, "consumer's stream identity does not match: {own}";
+                => codes::STREAM_IDENTITY, "consumer's stream identity does not match: {own}";
         }
         if config.name.is_empty() {
             config.name = turn.random_name(8);

@@ -4,6 +4,7 @@ use super::conditions::Conditions;
 use super::state::{Step, Stream};
 use crate::api::requests::{Action, Call, Define, INFOS_A_PAGE, NAMES_A_PAGE, Page};
 use crate::api::subjects::Verb;
+use crate::base::codes;
 use crate::base::error::{Result, SERVER_FULL, refuse};
 use crate::base::filter::{Filter, overlap};
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
@@ -54,9 +55,9 @@ impl Stream {
         refuse! {
             differs && define.action == Action::Create => 10148, "consumer already exists";
             old.is_none() && define.action == Action::Update => 10149, "consumer does not exist";
-            old.is_none() && is_full => 10026, "maximum consumers limit reached";
+            old.is_none() && is_full => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
             consumers.wildcard_bytes + wildcard_bytes > WILDCARD_BYTES_MAX
-                => 10026, "the consumers of this stream have too many filters with wildcards";
+                => codes::CONSUMER_LIMIT, "the consumers of this stream have too many filters with wildcards";
         }
         // A full stream can still be given a consumer that empties it.
         if turn.common.is_tight && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
@@ -76,7 +77,7 @@ impl Stream {
         refuse! {
             is_bound => 10013, "consumer name already in use";
             old.is_of_group() != config.deliver_subject.starts_with(GROUPS)
-                => 10012, "a consumer can not be moved into or out of a durable group";
+                => codes::CONSUMER_INVALID, "a consumer can not be moved into or out of a durable group";
         }
         let definition = Definition { config: config.to_json().to_string(), ..old.definition };
         if config.sourcing {
@@ -114,7 +115,7 @@ impl Stream {
                 => 10101, "consumer must be deliver all on workqueue stream";
             is_unfiltered(config) && others().next().is_some()
                 => 10099, "multiple non-filtered consumers not allowed on workqueue stream";
-            compared > COMPARED_BYTES_MAX => 10012, "too many filters on workqueue stream";
+            compared > COMPARED_BYTES_MAX => codes::CONSUMER_INVALID, "too many filters on workqueue stream";
             others().any(competes) => 10100, "filtered consumer not unique on workqueue stream";
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use crate::api::requests::Details;
 use crate::base::budget::Budget;
+use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
 use crate::machine::state::Machine;
@@ -57,7 +58,7 @@ impl Listed {
                 self.deleted += &format!(",{}", self.sequence);
             }
             self.sequence += 1;
-            Error::new(10117, "deleted details would exceed maximum allowed")
+            Error::new(codes::DETAILS_TOO_LARGE, "deleted details would exceed maximum allowed")
                 .when(self.deleted.len() > TEXT_BYTES_MAX)?;
         }
         Poll::Ready(Ok(()))

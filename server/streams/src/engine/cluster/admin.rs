@@ -1,6 +1,7 @@
 //! The requests of administrators that any node answers: status, balancing and forced recovery.
 
 use crate::api::requests::Call;
+use crate::base::codes;
 use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result};
 use crate::base::members::{GroupId, METADATA};
 use crate::cluster::wire::Message;
@@ -40,7 +41,8 @@ impl Engine {
         let result = self.update_and_wake(self.cluster.homes.id(group), |stream| stream.force_recovery(turn));
         answer(
             call,
-            result.unwrap_or(Err(Error::new(10003, "this server has no replica to recover from"))),
+            result
+                .unwrap_or(Err(Error::new(codes::BAD_REQUEST, "this server has no replica to recover from"))),
             turn,
         );
     }

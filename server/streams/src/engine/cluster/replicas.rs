@@ -17,6 +17,7 @@ use crate::store::flush::HardState;
 use crate::store::replica::Replica;
 use crate::stream::log::Waiter;
 use crate::stream::replica::clustered::Clustered;
+use crate::stream::replica::gauges::ReplicaGauges;
 use crate::stream::replica::state::{Group, put_local};
 use crate::stream::state::Stream;
 use std::collections::BTreeMap;
@@ -236,35 +237,22 @@ impl Engine {
         let is_current =
             |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
         let current = || stream.machine.replication.targets.voters.iter().filter(is_current).count() as i64;
-        let [replicas, leaders, leaderless, quiesced, partial, short] = [
-            !stream.machine.is_deleted,
-            is_serving,
-            group.is_some_and(|group| group.consensus.leader().is_none() && !group.base.is_partial),
-            group.is_some_and(|group| group.quiesced.is_some()),
-            group.is_some_and(|group| group.base.is_partial),
-            is_serving && current() < stream.machine.config.num_replicas,
-        ]
-        .map(|flag| u64::from(flag && key != METADATA));
-        let now = [
-            replicas,
-            leaders,
-            leaderless,
-            quiesced,
-            partial,
-            short,
-            group.map_or(0, |own| own.consensus.tail_bytes() as u64),
-        ];
-        let (before, all) = (std::mem::replace(&mut stream.clustered().counted, now), &mut network.gauges);
-        let sums = [
-            &mut all.replicas,
-            &mut all.leaders,
-            &mut all.leaderless,
-            &mut all.quiesced,
-            &mut all.catching_up,
-            &mut all.under_replicated,
-        ];
-        sums.into_iter().enumerate().for_each(|(place, sum)| *sum = *sum + now[place] - before[place]);
-        network.tail_bytes = network.tail_bytes + now[6] as usize - before[6] as usize;
+        let tail_bytes = group.map_or(0, |group| group.consensus.tail_bytes());
+        let gauges = if key == METADATA {
+            ReplicaGauges { tail_bytes, ..ReplicaGauges::default() }
+        } else {
+            ReplicaGauges {
+                exists: !stream.machine.is_deleted,
+                leads: is_serving,
+                is_leaderless: group
+                    .is_some_and(|group| group.consensus.leader().is_none() && !group.base.is_partial),
+                is_quiesced: group.is_some_and(|group| group.quiesced.is_some()),
+                is_catching_up: group.is_some_and(|group| group.base.is_partial),
+                is_under_replicated: is_serving && current() < stream.machine.config.num_replicas,
+                tail_bytes,
+            }
+        };
+        stream.clustered().counted.update(gauges, network);
         let is_current = stream.is_current_replica();
         if std::mem::replace(&mut stream.clustered().is_reported_current, is_current) != is_current {
             self.cluster.current_changes.push((key, is_current));

@@ -12,7 +12,7 @@ use crate::cluster::readiness::Readiness;
 use crate::config::metadata_records::StreamRecord;
 use crate::context::host::StreamId;
 use crate::context::tiers::StoredByTier;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub const METADATA_ID: StreamId = StreamId { volume: 0, number: METADATA };

@@ -5,7 +5,7 @@ use crate::api::backup::{Answer, answer};
 use crate::base::error::{DISK_FULL, NO_STREAM, READ_ONLY, RESTORING, Result, SERVER_FULL, refuse};
 use crate::base::filter::Filter;
 use crate::base::time::SECOND;
-use crate::base::{frame, json};
+use crate::base::{codes, frame, json};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::context::reply::Reply;
@@ -26,7 +26,7 @@ const TIMED_OUT: &str = "the server ended the backup because the command stalled
 
 impl Stream {
     pub fn retain_copied(&mut self, is_first: bool, turn: &mut Turn<'_>) -> Result<()> {
-        refuse! { !is_first && self.releases.retained_until.is_none() => 10003, "{TIMED_OUT}"; }
+        refuse! { !is_first && self.releases.retained_until.is_none() => codes::BAD_REQUEST, "{TIMED_OUT}"; }
         if is_first {
             // The timeout of an earlier, abandoned export must not end this retention.
             self.end_export(turn);
@@ -38,8 +38,8 @@ impl Stream {
     pub fn request_export(&mut self, is_first: bool, reply: Reply) -> Result<()> {
         RESTORING.when(self.machine.is_restoring)?;
         let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
-        refuse! { is_catching_up => 10003, "a replica is catching up: try again when it is current"; }
-        refuse! { !is_first && self.export.is_none() => 10003, "{TIMED_OUT}"; }
+        refuse! { is_catching_up => codes::BAD_REQUEST, "a replica is catching up: try again when it is current"; }
+        refuse! { !is_first && self.export.is_none() => codes::BAD_REQUEST, "{TIMED_OUT}"; }
         if is_first {
             let (exporter, batch) = (Exporter::new(&mut self.machine, 0), Vec::new());
             self.export = Some(Box::new(ExportSession {
@@ -117,7 +117,7 @@ impl Stream {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<(Vec<u8>, u64)> {
-        refuse! { !self.machine.is_restoring => 10003, "the stream is not being restored"; }
+        refuse! { !self.machine.is_restoring => codes::BAD_REQUEST, "the stream is not being restored"; }
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL.when(conditions.is_disk_full)?;
         SERVER_FULL.when(turn.common.is_tight)?;
@@ -162,7 +162,7 @@ impl Stream {
         let is_over =
             [CONSUMERS_MAX, limits.max_consumers].iter().any(|most| (1..*count as i64).contains(most));
         refuse! {
-            is_over || *wildcard_bytes > WILDCARD_BYTES_MAX => 10026, "maximum consumers limit reached";
+            is_over || *wildcard_bytes > WILDCARD_BYTES_MAX => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
         }
         Ok(config.to_json().to_string())
     }

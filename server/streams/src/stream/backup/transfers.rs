@@ -6,8 +6,8 @@ use crate::api::requests::Snapshot;
 use crate::api::restore::CHUNKS;
 use crate::api::subjects::first;
 use crate::base::error::{Result, refuse};
-use crate::base::filter;
 use crate::base::scheduler::earliest;
+use crate::base::{codes, filter};
 use crate::context::content::Status;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -23,8 +23,8 @@ impl Stream {
         refuse! {
             !filter::is_valid(subject) || !filter::is_literal(subject) => 10015, "deliver subject not valid";
             self.snapshots.len() >= if turn.common.is_tight { 1 } else { SNAPSHOTS_MAX }
-                => 10064, "snapshot failed: too many snapshots of this stream are in progress";
-            request.jsck && self.machine.lost() > 0 => 10064, "snapshot failed: the stream has lost messages";
+                => codes::SNAPSHOT_FAILED, "snapshot failed: too many snapshots of this stream are in progress";
+            request.jsck && self.machine.lost() > 0 => codes::SNAPSHOT_FAILED, "snapshot failed: the stream has lost messages";
         }
         self.snapshots.push(SnapshotSession::new(request, turn));
         let state = self.machine.state();

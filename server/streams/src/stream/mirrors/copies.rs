@@ -4,6 +4,7 @@
 
 use super::remote::{Session, Target};
 use crate::base::budget::Budget;
+use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
 use crate::base::headers::{put_headers, without_headers};
@@ -60,7 +61,7 @@ impl Copier {
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        Error::new(10054, "message size exceeds maximum allowed")
+        Error::new(codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed")
             .when(block.len() + payload.len() > (config.max_msg_size as usize).min(MESSAGE_BYTES_MAX))?;
         turn.budget.charge(16 + self.transforms.len() + block.len() / 32);
         let mut headers = without_headers(block, &["Nats-Expected-", "Nats-Batch-"]);
@@ -413,7 +414,7 @@ impl Follower {
         if self.fetch.is_mirror && (sequence > 0 && !is_same || has_diverged || releases.is_detached(&id)) {
             releases.detach(&id);
             return Poll::Ready(Err(Error::new(
-                10029,
+                codes::MIRROR_FAILED,
                 "the origin stream no longer has the copied messages",
             )));
         }

@@ -1,6 +1,7 @@
 //! Copies from another account, domain or server with nats-server's protocol: a push consumer on the origin,
 //! which is created or reset whenever a delivery is missing. Flow control replies acknowledge stored copies.
 
+use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::json::without_empty;
 use crate::base::time::{MILLISECOND, SECOND, Time};
@@ -75,7 +76,7 @@ impl Target<'_> {
     }
 
     pub fn error(self, text: &'static str) -> Error {
-        Error::new(if self.is_mirror() { 10029 } else { 10045 }, text)
+        Error::new(if self.is_mirror() { codes::MIRROR_FAILED } else { codes::SOURCE_FAILED }, text)
     }
 }
 
@@ -300,13 +301,13 @@ impl Session {
         let (mut answer, source) =
             (serde_json::from_slice(input.payload).map_or(json!({}), Value::Object), target.source);
         if let Ok(error) = serde_json::from_value::<Error>(answer["error"].take()) {
-            if error.err_code == 10225 && self.identity.replace(0) != Some(0) {
+            if error.err_code == codes::STREAM_IDENTITY && self.identity.replace(0) != Some(0) {
                 // A restored origin has a new identity too, so the times of its messages decide.
                 self.resumes_by_time = true;
                 self.reconnect(now);
                 return Ok(());
             }
-            self.is_legacy = error.err_code == 10025 && !self.is_legacy;
+            self.is_legacy = error.err_code == codes::INVALID_JSON && !self.is_legacy;
             return error.when(!self.is_legacy).map(|()| self.reconnect(now));
         }
         let name = answer["name"].as_str().filter(|name| crate::config::shared::is_name(name));

@@ -2,8 +2,8 @@
 
 use super::state::{AtomicBatch, BATCH_ID_BYTES_MAX};
 use crate::base::error::{Error, Result, refuse};
-use crate::base::frame;
 use crate::base::headers::with_header;
+use crate::base::{codes, frame};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
@@ -37,10 +37,10 @@ impl Stream {
             }
             Err(error) => {
                 match error.err_code {
-                    10174 | 10175 => {}
-                    10200 => drop(self.publishing().take_atomic(id)),
-                    10185 => self.abandon_batch(id, "unsupported", turn),
-                    10199 => self.abandon_batch(id, "large", turn),
+                    codes::ATOMIC_DISABLED | codes::ATOMIC_SEQUENCE => {}
+                    codes::ATOMIC_COMMIT => drop(self.publishing().take_atomic(id)),
+                    codes::API_LEVEL => self.abandon_batch(id, "unsupported", turn),
+                    codes::ATOMIC_TOO_LARGE => self.abandon_batch(id, "large", turn),
                     _ => self.abandon_batch(id, "incomplete", turn),
                 }
                 self.confirm(&self.reply_to(input), 0, &Err(error), turn);
@@ -57,37 +57,37 @@ impl Stream {
         turn: &Turn<'_>,
     ) -> Result<bool> {
         refuse! {
-            !self.machine.config.allow_atomic => 10174, "atomic publish is disabled";
+            !self.machine.config.allow_atomic => codes::ATOMIC_DISABLED, "atomic publish is disabled";
             id.len() > BATCH_ID_BYTES_MAX => 10179, "atomic publish batch ID is invalid";
         }
         let sequence = headers::find(input.headers, "Nats-Batch-Sequence")
             .and_then(|text| decimal::parse(text, 19))
-            .ok_or(Error::new(10175, "atomic publish sequence is missing"))?;
+            .ok_or(Error::new(codes::ATOMIC_SEQUENCE, "atomic publish sequence is missing"))?;
         let (own, limits, shares) =
             (self.publishing(), turn.common.batch_limits, &turn.common.atomic_batches);
         let most = limits.messages_max;
         if sequence == 1 && !own.atomic.contains_key(id) {
             refuse! {
                 own.atomic.len() >= limits.per_stream_max || Arc::strong_count(shares) > limits.per_shard_max
-                    => 10210, "atomic publish too many inflight";
+                    => codes::ATOMIC_LIMIT, "atomic publish too many inflight";
             }
             own.atomic
                 .insert(id.into(), AtomicBatch { _share: Arc::clone(shares), ..AtomicBatch::default() });
         }
         let Some(batch) = own.atomic.get_mut(id) else {
-            refuse! { sequence > most => 10199, "atomic publish batch is too large: {most}"; }
-            return Err(Error::new(10176, "atomic publish batch is incomplete"));
+            refuse! { sequence > most => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {most}"; }
+            return Err(Error::new(codes::ATOMIC_INCOMPLETE, "atomic publish batch is incomplete"));
         };
         let commit = headers::find(input.headers, COMMIT);
         let (is_end_marker, before) = (commit == Some(b"eob"), batch.messages.len());
         refuse! {
-            !matches!(commit, None | Some(b"1" | b"eob")) => 10200, "atomic publish batch commit is invalid";
-            input.is_too_new() => 10185, "JetStream minimum api level required";
+            !matches!(commit, None | Some(b"1" | b"eob")) => codes::ATOMIC_COMMIT, "atomic publish batch commit is invalid";
+            input.is_too_new() => codes::API_LEVEL, "JetStream minimum api level required";
             sequence != batch.count + 1 || is_end_marker && sequence == 1
-                => 10176, "atomic publish batch is incomplete";
-            sequence - u64::from(is_end_marker) > most => 10199, "atomic publish batch is too large: {most}";
+                => codes::ATOMIC_INCOMPLETE, "atomic publish batch is incomplete";
+            sequence - u64::from(is_end_marker) > most => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {most}";
             before + input.bytes() > BATCH_BYTES_MAX
-                => 10199, "atomic publish batch is too large: {BATCH_BYTES_MAX} bytes";
+                => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {BATCH_BYTES_MAX} bytes";
         }
         let message = message?;
         if is_end_marker {

@@ -2,6 +2,7 @@
 //! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
 
 use super::state::Candidates;
+use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
 use crate::base::time::SECOND;
@@ -90,7 +91,7 @@ impl Stream {
         let is_unroutable = message.subject.starts_with(UNROUTABLE);
         if freed < needed && is_unroutable {
             candidates.oldest = taken.into();
-            return Err(Error::new(10077, "maximum bytes exceeded"));
+            return Err(Error::new(codes::STORE_FAILED, "maximum bytes exceeded"));
         }
         let knows_all =
             candidates.searched >= self.machine.end() && self.log.has_applied(candidates.proposed);

@@ -1,6 +1,7 @@
 //! Fast batches: messages are stored as they come, and one acknowledgement covers many of them.
 
 use super::state::{BATCH_ID_BYTES_MAX, FastBatch};
+use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::headers::put;
 use crate::context::content::{Content, Response};
@@ -173,7 +174,7 @@ impl Stream {
             if let Some(&token) = own.tokens.get(control.id) {
                 self.close_fast(token);
             }
-            return Err(Error::new(10185, "JetStream minimum api level required"));
+            return Err(Error::new(codes::API_LEVEL, "JetStream minimum api level required"));
         }
         if let Some(&token) = own.tokens.get(control.id) {
             return Ok((token, control));
@@ -182,7 +183,7 @@ impl Stream {
             control.id.len() > BATCH_ID_BYTES_MAX => 10207, "batch publish ID is invalid";
             control.sequence != 1 || control.operation == PING => 10208, "batch publish ID unknown";
             own.fast.len() >= PER_STREAM_MAX || Arc::strong_count(&turn.common.fast_batches) > PER_SHARD_MAX
-                => 10211, "batch publish too many inflight";
+                => codes::FAST_BATCH_LIMIT, "batch publish too many inflight";
         }
         let flow_max = control.flow.parse().ok().filter(|&flow| flow > 0).unwrap_or(FLOW_DEFAULT);
         let batch = FastBatch {

@@ -2,6 +2,7 @@
 
 use super::eviction::evicts_unroutable;
 use super::state::Publishing;
+use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::features::Features;
 use crate::base::headers::put;
@@ -74,7 +75,7 @@ impl Stream {
         let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
         refuse! {
             schedule_headers::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
-                => 10223, "message schedules time zone Local needs all servers of the cluster to be upgraded";
+                => codes::SCHEDULE_ZONE, "message schedules time zone Local needs all servers of the cluster to be upgraded";
         }
         turn.budget.charge(schedule.steps() + config.subjects.len());
         schedule.admit(subject, headers, config, turn.clock.unix).map(Some)

@@ -1,5 +1,6 @@
 //! Proposes a published message, and acknowledges or refuses it.
 
+use crate::base::codes;
 use crate::base::error::{Error, RESTORING, Result, TOO_MANY};
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
@@ -35,7 +36,8 @@ impl Stream {
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
         }
-        let fits = Error::new(10077, "message too large").when(input.bytes() >= MESSAGE_BYTES_MAX);
+        let fits =
+            Error::new(codes::STORE_FAILED, "message too large").when(input.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
             let error = turn.refusal(self.account(), &self.machine.config.name, error);
             return self.publish_with_features(&input, Err(error), turn);

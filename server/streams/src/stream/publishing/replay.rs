@@ -4,6 +4,7 @@
 //! Instead the reply subject identifies the dead letter, and the stream records it in a bookmark. The command
 //! that mirrors use stores the message and moves the bookmark in one step, on replicas of every version.
 
+use crate::base::codes;
 use crate::base::error::{Error, TOO_MANY};
 use crate::context::host::Incoming;
 use crate::context::input::Input;
@@ -19,7 +20,7 @@ const SUFFIX: &str = ".$RP";
 /// Dead letters share a bookmark if their sequences differ by a multiple of this.
 const BOOKMARKS: u64 = 1024;
 /// The error code of a stream that has reached a limit.
-const FULL: u16 = 10077;
+const FULL: u16 = codes::STORE_FAILED;
 
 impl Incoming<'_> {
     /// The reply subject, below `inbox`, for replaying the dead letter with this sequence and timestamp.
@@ -50,7 +51,7 @@ impl Stream {
     pub fn take_back(&mut self, input: &Input<'_>, turn: &mut Turn<'_>) {
         let Input { subject, headers, payload, .. } = *input;
         if self.machine.config.mirror.is_some() {
-            let error = Error::new(10003, "a mirror stores only the messages of its origin");
+            let error = Error::new(codes::BAD_REQUEST, "a mirror stores only the messages of its origin");
             return self.confirm(&input.reply(), 0, &Err(error), turn);
         }
         let message = Message { subject, headers, payload };

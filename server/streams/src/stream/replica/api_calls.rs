@@ -1,6 +1,7 @@
 //! What clients and operators see of a stream's replicas, and the calls that change its leader.
 
 use crate::api::requests::StepDown;
+use crate::base::codes;
 use crate::base::error::{Error, NOT_CLUSTERED, READ_ONLY, Result, refuse};
 use crate::base::json::without_empty;
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point};
@@ -82,12 +83,12 @@ impl Stream {
         let preferred = &placement.preferred;
         refuse! {
             *preferred == turn.common.settings.server_name
-                => 10005, "preferred server {preferred:?} is already leader";
-            !placement.allows_cluster(&network.settings.name) => 10005, "no replacement peer connected";
+                => codes::NO_PEERS, "preferred server {preferred:?} is already leader";
+            !placement.allows_cluster(&network.settings.name) => codes::NO_PEERS, "no replacement peer connected";
         }
         let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1)
         else {
-            refuse! { !preferred.is_empty() => 10005, "preferred server {preferred:.255?} not known"; }
+            refuse! { !preferred.is_empty() => codes::NO_PEERS, "preferred server {preferred:.255?} not known"; }
             return Ok(());
         };
         let mut able = group.successors(&network.view);
@@ -97,8 +98,8 @@ impl Stream {
         });
         refuse! {
             able.is_empty() && !preferred.is_empty()
-                => 10005, "preferred server {preferred:.255?} not known or not current";
-            able.is_empty() => 10005, "no replacement peer connected";
+                => codes::NO_PEERS, "preferred server {preferred:.255?} not known or not current";
+            able.is_empty() => codes::NO_PEERS, "no replacement peer connected";
         }
         let (replica, node) = able[able.len() - 1];
         group.leading.successor = Some(replica);
@@ -128,10 +129,10 @@ impl Stream {
     pub fn force_recovery(&mut self, turn: &mut Turn<'_>) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
         let is_sound = self.group().is_none() && !self.machine.replication.is_lossy;
-        refuse! { is_sound || self.clustered().is_discarded => 10003, "this replica needs no recovery"; }
+        refuse! { is_sound || self.clustered().is_discarded => codes::BAD_REQUEST, "this replica needs no recovery"; }
         if let Some(name) = self.better_survivor(turn) {
             let why = format!("this replica is incomplete: recover on server {name:?}, or stop it first");
-            return Err(Error::new(10003, why));
+            return Err(Error::new(codes::BAD_REQUEST, why));
         }
         let mut last = Point::default();
         if let Some(group) = self.group() {
@@ -146,8 +147,8 @@ impl Stream {
                 (&group.consensus.members, ahead.map(|own| view.name(own.0)).unwrap_or_default());
             refuse! {
                 group.is_leader() || members.has_quorum(can_vote) && members.voters.keys().any(is_whole)
-                    => 10003, "a quorum of replicas is reachable, so no recovery is needed";
-                ahead.is_some() => 10003, "server {name:?} has a more recent replica: recover there";
+                    => codes::BAD_REQUEST, "a quorum of replicas is reachable, so no recovery is needed";
+                ahead.is_some() => codes::BAD_REQUEST, "server {name:?} has a more recent replica: recover there";
             }
             last = Point { term: group.consensus.term(), ..group.consensus.last() };
             self.log.commit_all();

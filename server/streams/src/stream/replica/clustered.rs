@@ -1,5 +1,6 @@
 //! What a stream has only in a cluster.
 
+use super::gauges::ReplicaGauges;
 use super::state::Group;
 use crate::api::requests::Call;
 use crate::base::members::GroupId;
@@ -49,7 +50,7 @@ pub struct Clustered {
     /// What shard 0 was last told: the replica is current.
     pub is_reported_current: bool,
     /// What the gauges last counted of this stream.
-    pub counted: [u64; 7],
+    pub counted: ReplicaGauges,
 }
 
 impl Clustered {

@@ -19,6 +19,7 @@ pub mod advisories;
 pub mod api_calls;
 mod catch_up;
 pub mod clustered;
+pub mod gauges;
 mod leader;
 mod messages;
 pub mod serving;

@@ -6,10 +6,10 @@ use super::state::{Change, Controller, ControllerState, Stage};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, Result};
-use crate::base::json;
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
+use crate::base::{codes, json};
 use crate::cluster::node_health::Peer;
 use crate::cluster::wire::{Message, Request};
 use crate::config::metadata_records::{Phase, StreamRecord};
@@ -333,5 +333,6 @@ fn release(call: &Call, catalogue: &mut Catalogue) {
 
 fn require_replicas(found: usize, record: &StreamRecord) -> Result<()> {
     let why = format!("{found} of {} servers are online and have the tags and the storage", record.replicas);
-    Error::new(10005, format!("no suitable peers for placement: {why}")).when(found < record.replicas)
+    Error::new(codes::NO_PEERS, format!("no suitable peers for placement: {why}"))
+        .when(found < record.replicas)
 }

@@ -2,8 +2,8 @@
 
 use super::state::{Controller, ExpectedUsage};
 use crate::base::error::{Error, Result};
-use crate::base::json;
 use crate::base::time::SECOND;
+use crate::base::{codes, json};
 use crate::config::stream::{Storage, StreamConfig};
 use crate::context::tiers::{self, Tier};
 use crate::context::turn::Turn;
@@ -72,8 +72,11 @@ impl Controller<'_> {
 }
 
 fn over_limit(config: &StreamConfig, bytes: u64, most: u64) -> Error {
-    let (code, resource) =
-        if config.storage == Storage::Memory { (10028, "memory") } else { (10047, "storage") };
+    let (code, resource) = if config.storage == Storage::Memory {
+        (codes::MEMORY_LIMIT, "memory")
+    } else {
+        (codes::STORAGE_LIMIT, "storage")
+    };
     let why = format!(
         "insufficient {resource} resources available: with num_replicas {} the account would use {bytes} \
          of {most} bytes on all replicas: remove messages or raise its limit",

@@ -4,9 +4,9 @@ use super::state::Controller;
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result, refuse};
-use crate::base::json;
 use crate::base::members::METADATA;
 use crate::base::node::NodeId;
+use crate::base::{codes, json};
 use crate::config::metadata_records::{NodeRecord, NodeState, Phase};
 use crate::context::turn::Turn;
 use serde::Deserialize;
@@ -49,7 +49,7 @@ impl Controller<'_> {
     fn remove_node(&mut self, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
         let named = self.metadata.members().find(|(node, record)| removal.names(*node, &record.profile.name));
         let (node, record) = named.ok_or(Error::new(10044, "server is not a member of the cluster"))?;
-        refuse! { self.metadata.members().count() == 1 => 10003, "the last server cannot be removed"; }
+        refuse! { self.metadata.members().count() == 1 => codes::BAD_REQUEST, "the last server cannot be removed"; }
         let fields = json!({ "server": record.profile.name, "server_id": node.to_string() });
         turn.advise_operator("SERVER.REMOVED", "server_removed", fields);
         Ok(self.write_node(node, NodeRecord { state: NodeState::Removed, ..record.clone() }, turn))
@@ -65,7 +65,7 @@ impl Controller<'_> {
         let voters = self.place_stream(group, record, node, turn);
         refuse! {
             node.is_none() => 10040, "peer not a member";
-            voters.len() < record.replicas => 10075, "peer remap failed";
+            voters.len() < record.replicas => codes::REMAP_FAILED, "peer remap failed";
         }
         let record = self.moved(record, voters);
         Ok(self.write_stream(group, record, turn))

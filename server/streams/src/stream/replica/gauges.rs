@@ -1,0 +1,30 @@
+//! What one stream adds to the cluster gauges of its shard.
+
+use crate::context::network::Network;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReplicaGauges {
+    pub exists: bool,
+    pub leads: bool,
+    pub is_leaderless: bool,
+    pub is_quiesced: bool,
+    pub is_catching_up: bool,
+    pub is_under_replicated: bool,
+    pub tail_bytes: usize,
+}
+
+impl ReplicaGauges {
+    /// Takes new values, and adds the differences to the shard's sums.
+    pub fn update(&mut self, new: ReplicaGauges, network: &mut Network) {
+        let old = std::mem::replace(self, new);
+        let adjust = |sum: &mut u64, old: bool, new: bool| *sum = *sum + u64::from(new) - u64::from(old);
+        let sums = &mut network.gauges;
+        adjust(&mut sums.replicas, old.exists, new.exists);
+        adjust(&mut sums.leaders, old.leads, new.leads);
+        adjust(&mut sums.leaderless, old.is_leaderless, new.is_leaderless);
+        adjust(&mut sums.quiesced, old.is_quiesced, new.is_quiesced);
+        adjust(&mut sums.catching_up, old.is_catching_up, new.is_catching_up);
+        adjust(&mut sums.under_replicated, old.is_under_replicated, new.is_under_replicated);
+        network.tail_bytes = network.tail_bytes + new.tail_bytes - old.tail_bytes;
+    }
+}
