@@ -1,15 +1,16 @@
-//! What the dialects have in common: a publish and a delivery, borrowed from the bytes they came in.
+//! Publishes and deliveries in a form that both dialects share. They borrow from the input bytes.
 
-/// How a subject is given on the wire. Literal bytes are not validated yet.
+/// How a subject is encoded on the wire. A literal subject has not been validated yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SubjectRef<'a> {
-    /// The number this connection gave the subject; in a delivery 0 means the subscription's pattern.
+    /// The number that this connection assigned to the subject. In a delivery, 0 means the subscription's
+    /// pattern.
     Interned(u32),
     Literal(&'a [u8]),
 }
 
 impl SubjectRef<'_> {
-    /// Length of a subject that is spelled out.
+    /// The length of a literal subject, or 0 for an interned one.
     #[inline]
     pub fn literal_bytes(&self) -> usize {
         match self {
@@ -34,7 +35,7 @@ pub enum Priority {
     Background = 4,
 }
 
-/// How a payload is compressed. Opaque to the server.
+/// How a payload is compressed. The server passes the value on and never decompresses the payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Compression {
@@ -44,19 +45,24 @@ pub enum Compression {
 }
 
 impl Flags {
+    /// The subject is encoded as a number.
     pub const INTERNED: u8 = 1 << 5;
+    /// A reply subject is present.
     pub const REPLY: u8 = 1 << 6;
+    /// The payload starts with a header block.
     pub const HEADERS: u8 = 1 << 7;
 
     pub fn new(priority: Priority, compression: Compression) -> Flags {
         Flags(priority as u8 | (compression as u8) << 3)
     }
 
+    /// Whether the priority and compression bits have defined values.
     #[inline]
     pub fn is_valid(self) -> bool {
         self.0 & 7 <= 4 && self.0 >> 3 & 3 <= 2
     }
 
+    /// The priority. An undefined value reads as normal.
     pub fn priority(self) -> Priority {
         match self.0 & 7 {
             1 => Priority::Critical,
@@ -67,6 +73,7 @@ impl Flags {
         }
     }
 
+    /// The compression. An undefined value reads as none.
     pub fn compression(self) -> Compression {
         match self.0 >> 3 & 3 {
             1 => Compression::Lz4,
@@ -90,30 +97,30 @@ impl Flags {
         self.0 & Flags::HEADERS != 0
     }
 
-    /// Priority and compression: what a delivery takes over from its publish. How subject, reply and
-    /// headers are written is decided anew for every frame.
+    /// Keeps only the priority and compression, which a delivery inherits from its publish. The encoder sets
+    /// the subject, reply and header bits for each frame.
     #[inline]
     pub fn without_layout_bits(self) -> Flags {
         Flags(self.0 & !(Flags::INTERNED | Flags::REPLY | Flags::HEADERS))
     }
 }
 
-/// A message to a subject.
+/// A message published to a subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Publish<'a> {
     pub flags: Flags,
-    /// The publisher's clock, nanoseconds since the Unix epoch; 0 if it set none.
+    /// The publisher's timestamp in nanoseconds since the Unix epoch, or 0 if it set none.
     pub timestamp_nanos: u64,
-    /// 0 if there is none.
+    /// An id chosen by the publisher, or 0 if there is none.
     pub correlation_id: u64,
     pub subject: SubjectRef<'a>,
     pub reply: Option<&'a [u8]>,
-    /// How much of the payload, at its start, is headers ([`crate::headers`]); 0 if there are none.
+    /// The length of the [header block](crate::headers) at the start of the payload, or 0 if there is none.
     pub header_bytes: u32,
     pub payload: &'a [u8],
 }
 
-/// A message for a subscription.
+/// A message delivered to a subscription. The fields that it shares with [`Publish`] have the same meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Deliver<'a> {
     pub flags: Flags,
@@ -122,7 +129,7 @@ pub struct Deliver<'a> {
     pub subscription_id: u32,
     pub subject: SubjectRef<'a>,
     pub reply: Option<&'a [u8]>,
-    /// How much of the payload, at its start, is headers ([`crate::headers`]); 0 if there are none.
+    /// The length of the [header block](crate::headers) at the start of the payload, or 0 if there is none.
     pub header_bytes: u32,
     pub payload: &'a [u8],
 }

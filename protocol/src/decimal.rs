@@ -1,12 +1,12 @@
-//! Decimal numbers of text protocols, without a format machine.
+//! Writes and parses decimal numbers for text protocols, without the cost of `std::fmt`.
 
-/// Digits of `u64::MAX`.
+/// The number of digits in `u64::MAX`.
 const DIGITS_MAX: usize = 20;
 
-/// Appends a number.
+/// Appends the decimal digits of a number.
 #[inline]
 pub fn put(out: &mut Vec<u8>, number: u64) {
-    // Short ones are stores; a copy of unknown length is a call.
+    // A copy of fixed length compiles to plain stores, while one of variable length calls `memcpy`.
     let digit = |number: u64| b'0' + (number % 10) as u8;
     match number {
         0..10 => return out.push(digit(number)),
@@ -37,7 +37,7 @@ fn put_long(out: &mut Vec<u8>, mut number: u64) {
     out.extend_from_slice(&groups.as_flattened().as_flattened()[DIGITS_MAX - length..]);
 }
 
-/// Reads a number of 1 to `digits_max` digits (at most 19) and nothing else.
+/// Parses text that consists of 1 to `digits_max` digits. `digits_max` must not exceed 19.
 #[inline]
 pub fn parse(text: &[u8], digits_max: usize) -> Option<u64> {
     debug_assert!(digits_max < DIGITS_MAX, "more could overflow");

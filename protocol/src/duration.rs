@@ -1,6 +1,7 @@
 //! Durations in Go's syntax, which NATS uses in headers, acknowledgements and configuration files.
 
-/// Nanoseconds of a text like `1h30m` or `1.5s` (Go's `time.ParseDuration`, without a sign).
+/// Parses a duration such as `1h30m` or `1.5s` into nanoseconds. The syntax is that of Go's
+/// `time.ParseDuration`, but a sign is not allowed and even `0` needs a unit.
 pub fn parse_duration(text: &str) -> Option<u64> {
     let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
     let (mut rest, mut nanos) = (text, 0.0);

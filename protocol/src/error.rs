@@ -1,11 +1,12 @@
-//! Why bytes could not be decoded. The framing is lost with every one of these: the connection must be
-//! closed, and nothing behind the error may be believed.
+//! Errors in decoding the native protocol.
 
 use std::fmt;
 
+/// Invalid input. Frame boundaries are lost after any of these errors, so the caller must close the
+/// connection and ignore the remaining bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecodeError {
-    /// The first byte of a frame is not the magic number: the peer speaks something else.
+    /// The first byte of a frame is not the magic number: the peer uses another protocol.
     Magic(u8),
     Version(u8),
     FrameType(u8),
@@ -14,24 +15,24 @@ pub enum DecodeError {
         frame_type: u8,
         flags: u8,
     },
-    /// The body is longer than the receiver takes. Known from the header alone.
+    /// The body exceeds the receiver's limit. The decoder detects this from the header alone.
     BodyTooLong {
         body_bytes: u32,
         body_bytes_max: u32,
     },
-    /// A varint runs past five bytes, past 32 bits, or is not in its shortest form.
+    /// A varint is longer than five bytes, exceeds 32 bits, or is not in its shortest form.
     Varint,
-    /// A field ends behind the end of the body.
+    /// A field extends past the end of the body.
     Truncated {
         field: &'static str,
     },
-    /// Interned subjects are numbered from 1.
+    /// A publish uses subject number 0. Interned subjects are numbered from 1.
     InternedZero,
-    /// The flags announce headers, and their length is 0.
+    /// The headers flag is set, but the header length is 0.
     NoHeaders,
-    /// A batch has 1 to 1024 messages.
+    /// A batch is empty or has more than 1024 messages.
     BatchCount,
-    /// The body of a control frame is not the table its type names.
+    /// The body of a control frame is not a valid table of the frame's type.
     Control {
         frame_type: u8,
     },

@@ -1,8 +1,9 @@
-//! The block of headers in front of a payload, the same bytes in both dialects: a line `NATS/1.0`,
-//! lines of `Name: value`, an empty line, each ended by CRLF.
+//! The header block at the start of a payload. Both dialects use the same bytes: the line `NATS/1.0`, lines
+//! of `Name: value`, and an empty line, each terminated by CRLF.
 //!
-//! The server relays a block as it is. It reads a few headers of its own, and writes them for a
-//! receiver that has no other way to see them.
+//! The server relays a block unchanged, except that it removes headers that only the server may set. It reads
+//! the headers that control its own features. It also writes native frame fields as headers for receivers
+//! that have no other way to see them.
 
 use crate::command::{Compression, Flags, Priority};
 use crate::decimal;
@@ -10,50 +11,58 @@ use crate::swar::places;
 use memchr::{memchr, memmem};
 use std::borrow::Cow;
 
-/// How a block begins.
+/// The first line of a block that has no status.
 pub const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
 const VERSION: &[u8] = b"NATS/1.0";
-/// The lane of a message.
+/// The priority lane of a message.
 pub const PRIORITY: &str = "Ringbolt-Priority";
-/// How a payload is compressed.
+/// How the payload is compressed.
 pub const COMPRESSION: &str = "Ringbolt-Compression";
 /// The correlation id of a native message.
 pub const CORRELATION_ID: &str = "Ringbolt-Correlation-Id";
 
-/// The point in time (RFC 3339) from which on nobody wants the message.
+/// The time (RFC 3339) at which the message expires.
 pub const DEADLINE: &str = "Ringbolt-Deadline";
-/// The publisher's id for a message, by which one published twice is known (a header of JetStream).
+/// The publisher's id for a message, used to detect duplicates. JetStream defines this header.
 pub const MESSAGE_ID: &str = "Nats-Msg-Id";
-/// With [`CONFIRMING`], asks that the message be confirmed to its reply subject (a header of JetStream).
+/// A JetStream header. With the value [`CONFIRMING`], it requests a publish confirmation from ack groups on
+/// the reply subject.
 pub const EXPECTED_STREAM: &str = "Nats-Expected-Stream";
+/// The value of [`EXPECTED_STREAM`] that requests a confirmation. `ringbolt.GROUP` selects one group.
 pub const CONFIRMING: &[u8] = b"ringbolt";
-/// With [`DEAD_LETTER`], asks that a message nobody wants become a dead letter.
+/// With the value [`DEAD_LETTER`], requests that a message without subscribers become a dead letter.
 pub const UNROUTABLE: &str = "Ringbolt-Unroutable";
+/// The value of [`UNROUTABLE`] that requests a dead letter.
 pub const DEAD_LETTER: &[u8] = b"dead-letter";
-/// How many replies a request wants; the reply behind the last of them says in [`GATHERED`] how many came.
+/// The number of replies that a request wants. A final message reports the number received in [`GATHERED`].
 pub const GATHER: &str = "Ringbolt-Gather";
-/// Tells a service which account asks, as JSON (a header of nats-server).
+/// Tells a service which account sent the request, as JSON. nats-server defines this header.
 pub const REQUEST_INFO: &str = "Nats-Request-Info";
 const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
 const TRACE_ONLY: &str = "Nats-Trace-Only";
+/// The number of replies that were delivered for a request with [`GATHER`].
 pub const GATHERED: &str = "Ringbolt-Gathered";
-/// How often a message was delivered, this time included; absent the first time.
+/// The number of deliveries of a message, including this one. It is absent on the first delivery.
 pub const DELIVERIES: &str = "Ringbolt-Deliveries";
-/// The reply subject a message was published with, where its own is for the acknowledgement.
+/// The publisher's reply subject, in a delivery whose own reply subject is used for the acknowledgement.
 pub const REPLY: &str = "Ringbolt-Reply";
-/// Of a dead letter: the subject it had, why it is one, what kind of failure that is, when it was accepted
-/// and last delivered (RFC 3339), and what the member said that failed it.
+/// The original subject of a dead letter.
 pub const SUBJECT: &str = "Ringbolt-Subject";
+/// Why the message became a dead letter.
 pub const REASON: &str = "Ringbolt-Reason";
+/// The class of failure that caused a dead letter.
 pub const CLASS: &str = "Ringbolt-Class";
+/// When the server accepted the message of a dead letter (RFC 3339).
 pub const ACCEPTED: &str = "Ringbolt-Accepted";
+/// When the server last delivered the message of a dead letter (RFC 3339).
 pub const DELIVERED: &str = "Ringbolt-Delivered";
+/// The error text from the group member that failed the message of a dead letter.
 pub const ERROR: &str = "Ringbolt-Error";
 
-/// Headers that the server alone writes: what a client says in them is taken out.
+/// Headers that only the server may set. It removes them from published messages.
 const OWNED: [&str; 10] =
     [DELIVERIES, REPLY, SUBJECT, REASON, CLASS, ACCEPTED, DELIVERED, ERROR, GATHERED, REQUEST_INFO];
-/// One of these stands before a dash in each of them. They end alike.
+/// Each name in `OWNED` has one of these words before a dash. Both end in `t`, which the search checks first.
 const OWNED_WORDS: [&[u8]; 2] = [b"ringbolt", b"nats-request"];
 
 const PRIORITIES: [(&str, Priority); 5] = [
@@ -66,11 +75,11 @@ const PRIORITIES: [(&str, Priority); 5] = [
 const COMPRESSIONS: [(&str, Compression); 3] =
     [("none", Compression::None), ("lz4", Compression::Lz4), ("zstd", Compression::Zstd)];
 const CORRELATION_DIGITS_MAX: usize = 19;
-/// Longer blocks are searched as a whole: that takes longer to begin, and less than a look at each line.
+/// Longer blocks use a substring search, which is slower to set up but faster than checking each line.
 const BY_LINE_BYTES_MAX: usize = 2 << 10;
 
-/// The value of the first header of that name, without the blanks around it. Names are compared as
-/// they are written.
+/// Returns the value of the first header with this name, without surrounding whitespace. Names are
+/// case-sensitive.
 pub fn find<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     if block.len() > BY_LINE_BYTES_MAX {
         return find_in_long(block, name);
@@ -84,19 +93,19 @@ fn find_in_long<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     memmem::find(block, &beginning).map(|place| value(&block[place + beginning.len()..]))
 }
 
-/// What follows that name and its colon, if a text begins with them.
+/// If `text` starts with `name` and a colon, returns the rest.
 #[inline(always)]
 fn behind<'a>(name: &str, text: &'a [u8]) -> Option<&'a [u8]> {
     let (own, rest) = text.split_at_checked(name.len())?;
     rest.strip_prefix(b":").filter(|_| own.first() == name.as_bytes().first() && own == name.as_bytes())
 }
 
-/// A text up to the end of its line, without the blanks around it.
+/// The first line of `text`, without surrounding whitespace.
 fn value(text: &[u8]) -> &[u8] {
     text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
 }
 
-/// The block without the headers that the server alone writes, if it has some.
+/// Removes the headers that only the server may set. Returns `None` if the block has none.
 pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     let begins_owned = |dash: usize| {
         let is_there = |word: &&[u8]| block[dash.saturating_sub(word.len())..dash].eq_ignore_ascii_case(word);
@@ -106,7 +115,7 @@ pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     let mut kept = without(block, &OWNED);
-    // Some readers pass over as many bytes as the first line should have, whatever they are.
+    // Some clients skip the length of the version line without checking it, and parse a header from there.
     let second = kept.get(VERSION_LINE.len()..).and_then(|rest| rest.split_inclusive(ends_line).next());
     if let Some(line) = second.filter(|line| is_named(line, &OWNED)) {
         kept.splice(..VERSION_LINE.len() + line.len(), VERSION_LINE.iter().copied());
@@ -114,13 +123,13 @@ pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     Some(kept).filter(|kept| kept.len() < block.len())
 }
 
-/// Whether some reader takes that for the end of a line.
+/// Whether any client library treats this byte as the end of a line.
 fn ends_line(byte: &u8) -> bool {
     matches!(byte, b'\n' | 0x0b..=0x0d | 0x1c..=0x1e)
 }
 
-/// Whether a line is a header of one of these names, in capitals or not, and whatever blanks and control
-/// characters stand around it.
+/// Whether a line is a header with one of these names. Case is ignored, as are spaces and control characters
+/// around the name.
 fn is_named(line: &[u8], names: &[&str]) -> bool {
     let name = line.split(|&byte| byte == b':').next().unwrap_or_default();
     let is_letter = |&byte: &u8| byte > b' ';
@@ -130,25 +139,25 @@ fn is_named(line: &[u8], names: &[&str]) -> bool {
     })
 }
 
-/// The block with a header that its reader will trust: nothing of what `block` holds stands before it,
-/// continues it, or has its name.
+/// Builds a block with a header that the receiver can trust, followed by the headers of `block`. Nothing from
+/// `block` can precede that header, continue it or repeat its name.
 pub fn vouched(block: &[u8], name: &str, value: &[u8]) -> Vec<u8> {
     let mut out = VERSION_LINE.to_vec();
     put(name, value, &mut out);
-    // Behind a line of that name, what would continue it goes with it.
+    // The dummy header in front makes `without` also remove continuation lines at the start of the block.
     let others = without(&[name.as_bytes(), b":\n", first_line(block).1].concat(), &[name]);
     out.extend_from_slice(if others.is_empty() { b"\r\n" } else { &others });
     out
 }
 
-/// The block without headers of these names.
+/// Copies the block without the headers that have these names.
 fn without(block: &[u8], names: &[&str]) -> Vec<u8> {
-    // There may be a million lines, of which each is to take next to no time.
+    // A block may have a million lines, so the work per line must be minimal.
     let shortest = names.iter().map(|name| name.len()).min().unwrap_or(usize::MAX);
     let mut kept = Vec::with_capacity(block.len());
     let (mut takes_out, mut cut, mut kept_from, mut at) = (false, b'\n', 0, 0);
     for line in block.split_inclusive(ends_line) {
-        // A header goes with the lines that continue it, and with the whole of its end.
+        // A header is removed with its continuation lines and both bytes of its CRLF.
         let follows = || matches!(line.first(), Some(b' ' | b'\t')) || line == b"\n" && cut == b'\r';
         takes_out = takes_out && follows() || line.len() >= shortest && is_named(line, names);
         if takes_out {
@@ -163,24 +172,26 @@ fn without(block: &[u8], names: &[&str]) -> Vec<u8> {
     kept
 }
 
-/// The headers of a block that mean something to the server, each as it stands there first.
+/// The headers that the server acts on. If a header is repeated, the first value counts.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ServerHeaders<'a> {
-    /// Lane and compression. What is not said, or wrongly, is as if it were not there; likewise below.
+    /// The priority and compression. A missing or invalid value gives the default.
     pub flags: Flags,
+    /// The correlation id, or 0 if the header is missing or is not a number of at most 19 digits.
     pub correlation_id: u64,
     pub deadline: Option<&'a [u8]>,
     pub message_id: Option<&'a [u8]>,
     pub expected_stream: Option<&'a [u8]>,
     pub unroutable: Option<&'a [u8]>,
     pub gather: Option<&'a [u8]>,
-    /// Where a NATS client wants to be told of its message's way, and whether only of that.
+    /// The subject on which a NATS client wants to receive the trace of its message.
     pub trace_destination: Option<&'a [u8]>,
+    /// Whether the message should only be traced, and not delivered.
     pub trace_only: Option<&'a [u8]>,
 }
 
 impl<'a> ServerHeaders<'a> {
-    /// Reads a block once, whatever it holds.
+    /// Reads all these headers in one pass. Any input is accepted.
     #[inline(never)]
     pub fn read(block: &'a [u8]) -> ServerHeaders<'a> {
         let mut said = ServerHeaders::default();
@@ -220,12 +231,13 @@ fn choice<T: Copy>(text: &[u8], choices: &[(&str, T)]) -> Option<T> {
     choices.iter().find(|(choice, _)| choice.as_bytes() == text).map(|&(_, value)| value)
 }
 
-/// Whether a message has anything to say in headers.
+/// Whether a message has a priority, compression or correlation id that needs a header.
 pub fn needed(flags: Flags, correlation_id: u64) -> bool {
     correlation_id != 0 || flags.without_layout_bits() != Flags::default()
 }
 
-/// Appends a block with the server's own headers in front of what `block` holds, which may be empty.
+/// Appends a block with headers for the priority, compression and correlation id, followed by the headers of
+/// `block`, which may be empty. Default values are omitted.
 pub fn write(flags: Flags, correlation_id: u64, block: &[u8], out: &mut Vec<u8>) {
     let (first, lines) = first_line(block);
     out.extend_from_slice(first);
@@ -248,20 +260,22 @@ pub fn write(flags: Flags, correlation_id: u64, block: &[u8], out: &mut Vec<u8>)
     out.extend_from_slice(lines);
 }
 
-/// The first line of a block, which may hold a status, and what stands behind it. What is no block is as if
-/// it were empty. It is never shorter than [`VERSION_LINE`]: some readers pass over that many bytes, and
-/// would begin in the middle of whichever line comes to stand second.
+/// Splits a block into its first line, which may hold a status, and the rest. Input that is not a header
+/// block is treated as an empty block.
+///
+/// The first line is never shorter than [`VERSION_LINE`]. Some clients skip that many bytes, and would
+/// otherwise start parsing in the middle of the second line.
 pub fn first_line(block: &[u8]) -> (&[u8], &[u8]) {
     let end = block.iter().position(|&byte| byte == b'\n').filter(|_| block.starts_with(VERSION));
     let (first, rest) = end.map_or((VERSION_LINE, &b"\r\n"[..]), |end| block.split_at(end + 1));
     (if first.len() < VERSION_LINE.len() { VERSION_LINE } else { first }, rest)
 }
 
-/// Appends a header. Its value may be anybody's words: they are one line.
+/// Appends one header line. The value may be untrusted: it is forced onto [one line](one_line).
 pub fn put(name: &str, value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
-    // Without a branch, so that many bytes are looked at at once.
+    // The fold has no early exit, so the compiler can vectorise it.
     if value.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte)) {
         out.extend_from_slice(value);
     } else {
@@ -270,15 +284,15 @@ pub fn put(name: &str, value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Text with a blank in the place of each control character, and of whatever else some reader takes for the
-/// end of a line.
+/// Replaces each control character with a space, as well as the Unicode line and paragraph separators, which
+/// some clients treat as line ends.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     let ends_line = |letter: char| letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}');
     if text.contains(ends_line) { Cow::Owned(text.replace(ends_line, " ")) } else { Cow::Borrowed(text) }
 }
 
-/// Appends a block with these headers in front of those of `block`, which may be empty; what `block` has
-/// of the same names goes. One without a value is only taken out.
+/// Appends a block with the headers in `lines`, followed by the headers of `block`, which may be empty.
+/// Headers of `block` with the same names are removed. An entry with an empty value only removes its header.
 pub fn with(block: &[u8], lines: &[(&str, &[u8])], out: &mut Vec<u8>) {
     let (first, rest) = first_line(block);
     out.extend_from_slice(first);
@@ -298,7 +312,7 @@ pub fn with(block: &[u8], lines: &[(&str, &[u8])], out: &mut Vec<u8>) {
         }
     };
     look_at(0);
-    // There may be a million lines: only those are looked at that begin as all the names do.
+    // A block may have a million lines, so check only those that start with the names' common prefix.
     let common = common_beginning(lines.iter().map(|(name, _)| name.as_bytes()));
     if rest.len() > BY_LINE_BYTES_MAX && !common.is_empty() {
         memmem::find_iter(rest, &[b"\n", common].concat()).for_each(|end| look_at(end + 1));
@@ -358,7 +372,7 @@ mod tests {
             "R\u{e9}",
             "",
         ];
-        // Every pair in both orders, with both ends of a line, whole and cut anywhere.
+        // Every ordered pair of lines, with both line endings, truncated at every position.
         for (first, second) in lines.iter().flat_map(|first| lines.iter().map(move |second| (first, second)))
         {
             for end in ["\r\n", "\n"] {

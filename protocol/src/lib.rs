@@ -1,15 +1,17 @@
-//! The wire protocol of ringbolt, sans-IO: bytes in, commands out; deliveries in, bytes out.
+//! The wire protocols of ringbolt, without I/O. Decoders borrow from the input, and encoders append to a
+//! buffer.
 //!
 //! - [`subject`]: validated subjects and patterns.
 //! - [`transform`]: subject transforms.
-//! - [`command`]: the dialect-neutral forms of a publish and a delivery.
-//! - [`headers`]: the block of headers in front of a payload, the same in both dialects.
-//! - [`native`]: the native dialect; `docs/reference/protocol.md` describes it byte by byte.
-//! - [`nats`]: the NATS protocol of clients and, in [`nats::link`], of servers.
+//! - [`command`]: publishes and deliveries in a form that both dialects share.
+//! - [`headers`]: the header block at the start of a payload, which is the same in both dialects.
+//! - [`native`]: the native dialect, which `docs/reference/protocol.md` specifies.
+//! - [`nats`]: the NATS client protocol and, in [`nats::link`], the protocol between servers.
 //! - [`ack`], [`duration`]: JetStream acknowledgements and Go-style durations.
-//! - [`websocket`]: what carries both dialects to browsers.
-//! - [`proxy`]: what a proxy says of its client before all else.
-//! - [`swar`]: short texts looked at a word at a time.
+//! - [`websocket`]: the WebSocket handshake and framing, for both dialects.
+//! - [`proxy`]: the PROXY protocol header, which gives a client's address.
+//! - [`error`], [`limits`]: native decoding errors, and the limits of the wire formats.
+//! - [`decimal`], [`varint`], [`swar`]: number encodings and fast operations on short byte strings.
 
 pub mod ack;
 pub mod command;

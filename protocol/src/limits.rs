@@ -1,24 +1,24 @@
-//! Bounds of the wire formats. Servers may be stricter; none may be laxer.
+//! Limits of the wire formats. A server may enforce lower maximums, but never higher ones.
 
-/// The fixed header of a native frame.
+/// The length of the fixed header of a native frame.
 pub const HEADER_BYTES: usize = 24;
-/// Longest subject or pattern.
+/// Maximum length of a subject or pattern.
 pub const SUBJECT_BYTES_MAX: usize = 255;
-/// Most tokens of a subject or pattern.
+/// Maximum number of tokens in a subject or pattern.
 pub const TOKENS_MAX: usize = 32;
-/// Longest name of a queue group.
+/// Maximum length of a queue group name.
 pub const QUEUE_GROUP_BYTES_MAX: usize = 64;
-/// Payload a server takes by default.
+/// The default for a server's maximum payload size.
 pub const PAYLOAD_BYTES_MAX_DEFAULT: usize = 1 << 20;
-/// No server may be configured to take a larger frame body.
+/// The largest frame body that a server can be configured to accept.
 pub const FRAME_BODY_BYTES_CEILING: u32 = 65 << 20;
-/// Body of a control frame.
+/// Maximum body size of a control frame other than PROOF and STREAM.
 pub const CONTROL_BODY_BYTES_MAX: u32 = 4096;
-/// Likewise of a PROOF, which may hold a JWT.
+/// Maximum body size of a PROOF, which may hold a JWT.
 pub const PROOF_BODY_BYTES_MAX: u32 = 16 << 10;
-/// Most messages of a batch.
+/// Maximum number of messages in a batch.
 pub const BATCH_MESSAGES_MAX: u32 = 1024;
-/// Longest encoding of a varint.
+/// Maximum length of an encoded varint.
 pub const VARINT_BYTES_MAX: usize = 5;
 
 const _: () = assert!(CONTROL_BODY_BYTES_MAX < FRAME_BODY_BYTES_CEILING);

@@ -1,28 +1,30 @@
-//! The header by which a proxy says whose connection it passes on: the PROXY protocol of HAProxy, versions 1
-//! and 2 (<https://www.haproxy.org/download/3.2/doc/proxy-protocol.txt>).
+//! The header with which a proxy reports a client's address: versions 1 and 2 of HAProxy's PROXY protocol
+//! (<https://www.haproxy.org/download/3.2/doc/proxy-protocol.txt>).
 
 use core::net::SocketAddr;
 use ppp::{PartialResult, v1, v2};
 use std::fmt;
 
-/// Longest header. Those of version 2 may have extensions, which are skipped.
+/// Maximum length of a header. A version 2 header may have extensions, which the parser skips.
 pub const HEADER_BYTES_MAX: usize = 2048;
 const LINE_BYTES_MAX: usize = 107;
 const LINE_START: &[u8] = b"PROXY ";
 
+/// A parsed PROXY header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
-    /// `None`: the proxy speaks for itself, as in a health check, or knows no address of the internet.
+    /// The client's address. `None` if the connection is the proxy's own, such as a health check, or if the
+    /// proxy reports no IP address.
     pub client: Option<SocketAddr>,
-    /// Its length; what follows is the client's.
+    /// The length of the header. The client's data follows it.
     pub bytes: usize,
 }
 
-/// The connection does not begin with a header, or with one that is too long.
+/// The connection does not start with a valid header, or the header is too long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NoHeader;
 
-/// Reads the first bytes of a connection. `None`: more are needed.
+/// Parses the first bytes of a connection. Returns `None` if the header is incomplete.
 pub fn parse(input: &[u8]) -> Result<Option<Header>, NoHeader> {
     let is_line = input.iter().zip(LINE_START).all(|(one, other)| one == other);
     let most = if is_line { LINE_BYTES_MAX } else { HEADER_BYTES_MAX };
@@ -33,7 +35,7 @@ pub fn parse(input: &[u8]) -> Result<Option<Header>, NoHeader> {
     }
 }
 
-/// Only whole lines are judged: half an address looks like a wrong one.
+/// Parses a version 1 header. It waits for the whole line, because a partial address looks invalid.
 fn line(input: &[u8]) -> Result<Option<Header>, NoHeader> {
     let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
     let line = Some(&input[..=end]).filter(|line| line.ends_with(b"\r\n")).ok_or(NoHeader)?;

@@ -1,9 +1,9 @@
-//! Subjects and patterns: tokens between dots.
+//! Subjects and patterns, which are lists of tokens separated by dots.
 //!
-//! A subject has 1 to 255 bytes of UTF-8 in 1 to 32 tokens. No token is empty, and no byte is a blank
-//! or control character. A token that is exactly `*` or `>` is a wildcard; inside a longer token both
-//! are ordinary characters. A subject has no wildcards. In a pattern `*` stands for exactly one token,
-//! and `>`, only as the last token, for one or more.
+//! A subject has 1 to 255 bytes of UTF-8 in 1 to 32 tokens. No token is empty, and no byte is a space or
+//! control character. A token that is exactly `*` or `>` is a wildcard; inside a longer token both are
+//! ordinary characters. A subject has no wildcards. In a pattern, `*` matches exactly one token, and `>`
+//! matches one or more and must be the last token.
 
 use crate::limits::{SUBJECT_BYTES_MAX, TOKENS_MAX};
 use crate::swar::{WORD_BYTES, Word, places};
@@ -13,14 +13,14 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Subject<'a>(&'a str);
 
-/// A pattern that is subscribed to.
+/// The pattern of a subscription, which may contain wildcards.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Pattern<'a> {
     text: &'a str,
     has_wildcard: bool,
 }
 
-/// What is wrong with a subject or pattern.
+/// Why a subject or pattern is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SubjectError {
     Empty,
@@ -29,14 +29,14 @@ pub enum SubjectError {
     },
     TooManyTokens,
     EmptyToken,
-    /// A blank, a control character or DEL.
+    /// The text contains a space, a control character or DEL.
     Character {
         byte: u8,
     },
     NotUtf8,
     /// A subject to publish to contains a wildcard token.
     Wildcard,
-    /// `>` stands before the last token.
+    /// `>` is not the last token.
     RestNotLast,
 }
 
@@ -66,14 +66,15 @@ impl fmt::Display for SubjectError {
 impl std::error::Error for SubjectError {}
 
 impl<'a> Subject<'a> {
+    /// Validates a subject by the rules in the module documentation.
     #[inline]
     pub fn new(text: &'a [u8]) -> Result<Subject<'a>, SubjectError> {
         let (text, shape) = validate(text)?;
         if shape.star || shape.rest { Err(SubjectError::Wildcard) } else { Ok(Subject(text)) }
     }
 
-    /// A subject by the rules of the NATS protocol: any UTF-8 without empty tokens. It may have any
-    /// length, and a wildcard in it is an ordinary token.
+    /// Validates a subject by the looser rules of the NATS protocol: any UTF-8 without empty tokens. It may
+    /// have any length, and a wildcard is an ordinary token.
     #[inline]
     pub fn relaxed(text: &'a [u8]) -> Result<Subject<'a>, SubjectError> {
         if !is_ordinary(text) {
@@ -82,7 +83,7 @@ impl<'a> Subject<'a> {
         std::str::from_utf8(text).map(Subject).map_err(|_| SubjectError::NotUtf8)
     }
 
-    /// Text that came from a subject.
+    /// Wraps text that was already validated as a subject, without checking it again.
     #[inline]
     pub fn trusted(text: &'a str) -> Subject<'a> {
         Subject(text)
@@ -104,6 +105,7 @@ impl<'a> Subject<'a> {
 }
 
 impl<'a> Pattern<'a> {
+    /// Validates a pattern by the rules in the module documentation.
     pub fn new(text: &'a [u8]) -> Result<Pattern<'a>, SubjectError> {
         let (text, shape) = validate(text)?;
         if shape.rest_not_last {
@@ -112,7 +114,8 @@ impl<'a> Pattern<'a> {
         Ok(Pattern { text, has_wildcard: shape.star || shape.rest })
     }
 
-    /// A pattern by the rules of the NATS protocol: any UTF-8 without empty tokens, of any length.
+    /// Validates a pattern by the looser rules of the NATS protocol: UTF-8 of any length, without empty
+    /// tokens, and with `>` only as the last token.
     pub fn relaxed(text: &'a [u8]) -> Result<Pattern<'a>, SubjectError> {
         let shape = if is_ordinary(text) { Shape::default() } else { inspect_tokens(text)? };
         if shape.rest_not_last {
@@ -122,7 +125,7 @@ impl<'a> Pattern<'a> {
         Ok(Pattern { text, has_wildcard: shape.star || shape.rest })
     }
 
-    /// Text that came from a pattern, and whether that had a wildcard.
+    /// Wraps text that was already validated as a pattern. `has_wildcard` must be the value that it had then.
     #[inline]
     pub fn trusted(text: &'a str, has_wildcard: bool) -> Pattern<'a> {
         Pattern { text, has_wildcard }
@@ -213,11 +216,11 @@ fn validate(text: &[u8]) -> Result<(&str, Shape), SubjectError> {
     Ok((text, shape))
 }
 
-/// Shorter texts cannot have too many tokens without having an empty one.
+/// Text up to this length cannot have too many tokens unless one of them is empty.
 const ORDINARY_BYTES_MAX: usize = 2 * TOKENS_MAX;
 
-/// Whether the text is surely right and without wildcards, looked at eight bytes at a time. Most
-/// subjects are; no is no judgement.
+/// The fast path for most subjects, eight bytes at a time. True means that the tokens are valid and contain
+/// no wildcards. False only means that the full check must decide.
 #[inline]
 fn is_ordinary(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<WORD_BYTES>() else { return false };
@@ -225,7 +228,7 @@ fn is_ordinary(text: &[u8]) -> bool {
         return false;
     }
     let (words, _) = text.as_chunks::<WORD_BYTES>();
-    // As if a dot stood before the text: it may not begin with one.
+    // Assume a dot before the text, so that a leading dot counts as an empty token.
     let (mut odd, mut dot_before) = (0, 0x80);
     for word in words {
         let word = Word(u64::from_le_bytes(*word));
@@ -233,7 +236,7 @@ fn is_ordinary(text: &[u8]) -> bool {
         odd |= word.odd_places() | dots & (dots << 8 | dot_before);
         dot_before = dots >> 56;
     }
-    // The rest, and again some bytes before it, so that it is a whole word too.
+    // The last word covers the remaining bytes, and may overlap the previous word.
     let word = Word(u64::from_le_bytes(*last));
     let dots = word.places_of(b'.');
     odd |= word.odd_places() | dots & dots << 8 | dots & 0x80 << 56;
@@ -245,7 +248,7 @@ fn has_too_many_tokens(text: &[u8]) -> bool {
     memchr::memchr_iter(b'.', text).count() >= TOKENS_MAX
 }
 
-/// Token by token: what is wrong, or where the wildcards are.
+/// The full check: validates each token and finds the wildcards.
 #[cold]
 fn inspect(text: &[u8]) -> Result<Shape, SubjectError> {
     let mut shape = Shape::default();
@@ -266,7 +269,7 @@ fn inspect(text: &[u8]) -> Result<Shape, SubjectError> {
     Ok(shape)
 }
 
-/// Tokens alone, whatever they are made of.
+/// Finds empty tokens and wildcards, without checking the characters or the number of tokens.
 #[cold]
 fn inspect_tokens(text: &[u8]) -> Result<Shape, SubjectError> {
     let (mut shape, mut token_start) = (Shape::default(), 0);

@@ -1,8 +1,9 @@
-//! Bytes looked at eight at a time, in an ordinary register (SWAR).
+//! Scans and compares byte strings eight bytes at a time in an ordinary register (SWAR).
 
 pub(crate) const WORD_BYTES: usize = 8;
 
-/// Eight bytes, the first of the text lowest. Places are the top bits of bytes.
+/// Eight bytes of text in little-endian order. The methods return a mask with the top bit of each matching
+/// byte set.
 #[derive(Clone, Copy)]
 pub(crate) struct Word(pub(crate) u64);
 
@@ -10,7 +11,7 @@ impl Word {
     const ONES: u64 = u64::MAX / 0xff;
     const TOPS: u64 = Word::ONES << 7;
 
-    /// Where the byte is not ASCII, a blank, a control character or could be a wildcard.
+    /// Marks spaces, control characters, `*`, `>` and bytes that are not ASCII.
     #[inline]
     pub(crate) fn odd_places(self) -> u64 {
         let from_blank = (self.0 | Word::TOPS).wrapping_sub(Word::ONES * (0x20 + 1));
@@ -18,14 +19,14 @@ impl Word {
         (self.0 | !from_blank) & Word::TOPS | self.places_of(0x7f) | wildcards
     }
 
-    /// Where the byte is `byte`; right if all are ASCII.
+    /// Marks the bytes that equal `byte`. The result is exact only if all bytes are ASCII.
     #[inline]
     pub(crate) fn places_of(self, byte: u8) -> u64 {
         let others = self.0 ^ (Word::ONES * u64::from(byte));
         !((others | Word::TOPS) - Word::ONES) & Word::TOPS
     }
 
-    /// Where the byte is a blank or a control character, whatever the others are.
+    /// Marks spaces and the control characters below them. The result is exact for any bytes.
     #[inline]
     fn blank_places(self) -> u64 {
         let from_blank = (self.0 | Word::TOPS).wrapping_sub(Word::ONES * (0x20 + 1));
@@ -33,7 +34,7 @@ impl Word {
     }
 }
 
-/// The place of the first blank or control character, as far as whole words and a short rest show it.
+/// The position of the first space or control character below it.
 #[inline]
 pub(crate) fn first_blank(text: &[u8]) -> Option<usize> {
     let (words, rest) = text.as_chunks::<WORD_BYTES>();
@@ -47,12 +48,12 @@ pub(crate) fn first_blank(text: &[u8]) -> Option<usize> {
     Some(words.len() * WORD_BYTES + place)
 }
 
-/// The places of an ASCII byte in a text. A search is begun only where the next word has none: to begin one
-/// behind each takes long where there are very many.
+/// The positions of an ASCII byte in `text`. It calls `memchr` only if the next word has no match, because
+/// one call per match is slow when matches are dense.
 #[inline]
 pub(crate) fn places(text: &[u8], byte: u8) -> impl Iterator<Item = usize> {
     debug_assert!(byte.is_ascii(), "others are not told apart");
-    // Where it is in the word that begins at `first`, and where the text goes on behind that.
+    // The matches in the word at offset `first`, and the offset at which the scan continues.
     let (mut found, mut first, mut next) = (0u64, 0, 0);
     std::iter::from_fn(
         #[inline(always)]
@@ -75,8 +76,7 @@ pub(crate) fn places(text: &[u8], byte: u8) -> impl Iterator<Item = usize> {
     )
 }
 
-/// Whether two texts are the same; most that are compared are short, and a comparison of unknown length is
-/// a call.
+/// Whether two byte strings are equal. Most inputs are short, and for those this avoids a call to `memcmp`.
 #[inline(always)]
 pub fn same(left: &[u8], right: &[u8]) -> bool {
     fn ends<const N: usize>(text: &[u8]) -> ([u8; N], [u8; N]) {
@@ -88,7 +88,7 @@ pub fn same(left: &[u8], right: &[u8]) -> bool {
     }
     match left.len() {
         0..4 => left.iter().zip(right).all(|(left, right)| left == right),
-        // The first and the last bytes, which overlap or meet.
+        // Compare a prefix and a suffix that together cover all bytes.
         4..8 => ends::<4>(left) == ends::<4>(right),
         8..=16 => ends::<8>(left) == ends::<8>(right),
         17..=32 => ends::<16>(left) == ends::<16>(right),

@@ -1,9 +1,9 @@
-//! Unsigned LEB128 of 32 bits, shortest form only.
+//! Varints: unsigned 32-bit LEB128. Only the shortest encoding of a value is valid.
 
 use crate::error::DecodeError;
 use crate::limits::VARINT_BYTES_MAX;
 
-/// Reads a varint; `None` if the input ends inside it. Returns the value and its length.
+/// Decodes a varint. Returns the value and its encoded length, or `None` if the input is incomplete.
 #[inline]
 pub fn decode(input: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     match input.first() {
@@ -26,7 +26,7 @@ fn decode_long(input: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     if input.len() >= VARINT_BYTES_MAX { Err(DecodeError::Varint) } else { Ok(None) }
 }
 
-/// Bytes of a varint.
+/// The encoded length of a value.
 #[inline]
 pub fn length(value: u32) -> usize {
     match value {

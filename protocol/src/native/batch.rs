@@ -7,8 +7,7 @@ use crate::limits::{BATCH_MESSAGES_MAX, HEADER_BYTES};
 use crate::nats::Span;
 use crate::varint;
 
-/// The messages of a batch, each its length as a varint and its payload. They were walked once, so they
-/// are whole.
+/// The validated messages of a batch. Each is encoded as a varint length followed by the payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Messages<'a> {
     bytes: &'a [u8],
@@ -17,7 +16,7 @@ pub struct Messages<'a> {
 }
 
 impl<'a> Messages<'a> {
-    /// Checks the messages that `bytes` consists of.
+    /// Checks that `bytes` consists of 1 to 1024 complete messages.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Result<Messages<'a>, DecodeError> {
         let (mut rest, mut count, mut largest_bytes) = (bytes, 0, 0);
@@ -33,25 +32,25 @@ impl<'a> Messages<'a> {
         Ok(Messages { bytes, count, largest_bytes })
     }
 
-    /// How many there are: 1 to 1024.
+    /// The number of messages, from 1 to 1024.
     #[inline]
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Length of the longest payload.
+    /// The length of the longest payload.
     #[inline]
     pub fn largest_bytes(&self) -> usize {
         self.largest_bytes as usize
     }
 
-    /// All of them as they are in a frame.
+    /// The encoded messages, as they appear in a frame.
     #[inline]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// Where the payloads stand in [`Messages::bytes`].
+    /// The positions of the payloads in [`Messages::bytes`].
     pub fn spans(&self) -> impl Iterator<Item = Span> + use<'a> {
         let (all, mut rest) = (self.bytes.len(), self.bytes);
         std::iter::from_fn(move || {
@@ -74,11 +73,11 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// The first payload, and what follows it.
+/// Splits off the first payload. Returns it and the remaining bytes.
 #[inline]
 fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     const WHOLE: DecodeError = DecodeError::Truncated { field: "message of a batch" };
-    // Most lengths have one byte.
+    // Most lengths fit in one byte.
     let (length, length_bytes) = match bytes.first() {
         Some(&byte) if byte < 0x80 => (u32::from(byte), 1),
         _ => varint::decode(bytes)?.ok_or(WHOLE)?,
@@ -86,7 +85,7 @@ fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     bytes[length_bytes..].split_at_checked(length as usize).ok_or(WHOLE)
 }
 
-/// Messages to a subject. Flags, time and correlation id are those of each.
+/// Messages published to one subject. They share the flags, timestamp and correlation id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PublishBatch<'a> {
     pub flags: Flags,
@@ -96,7 +95,7 @@ pub struct PublishBatch<'a> {
     pub messages: Messages<'a>,
 }
 
-/// Messages for a subscription.
+/// Messages delivered to one subscription. They share the flags, timestamp and correlation id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeliverBatch<'a> {
     pub flags: Flags,
@@ -107,7 +106,7 @@ pub struct DeliverBatch<'a> {
     pub messages: Messages<'a>,
 }
 
-/// A batch that is being written to the end of a buffer.
+/// Appends a batch frame to a buffer, one message at a time.
 #[derive(Debug)]
 #[must_use = "its frame has no length before it is finished"]
 pub struct BatchWriter {
@@ -115,7 +114,7 @@ pub struct BatchWriter {
 }
 
 impl BatchWriter {
-    /// Begins a PUBLISH_BATCH frame.
+    /// Starts a PUBLISH_BATCH frame.
     #[inline]
     pub fn publish(
         out: &mut Vec<u8>,
@@ -162,13 +161,13 @@ impl BatchWriter {
         BatchWriter { start }
     }
 
-    /// The head of one message; its payload follows.
+    /// Appends the length of the next message. The caller appends its payload.
     #[inline]
     pub fn message_head(&self, payload_bytes: usize, out: &mut Vec<u8>) {
         varint::encode(payload_bytes as u32, out);
     }
 
-    /// Ends the frame, which has 1 to 1024 messages.
+    /// Writes the body length into the frame header. The caller must have appended 1 to 1024 messages.
     #[inline]
     pub fn finish(self, out: &mut [u8]) {
         let body_bytes = (out.len() - self.start - HEADER_BYTES) as u32;

@@ -1,4 +1,5 @@
-//! Control frames: FlatBuffers tables, verified, as plain borrowed structs.
+//! Control frames as plain structs that borrow from verified FlatBuffers tables. `docs/reference/protocol.md`
+//! describes each field.
 
 use super::generated::ringbolt::control as table;
 use super::header::{FrameType, Header, VERSION};
@@ -16,7 +17,7 @@ macro_rules! codes {
         pub enum $name { $first = 0, $($variant = $value,)* }
 
         impl $name {
-            /// A number of a later version reads as the first variant.
+            /// Converts a wire value. An unknown value from a later version reads as the first variant.
             pub fn from_number(number: $number) -> $name {
                 match number { $($value => $name::$variant,)* _ => $name::$first }
             }
@@ -31,7 +32,7 @@ codes! {
     }
 }
 codes! {
-    /// Why a frame was refused; the connection stays open.
+    /// Why the server refused a frame. The connection stays open unless a CLOSE follows.
     RefusalCode: u16 {
         None = 0, InvalidSubject = 1, InvalidPattern = 2, UnknownInternedSubject = 3, PayloadTooLarge = 4,
         SubscriptionLimit = 5, InternLimit = 6, DuplicateSubscription = 7, UnknownSubscription = 8,
@@ -52,7 +53,7 @@ macro_rules! messages {
     ($($name:ident { $($field:ident: $type:ty,)* })*) => { $(
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub struct $name {
-            /// Echoed in the answer.
+            /// Chosen by the sender of a request, and echoed in the reply.
             pub correlation_id: u64,
             $(pub $field: $type,)*
         }
@@ -70,6 +71,7 @@ messages! {
     Flow { paused: bool, }
 }
 
+/// A client's first frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hello<'a> {
     pub correlation_id: u64,
@@ -77,16 +79,16 @@ pub struct Hello<'a> {
     pub version_max: u8,
     pub name: &'a str,
     pub library: &'a str,
-    /// The client takes DELIVER_BATCH.
+    /// The client accepts DELIVER_BATCH.
     pub batches: bool,
-    /// The client takes FLOW.
+    /// The client accepts FLOW.
     pub flow: bool,
-    /// The client has credentials, and wants a CHALLENGE.
+    /// The client has credentials and wants a CHALLENGE.
     pub authenticate: bool,
 }
 
 impl Hello<'_> {
-    /// Of a client of this version that says nothing else.
+    /// A HELLO for this protocol version with no name and no options.
     pub const PLAIN: Hello<'static> = Hello {
         correlation_id: 0,
         version_min: VERSION,
@@ -99,6 +101,7 @@ impl Hello<'_> {
     };
 }
 
+/// The server's request for credentials, which the client answers with a [`Proof`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Challenge<'a> {
     pub correlation_id: u64,
@@ -107,13 +110,14 @@ pub struct Challenge<'a> {
 }
 
 impl Challenge<'_> {
-    /// What an nkey signs. It is not UTF-8, so no NATS server can pass it off as its nonce.
+    /// The bytes that an nkey signs. They are not valid UTF-8, so a NATS server cannot obtain the signature
+    /// by sending them as its nonce.
     pub fn message(&self) -> Vec<u8> {
         [b"ringbolt auth v1\xff", self.server_id.as_bytes(), b"\xff", self.nonce.as_bytes()].concat()
     }
 }
 
-/// Credentials; those that a client does not have are empty.
+/// A client's credentials. Unused fields are empty.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Proof<'a> {
     pub correlation_id: u64,
@@ -122,17 +126,18 @@ pub struct Proof<'a> {
     pub token: &'a str,
     pub nkey: &'a str,
     pub jwt: &'a str,
-    /// Of [`Challenge::message`], in base64url.
+    /// The signature of [`Challenge::message`], in base64url.
     pub signature: &'a str,
 }
 
-/// Secrets stay out of logs.
+/// Omits the secrets, so that they stay out of logs.
 impl std::fmt::Debug for Proof<'_> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Proof").field("user", &self.user).finish_non_exhaustive()
     }
 }
 
+/// The server's reply to a HELLO or PROOF that it accepts, with the connection's limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Welcome<'a> {
     pub correlation_id: u64,
@@ -148,23 +153,25 @@ pub struct Welcome<'a> {
     pub subscriptions_max: u32,
     pub interned_subjects_max: u32,
     pub ping_interval_millis: u32,
-    /// Empty where nobody has to say who it is.
+    /// The client's account. Empty if the server requires no authentication.
     pub account: &'a str,
     pub user: &'a str,
-    /// When its credentials expire; 0: never.
+    /// When the client's credentials expire, or 0 if they never do.
     pub expires_unix_millis: u64,
-    /// The server takes STREAM.
+    /// The server accepts STREAM.
     pub streams: bool,
 }
 
+/// A request to the stream engine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stream<'a> {
     pub correlation_id: u64,
-    /// A [`super::streams::StreamRequest`], which is too large to be part of every frame. Who reads it
-    /// verifies it.
+    /// An encoded [`super::streams::StreamRequest`]. The decoded struct would enlarge every [`Control`], so
+    /// the body stays unverified until the caller reads it.
     pub body: &'a [u8],
 }
 
+/// Starts a subscription under an id that the client chooses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Subscribe<'a> {
     pub correlation_id: u64,
@@ -174,6 +181,7 @@ pub struct Subscribe<'a> {
     pub slow_consumer: SlowConsumer,
 }
 
+/// Assigns a number to a subject, for both directions of this connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Intern<'a> {
     pub correlation_id: u64,
@@ -181,17 +189,20 @@ pub struct Intern<'a> {
     pub subject: &'a str,
 }
 
+/// Reports that the server did not carry out a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Refusal<'a> {
     pub correlation_id: u64,
     pub code: RefusalCode,
     /// The type of the refused frame.
     pub frame_type: FrameType,
-    /// The subscription or subject number it was about, or 0.
+    /// The subscription or subject number concerned, the [position](super::notices::position) of a publish,
+    /// or 0.
     pub id: u32,
     pub message: &'a str,
 }
 
+/// Announces that the sender is closing the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Close<'a> {
     pub correlation_id: u64,
@@ -199,6 +210,7 @@ pub struct Close<'a> {
     pub message: &'a str,
 }
 
+/// Any frame that is not a publish, a delivery or a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control<'a> {
     Hello(Hello<'a>),
@@ -351,8 +363,8 @@ fn decode_welcome<'a>(header: &Header, body: &'a [u8]) -> Result<Welcome<'a>, De
     })
 }
 
-/// Appends a whole control frame. Texts that would not fit into a control body are cut, but not credentials:
-/// the server refuses a PROOF that is too long.
+/// Appends a whole control frame. Long strings are truncated so that the body fits its limit. Credentials are
+/// never truncated: the server refuses a PROOF that is too long.
 pub fn encode_control(control: &Control<'_>, out: &mut Vec<u8>) {
     encode_with_notices(control, &Notices::default(), out);
 }
@@ -375,23 +387,23 @@ pub fn encode_with_notices(control: &Control<'_>, notices: &Notices<'_>, out: &m
     out.extend_from_slice(body);
 }
 
-/// Longest text put into a control frame: three of them fit into a body.
+/// Maximum length of a string in a control frame. Three of them fit in a body.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Likewise of the names of an account and a user, which fit beside those.
+/// Maximum length of the account and user names, which must fit in a WELCOME with three other strings.
 const NAME_BYTES_MAX: usize = 256;
 
 fn text(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
-/// The length that one more text may have, leaving room for the table itself.
+/// The maximum length of one more string, leaving space for the table itself.
 fn room_for_text(builder: &FlatBufferBuilder<'_>) -> usize {
     const TABLE_BYTES_MAX: usize = 192;
     TEXT_BYTES_MAX.min(CONTROL_BODY_BYTES_MAX as usize - TABLE_BYTES_MAX - builder.unfinished_data().len())
 }
 
-/// An empty text is left out.
+/// Writes a string unless it is empty.
 fn optional<'b>(text: &str, to: &mut FlatBufferBuilder<'b>) -> Option<WIPOffset<&'b str>> {
     (!text.is_empty()).then(|| to.create_string(text))
 }

@@ -1,4 +1,4 @@
-//! From bytes to frames, in place.
+//! Decodes native frames. Results borrow from the input.
 
 use super::batch::{DeliverBatch, Messages, PublishBatch};
 use super::control::{self, Control};
@@ -8,25 +8,23 @@ use crate::error::DecodeError;
 use crate::limits::{CONTROL_BODY_BYTES_MAX, HEADER_BYTES, PROOF_BODY_BYTES_MAX};
 use crate::varint;
 
-/// What this receiver takes.
+/// The limits that the receiver enforces.
 #[derive(Clone, Copy, Debug)]
 pub struct DecodeLimits {
-    /// Longest body of a publish or delivery.
+    /// Maximum body size of any frame. Control frames other than STREAM also have a fixed limit.
     pub body_bytes_max: u32,
 }
 
+/// The result of [`decode_frame`].
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Decoded<'a> {
-    /// Right so far. At least `bytes_needed` bytes from the start of the frame are needed to go on.
-    Incomplete {
-        bytes_needed: usize,
-    },
-    Frame {
-        frame: Frame<'a>,
-        consumed: usize,
-    },
+    /// The input is valid so far. Decoding needs at least `bytes_needed` bytes from the start of the frame.
+    Incomplete { bytes_needed: usize },
+    /// A complete frame, which took the first `consumed` bytes of the input.
+    Frame { frame: Frame<'a>, consumed: usize },
 }
 
+/// A native frame of either direction.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Frame<'a> {
     Publish(Publish<'a>),
@@ -36,7 +34,7 @@ pub enum Frame<'a> {
     Control(Control<'a>),
 }
 
-/// Decodes the frame at the start of `input`. A wrong header is an error before its body arrives.
+/// Decodes the frame at the start of `input`. An invalid header fails without waiting for the body.
 #[inline]
 pub fn decode_frame<'a>(input: &'a [u8], limits: &DecodeLimits) -> Result<Decoded<'a>, DecodeError> {
     let Some(header) = Header::decode(input)? else {
@@ -135,7 +133,7 @@ fn deliver_batch<'a>(header: &Header, body: &'a [u8]) -> Result<DeliverBatch<'a>
     })
 }
 
-/// What is left of a whole body.
+/// The unread part of a complete frame body.
 struct Body<'a>(&'a [u8]);
 
 impl<'a> Body<'a> {
@@ -154,7 +152,7 @@ impl<'a> Body<'a> {
         Ok(text)
     }
 
-    /// The length of the headers, which the rest of the body begins with.
+    /// Reads the length of the header block, which starts the rest of the body.
     #[inline]
     fn header_bytes(&mut self, header: &Header) -> Result<u32, DecodeError> {
         if !header.flags.headers() {

@@ -1,4 +1,4 @@
-//! Publishes and deliveries to bytes. Each part is written where it stays.
+//! Encodes publishes and deliveries directly into the output buffer.
 
 use super::header::{FrameType, Header};
 use crate::command::{Deliver, Flags, Publish, SubjectRef};
@@ -10,7 +10,7 @@ pub fn publish(out: &mut Vec<u8>, publish: &Publish<'_>) {
     append(out, &Head::of_publish(publish), publish.payload.len(), publish.payload);
 }
 
-/// Appends a PUBLISH frame up to its payload of `payload_bytes`, which the caller sends behind it.
+/// Appends a PUBLISH frame without its payload. The caller sends `payload_bytes` of payload after it.
 #[inline]
 pub fn publish_head(out: &mut Vec<u8>, publish: &Publish<'_>, payload_bytes: usize) {
     append(out, &Head::of_publish(publish), payload_bytes, &[]);
@@ -22,13 +22,13 @@ pub fn deliver(out: &mut Vec<u8>, deliver: &Deliver<'_>) {
     append(out, &Head::of_deliver(deliver), deliver.payload.len(), deliver.payload);
 }
 
-/// Appends a DELIVER frame up to its payload of `payload_bytes`, which the caller sends behind it.
+/// Appends a DELIVER frame without its payload. The caller sends `payload_bytes` of payload after it.
 #[inline]
 pub fn deliver_head(out: &mut Vec<u8>, deliver: &Deliver<'_>, payload_bytes: usize) {
     append(out, &Head::of_deliver(deliver), payload_bytes, &[]);
 }
 
-/// All of a message but its payload.
+/// The fields of a message that precede its payload.
 struct Head<'a> {
     frame_type: FrameType,
     flags: Flags,
@@ -70,8 +70,8 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Appends a head that announces `payload_bytes`, and as much of that payload as is `payload`: all of it,
-/// or none if it is shared and lies elsewhere.
+/// Appends a frame for a payload of `payload_bytes`. `payload` is either the whole payload, or empty if the
+/// caller sends it from a shared buffer.
 #[inline]
 fn append(out: &mut Vec<u8>, head: &Head<'_>, payload_bytes: usize, payload: &[u8]) {
     debug_assert!(payload.is_empty() || payload.len() == payload_bytes, "all of the payload or nothing");

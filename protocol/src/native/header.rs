@@ -4,12 +4,14 @@ use crate::command::Flags;
 use crate::error::DecodeError;
 use crate::limits::HEADER_BYTES;
 
+/// The first byte of every frame.
 pub const MAGIC: u8 = 0xCF;
+/// The protocol version, which is the second byte of every frame.
 pub const VERSION: u8 = 1;
-/// The messages of a batch have neither replies nor headers.
+/// Flags that a batch must not have: its messages have no reply subjects or headers.
 const BATCH_LACKS: u8 = Flags::REPLY | Flags::HEADERS;
 
-/// What a frame is. Numbers are never re-used.
+/// The type of a frame. Numbers are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum FrameType {
@@ -65,6 +67,7 @@ impl FrameType {
         })
     }
 
+    /// Whether this is a publish, a delivery or a batch of either.
     #[inline]
     pub fn is_message(self) -> bool {
         matches!(self, FrameType::Publish | FrameType::Deliver) || self.is_batch()
@@ -76,6 +79,7 @@ impl FrameType {
     }
 }
 
+/// A frame header without its magic and version bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
     pub frame_type: FrameType,
@@ -86,7 +90,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Reads a header; `None` if the input is shorter than one and right so far.
+    /// Decodes a header. Returns `None` if the input is incomplete but valid so far.
     #[inline]
     pub fn decode(input: &[u8]) -> Result<Option<Header>, DecodeError> {
         let Some(bytes) = input.first_chunk::<HEADER_BYTES>() else {
@@ -114,8 +118,8 @@ impl Header {
     }
 }
 
-/// Rejects a wrong beginning as soon as it is there: a peer that speaks another protocol may never
-/// send 24 bytes.
+/// Validates the first four bytes as they arrive: a peer that speaks another protocol may never send 24
+/// bytes.
 #[inline]
 fn check_start(input: &[u8]) -> Result<(), DecodeError> {
     if let Some(&magic) = input.first().filter(|&&magic| magic != MAGIC) {

@@ -1,5 +1,5 @@
-//! The native dialect, version 1: a fixed header, control frames as FlatBuffers tables, publishes and
-//! deliveries read in place.
+//! The native dialect, version 1. Every frame has a fixed header. Control frames are FlatBuffers tables, and
+//! publishes and deliveries are decoded in place.
 
 pub mod batch;
 pub mod control;
@@ -20,8 +20,8 @@ use crate::limits::HEADER_BYTES;
 use decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use header::FrameType;
 
-/// Type and whole length of the frame at the start of bytes this side encoded itself, for walking a
-/// buffer of frames. `None` if there is no whole header.
+/// Returns the type and total length of the frame at the start of `frames`, or `None` if the header is
+/// incomplete. It does not validate the frame, so use it only to walk frames that this program encoded.
 #[inline]
 pub fn peek_frame(frames: &[u8]) -> Option<(FrameType, usize)> {
     let header = frames.first_chunk::<HEADER_BYTES>()?;
@@ -30,7 +30,8 @@ pub fn peek_frame(frames: &[u8]) -> Option<(FrameType, usize)> {
     Some((frame_type, HEADER_BYTES + body_bytes as usize))
 }
 
-/// How many deliveries the whole frame at the start of bytes this side encoded is.
+/// The number of deliveries in the first frame of `frame`, which must be complete and encoded by this
+/// program.
 pub fn deliveries(frame: &[u8]) -> u64 {
     const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: u32::MAX };
     match frame.get(2) {

@@ -1,17 +1,19 @@
-//! A run: PUBLISH frames to one numbered subject, one behind the other.
+//! Scans for a run: consecutive PUBLISH frames to one interned subject.
 
 use crate::limits::HEADER_BYTES;
 use crate::nats::Span;
 
-/// Bytes of a header before the length of the body: magic, version, type and flags.
+/// The header bytes before the body length: magic, version, type and flags.
 const KIND_BYTES: usize = 4;
-/// Time and correlation id stand here.
+/// The offset of the timestamp and correlation id in the header.
 const STAMPS_AT: usize = 8;
 
-/// Collects the frames at the start of `input` that have the type, flags and subject of `first`, a
-/// PUBLISH frame with a numbered subject, no reply and no headers. `number_bytes` is how long that number
-/// is. Stops at the first frame that is anything else, unfinished, or has a payload of more than
-/// `payload_bytes_max`, and before `input_bytes_max`. Returns the bytes of the run.
+/// Fills `spans` with the frames at the start of `input` that have the same type, flags and subject as
+/// `first`. Returns their total length.
+///
+/// `first` must be a PUBLISH frame with an interned subject, no reply subject and no headers. `number_bytes`
+/// is the encoded length of its subject number. The scan stops at a frame that differs, is incomplete, has a
+/// payload over `payload_bytes_max`, or ends past `input_bytes_max`.
 pub fn scan_run(
     input: &[u8],
     first: &[u8],

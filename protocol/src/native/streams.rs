@@ -1,5 +1,5 @@
-//! What is asked of streams and what they answer, as plain borrowed structs. `docs/reference/protocol.md`
-//! says what each field means.
+//! Stream requests and their answers, as plain structs that borrow from the input.
+//! `docs/reference/protocol.md` describes each field.
 
 use super::generated::ringbolt::control as table;
 use flatbuffers::FlatBufferBuilder;
@@ -19,7 +19,7 @@ macro_rules! table {
         }
 
         impl<'a> $name<'a> {
-            /// `None`: it is no such table.
+            /// Verifies and decodes the table. Returns `None` if it is invalid.
             pub fn read(bytes: &'a [u8]) -> Option<Self> {
                 let table = flatbuffers::root::<table::$name<'_>>(bytes).ok()?;
                 let [headers, payload] =
@@ -28,6 +28,7 @@ macro_rules! table {
                 Some($name { $($number: table.$number(),)* $($text,)* headers, payload })
             }
 
+            /// Encodes the table.
             pub fn to_bytes(&self) -> Vec<u8> {
                 let mut to = FlatBufferBuilder::with_capacity(512 + self.headers.len() + self.payload.len());
                 let [payload, headers] = [self.payload, self.headers]
@@ -45,7 +46,7 @@ macro_rules! table {
 }
 
 table! {
-    /// The body of a STREAM.
+    /// The body of a STREAM frame.
     StreamRequest, StreamRequestArgs;
     numbers operation: Operation, inbox: u32, flags: u8, sequence: u64, unix_nanos: u64,
         wait_nanos: u64, messages_max: u64, bytes_max: u64, deliveries_max: u32, history: u32,
@@ -54,7 +55,7 @@ table! {
 }
 
 table! {
-    /// The payload of what streams deliver to an inbox.
+    /// The payload of a message that the stream engine delivers to a client's inbox.
     StreamAnswer, StreamAnswerArgs;
     numbers is_message: bool, status: u16, error: u16, sequence: u64, unix_nanos: u64, deliveries: u64,
         consumer_sequence: u64, pending: u64, duplicate: bool;

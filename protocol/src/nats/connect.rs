@@ -1,34 +1,35 @@
-//! What a client says of itself: the options of `CONNECT`.
+//! The options that a client sends in `CONNECT`.
 
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt;
 
-/// The options, with the values a client has that never sent any.
+/// A client's options. The defaults are those of a client that has not sent `CONNECT`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Connect {
-    /// `+OK` for every operation.
+    /// The server acknowledges every operation with `+OK`.
     pub verbose: bool,
-    /// Strict checks of subjects.
+    /// The server checks subjects strictly.
     pub pedantic: bool,
-    /// Own messages come back to own subscriptions.
+    /// The client receives its own messages on matching subscriptions.
     pub echo: bool,
+    /// The client supports `HPUB` and `HMSG`.
     pub headers: bool,
-    /// A request that reaches nobody is answered by the server.
+    /// The server replies with status 503 to a request that has no subscribers.
     pub no_responders: bool,
     pub tls_required: bool,
-    /// 1: further `INFO` lines are understood.
+    /// 1 if the client accepts `INFO` updates after the first one.
     pub protocol: i64,
     pub name: String,
     pub lang: String,
     pub version: String,
     pub new_account: bool,
-    /// Most clients have none, and there may be many clients.
+    /// Boxed to keep connections small, because most clients send no credentials.
     credentials: Option<Box<Credentials>>,
 }
 
-/// Who a client says it is, and how it proves that.
+/// The identity that a client claims, and its proof. Unused fields are empty.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Credentials {
     pub user: String,
@@ -40,7 +41,7 @@ pub struct Credentials {
     pub account: String,
 }
 
-/// Secrets stay out of logs.
+/// Omits the secrets, so that they stay out of logs.
 impl std::fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
@@ -48,21 +49,22 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Who it is by them, without what is secret.
+    /// The nkey or else the user name, for logs. A value that looks like a secret is redacted.
     pub fn name(&self) -> &str {
         const PUBLIC_KEY_BYTES: usize = 56;
         let name = if self.nkey.is_empty() { &self.user } else { &self.nkey };
-        // A seed or a JWT in the wrong field.
+        // The client may have put a seed or a JWT in the wrong field.
         let looks_secret = ["SU", "SA", "SO", "eyJ"].iter().any(|start| name.starts_with(start));
         if looks_secret && name.len() > PUBLIC_KEY_BYTES { "[REDACTED]" } else { name }
     }
 
-    /// Whether they do not say who the client is.
+    /// Whether the client sent no user, password, token, nkey or JWT.
     pub fn name_nobody(&self) -> bool {
         [&self.user, &self.pass, &self.auth_token, &self.nkey, &self.jwt].iter().all(|text| text.is_empty())
     }
 
-    /// Whether who reads them can use them.
+    /// Whether an eavesdropper could reuse them: they include a password, a token, or a JWT without a
+    /// signature.
     pub fn are_replayable(&self) -> bool {
         !self.pass.is_empty() || !self.auth_token.is_empty() || !self.jwt.is_empty() && self.sig.is_empty()
     }
@@ -94,7 +96,7 @@ impl Default for Connect {
     }
 }
 
-/// The options are not JSON, or one has a value of another kind than it should.
+/// The options are not a JSON object, or an option has the wrong type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConnectError;
 
@@ -107,7 +109,7 @@ impl fmt::Display for ConnectError {
 impl std::error::Error for ConnectError {}
 
 impl Connect {
-    /// Memory that its texts take.
+    /// The heap memory of the strings and credentials.
     pub fn own_bytes(&self) -> usize {
         let texts = self.name.capacity() + self.lang.capacity() + self.version.capacity();
         texts + self.credentials.as_deref().map_or(0, Credentials::own_bytes)
@@ -130,14 +132,16 @@ impl Connect {
         self.credentials = (credentials != Credentials::default()).then(|| Box::new(credentials));
     }
 
-    /// Takes over the options a client sends. Those it does not name stay, unknown ones are let be,
-    /// names are matched whatever their case, and of two the later holds, as nats-server's decoder has it.
-    /// After an error some may have been taken over.
+    /// Applies the options in a `CONNECT`. After an error, some of them may have been applied.
+    ///
+    /// As in nats-server, absent options keep their values, unknown ones are ignored, names are
+    /// case-insensitive, and the last duplicate wins.
     pub fn merge(&mut self, json: &[u8]) -> Result<(), ConnectError> {
         Connect::each_option(json, |name, value| self.set(name, value))
     }
 
-    /// Hands out the options that are not null, in their order and by names in lower case, up to an error.
+    /// Calls `take` for each option that is not null, in order, with its name in lower case. Stops at the
+    /// first error.
     pub fn each_option(
         json: &[u8],
         take: impl FnMut(&str, Value) -> Result<(), ConnectError>,
@@ -204,10 +208,10 @@ fn text_of(value: Value) -> Result<String, ConnectError> {
     if let Value::String(text) = value { Ok(text) } else { Err(ConnectError) }
 }
 
-/// Hands options on as they are read.
+/// Passes each option to a closure as it is parsed.
 struct Options<F>(F);
 
-/// The name of an option, where it stands unless it has escapes.
+/// The name of an option. It borrows from the input unless it contains escapes.
 #[derive(serde::Deserialize)]
 struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
 

@@ -1,4 +1,4 @@
-//! A server's answers and deliveries to bytes.
+//! Encodes the operations that a NATS server sends to clients.
 
 use super::Info;
 use crate::decimal;
@@ -9,19 +9,19 @@ pub const OK: &[u8] = b"+OK\r\n";
 pub const PING: &[u8] = b"PING\r\n";
 pub const PONG: &[u8] = b"PONG\r\n";
 
-/// The line in front of a delivery's payload.
+/// The control line of a `MSG` or `HMSG`.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageLine<'a> {
     pub subject: &'a [u8],
     pub sid: &'a [u8],
     pub reply: Option<&'a [u8]>,
-    /// 0: a message without headers.
+    /// The length of the header block, or 0 for a message without headers.
     pub header_bytes: usize,
-    /// Headers included.
+    /// The length of the headers and payload together.
     pub payload_bytes: usize,
 }
 
-/// Appends the line in front of a delivery; its payload and [`CRLF`] follow.
+/// Appends the control line of a delivery. The caller appends the headers, the payload and [`CRLF`].
 #[inline]
 pub fn message_line(out: &mut Vec<u8>, line: &MessageLine<'_>) {
     out.extend_from_slice(if line.header_bytes > 0 { b"HMSG " } else { b"MSG " });
@@ -32,7 +32,7 @@ pub fn message_line(out: &mut Vec<u8>, line: &MessageLine<'_>) {
     message_line_end(out, line.reply, line.header_bytes, line.payload_bytes);
 }
 
-/// Appends what follows the subscription's id in the line in front of a delivery.
+/// Appends the part of a delivery's control line that follows the subscription id.
 #[inline]
 pub fn message_line_end(out: &mut Vec<u8>, reply: Option<&[u8]>, header_bytes: usize, payload_bytes: usize) {
     if let Some(reply) = reply {
@@ -47,14 +47,14 @@ pub fn message_line_end(out: &mut Vec<u8>, reply: Option<&[u8]>, header_bytes: u
     out.extend_from_slice(CRLF);
 }
 
-/// Appends `-ERR '…'`. The message is one line, whatever is in it.
+/// Appends `-ERR '…'`. Control characters in the message become spaces, so it stays on one line.
 pub fn error(out: &mut Vec<u8>, message: &str) {
     out.extend_from_slice(b"-ERR '");
     out.extend_from_slice(one_line(message).as_bytes());
     out.extend_from_slice(b"'\r\n");
 }
 
-/// A client's text as an error repeats it: in quotes, with what cannot be seen spelled out, as Go does.
+/// Quotes a client's text for an error message and escapes invisible characters, like Go's `%q`.
 pub fn quoted(text: &[u8]) -> String {
     let mut quoted = String::from('"');
     for chunk in text.utf8_chunks() {
@@ -78,13 +78,14 @@ pub fn quoted(text: &[u8]) -> String {
     quoted + "\""
 }
 
-/// Blanks other than the usual one, controls, and marks that change how text is laid out.
+/// Whether this is a control character, whitespace other than a space, or an invisible formatting character.
 fn is_unseen(letter: char) -> bool {
     letter != ' ' && (letter.is_control() || letter.is_whitespace())
         || matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
         || matches!(letter, '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
+/// Appends `INFO`.
 pub fn info(out: &mut Vec<u8>, info: &Info<'_>) {
     out.extend_from_slice(b"INFO ");
     serde_json::to_writer(&mut *out, info).expect("plain values go into a vector");

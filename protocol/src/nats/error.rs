@@ -1,24 +1,25 @@
-//! Why a client's bytes cannot be parsed. Each of these ends the connection.
+//! Errors in parsing the operations of a NATS client or peer server.
 
 use std::fmt;
 
+/// Invalid input. The caller must close the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ParseError {
-    /// No operation begins like this, or a payload does not end where it said.
+    /// The input starts with no known operation, or a payload is not followed by CRLF.
     UnknownOperation,
-    /// The arguments of an operation are longer than allowed.
+    /// The arguments of an operation exceed the length limit.
     LineTooLong,
     PayloadTooLarge,
-    /// Too few or too many arguments, or a size that is none.
+    /// The wrong number of arguments, or an invalid size.
     Arguments,
-    /// A publish with headers from a client that did not announce them.
+    /// The client sent `HPUB` without enabling headers in `CONNECT`.
     HeadersNotSupported,
     /// The client sent `-ERR`.
     ClientError,
 }
 
 impl ParseError {
-    /// What the client is told before the end; nothing for errors that nats-server ends silently.
+    /// The `-ERR` text to send before closing, or `None` if nats-server closes without one.
     pub fn answer(self) -> Option<&'static str> {
         match self {
             ParseError::UnknownOperation => Some("Unknown Protocol Operation"),

@@ -1,16 +1,16 @@
-//! What a server says of itself: the first line of every connection.
+//! The `INFO` that a server sends at the start of every client connection.
 
 use core::net::IpAddr;
 use serde::Serialize;
 
-/// The fields of `INFO`. What is false or empty is left out where clients expect that.
+/// The fields of `INFO`. False and empty values are omitted where clients expect that.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Info<'a> {
     pub server_id: &'a str,
     pub server_name: &'a str,
     pub version: &'a str,
     pub proto: u32,
-    /// Clients of old want it; the toolchain of nats-server, here what stands in its place.
+    /// Older clients require this field. nats-server sends its Go version, and ringbolt sends `rust`.
     pub go: &'a str,
     pub host: &'a str,
     pub port: u16,
@@ -27,7 +27,7 @@ pub struct Info<'a> {
     pub client_id: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_ip: Option<IpAddr>,
-    /// Of the API of JetStream, which nats-server tells whether it has any or not.
+    /// The JetStream API level. nats-server sends it even if JetStream is disabled.
     pub api_lvl: u32,
     #[serde(skip_serializing_if = "is_false")]
     pub jetstream: bool,
@@ -37,10 +37,10 @@ pub struct Info<'a> {
     pub connect_urls: &'a [String],
     #[serde(skip_serializing_if = "str::is_empty")]
     pub nonce: &'a str,
-    /// The server is about to stop: connect elsewhere.
+    /// Lame duck mode: the server is about to stop, and the client should connect to another.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,
-    /// The version of ringbolt; `version` is the version of nats-server whose protocol this is.
+    /// The version of ringbolt. `version` is the version of nats-server that it is compatible with.
     pub ringbolt: &'a str,
 }
 

@@ -1,7 +1,7 @@
-//! The NATS client protocol: lines of text, and payloads of counted bytes.
+//! The NATS client protocol: text control lines, each optionally followed by a payload of the stated size.
 //!
-//! The rules are those of nats-server, down to what it does with input that no document allows:
-//! `docs/reference/nats-compatibility.md` names the few differences.
+//! The parser follows nats-server, even for input that the protocol documentation does not allow.
+//! `docs/reference/nats-compatibility.md` lists the few differences.
 
 pub mod client;
 pub mod connect;
@@ -18,13 +18,13 @@ pub use info::Info;
 pub use parse::{Command, ParseLimits, Parsed, fast_publish, parse};
 pub use run::{SPAN_END_BYTES, Span, scan_run};
 
-/// The version of nats-server whose protocol and behaviour this is. Clients decide by it what they use.
+/// The version of nats-server that ringbolt is compatible with. Clients use it to detect features.
 pub const COMPATIBLE_VERSION: &str = "2.15.1";
-/// The level of the API that nats-server of that version tells.
+/// The JetStream API level that this version of nats-server announces.
 pub const COMPATIBLE_API_LEVEL: u32 = 5;
 
-/// Whether the line at the start of bytes this side encoded itself begins a message, and the length of
-/// the whole: for walking a buffer of them. `None` if there is no whole line.
+/// Returns whether the operation at the start of `frames` is a message, and its total length, or `None` if
+/// its control line is incomplete. Use it only to walk operations that this program encoded.
 pub fn peek_frame(frames: &[u8]) -> Option<(bool, usize)> {
     let line_bytes = 1 + frames.iter().position(|&byte| byte == b'\n')?;
     let line = frames[..line_bytes].trim_ascii_end();

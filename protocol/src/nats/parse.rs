@@ -1,7 +1,7 @@
-//! From a client's bytes to commands, in place.
+//! Parses the operations that a NATS client sends. Results borrow from the input.
 //!
-//! A publish as clients write it is read by [`fast_publish`]; everything else, also every oddity, by
-//! the plain way, which reads what nats-server reads.
+//! [`fast_publish`] handles a `PUB` in the form that client libraries write. All other input takes the
+//! general path, which accepts what nats-server accepts.
 
 use super::error::ParseError;
 use crate::command::{Flags, Publish, SubjectRef};
@@ -9,21 +9,21 @@ use crate::decimal;
 use crate::swar::first_blank;
 use memchr::{memchr, memchr3};
 
-/// A size has at most so many digits: 999 MB.
+/// Maximum number of digits in a size, which allows 999 MB.
 const SIZE_DIGITS_MAX: usize = 9;
 
-/// What this receiver takes from one client.
+/// The limits that the server enforces for one client.
 #[derive(Clone, Copy, Debug)]
 pub struct ParseLimits {
-    /// Longest arguments of an operation, and most blanks before them.
+    /// Maximum length of an operation's arguments, and of the whitespace before them.
     pub line_bytes_max: usize,
-    /// Longest payload, headers included.
+    /// Maximum size of a message's headers and payload together.
     pub payload_bytes_max: usize,
-    /// Whether the client announced headers.
+    /// Whether the client enabled headers in `CONNECT`.
     pub headers: bool,
 }
 
-/// What a client says.
+/// An operation sent by a client.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Command<'a> {
     Publish(Publish<'a>),
@@ -34,22 +34,24 @@ pub enum Command<'a> {
         group: Option<&'a [u8]>,
         sid: &'a [u8],
     },
-    /// After that many messages since the subscription began; now, if `None`.
+    /// Ends a subscription once it has received `deliveries_max` messages in total, or immediately if that is
+    /// `None`.
     Unsubscribe {
         sid: &'a [u8],
         deliveries_max: Option<u64>,
     },
     Ping,
     Pong,
-    /// `+OK` or `INFO`, which mean nothing to a server.
+    /// `+OK` or `INFO`, which a server ignores.
     Ignored,
 }
 
+/// The result of [`parse`].
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Parsed<'a> {
-    /// Right so far, but the line has no end yet.
+    /// The input is valid so far, but the control line has not ended yet.
     IncompleteLine,
-    /// The payload is not here yet: this many bytes from the start of the operation are needed.
+    /// The payload is incomplete. The whole operation is `bytes_needed` long.
     IncompletePayload {
         bytes_needed: usize,
     },
@@ -68,7 +70,8 @@ pub fn parse<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
     }
 }
 
-/// A whole `PUB` with single blanks and CRLF, within the limits, and its length. `None`: [`parse`] decides.
+/// Parses a complete `PUB` that uses single spaces and CRLF and is within the limits. Returns the publish and
+/// its length. For any other input it returns `None`, and the caller must use [`parse`].
 #[inline]
 pub fn fast_publish<'a>(input: &'a [u8], limits: &ParseLimits) -> Option<(Publish<'a>, usize)> {
     let arguments = input.strip_prefix(b"PUB ")?;
@@ -93,7 +96,7 @@ pub fn fast_publish<'a>(input: &'a [u8], limits: &ParseLimits) -> Option<(Publis
     Some((plain_publish(subject, reply, 0, payload), line_bytes + payload_bytes + 2))
 }
 
-/// A number and its digits.
+/// Parses the size at the start of `text`. Returns it and its number of digits.
 #[inline]
 fn leading_size(text: &[u8]) -> Option<(usize, usize)> {
     let (mut size, mut digits) = (0, 0);
@@ -153,8 +156,8 @@ const VERBS: &[(&[u8], Verb)] = &[
     (b"+OK", Verb::Ok),
 ];
 
-/// The verb in front and its length; `None` if it is not all there. A wrong beginning is an error as
-/// soon as it is there: a peer that speaks another protocol may never end a line.
+/// Returns the verb at the start of `input` and its length, or `None` if it is incomplete. A wrong prefix
+/// fails at once: a peer that speaks another protocol may never send a line feed.
 fn verb(input: &[u8]) -> Result<Option<(Verb, usize)>, ParseError> {
     for &(name, verb) in VERBS {
         let seen = name.len().min(input.len());
@@ -183,8 +186,8 @@ fn parse_any<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
         return Err(ParseError::LineTooLong);
     }
     let line = &behind[blanks..];
-    // The first byte belongs to the arguments even if it is the end of the line; a return anywhere
-    // in them takes their last byte away.
+    // As in nats-server, the first byte belongs to the arguments even if it is a line feed. A carriage return
+    // anywhere after it drops the last byte of the arguments.
     let ends = |text: &[u8]| usize::from(behind_first(text, b'\r').is_some());
     let Some(end) = behind_first(line, b'\n') else {
         let length = line.len() - ends(line);
@@ -212,7 +215,7 @@ fn parse_any<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
     Ok(Parsed::Command { command, consumed })
 }
 
-/// The place of a byte in a text, other than the first.
+/// The position of `byte` in `text`, ignoring position 0.
 fn behind_first(text: &[u8], byte: u8) -> Option<usize> {
     memchr(byte, text.get(1..)?).map(|place| place + 1)
 }
@@ -221,8 +224,7 @@ fn is_blank(byte: u8) -> bool {
     byte == b' ' || byte == b'\t'
 }
 
-/// An operation without arguments: what stands behind it on its line is skipped, and is no longer than
-/// arguments may be.
+/// Parses an operation without arguments. The rest of its line is skipped, but must fit the line limit.
 fn bare<'a>(
     verb: Verb,
     input: &'a [u8],
@@ -244,7 +246,8 @@ fn bare<'a>(
     Ok(Parsed::Command { command, consumed: verb_bytes + end + 1 })
 }
 
-/// The words of a line, up to `N`; one more is an error. Only its first byte may be a line feed.
+/// Splits the arguments into at most `N` words, and fails if there are more. Only the first byte of
+/// `arguments` may be a line feed.
 fn words<const N: usize>(arguments: &[u8]) -> Result<([&[u8]; N], usize), ParseError> {
     let mut found = [&arguments[..0]; N];
     let (mut count, mut rest) = (0, arguments);
@@ -300,7 +303,7 @@ fn publish<'a>(
     Ok(Parsed::Command { command, consumed: line_bytes + payload_bytes + 2 })
 }
 
-/// What a client says of itself as a server is let be, but it must be JSON.
+/// An `INFO` from a client is ignored, but it must be a JSON object or null.
 fn info(arguments: &[u8]) -> Result<Command<'_>, ParseError> {
     match serde_json::from_slice::<Option<serde_json::Map<String, serde_json::Value>>>(arguments) {
         Ok(_) => Ok(Command::Ignored),
@@ -321,7 +324,7 @@ fn unsubscribe(arguments: &[u8]) -> Result<Command<'_>, ParseError> {
     let (words, count) = words::<2>(arguments)?;
     let deliveries_max = match count {
         1 => None,
-        // What is no number means now, like 0.
+        // An invalid count unsubscribes immediately, as does 0.
         2 => size(words[1]).ok().filter(|&max| max > 0).map(|max| max as u64),
         _ => return Err(ParseError::Arguments),
     };

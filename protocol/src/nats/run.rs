@@ -1,18 +1,19 @@
-//! A run: publishes to one subject, one behind the other, as a client writes them that stays with it.
+//! Scans for a run: consecutive publishes to one subject.
 //!
-//! Behind `PUB subject ` such a message is, byte for byte, what stands behind the subscription's id in its
-//! delivery: size, payload and ends of line. So a run is looked over once, and copied from where it lies.
+//! The bytes after `PUB subject ` are the size, the payload and two line ends. They equal the bytes after the
+//! subscription id in the delivery, so a run is scanned once and then copied straight from the input.
 
 use super::parse::ParseLimits;
 use crate::swar::same;
 
-/// One message of a run, as places in the input: of text, or of native frames.
+/// The offsets of one message of a run in the input, for either dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// The first digit of the size; of a native frame, its time.
+    /// The offset of the first digit of the size or, in a native frame, of the timestamp.
     pub start: u32,
+    /// The offset of the payload.
     pub payload: u32,
-    /// Behind the payload.
+    /// The offset just past the payload.
     pub end: u32,
 }
 
@@ -24,14 +25,16 @@ impl Span {
 }
 
 const END: &[u8; 2] = b"\r\n";
-/// Bytes behind the payload of a span that belong to its message.
+/// The number of bytes after a span's payload that belong to its NATS message: the CRLF.
 pub const SPAN_END_BYTES: usize = END.len();
-/// Longest size of a message of a run.
+/// Maximum number of digits in the size of a message in a run.
 const DIGITS_MAX: usize = 5;
 
-/// Collects the messages at the start of `input` that begin with `head`, which is `PUB subject ` with the
-/// blank. Stops at the first that is anything else: unfinished, larger than `payload_bytes_max`, with a
-/// reply, or written in another way; and before `input_bytes_max`. Returns the bytes of the run.
+/// Fills `spans` with the messages at the start of `input` that begin with `head`, which is `PUB subject `
+/// including the final space. Returns their total length.
+///
+/// The scan stops at a message that is incomplete, exceeds `payload_bytes_max`, has a reply subject, is
+/// formatted differently, or ends past `input_bytes_max`.
 pub fn scan_run(
     input: &[u8],
     head: &[u8],
@@ -56,8 +59,8 @@ pub fn scan_run(
     at
 }
 
-/// Collects the messages behind the first of `input` for as long as they have its very line. Returns where
-/// they end. Their places are known before they are read, so that memory is asked for several at once.
+/// Collects the messages that follow `first` and have an identical control line. Returns the offset of their
+/// end. Their offsets are known in advance, so the CPU can load several from memory at once.
 #[inline(never)]
 fn scan_alike(input: &[u8], first: Span, spans: &mut Vec<Span>) -> usize {
     let (line, bytes) = (&input[..first.payload as usize], first.end as usize + END.len());
@@ -94,7 +97,7 @@ fn next(input: &[u8], at: usize, head: &[u8], payload_bytes_max: usize) -> Optio
     }
     let payload = place + END.len();
     let end = payload + size;
-    // Deliveries say sizes without leading zeros.
+    // The size is copied into deliveries, so it must have no leading zeros.
     let well_formed = place > start
         && (place == start + 1 || input[start] != b'0')
         && size <= payload_bytes_max

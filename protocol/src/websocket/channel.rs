@@ -1,5 +1,5 @@
-//! A server's end of a connection behind its upgrade: messages in, bytes of the dialect out in frames; pings
-//! and closes are answered here.
+//! The server side of a connection after the upgrade. It unpacks received messages, packs the dialect's
+//! output into frames, and answers pings and close frames.
 
 use super::deflate::{Deflate, Inflation};
 use super::encode::{self, Frame};
@@ -9,51 +9,52 @@ use super::upgrade::{Subprotocol, Upgrade};
 use super::{Fault, Opcode, close};
 use std::fmt;
 
-/// Longest message to a client; what waits behind it, like a pong, is not late by more.
+/// Maximum size of a message to a client. It bounds the delay of a frame queued after it, such as a pong.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
-/// Likewise to a browser, whose page is handed whole messages only.
+/// Maximum size of a message to a browser, which passes only complete messages to the page.
 pub const BROWSER_MESSAGE_BYTES_MAX: usize = 4096;
-/// Answers to pings that may wait.
+/// Limit on the size of queued pongs.
 const PONGS_BYTES_MAX: usize = 2048;
-/// Frames with fewer bytes hold no operation of any dialect, and take as much time as others.
+/// A frame with a shorter payload cannot hold an operation of either dialect, but costs as much to process.
 const SAYING_BYTES_MIN: usize = 6;
-/// So many of them, and control frames, may come before this side answers.
+/// Limit on such short frames and control frames between two calls of [`Channel::answer`].
 const CHATTER_MAX: u16 = 1024;
-/// The most that is inflated between two calls of [`Channel::answer`].
+/// Upper bound on the bytes inflated between two calls of [`Channel::answer`].
 pub const STEP_BYTES_MAX: usize = 48 << 10;
-/// Work after which no more is begun until then, in inflated bytes; what a compressed byte counts, and a
-/// call.
+/// The inflation budget between two calls of [`Channel::answer`], in inflated bytes. No step starts once it
+/// is spent. The next two constants are the cost of a compressed byte and of a step.
 const WORK_MAX: usize = 32 << 10;
 const WORK_A_BYTE: usize = 8;
 const WORK_A_CALL: usize = 128;
-/// Before admission so many bytes may be inflated, and so many more for each compressed one.
+/// Before login, a client may inflate to this many bytes, plus `UNADMITTED_RATIO` per compressed byte.
 const UNADMITTED_BYTES: usize = 64 << 10;
 const UNADMITTED_RATIO: usize = 100;
 
+/// The WebSocket state of one client connection.
 #[derive(Debug)]
 pub struct Channel {
     decoder: Decoder,
     utf8: Utf8,
-    /// Pongs that are not said yet.
+    /// Pong frames that have not been sent yet.
     pongs: Vec<u8>,
-    /// Frames since the last answer that said next to nothing.
+    /// The number of short frames and control frames since the last call of `answer`.
     chatter: u16,
     message_bytes_max: usize,
-    /// Some clients read `INFO` and the first `PONG` as messages of their own.
+    /// Each line is still sent as its own message. Some clients expect that for `INFO` and the first `PONG`.
     greets: bool,
     has_closed: bool,
     compresses: bool,
     inflation: Option<Box<Inflation>>,
-    /// Of inflating, since the last answer.
+    /// The inflation budget spent since the last call of `answer`.
     work: usize,
-    /// Bytes that may still be inflated, until the client is admitted.
+    /// The bytes that may still be inflated before login, or `None` after it.
     allowance: Option<usize>,
 }
 
-/// Why nothing more is heard of a client.
+/// Why a client's input has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It closed, perhaps with a code.
+    /// The client sent a close frame, optionally with a code.
     Closed(Option<u16>),
     Fault(Fault),
 }
@@ -87,13 +88,13 @@ impl Channel {
         }
     }
 
-    /// The client is known: it may compress as well as it can.
+    /// Lifts the limit on the compression ratio. Call it once the client has logged in.
     pub fn admit(&mut self) {
         self.allowance = None;
     }
 
-    /// The next bytes of a message, unmasked where they lie or inflated, and cut off the front of `input`.
-    /// `None` when all of it is used up, or the channel [is behind](Channel::is_behind).
+    /// Consumes bytes from the front of `input` and returns the next part of a message, unmasked in place or
+    /// inflated. Returns `None` when the input is used up or the channel [is behind](Channel::is_behind).
     #[inline]
     pub fn next<'d, 'i: 'd>(
         &mut self,
@@ -110,18 +111,19 @@ impl Channel {
         (self.work < WORK_MAX).then(|| self.inflate(deflate)).transpose().map_err(End::Fault)
     }
 
-    /// Whether there is more to inflate. It goes on after [`Channel::answer`], with what was left of the
-    /// input.
+    /// Whether data is left to inflate. To continue, call [`Channel::answer`], then [`Channel::next`] with
+    /// the remaining input.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.inflation.as_ref().is_some_and(|inflation| inflation.goes_on)
     }
 
+    /// Whether permessage-deflate was negotiated.
     pub fn compresses(&self) -> bool {
         self.compresses
     }
 
-    /// Memory for a compressed message that has begun.
+    /// The memory held for a compressed message that is partly processed.
     pub fn held_bytes(&self) -> usize {
         self.inflation.as_ref().map_or(0, |inflation| inflation.held_bytes())
     }
@@ -171,12 +173,13 @@ impl Channel {
         }
     }
 
-    /// Whether there is something to say beside messages.
+    /// Whether pongs are waiting to be sent.
     pub fn has_answers(&self) -> bool {
         !self.pongs.is_empty()
     }
 
-    /// Writes the answers to pings, if there were some. To be called after each read.
+    /// Appends any queued pongs, and resets the limits on short frames and inflation. Call it after each
+    /// read.
     pub fn answer(&mut self, out: &mut Vec<u8>) {
         (self.chatter, self.work) = (0, 0);
         if self.has_answers() {
@@ -185,7 +188,8 @@ impl Channel {
         }
     }
 
-    /// Whoever sends very many pings is answered the last: it says that this side lives as well.
+    /// Queues a pong. In a flood of pings the earlier pongs are dropped, since the latest one also shows that
+    /// the server is alive.
     #[cold]
     fn pong(&mut self, ping: &Control) {
         if self.pongs.len() > PONGS_BYTES_MAX {
@@ -194,7 +198,8 @@ impl Channel {
         encode::control(&mut self.pongs, Opcode::Pong, ping);
     }
 
-    /// Writes bytes of the dialect, in as many messages as it takes, behind the answers to pings.
+    /// Appends any queued pongs, then `parts` in as many messages as the size limit requires. Appends nothing
+    /// after a close frame.
     pub fn pack(&mut self, parts: &[&[u8]], deflate: &mut Deflate, out: &mut Vec<u8>) {
         self.answer(out);
         if self.has_closed {
@@ -203,7 +208,7 @@ impl Channel {
         if !self.greets && !self.compresses {
             return pack(parts, self.message_bytes_max, out);
         }
-        // Each in one frame: Safari fails on compressed fragments.
+        // Each message is a single frame, because Safari fails on compressed fragments.
         for message in self.greet(&parts.concat(), out).chunks(self.message_bytes_max) {
             match self.compresses.then(|| deflate.compress(message)).flatten() {
                 Some(payload) => {
@@ -215,7 +220,7 @@ impl Channel {
         }
     }
 
-    /// Writes each line as a message, until it has written a PONG. Returns what is left.
+    /// Appends each line as its own message, until the first `PONG` or delivery. Returns the remaining bytes.
     fn greet<'b>(&mut self, mut rest: &'b [u8], out: &mut Vec<u8>) -> &'b [u8] {
         while self.greets
             && let Some(end) = rest.iter().position(|&byte| byte == b'\n')
@@ -231,14 +236,14 @@ impl Channel {
         rest
     }
 
-    /// Writes this side's close, after which it says nothing; the first counts.
+    /// Appends a close frame, after which the channel sends nothing. Later calls have no effect.
     pub fn close(&mut self, code: u16, reason: &str, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.has_closed, true) {
             encode::close(out, code, reason);
         }
     }
 
-    /// Writes what a client is told that closed, or made an error.
+    /// Appends the close frame that answers a client's close frame or protocol error.
     pub fn end(&mut self, end: End, out: &mut Vec<u8>) {
         match end {
             End::Closed(Some(code)) => self.close(code, "", out),
@@ -252,7 +257,7 @@ impl Channel {
     }
 }
 
-/// Writes bytes as messages of so many at most.
+/// Appends the segments as messages of at most `message_bytes_max` bytes.
 fn pack(mut segments: &[&[u8]], message_bytes_max: usize, out: &mut Vec<u8>) {
     let mut left: usize = segments.iter().map(|segment| segment.len()).sum();
     out.reserve(left + (left / message_bytes_max + 1) * super::HEAD_BYTES_MAX);

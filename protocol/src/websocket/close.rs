@@ -1,24 +1,24 @@
-//! Codes that connections end with.
+//! Close codes and the payload of a close frame.
 
 use super::Fault;
 
 pub const NORMAL: u16 = 1000;
-/// The server ends, or the peer has left.
+/// The server is shutting down, or the peer has left.
 pub const GOING_AWAY: u16 = 1001;
 pub const PROTOCOL_ERROR: u16 = 1002;
-/// Text that is not UTF-8.
+/// Text is not valid UTF-8.
 pub const NOT_TEXT: u16 = 1007;
-/// The peer may not do that.
+/// The peer violated a policy.
 pub const POLICY: u16 = 1008;
 pub const TOO_LARGE: u16 = 1009;
 pub const INTERNAL: u16 = 1011;
 
-/// Whether a peer may send it: some codes only name how a connection ended without one.
+/// Whether a close frame may carry this code. Some codes are reserved for connections that end without one.
 pub fn may_be_sent(code: u16) -> bool {
     matches!(code, 1000..=1003 | 1007..=1014 | 3000..=4999)
 }
 
-/// The code and reason in the payload of a close; it may have neither.
+/// Parses the payload of a close frame into its code and reason. Returns `None` for an empty payload.
 pub fn read(payload: &[u8]) -> Result<Option<(u16, &str)>, Fault> {
     let (code, reason) = match payload {
         [] => return Ok(None),
@@ -33,7 +33,7 @@ pub fn read(payload: &[u8]) -> Result<Option<(u16, &str)>, Fault> {
 }
 
 impl Fault {
-    /// What the connection is closed with.
+    /// The close code for this error.
     pub fn code(self) -> u16 {
         match self {
             Fault::CloseReason | Fault::Text => NOT_TEXT,

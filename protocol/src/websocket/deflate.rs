@@ -1,24 +1,24 @@
-//! permessage-deflate (RFC 7692) without context takeover: no message knows of another, so that a thread
-//! needs one compressor, and a connection an inflater only while one of its messages is under way.
+//! permessage-deflate (RFC 7692) without context takeover. Messages are compressed independently, so a thread
+//! needs only one compressor, and a connection needs an inflater only while it receives a message.
 
 use super::{Data, Fault, Opcode};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
-/// What a server answers an offer with. nats.go refuses less.
+/// The server's response to an offer. nats.go requires both parameters.
 pub const AGREED: &str = "permessage-deflate; server_no_context_takeover; client_no_context_takeover";
-/// The end of every message, which is not sent (RFC 7692, 7.2.1).
+/// The last bytes of every compressed message, which the sender omits (RFC 7692, 7.2.1).
 const TAIL: [u8; 4] = [0, 0, 0xff, 0xff];
-/// Shorter messages gain nothing.
+/// Shorter messages do not benefit from compression.
 const COMPRESSED_BYTES_MIN: usize = 65;
-/// What is inflated at once, and of how much: blocks that say nothing take time too.
+/// Limits on the output and input of one step. Input is limited because empty blocks also take time.
 const STEP_OUTPUT_BYTES: usize = 16 << 10;
 const STEP_INPUT_BYTES: usize = 1 << 10;
-/// Window and tables of an inflater.
+/// The memory of an inflater's window and tables.
 const INFLATER_BYTES: usize = 48 << 10;
 const IDLE_INFLATERS_MAX: usize = 16;
 
-/// Whether an element of `Sec-WebSocket-Extensions` can be answered by [`AGREED`]. One that asks for a window
-/// of the server cannot: all connections share its compressor.
+/// Whether [`AGREED`] is a valid response to an element of `Sec-WebSocket-Extensions`. An offer that limits
+/// the server's window is declined, because connections share the compressor.
 pub fn is_acceptable(offer: &str) -> bool {
     let mut parts = offer.split(';').map(str::trim);
     let is_known = |parameter: &str| match parameter.split_once('=') {
@@ -32,7 +32,8 @@ pub fn is_acceptable(offer: &str) -> bool {
     parts.next().is_some_and(|name| name.eq_ignore_ascii_case("permessage-deflate")) && parts.all(is_known)
 }
 
-/// What the connections of one thread share. It takes no memory until it is used.
+/// The compressor, idle inflaters and output buffer that the connections of one thread share. It allocates
+/// nothing until it is used.
 #[derive(Default, Debug)]
 pub struct Deflate {
     compressor: Option<Compress>,
@@ -40,41 +41,41 @@ pub struct Deflate {
     output: Vec<u8>,
 }
 
-/// A compressed message of a peer, from its first frame until its last byte was handed on.
+/// A received compressed message, from its first frame until its last byte has been inflated.
 #[derive(Debug)]
 pub(super) struct Inflation {
     inflater: Decompress,
     pub opcode: Opcode,
-    /// What came last, and how much of that was inflated.
+    /// The latest input. Its first `taken` bytes have been inflated.
     input: Vec<u8>,
     taken: usize,
-    /// Nothing comes behind it.
+    /// `input` holds the end of the message.
     is_whole: bool,
-    /// There is more to be had without more input.
+    /// Another step can make progress without more input.
     pub goes_on: bool,
 }
 
-/// What a step of an [`Inflation`] did.
+/// The result of one step of an [`Inflation`].
 pub(super) struct Inflated {
     pub input_bytes: usize,
-    /// They are in [`Deflate::inflated`].
+    /// The length of the output, which [`Deflate::inflated`] returns.
     pub output_bytes: usize,
     pub last: bool,
 }
 
 impl Deflate {
-    /// The payload of a compressed message, unless that would be no shorter.
+    /// Compresses a message into a frame payload. Returns `None` if that would not make it shorter.
     pub fn compress(&mut self, message: &[u8]) -> Option<&[u8]> {
         if message.len() < COMPRESSED_BYTES_MIN {
             return None;
         }
         let mut compressor =
             self.compressor.take().unwrap_or_else(|| Compress::new(Compression::fast(), false));
-        // A byte takes nine bits at most.
+        // Each input byte needs at most nine bits.
         let output = room(&mut self.output, message.len() + message.len() / 4);
         compressor.compress(message, output, FlushCompress::Sync).ok()?;
-        // A flush is complete if it leaves room. Only then is the compressor used again: zlib-rs 0.6 does not
-        // reset one that has output left, and panics some messages later.
+        // The flush is complete if output space is left. Only then is the compressor reused: zlib-rs 0.6 does
+        // not reset one with pending output, and panics a few messages later.
         let written = Some(compressor.total_out() as usize).filter(|&written| written < output.len())?;
         compressor.reset();
         self.compressor = Some(compressor);
@@ -86,7 +87,8 @@ impl Deflate {
         Inflation { inflater, opcode, input: Vec::new(), taken: 0, is_whole: false, goes_on: false }
     }
 
-    /// The next one to have its inflater can refer to nothing of this message.
+    /// Returns the inflater to the pool. It is reset, so another connection cannot refer to this message's
+    /// data.
     pub(super) fn end(&mut self, Inflation { mut inflater, .. }: Inflation) {
         if self.idle.len() < IDLE_INFLATERS_MAX {
             inflater.reset(false);
@@ -114,14 +116,14 @@ impl Deflate {
         Ok(Inflated { input_bytes, output_bytes, last: message.is_whole && !message.goes_on })
     }
 
-    /// What the last step has made.
+    /// The output of the last step.
     pub(super) fn inflated(&mut self, step: &Inflated) -> &mut [u8] {
         &mut self.output[..step.output_bytes]
     }
 }
 
 impl Inflation {
-    /// The next bytes of it have come.
+    /// Adds the next compressed bytes of the message.
     pub fn push(&mut self, data: &Data<'_>) {
         debug_assert!(!self.goes_on && !self.is_whole, "what came before was inflated");
         self.input.clear();

@@ -1,36 +1,37 @@
-//! What is sent: heads in front of bytes that lie somewhere already, and whole control frames.
+//! Encodes whole control frames, and frame headers for payloads that the caller already holds.
 
 use super::opcode::{COMPRESSED, LAST, MASKED};
 use super::{CONTROL_BYTES_MAX, HEAD_BYTES_MAX, Mask, Opcode};
 use std::ops::Deref;
 
-/// What a reason that is too long ends with.
+/// The suffix of a truncated close reason.
 const CUT: &str = "...";
 
-/// The head of a frame.
+/// An encoded frame header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
     bytes: [u8; HEAD_BYTES_MAX],
     length: u8,
 }
 
-/// What its head says of a frame.
+/// The fields of a frame header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame {
     pub opcode: Opcode,
-    /// Its message ends with it.
+    /// This is the final frame of its message.
     pub last: bool,
-    /// What the payload is masked with; servers do not mask.
+    /// The masking key of the payload. Servers do not mask.
     pub mask: Option<Mask>,
     pub payload_bytes: usize,
 }
 
 impl Frame {
-    /// A message of a server in one frame.
+    /// An unmasked binary message in a single frame, as a server sends it.
     pub fn message(payload_bytes: usize) -> Frame {
         Frame { opcode: Opcode::Binary, last: true, mask: None, payload_bytes }
     }
 
+    /// Encodes the header.
     #[inline]
     pub fn head(&self) -> Head {
         let mut head = Head { bytes: [0; HEAD_BYTES_MAX], length: 0 };
@@ -56,7 +57,7 @@ impl Frame {
 }
 
 impl Head {
-    /// Of the first frame of a compressed message.
+    /// Marks the header as that of the first frame of a compressed message.
     pub fn compressed(mut self) -> Head {
         self.bytes[0] |= COMPRESSED;
         self
@@ -79,7 +80,7 @@ impl Deref for Head {
     }
 }
 
-/// Writes a whole ping, pong or close of a server; what is longer than 125 bytes is cut.
+/// Appends an unmasked ping, pong or close frame. The payload is truncated to 125 bytes.
 pub fn control(out: &mut Vec<u8>, opcode: Opcode, payload: &[u8]) {
     debug_assert!(opcode.is_control(), "messages are not copied");
     let payload = &payload[..payload.len().min(CONTROL_BYTES_MAX)];
@@ -87,7 +88,7 @@ pub fn control(out: &mut Vec<u8>, opcode: Opcode, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// Writes a close with a reason, of which it takes 123 bytes.
+/// Appends a close frame. The reason is truncated to 123 bytes.
 pub fn close(out: &mut Vec<u8>, code: u16, reason: &str) {
     let room = CONTROL_BYTES_MAX - 2;
     let mut payload = Vec::with_capacity(CONTROL_BYTES_MAX);

@@ -1,36 +1,37 @@
-//! What can be wrong with a peer's frames. Each ends the connection: nothing behind it may be believed.
+//! Errors in a peer's WebSocket frames.
 
 use std::fmt;
 
+/// Invalid input. The caller must close the connection and ignore the remaining bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// A client must mask, and this frame is not; or it is, where it must not be.
+    /// A frame is unmasked where masking is required, or masked where it is not allowed.
     Masking,
-    /// Reserved bits are set that no extension gives a meaning.
+    /// Reserved bits are set that no negotiated extension defines.
     ReservedBits,
     Opcode(u8),
     /// The payload of a ping, pong or close is longer than 125 bytes.
     ControlLength,
-    /// A ping, pong or close in several frames.
+    /// A ping, pong or close is fragmented.
     ControlFragment,
-    /// A message begins inside another.
+    /// A message starts before the previous one has ended.
     MessageInside,
-    /// A message goes on that never began.
+    /// A continuation frame arrived outside a message.
     NoMessage,
-    /// A length with its highest bit set.
+    /// The highest bit of a 64-bit length is set.
     Length,
     /// The payload of a close is a single byte.
     CloseLength,
     CloseCode(u16),
-    /// The reason in a close is not UTF-8.
+    /// The reason in a close frame is not UTF-8.
     CloseReason,
-    /// A message of text is not UTF-8.
+    /// A text message is not UTF-8.
     Text,
-    /// Very many frames at once say next to nothing.
+    /// One read contains too many control frames or very short frames.
     Chatter,
     /// A compressed message cannot be inflated.
     Deflate,
-    /// A peer that was not admitted has made very much of very little.
+    /// A client that has not logged in exceeded the limit on the compression ratio.
     Ratio,
 }
 

@@ -1,7 +1,7 @@
-//! Received frames, cut anywhere: payloads are unmasked where they lie and handed on at once.
+//! Decodes frames from input that may be split anywhere. Payloads are unmasked in place and returned at once.
 //!
-//! What a frame claims to be long costs nothing: of a frame that is not whole, the decoder keeps its head, or
-//! the up to 125 bytes of a control frame.
+//! The announced length of a frame costs no memory. For an incomplete frame, the decoder keeps only the
+//! header, or the up to 125 bytes of a control frame.
 
 use super::opcode::{COMPRESSED, LAST, MASKED};
 use super::{CONTROL_BYTES_MAX, Fault, HEAD_BYTES_MAX, Mask, Opcode, close};
@@ -9,19 +9,19 @@ use std::ops::Deref;
 
 const RESERVED: u8 = 0x70;
 
-/// Who masks.
+/// Whether the peer must mask its frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Masking {
-    /// The peer must: it is a client.
+    /// The peer is a client and must mask.
     Required,
-    /// It must not: it is a server, or both agreed to do without.
+    /// The peer must not mask: it is a server, or both sides agreed to disable masking.
     Refused,
 }
 
-/// The frames of one peer. After a [`Fault`] it is of no use any more.
+/// Decodes the frames of one peer. It must not be used after a [`Fault`].
 #[derive(Debug)]
 pub struct Decoder {
-    /// Bytes of the payload that are yet to come.
+    /// The payload bytes of the current frame that have not arrived yet.
     left: u64,
     control: Option<Box<Control>>,
     head: [u8; HEAD_BYTES_MAX],
@@ -29,11 +29,11 @@ pub struct Decoder {
     mask: Mask,
     place: Place,
     masking: Masking,
-    /// What the first frame of the message said that frames belong to; between messages there is none.
+    /// The opcode of the current message's first frame, or `None` between messages.
     message: Option<Opcode>,
-    /// The message ends with this frame.
+    /// The current frame is the last of its message.
     last: bool,
-    /// Messages may be compressed; the last one that began is.
+    /// permessage-deflate was negotiated. `compressed` tells whether the latest message uses it.
     compression: bool,
     compressed: bool,
 }
@@ -43,28 +43,28 @@ enum Place {
     Head,
     Data,
     Control(Opcode),
-    /// The peer has closed: what it says after that is no concern of anybody.
+    /// The peer has sent a close frame. Further input is discarded.
     Closed,
 }
 
-/// Something that arrived.
+/// A part of a message, or a complete control frame.
 #[derive(Debug)]
 pub enum Step<'i> {
     Data(Data<'i>),
-    /// To be answered by a pong with the same payload.
+    /// The caller must send a pong with the same payload.
     Ping(Box<Control>),
     Pong(Box<Control>),
-    /// To be answered by a close with the same code; what comes after it is skipped.
+    /// The caller must send a close frame with the same code. The decoder discards further input.
     Close(Box<Control>),
 }
 
-/// The next bytes of a message; none, if its frame is empty.
+/// The next bytes of a message. They are empty for an empty frame.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Data<'i> {
-    /// Of the message: text or binary.
+    /// The type of the message: text or binary.
     pub opcode: Opcode,
     pub bytes: &'i mut [u8],
-    /// The message ends with them.
+    /// These are the last bytes of the message.
     pub last: bool,
 }
 
@@ -100,17 +100,17 @@ impl Decoder {
         }
     }
 
-    /// Whether permessage-deflate was agreed on.
+    /// Sets whether permessage-deflate was negotiated.
     pub fn with_compression(self, compression: bool) -> Decoder {
         Decoder { compression, ..self }
     }
 
-    /// Whether the last [`Data`] is of a compressed message.
+    /// Whether the latest [`Data`] belongs to a compressed message.
     pub fn is_compressed(&self) -> bool {
         self.compressed
     }
 
-    /// The next step, if `input` has one; it is cut off the front of that. `None` when all input is used up.
+    /// Consumes bytes from the front of `input` and returns the next step, or `None` if it needs more input.
     pub fn next<'i>(&mut self, input: &mut &'i mut [u8]) -> Result<Option<Step<'i>>, Fault> {
         loop {
             match self.place {
@@ -129,12 +129,12 @@ impl Decoder {
         }
     }
 
-    /// Whether a message has begun and not ended.
+    /// Whether a message has started and not yet ended.
     pub fn is_inside_message(&self) -> bool {
         self.message.is_some()
     }
 
-    /// Gathers the head of a frame. Returns whether it is whole.
+    /// Buffers the frame header. Returns whether it is complete.
     fn head(&mut self, input: &mut &mut [u8]) -> Result<bool, Fault> {
         loop {
             let have = usize::from(self.head_bytes);
@@ -148,7 +148,7 @@ impl Decoder {
             }
             self.head[have..have + more.len()].copy_from_slice(more);
             self.head_bytes += more.len() as u8;
-            // A peer that speaks something else may wait for an answer.
+            // Fail early: a peer that speaks another protocol may send no more until it gets a reply.
             if have < 2 && self.head_bytes == 2 {
                 self.check_start()?;
             }
@@ -158,7 +158,7 @@ impl Decoder {
         Ok(true)
     }
 
-    /// Judges a frame by its first two bytes.
+    /// Validates the first two bytes of a frame.
     fn check_start(&self) -> Result<(), Fault> {
         let [first, second, ..] = self.head;
         let opcode = Opcode::from_bits(first & 0x0f).ok_or(Fault::Opcode(first & 0x0f))?;
@@ -181,7 +181,7 @@ impl Decoder {
         }
     }
 
-    /// Begins the payload of the frame whose head is whole.
+    /// Parses the complete header and prepares to read the payload.
     fn enter(&mut self) -> Result<(), Fault> {
         let [first, second, long @ ..] = self.head;
         let length = second & !MASKED;
@@ -262,7 +262,7 @@ impl Decoder {
     }
 }
 
-/// Length of a head, by its second byte.
+/// The length of a frame header, given its second byte.
 #[inline]
 fn head_bytes(second: u8) -> usize {
     let mask = if second & MASKED != 0 { 4 } else { 0 };
@@ -274,7 +274,7 @@ fn head_bytes(second: u8) -> usize {
     2 + length + mask
 }
 
-/// Cuts up to so many bytes off the front of the input.
+/// Splits up to `most` bytes off the front of the input.
 #[inline]
 fn take<'i>(input: &mut &'i mut [u8], most: usize) -> &'i mut [u8] {
     let all = std::mem::take(input);

@@ -1,6 +1,6 @@
-//! The mask of what clients send.
+//! The masking of payloads that clients send.
 
-/// Four bytes that a payload is combined with, beginning with the one that is next.
+/// A masking key, rotated so that its first byte applies to the next payload byte.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Mask(pub [u8; 4]);
 

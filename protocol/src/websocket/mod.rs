@@ -1,12 +1,13 @@
-//! WebSocket (RFC 6455), sans-IO: what carries the dialects to browsers and through proxies.
+//! WebSocket (RFC 6455) without I/O. It carries both dialects to browsers and through HTTP proxies.
 //!
-//! - [`upgrade`]: the HTTP request that begins a connection, and its answers; [`origin`]: whose pages may.
-//! - [`frame`]: received frames, cut anywhere, unmasked where they lie.
-//! - [`encode`]: heads in front of bytes that exist already, pongs and closes.
-//! - [`close`]: codes that a connection ends with.
-//! - [`text`]: messages of text, checked piece by piece.
-//! - [`deflate`]: compressed messages, inflated in steps.
-//! - [`channel`]: all of these together, as a server needs them.
+//! - [`upgrade`]: the HTTP request that opens a connection, and the responses to it.
+//! - [`origin`]: which web pages may connect.
+//! - [`frame`]: the decoder, which accepts input split anywhere and unmasks it in place.
+//! - [`encode`]: frame headers for existing payloads, and control frames.
+//! - [`close`]: close codes.
+//! - [`text`]: incremental UTF-8 validation of text messages.
+//! - [`deflate`]: compression, and inflation in bounded steps.
+//! - [`channel`]: the server side of a connection, which combines these parts.
 
 pub mod channel;
 pub mod close;

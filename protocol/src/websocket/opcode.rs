@@ -1,11 +1,11 @@
-//! Kinds of frames, and how long heads and control frames may be.
+//! Frame types, header bits, and the size limits of headers and control frames.
 
-/// Longest head of a frame: two bytes, a length of eight, a mask of four.
+/// Maximum length of a frame header: two fixed bytes, eight for the length and four for the mask.
 pub const HEAD_BYTES_MAX: usize = 14;
-/// Longest payload of a ping, pong or close.
+/// Maximum payload length of a ping, pong or close.
 pub const CONTROL_BYTES_MAX: usize = 125;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Opcode {
@@ -29,8 +29,8 @@ impl Opcode {
     }
 }
 
-/// Bits of the first byte of a frame: its message ends with it; it begins a compressed one.
+/// Bits of a frame's first byte: FIN ends a message, and RSV1 starts a compressed one.
 pub(super) const LAST: u8 = 0x80;
 pub(super) const COMPRESSED: u8 = 0x40;
-/// Of the second.
+/// The mask bit in a frame's second byte.
 pub(super) const MASKED: u8 = 0x80;

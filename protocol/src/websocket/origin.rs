@@ -1,8 +1,9 @@
-//! Whose pages may connect: a browser says which site a request comes from, and sends its cookies along.
+//! Origin checks, which restrict the web pages that may connect. A browser sends the user's cookies with a
+//! request from any page, and names that page's site in the `Origin` header.
 
 use std::fmt;
 
-/// A site: what pages are served by.
+/// The scheme, host and port that a web page was served from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     scheme: String,
@@ -11,7 +12,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Reads `https://host` or `https://host:port`; case and what follows the port do not matter.
+    /// Parses `scheme://host` or `scheme://host:port`. Case is ignored, as is any path, query or fragment.
     pub fn parse(text: &str) -> Option<Origin> {
         let (scheme, rest) = text.split_once("://")?;
         let scheme = scheme.to_ascii_lowercase();
@@ -31,12 +32,12 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Which sites' pages may connect. Clients that are no browser name none, and may.
+/// The origins that may connect. Clients other than browsers send no origin and are always allowed.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Origins {
-    /// Only the host that was asked for.
+    /// The origin must match the request's own scheme, host and port.
     pub same: bool,
-    /// If there are some, only these.
+    /// If this is not empty, the origin must be in it.
     pub allowed: Vec<Origin>,
 }
 
@@ -45,7 +46,8 @@ impl Origins {
         self.same || !self.allowed.is_empty()
     }
 
-    /// Judges a request from `origin` to `host`; says what is wrong with it.
+    /// Checks a request from `origin` to `host`, where `secured` means HTTPS. The error is the reason for
+    /// refusal.
     pub fn judge(&self, origin: Option<&str>, host: &str, secured: bool) -> Result<(), &'static str> {
         let Some(origin) = origin.filter(|_| self.are_restricted()) else { return Ok(()) };
         let origin = Origin::parse(origin).ok_or("invalid origin")?;

@@ -1,8 +1,9 @@
-//! Messages of text: whether they are UTF-8, told as soon as they are not, however they are cut.
+//! Incremental UTF-8 validation of text messages. It fails at the first invalid byte, however the input is
+//! split.
 
 use super::Fault;
 
-/// The beginning of a character whose rest is yet to come.
+/// The state of the validation: the first bytes of an incomplete character.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Utf8 {
     begun: [u8; 3],
@@ -10,7 +11,7 @@ pub struct Utf8 {
 }
 
 impl Utf8 {
-    /// Checks the next bytes of a message; `last` says that it ends with them.
+    /// Validates the next bytes of a message. `last` is true if they end the message.
     pub fn check(&mut self, mut bytes: &[u8], last: bool) -> Result<(), Fault> {
         while self.length > 0
             && let Some((&byte, rest)) = bytes.split_first()
@@ -31,7 +32,7 @@ impl Utf8 {
         Ok(())
     }
 
-    /// Checks what begins with a character, and keeps the one that it ends within.
+    /// Validates bytes that start at a character boundary, and keeps an incomplete character at their end.
     fn begin(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         self.length = 0;
         let Err(error) = std::str::from_utf8(bytes) else { return Ok(()) };

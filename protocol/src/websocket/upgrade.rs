@@ -1,4 +1,4 @@
-//! The request that begins a connection, judged as nats-server does, and its answers.
+//! The HTTP upgrade request, validated as nats-server does, and the responses to it.
 
 use super::deflate;
 use super::origin::Origins;
@@ -8,17 +8,17 @@ use core::net::{IpAddr, SocketAddr};
 use httparse::Header;
 use std::fmt;
 
-/// Longest head of a request.
+/// Maximum length of the request head: the request line and headers.
 pub const REQUEST_BYTES_MAX: usize = 8 << 10;
-/// Most headers of one.
+/// Maximum number of headers in a request.
 pub const HEADERS_MAX: usize = 64;
-/// Behind the key of a client, what its answer is the hash of.
+/// Appended to the client's key before it is hashed for `Sec-WebSocket-Accept`.
 const KEY_END: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
-/// Proxies behind one another.
+/// Maximum number of proxy hops read from `X-Forwarded-For`.
 const HOPS_MAX: usize = 16;
 
-/// What a client speaks behind the upgrade.
+/// The dialect that a client uses after the upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subprotocol {
     Nats,
@@ -28,6 +28,7 @@ pub enum Subprotocol {
 const SUBPROTOCOLS: [Subprotocol; 2] = [Subprotocol::Nats, Subprotocol::Native];
 
 impl Subprotocol {
+    /// The name in `Sec-WebSocket-Protocol`.
     pub fn name(self) -> &'static str {
         match self {
             Subprotocol::Nats => "nats",
@@ -36,41 +37,41 @@ impl Subprotocol {
     }
 }
 
-/// What a listener asks of requests.
+/// A listener's settings for upgrade requests.
 #[derive(Clone, Default, Debug)]
 pub struct Rules {
     pub origins: Origins,
-    /// The native protocol is spoken too. It knows no passwords.
+    /// The listener also accepts the native protocol.
     pub native: bool,
-    /// Connections are encrypted: a page of the same host has `https` then.
+    /// Connections are encrypted, so a page of the same origin has the scheme `https`.
     pub secured: bool,
-    /// Offers of permessage-deflate are taken.
+    /// The listener accepts offers of permessage-deflate.
     pub compression: bool,
-    /// Lines that every answer has, each with its end.
+    /// Extra header lines for the response to a successful upgrade, each terminated by CRLF.
     pub headers: String,
 }
 
-/// The head of a request.
+/// A parsed request head.
 #[derive(Debug)]
 pub struct Request<'h> {
     pub method: &'h str,
-    /// Without what stands behind a question mark.
+    /// The path without its query or fragment.
     pub path: &'h str,
     headers: [Header<'h>; HEADERS_MAX],
     count: usize,
 }
 
-/// What was agreed on with a client.
+/// The parameters negotiated with a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Upgrade {
     pub subprotocol: Subprotocol,
-    /// It has offered subprotocols, this one among them: browsers give up if none is chosen.
+    /// The client offered this subprotocol, so the response must name it. Browsers fail if none is selected.
     names_subprotocol: bool,
-    /// Neither side masks.
+    /// Neither side masks its frames.
     pub unmasked: bool,
-    /// It is a browser: messages should be short.
+    /// The client is a browser, so messages should be short.
     pub browser: bool,
-    /// Messages may be compressed, both ways.
+    /// Messages may be compressed in both directions.
     pub compression: bool,
     accept: [u8; 28],
 }
@@ -78,11 +79,11 @@ pub struct Upgrade {
 /// Why a request is refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// It is not HTTP, or its head has more than [`HEADERS_MAX`] headers.
+    /// The request is not HTTP, or has more than [`HEADERS_MAX`] headers.
     Malformed,
     HeadTooLong,
     Method,
-    /// There is nothing of that kind.
+    /// The listener serves nothing at this path.
     Path,
     Host,
     Upgrade,
@@ -91,18 +92,19 @@ pub enum Refusal {
     Key,
     Version,
     Origin(&'static str),
-    /// It says more before it is answered.
+    /// The client sent more data before it received the response.
     Early,
 }
 
-/// Finds the end of a head that arrives in pieces, and looks at each byte about once.
+/// Finds the end of a request head that arrives in pieces, scanning each byte about once.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct HeadEnd {
     searched: usize,
 }
 
 impl HeadEnd {
-    /// The length of the head at the start of `bytes`, which has grown since it was asked last.
+    /// Returns the length of the head at the start of `bytes`, or `None` if it is incomplete. Each call must
+    /// pass all bytes received so far.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, Refusal> {
         let from = self.searched;
         for end in memchr::memchr_iter(b'\n', &bytes[from..]).map(|place| from + place + 1) {
@@ -110,7 +112,7 @@ impl HeadEnd {
                 [b'\n', ..] => end + 1,
                 [b'\r', b'\n', ..] => end + 2,
                 [] | [b'\r'] => {
-                    // Whether the head ends here is said by what comes next.
+                    // The next bytes decide whether the head ends here.
                     self.searched = end - 1;
                     return check_length(end).map(|()| None);
                 }
@@ -128,7 +130,7 @@ fn check_length(bytes: usize) -> Result<(), Refusal> {
 }
 
 impl<'h> Request<'h> {
-    /// Reads a whole head.
+    /// Parses a complete request head.
     pub fn parse(head: &'h [u8]) -> Result<Request<'h>, Refusal> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut request = httparse::Request::new(&mut headers);
@@ -141,19 +143,19 @@ impl<'h> Request<'h> {
         Ok(Request { method, path, headers, count })
     }
 
-    /// The values of a header, one for each line of it.
+    /// The values of a header, one per line.
     fn lines<'r>(&'r self, name: &'r str) -> impl Iterator<Item = &'h [u8]> + 'r {
         let named = move |header: &&Header<'h>| header.name.eq_ignore_ascii_case(name);
         self.headers[..self.count].iter().filter(named).map(|header| header.value)
     }
 
-    /// The first value of a header, if it is text.
+    /// The first value of a header, trimmed. Returns `None` if it is missing, empty or not UTF-8.
     pub fn value(&self, name: &str) -> Option<&'h str> {
         let value = std::str::from_utf8(self.lines(name).next()?).ok()?;
         Some(value.trim_matches([' ', '\t'])).filter(|value| !value.is_empty())
     }
 
-    /// The elements of a header that is a list, over all its lines.
+    /// The elements of a comma-separated header, from all its lines.
     fn elements<'r>(&'r self, name: &'r str) -> impl Iterator<Item = &'h str> + 'r {
         let lines = self.lines(name).filter_map(|line| std::str::from_utf8(line).ok());
         lines.flat_map(|line| line.split(',')).map(|element| element.trim_matches([' ', '\t']))
@@ -163,10 +165,11 @@ impl<'h> Request<'h> {
         self.elements(name).any(|other| other.eq_ignore_ascii_case(element))
     }
 
-    /// The hops of `X-Forwarded-For`, the nearest first, up to one that is no address. Each was written by
-    /// the one before it, and is worth as much as that one.
+    /// The addresses in `X-Forwarded-For`, nearest hop first, up to the first invalid one. Each address was
+    /// added by the previous hop in this order, and is only as trustworthy as that hop.
     pub fn forwarded_for(&self) -> Vec<IpAddr> {
-        // By bytes: a client could otherwise spoil the line that its proxy adds to.
+        // Split bytes, not text: invalid UTF-8 from a client must not hide the address that its proxy
+        // appends.
         let hops: Vec<&[u8]> =
             self.lines("X-Forwarded-For").flat_map(|line| line.split(|&byte| byte == b',')).collect();
         let address = |hop: &[u8]| {
@@ -186,12 +189,13 @@ impl<'h> Request<'h> {
         Some(quoted.unwrap_or(value))
     }
 
-    /// Judges the request, in the order of nats-server.
+    /// Validates the request and negotiates the upgrade. The checks run in the same order as in nats-server.
     pub fn judge(&self, rules: &Rules) -> Result<Upgrade, Refusal> {
         if self.method != "GET" {
             return Err(Refusal::Method);
         }
-        // Links between servers, and a protocol that is not spoken here.
+        // nats-server uses these paths for MQTT and leaf nodes. A caller that accepts leaf nodes changes the
+        // path first.
         if self.path.ends_with("/mqtt") || self.path.ends_with("/leafnode") {
             return Err(Refusal::Path);
         }
@@ -231,7 +235,7 @@ impl<'h> Request<'h> {
     }
 }
 
-/// What a server proves with that it has read a client's key.
+/// Computes `Sec-WebSocket-Accept`, with which a server proves that it has read the client's key.
 pub fn accept(key: &str) -> [u8; 28] {
     let mut hash = sha1_smol::Sha1::new();
     hash.update(key.as_bytes());
@@ -243,7 +247,7 @@ pub fn accept(key: &str) -> [u8; 28] {
 }
 
 impl Upgrade {
-    /// Writes the answer that ends the HTTP part.
+    /// Appends the `101 Switching Protocols` response, which completes the handshake.
     pub fn answer(&self, rules: &Rules, out: &mut Vec<u8>) {
         out.extend_from_slice(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n");
         out.extend_from_slice(b"Connection: Upgrade\r\nSec-WebSocket-Accept: ");
@@ -276,7 +280,7 @@ impl Refusal {
         }
     }
 
-    /// Writes the answer; the connection ends after it.
+    /// Appends the HTTP error response. The caller must then close the connection.
     pub fn answer(&self, out: &mut Vec<u8>) {
         let status = self.status();
         let text = &status[4..];

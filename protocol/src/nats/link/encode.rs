@@ -43,6 +43,7 @@ pub fn message_line_start(out: &mut Vec<u8>, framing: Framing, head: &Head<'_>) 
     }
 }
 
+/// Appends `RS+` or `LS+`, or for a weight of 0, `RS-` or `LS-`.
 pub fn interest(out: &mut Vec<u8>, framing: Framing, interest: &Interest<'_>) {
     let begins = interest.weight > 0;
     out.extend_from_slice(if framing == Framing::Leaf || !interest.origin.is_empty() {

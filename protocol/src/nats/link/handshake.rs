@@ -91,7 +91,7 @@ sparse_json! {
 sparse_json! {
     /// The login of the side that dialled.
     Connect {
-        /// These three are true if absent.
+        /// `echo`, `verbose` and `pedantic` are true if absent.
         echo: Option<bool>,
         verbose: Option<bool>,
         pedantic: Option<bool>,
@@ -135,12 +135,13 @@ sparse_json! {
 pub struct ChannelLogin {
     /// The sender's node id.
     pub node: u64,
-    /// Of a server's connections with one number, that with the highest serial replaces the others.
+    /// Identifies the channel. Among a server's connections with the same number, the one with the highest
+    /// `serial` replaces the others.
     pub number: u32,
     pub serial: u64,
 }
 
-/// Secrets stay out of logs.
+/// Omits the secrets, so that they stay out of logs.
 impl fmt::Debug for Connect {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Connect").field("name", &self.name).finish_non_exhaustive()

@@ -9,18 +9,19 @@ use memchr::memchr;
 
 const DIGITS_MAX: usize = 9;
 
+/// Bounds the input that a caller must buffer for one operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Including the verb and the line end.
+    /// Maximum length of a control line, including the verb and the line ending.
     pub line_bytes_max: usize,
-    /// Including headers.
+    /// Maximum size of a message's headers and payload together.
     pub payload_bytes_max: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Parsed<'a> {
     IncompleteLine,
-    /// The whole operation has this length.
+    /// The control line is complete. The whole operation is `bytes_needed` long.
     IncompletePayload {
         bytes_needed: usize,
     },
@@ -114,7 +115,7 @@ fn any_verb(input: &[u8]) -> Result<Option<(Verb, usize)>, ParseError> {
     Err(ParseError::UnknownOperation)
 }
 
-/// The unread arguments of a line, without blanks at either end.
+/// The unread arguments of a line, without whitespace at either end.
 struct Arguments<'a>(&'a [u8]);
 
 impl<'a> Arguments<'a> {
