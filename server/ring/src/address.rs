@@ -1,4 +1,4 @@
-//! Where a stream socket listens: an IP address and port, or a path (unix(7)).
+//! The address of a stream socket: an IP address and port, or a Unix socket path (unix(7)).
 #![allow(unsafe_code)]
 
 use std::fmt;
@@ -12,7 +12,7 @@ pub enum Address {
     Unix(PathBuf),
 }
 
-/// Longest path of a Unix socket: `sun_path` has 108 bytes, the last a zero.
+/// Maximum length of a Unix socket path. `sun_path` has 108 bytes, including the terminating zero.
 pub const UNIX_PATH_BYTES_MAX: usize = 107;
 
 impl From<SocketAddr> for Address {
@@ -31,7 +31,7 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// The kernel's form. A path that is too long is cut, and then connects to nothing.
+    /// Converts the address to a `sockaddr`. A path longer than [`UNIX_PATH_BYTES_MAX`] is truncated.
     pub(crate) fn raw(&self) -> (libc::sockaddr_storage, libc::socklen_t) {
         // SAFETY: all-zero is a valid sockaddr_storage, and each concrete type fits in it.
         unsafe {

@@ -1,55 +1,60 @@
-//! The allocator, and memory that it holds although nobody uses it.
+//! The global allocator, and functions that release its unused memory.
 #![allow(unsafe_code)]
 
 use libmimalloc_sys as mi;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// Every block of mimalloc is aligned so.
+/// The minimum alignment of every mimalloc block.
 const WORD_BYTES: usize = size_of::<usize>();
 
-/// mimalloc, asked for alignment only where its blocks may lack it. Asked always, as by its own crate,
-/// version 3 gives what is no power of two the next larger block: 768 bytes for 640.
+/// mimalloc as a global allocator.
+///
+/// It requests an alignment only where a block might lack it. The `mimalloc` crate always requests one, and
+/// mimalloc 3 then rounds a size that is not a power of two up to the next block size, such as 640 to 768
+/// bytes.
 #[derive(Debug)]
 pub struct Allocator;
 
-// SAFETY: all blocks are mimalloc's, at least as large and as aligned as their layouts, or null.
+// SAFETY: every result is null, or a mimalloc block with at least the layout's size and alignment.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: any size may be asked for, and an alignment is a power of two.
+        // SAFETY: mimalloc accepts any size, and a layout's alignment is a power of two.
         unsafe { if align <= WORD_BYTES { mi::mi_malloc(size) } else { mi::mi_malloc_aligned(size, align) } }
             .cast()
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: likewise.
+        // SAFETY: mimalloc accepts any size, and a layout's alignment is a power of two.
         unsafe { mi::mi_zalloc_aligned(layout.size(), layout.align()) }.cast()
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller has the block from here. This function itself ignores the alignment of a word.
+        // SAFETY: the caller got the block from this allocator. mimalloc's function already ignores an
+        // alignment of up to one word.
         unsafe { mi::mi_realloc_aligned(block.cast(), size, layout.align()) }.cast()
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
-        // SAFETY: the caller has the block from here.
+        // SAFETY: the caller got the block from this allocator.
         unsafe { mi::mi_free(block.cast()) }
     }
 }
 
-/// Hands pages in which the calling thread has nothing any more back to the allocator.
+/// Returns the calling thread's empty pages to the allocator.
 pub fn collect_free_pages() {
-    // SAFETY: it may be called at any time, by any thread.
+    // SAFETY: any thread may call this function at any time.
     unsafe { mi::mi_collect(false) }
 }
 
-/// Gives pages that no thread has back to the system; takes a time that grows with how many they are.
+/// Returns pages that no thread owns to the operating system. The time taken grows with their number.
 pub fn purge_free_pages() {
-    // SAFETY: both may be called at any time, by any thread. Nothing is collected by one without a heap.
+    // SAFETY: any thread may call both functions at any time. The first gives the thread a heap, without
+    // which the second collects nothing.
     unsafe {
         mi::mi_thread_init();
         mi::mi_collect(true);
@@ -64,7 +69,7 @@ mod tests {
     fn blocks_are_aligned_and_no_larger_than_their_class() {
         for (size, align) in [(48, 8), (640, 8), (1280, 1), (24, 16), (48, 64), (640, 4096)] {
             let layout = Layout::from_size_align(size, align).expect("a layout");
-            // SAFETY: none is empty; they are only measured, and given back once.
+            // SAFETY: no layout is empty, and each block is only measured and then freed once.
             unsafe {
                 for block in [(); 100].map(|()| Allocator.alloc(layout)) {
                     assert!(block.addr().is_multiple_of(align));

@@ -1,7 +1,7 @@
 //! The ring of provided buffers that multishot receives fill.
 //!
-//! The kernel takes them in the order in which they came back, so each is cold when its turn comes. While few
-//! are needed at once, only a few may go round, and the others are **spare**.
+//! The kernel uses buffers in the order in which they were recycled, so with many buffers each has left the
+//! CPU cache before it is reused. Under light load only a few buffers circulate, and the others are *spare*.
 #![allow(unsafe_code)]
 
 use crate::memory::{Region, RegionBacking};
@@ -10,32 +10,35 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
-/// The one buffer group of a ring.
+/// The id of a ring's only buffer group.
 pub(crate) const BUFFER_GROUP: u16 = 0;
 
-/// Of `len` in a `struct io_uring_buf`, behind the address (io_uring_register_buf_ring(3)).
+/// The offset of `len` in `struct io_uring_buf`, after the address (io_uring_register_buf_ring(3)).
 const LENGTH_OFFSET: usize = size_of::<u64>();
 
-/// All buffers go round until so many were filled without a turn that took as many as the few.
+/// After a busy turn, which fills at least the favoured number of buffers, all buffers circulate until this
+/// many have been filled without another busy turn.
 const CALM_BUFFERS: u32 = 1 << 14;
 
-/// Shape of the receive buffers of one ring.
+/// The size and number of a ring's receive buffers.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferRingConfig {
-    /// Bytes a buffer.
+    /// The size of each buffer.
     pub buffer_bytes: u32,
-    /// Buffers; a power of two, at most 32768.
+    /// The number of buffers: a power of two, at most 32768.
     pub buffers: u16,
-    /// While turns need fewer, only so many are used, which caches keep. A receive that finds none of these
-    /// ends as [`crate::ReceiveOutcome::Cancelled`], and then the others are used too for a while.
+    /// The number of buffers to use while turns need fewer, so that they stay in the CPU cache. A receive
+    /// that finds none of them free ends with [`crate::ReceiveOutcome::Cancelled`], and the ring then uses
+    /// all buffers for a while.
     pub favoured: Option<u16>,
-    /// Try reserved huge pages first.
+    /// Whether to try reserved huge pages first.
     pub huge_pages: bool,
 }
 
-/// Received bytes, lent by the kernel until handed back to [`crate::Ring::recycle`].
+/// A buffer with received bytes, which the caller holds until it calls [`crate::Ring::recycle`]. Pass it only
+/// to the ring that it came from.
 ///
-/// It can be neither copied nor made elsewhere, so a buffer is never handed back twice.
+/// Callers can neither copy nor construct it, so a buffer is never recycled twice.
 #[derive(Debug)]
 #[must_use = "a buffer that is not recycled is lost to the ring"]
 pub struct ReceivedBuffer {
@@ -43,7 +46,7 @@ pub struct ReceivedBuffer {
     pub(crate) filled_bytes: u32,
 }
 
-/// A received buffer that keeps its memory mapped, so that it can travel with a send.
+/// A received buffer that keeps its memory mapped, so that it can be part of a send.
 #[derive(Debug)]
 pub struct LentBuffer {
     buffer: ReceivedBuffer,
@@ -53,41 +56,42 @@ pub struct LentBuffer {
 
 impl LentBuffer {
     pub fn bytes(&self) -> &[u8] {
-        // SAFETY: inside the region, which this keeps; the kernel does not write a buffer before it is
-        // recycled, which consumes the `ReceivedBuffer` in here.
+        // SAFETY: the bytes are inside the region, which this value keeps mapped. The kernel does not write
+        // to a buffer until it is recycled, which consumes the `ReceivedBuffer` that this value owns.
         unsafe {
             let start = self.region.start().add(self.offset);
             std::slice::from_raw_parts(start, self.buffer.filled_bytes as usize)
         }
     }
 
-    /// The buffer, to be recycled.
+    /// Returns the buffer, so that the caller can recycle it.
     pub fn into_received(self) -> ReceivedBuffer {
         self.buffer
     }
 }
 
 pub(crate) struct BufferRing {
-    /// The kernel holds these pages until it has taken the ring down, some time after its descriptor was
-    /// closed; reserved huge pages, which others may wait for, are not to be held.
+    /// Never in reserved huge pages, which other processes may be waiting for: the kernel pins these pages
+    /// until it has torn the ring down, some time after its descriptor is closed.
     entries: Region,
     region: Arc<Region>,
     pub(crate) buffer_bytes: u32,
-    /// The length of the entries that the kernel has.
+    /// The length in each entry provided to the kernel.
     fill_bytes: u32,
     mask: u16,
     /// The next entry that the epoll backend fills. With io_uring the kernel tracks this.
     head: u16,
     tail: u16,
     lent: u16,
-    /// Neither lent nor the kernel's.
+    /// Buffers that are neither lent to the caller nor provided to the kernel.
     spare: Vec<u16>,
-    /// How many go round at most.
+    /// Maximum number of buffers in circulation.
     usable: u16,
-    /// How many go round while it is calm, and how many are yet to be filled until it is.
+    /// The number of buffers in circulation under light load. The load counts as light once `until_calm` more
+    /// buffers have been filled.
     few: u16,
     until_calm: u32,
-    /// Of this turn: buffers that were filled, and whether the kernel ran out while some were spare.
+    /// The buffers filled in this turn. `ran_short` is set if the kernel ran out while some were spare.
     filled: u32,
     ran_short: bool,
 }
@@ -124,8 +128,8 @@ impl BufferRing {
 
     pub(crate) fn register(&self, ring: &IoUring) -> io::Result<()> {
         let entries = self.entries.start() as u64;
-        // SAFETY: the region outlives the registration (`Ring` quiesces before it drops this) and
-        // has room for all entries, page-aligned as the kernel demands.
+        // SAFETY: the region outlives the registration (`Ring` quiesces before it drops this). It has space
+        // for all entries and is page-aligned, as the kernel requires.
         unsafe { ring.submitter().register_buf_ring_with_flags(entries, self.count(), BUFFER_GROUP, 0) }
     }
 
@@ -145,7 +149,7 @@ impl BufferRing {
         self.head = self.head.wrapping_add(1);
     }
 
-    /// The kernel says it filled `bytes` of buffer `id`.
+    /// Takes ownership of buffer `id`, in which the kernel has filled `bytes`.
     pub(crate) fn lend(&mut self, id: u16, bytes: u32) -> ReceivedBuffer {
         assert!(
             id <= self.mask && bytes <= self.buffer_bytes,
@@ -168,8 +172,8 @@ impl BufferRing {
         let entries = self.entries.start().cast::<BufRingEntry>();
         for back in 1..=self.provided() {
             // SAFETY: the index is masked into the entries, and the field is an aligned u32. The kernel reads
-            // it when it takes the buffer: the old length and the new one both lie within that. It writes the
-            // field only for bundles and incremental buffers, and neither is used.
+            // it when it takes the buffer, and both the old and the new length fit that buffer. The kernel
+            // writes the field only for bundles and incremental buffers, which this crate does not use.
             unsafe {
                 let entry = entries.add(usize::from(self.tail.wrapping_sub(back) & self.mask));
                 AtomicU32::from_ptr(entry.byte_add(LENGTH_OFFSET).cast()).store(bytes, Ordering::Relaxed);
@@ -185,7 +189,8 @@ impl BufferRing {
         self.ran_short = false;
     }
 
-    /// The kernel had no buffer, and gets spare ones up to the limit. Returns whether it got any this turn.
+    /// Provides spare buffers, up to the limit, after the kernel ran out. Returns whether any were provided
+    /// in this turn.
     #[cold]
     pub(crate) fn give_spare(&mut self) -> bool {
         self.until_calm = CALM_BUFFERS;
@@ -199,14 +204,15 @@ impl BufferRing {
     }
 
     pub(crate) fn bytes(&self, buffer: &ReceivedBuffer) -> &[u8] {
-        // SAFETY: inside the region; the kernel does not write a buffer between its completion and
-        // its recycling, which consumes the `ReceivedBuffer` this slice cannot outlive.
+        // SAFETY: the bytes are inside the region. The kernel does not write to a buffer between its
+        // completion and its recycling, which consumes the `ReceivedBuffer` and cannot happen while the slice
+        // borrows `self`.
         unsafe { std::slice::from_raw_parts(self.address(buffer.id), buffer.filled_bytes as usize) }
     }
 
     pub(crate) fn bytes_mut(&mut self, buffer: &mut ReceivedBuffer) -> &mut [u8] {
-        // SAFETY: as above; both borrows are exclusive, and a `LentBuffer`, the other way to the bytes, has
-        // taken its `ReceivedBuffer` in.
+        // SAFETY: as in `bytes`, and both borrows are exclusive. The only other access to the bytes is
+        // through a `LentBuffer`, which would own the `ReceivedBuffer`.
         unsafe { std::slice::from_raw_parts_mut(self.address(buffer.id), buffer.filled_bytes as usize) }
     }
 
@@ -226,13 +232,13 @@ impl BufferRing {
         }
     }
 
-    /// Of one that is neither lent, nor spare, nor the kernel's.
+    /// Provides a buffer to the kernel. It must not be lent, spare or already provided.
     #[inline]
     fn provide(&mut self, id: u16) {
         let entries = self.entries.start().cast::<BufRingEntry>();
         let address = self.address(id) as u64;
-        // SAFETY: the index is masked into the entries the region has room for; the kernel reads an
-        // entry only after the tail, stored below with release order, has moved past it.
+        // SAFETY: the index is masked into the entries, which fit the region. The kernel reads an entry only
+        // after the tail, stored below with release ordering, has moved past it.
         unsafe {
             let entry = &mut *entries.add(usize::from(self.tail & self.mask));
             entry.set_addr(address);
@@ -252,12 +258,12 @@ impl BufferRing {
         self.mask + 1
     }
 
-    /// Those that are lent or the kernel's.
+    /// The number of buffers in circulation: lent to the caller or provided to the kernel.
     fn going_round(&self) -> u16 {
         self.count() - self.spare.len() as u16
     }
 
-    /// Those that are the kernel's: the last ones before the tail.
+    /// The number of buffers provided to the kernel. They are the last entries before the tail.
     #[inline]
     pub(crate) fn provided(&self) -> u16 {
         self.going_round() - self.lent
@@ -267,7 +273,7 @@ impl BufferRing {
         self.usable
     }
 
-    /// Buffers the kernel may fill, now or when it has run out.
+    /// The number of buffers that the kernel may fill, including spare ones that it gets when it runs out.
     pub(crate) fn free(&self) -> u16 {
         self.usable.saturating_sub(self.lent)
     }
@@ -280,7 +286,7 @@ impl BufferRing {
         self.region.locked()
     }
 
-    /// Keeps the memory mapped for good: the kernel may still write to it.
+    /// Keeps the memory mapped permanently, because the kernel may still write to it.
     pub(crate) fn leak(&mut self) {
         self.entries.leak();
         std::mem::forget(Arc::clone(&self.region));

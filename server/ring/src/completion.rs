@@ -1,4 +1,4 @@
-//! What the ring reports.
+//! The completions that a ring reports.
 
 use crate::buffers::ReceivedBuffer;
 use crate::file::FileOutcome;
@@ -7,28 +7,29 @@ use crate::slot::Slot;
 use std::io;
 use std::net::SocketAddr;
 
-/// One finished step of an operation; `B` is what received bytes lie in.
+/// The result of an operation, or of one step of it. `B` is the type that holds received bytes.
 #[derive(Debug)]
 pub enum Completion<B = ReceivedBuffer> {
-    /// A listener has a new connection, or stopped accepting; not `armed`, it has to be told to accept again.
+    /// A listener accepted a connection or stopped accepting. If `armed` is false, the caller must call
+    /// [`crate::Ring::accept`] again to get more connections.
     Accepted {
         listener: u32,
         outcome: AcceptOutcome,
         armed: bool,
     },
-    /// Bytes arrived, or the receive ended and may have to be armed again.
+    /// Bytes arrived, or the receive ended and may have to be started again.
     Received {
         slot: Slot,
         outcome: ReceiveOutcome<B>,
     },
-    /// All chunks left, or the connection failed; the chunks come back for re-use.
+    /// All chunks were sent, or the connection failed. The chunks are returned for reuse.
     Sent {
         slot: Slot,
         bytes: usize,
         error: Option<io::Error>,
         chunks: Vec<Chunk>,
     },
-    /// Some of the bytes left; the ring goes on with the others.
+    /// Some of the bytes were sent. The ring continues with the rest.
     SentPart {
         slot: Slot,
     },
@@ -43,39 +44,41 @@ pub enum Completion<B = ReceivedBuffer> {
     Closed {
         slot: Slot,
     },
-    /// The answer to [`crate::Ring::look_up_peer`]; none if it has no address, or the kernel cannot tell.
+    /// The result of [`crate::Ring::look_up_peer`]. `address` is `None` if the peer has no IP address or the
+    /// kernel cannot report it.
     Peer {
         slot: Slot,
         address: Option<SocketAddr>,
     },
-    /// The answer to [`crate::Ring::call`].
+    /// The result of [`crate::Ring::call`].
     File {
         ticket: u32,
         outcome: FileOutcome,
     },
-    /// Another thread rang.
+    /// Another thread rang the [`crate::Doorbell`].
     Doorbell,
 }
 
 #[derive(Debug)]
 pub enum AcceptOutcome {
     Connection(Slot),
-    /// Not accepting any more: cancelled, or an error such as a full descriptor table.
+    /// The accept was cancelled, or failed with an error such as a full descriptor table.
     Ended(io::Error),
 }
 
 #[derive(Debug)]
 pub enum ReceiveOutcome<B = ReceivedBuffer> {
-    /// Bytes; `armed` says whether the receive goes on by itself.
+    /// Bytes arrived. If `armed` is true, the receive continues without another call.
     Data {
         buffer: B,
         armed: bool,
     },
-    /// The peer sends no more.
+    /// The peer has finished sending.
     EndOfStream,
-    /// The buffers ran out: nothing is lost, arm again when some are back.
+    /// No buffer was free. No data is lost: receive again after recycling some buffers.
     BuffersExhausted,
-    /// As was asked for, or by [`crate::BufferRingConfig::favoured`]: nothing is lost.
+    /// The caller cancelled the receive, or the [favoured](crate::BufferRingConfig::favoured) buffers ran
+    /// out. No data is lost.
     Cancelled,
     Failed(io::Error),
 }

@@ -1,4 +1,4 @@
-//! An eventfd by which any thread wakes one that waits on its ring.
+//! An eventfd with which any thread can wake a thread that is waiting on its ring.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
-/// Clone it to every thread that may have to wake the owner of the ring.
+/// Wakes the owner of a ring. Give a clone to each thread that needs to do so.
 #[derive(Clone, Debug)]
 pub struct Doorbell {
     event: Arc<File>,
@@ -14,7 +14,7 @@ pub struct Doorbell {
 
 impl Doorbell {
     pub fn new() -> io::Result<Doorbell> {
-        // SAFETY: a plain system call; the descriptor is owned from here on.
+        // SAFETY: no pointers are passed, and the new descriptor has no other owner.
         let event = unsafe {
             let raw = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
             if raw < 0 {
@@ -25,16 +25,16 @@ impl Doorbell {
         Ok(Doorbell { event: Arc::new(File::from(event)) })
     }
 
-    /// Wakes the owner; ringing twice before it wakes is one wake-up.
+    /// Wakes the owner. Several calls before it wakes result in one wake-up.
     pub fn ring(&self) {
-        // The only failure of a non-blocking eventfd write is a full counter, and a counter that is
-        // full is already ringing.
+        // A non-blocking eventfd write fails only if the counter is full, and then a wake-up is already
+        // pending.
         let _ = (&*self.event).write(&1u64.to_ne_bytes());
     }
 
     pub(crate) fn silence(&self) {
         let mut count = [0u8; 8];
-        // Already silent reads as EAGAIN: nothing to do either way.
+        // The read fails with EAGAIN if the counter is already zero, which needs no handling.
         let _ = (&*self.event).read(&mut count);
     }
 

@@ -1,4 +1,4 @@
-//! Calls on files. Each owns what the kernel looks at, and is reported once, when all of it is done.
+//! File operations. Each owns the memory that the kernel accesses, and completes once, after all its parts.
 #![allow(unsafe_code)]
 
 use crate::raw::system_call;
@@ -11,9 +11,9 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::sync::Arc;
 
-/// What `O_DIRECT` asks of an address, on any device.
+/// A buffer alignment that satisfies `O_DIRECT` on any device.
 const ALIGNMENT: usize = 4096;
-/// More is read and written piece by piece: a write is copied by the thread of the ring.
+/// Larger reads and writes are split into pieces, because the ring's thread copies the data of a write.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 const CREATE_MODE: libc::mode_t = 0o600;
 const PUNCH_MODE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
@@ -23,54 +23,44 @@ pub(crate) const WORKERS_MAX: u32 = 64;
 /// How a write becomes durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlushForm {
-    /// `fdatasync` is linked behind it, which covers earlier writes too.
+    /// An `fdatasync` is linked after the write. It also covers earlier writes.
     Linked,
-    /// `RWF_DSYNC`, which covers these bytes only.
+    /// The write uses `RWF_DSYNC`, which covers only its own bytes.
     Dsync,
 }
 
+/// An operation for [`crate::Ring::call`].
 #[derive(Debug)]
 pub enum FileCall {
-    /// Within a directory, with flags of open(2). What it creates only its owner may use.
-    Open {
-        name: CString,
-        flags: i32,
-    },
-    /// Within a directory.
-    Unlink {
-        name: CString,
-    },
-    /// All bytes, from an aligned copy.
-    Write {
-        offset: u64,
-        bytes: Vec<u8>,
-        flush: Option<FlushForm>,
-    },
-    /// Fewer only at the end of the file.
-    Read {
-        offset: u64,
-        bytes: usize,
-    },
+    /// Opens `name` in a directory, with the flags of open(2). A new file is accessible only to its owner.
+    Open { name: CString, flags: i32 },
+    /// Removes `name` from a directory.
+    Unlink { name: CString },
+    /// Writes all bytes, from an aligned copy.
+    Write { offset: u64, bytes: Vec<u8>, flush: Option<FlushForm> },
+    /// Reads `bytes` bytes, or fewer at the end of the file.
+    Read { offset: u64, bytes: usize },
+    /// Calls fdatasync(2).
     SyncData,
+    /// Calls fsync(2).
     SyncAll,
-    Punch {
-        offset: u64,
-        bytes: u64,
-    },
+    /// Punches a hole: frees the range without changing the file's size.
+    Punch { offset: u64, bytes: u64 },
 }
 
+/// The result of a [`FileCall`].
 #[derive(Debug)]
 pub enum FileOutcome {
     Opened(File),
-    /// With what was read.
+    /// The call succeeded. For a read, this holds the bytes.
     Done(Vec<u8>),
-    /// With what was to be written.
+    /// The call failed. For a write, this returns the caller's bytes.
     Failed(io::Error, Vec<u8>),
-    /// Nobody knows what the disk has.
+    /// A sync failed, so the state of the data on disk is unknown.
     SyncFailed(io::Error),
 }
 
-/// A call in flight. The kernel points into its vectors only, so it may move.
+/// A file call in flight. It may move, because the kernel points only into its heap buffers.
 pub(crate) struct FileOperation {
     pub file: Arc<File>,
     /// Holds the piece that is being written.
@@ -79,7 +69,7 @@ pub(crate) struct FileOperation {
     pub is_urgent: bool,
     read: Vec<u8>,
     written: usize,
-    /// Of the call, and of the sync behind it; `None` while the kernel has it.
+    /// The results of the call and of its linked sync. Each is `None` until the kernel completes it.
     results: [Option<i32>; 2],
 }
 
@@ -88,7 +78,7 @@ impl FileOperation {
         FileOperation { file, staging, call, is_urgent, read: Vec::new(), written: 0, results: [None; 2] }
     }
 
-    /// The entry for what is left to do, and the one that is linked behind it.
+    /// The submission entry for the remaining work, and the sync linked after it, if any.
     pub fn entries(&mut self, ticket: u32) -> (Entry, Option<Entry>) {
         let file = types::Fd(self.file.as_raw_fd());
         let (entry, linked) = match &self.call {
@@ -173,13 +163,13 @@ impl FileOperation {
         (result, if needs_sync { system_call(|| unsafe { libc::fdatasync(file) as isize }) } else { 0 })
     }
 
-    /// Takes the result of an entry. Returns both, once the kernel has let go.
+    /// Records the result of one entry. Returns both results once the kernel has completed both entries.
     pub fn note(&mut self, kind: Kind, result: i32) -> Option<(i32, i32)> {
         self.results[usize::from(kind == Kind::LinkedSync)] = Some(result);
         self.results[0].zip(self.results[1])
     }
 
-    /// What the results come to; `None` if something is left to do.
+    /// Interprets the results. Returns `None` if the call needs another step.
     pub fn outcome(&mut self, (result, synced): (i32, i32)) -> Option<FileOutcome> {
         let error = |result: i32| io::Error::from_raw_os_error(-result);
         Some(match (&mut self.call, result) {
@@ -191,12 +181,12 @@ impl FileOperation {
             ) => FileOutcome::SyncFailed(error(result)),
             (FileCall::Write { bytes, .. }, ..0) => FileOutcome::Failed(error(result), std::mem::take(bytes)),
             (_, ..0) => FileOutcome::Failed(error(result), Vec::new()),
-            // SAFETY: the kernel made this descriptor for us just now, and nobody else knows it.
+            // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             (FileCall::Open { .. }, _) => FileOutcome::Opened(unsafe { File::from_raw_fd(result) }),
             (FileCall::Write { bytes, .. }, _) => {
                 self.written += result as usize;
                 let is_short = self.written < bytes.len();
-                // A short write breaks the link: the sync is asked for again behind the rest.
+                // A short write cancels the linked sync, which is submitted again after the remaining bytes.
                 if synced < 0 && !(is_short && synced == -libc::ECANCELED) {
                     return Some(FileOutcome::SyncFailed(error(synced)));
                 }
@@ -207,7 +197,7 @@ impl FileOperation {
                 }
             }
             (FileCall::Read { bytes, .. }, _) => {
-                // SAFETY: the kernel has filled so many bytes of the spare capacity that it was shown.
+                // SAFETY: the kernel has filled `result` bytes of the spare capacity that was passed to it.
                 unsafe { self.read.set_len(self.read.len() + result as usize) };
                 if result > 0 && self.read.len() < *bytes {
                     return None;
@@ -219,7 +209,7 @@ impl FileOperation {
     }
 }
 
-/// The form of a flush.
+/// Builds the entries for a write and its flush.
 fn write(file: types::Fd, offset: u64, bytes: &[u8], flush: Option<FlushForm>) -> (Entry, Option<Entry>) {
     let write = opcode::Write::new(file, bytes.as_ptr(), bytes.len() as u32).offset(offset);
     match flush {
@@ -243,7 +233,7 @@ fn next_piece<'s>(
     (piece, flush.filter(|&form| form == FlushForm::Dsync || piece.len() == rest.len()))
 }
 
-/// An aligned copy.
+/// Copies `bytes` to an aligned position in `staging`.
 fn stage<'s>(staging: &'s mut Vec<u8>, bytes: &[u8]) -> &'s [u8] {
     staging.clear();
     staging.reserve_exact(bytes.len().next_power_of_two() + ALIGNMENT);

@@ -1,4 +1,4 @@
-//! What the ring does with files.
+//! The ring's methods for files.
 #![allow(unsafe_code)]
 
 use crate::completion::Completion;
@@ -14,29 +14,32 @@ use std::sync::Arc;
 const IDLE_STAGINGS_MAX: usize = 2;
 
 impl Ring {
-    /// Answered by [`Completion::File`]. Tickets are small numbers; each has one call at a time. What is
-    /// urgent is begun within the submitting call, unless that blocks; all else by a worker of the kernel.
-    /// With epoll, worker threads make all calls, urgent ones first.
+    /// Starts a file operation, which completes with [`Completion::File`]. A ticket is a small number that
+    /// the caller chooses, and has at most one call in flight.
+    ///
+    /// With io_uring, an urgent call starts within the submitting system call unless it would block. Kernel
+    /// workers run all other calls. With epoll, worker threads run all calls, urgent ones first.
     pub fn call(&mut self, ticket: u32, file: Arc<File>, call: FileCall, is_urgent: bool) -> io::Result<()> {
         let staging = if matches!(call, FileCall::Write { .. }) { self.idle_stagings.pop() } else { None };
         let operation = FileOperation::new(file, call, is_urgent, staging.unwrap_or_default());
         dispatch!(self.call(ticket, operation))
     }
 
-    /// Lets go of a file. The last holder has a worker close it: that may write, or free its blocks.
+    /// Drops a reference to a file. After the last one a worker closes the file, because closing may write
+    /// data or free blocks.
     pub fn release(&mut self, file: Arc<File>) -> io::Result<()> {
         let Some(file) = Arc::into_inner(file) else { return Ok(()) };
         dispatch!(self.close_file(file))
     }
 
-    /// Keeps a file open, and so locked, until the ring's last write has landed, even after a kill.
-    /// It takes the last slot.
+    /// Keeps a file open, and therefore locked, until the ring's last write has completed, even if the
+    /// process is killed. The file takes the last slot.
     pub fn hold(&mut self, lock: OwnedFd) -> io::Result<()> {
         let slot = Slot(self.slots() - 1);
         dispatch!(self.hold(slot, lock))
     }
 
-    /// The kernel's workers do not inherit the core of the thread that they work for.
+    /// Pins the file workers to one core. Kernel workers do not inherit the affinity of the ring's thread.
     pub fn pin_workers(&mut self, core: usize) -> io::Result<()> {
         self.set_worker_affinity(&[core])
     }
@@ -46,7 +49,7 @@ impl Ring {
         if cores.iter().any(|&core| core >= libc::CPU_SETSIZE as usize) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        // SAFETY: a set of zeroes is empty, and has a bit for each of the cores.
+        // SAFETY: an all-zero set is a valid empty one, and the check above keeps each core within it.
         let set = unsafe {
             let mut set = std::mem::zeroed();
             cores.iter().for_each(|&core| libc::CPU_SET(core, &mut set));

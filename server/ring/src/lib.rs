@@ -1,10 +1,10 @@
-//! The io_uring data plane: one ring a thread, sockets as direct descriptors, multishot receives
-//! into a ring of provided buffers, and calls on files. Where io_uring is unavailable, the same interface
+//! A safe interface to io_uring, with one ring per thread. It offers sockets as direct descriptors, multishot
+//! receives into provided buffers, and file operations. Where io_uring is unavailable, the same interface
 //! runs on epoll (see [`Backend`]).
 //!
-//! Everything unsafe about io_uring is settled here, by ownership: bytes to send move into the ring
-//! and come back when the kernel is done with them; received bytes are lent until they are recycled.
-//! The callers (the server's edge and the load generator) stay free of unsafe code.
+//! Ownership makes the interface safe. Bytes to send move into the ring and return when the kernel is done
+//! with them. Received bytes are lent to the caller until it recycles them. The callers, which are the
+//! server's I/O layer and the load generator, need no unsafe code.
 
 mod address;
 mod adopt;

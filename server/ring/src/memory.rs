@@ -1,5 +1,5 @@
-//! Anonymous memory for I/O buffers: page-aligned, prefaulted by the calling thread so that it lies
-//! on that thread's NUMA node (first touch), in huge pages when the host has them.
+//! Anonymous, page-aligned memory for I/O buffers, in huge pages if the host has them. The calling thread
+//! prefaults the memory, which places it on that thread's NUMA node (first touch).
 #![allow(unsafe_code)]
 
 use std::io;
@@ -8,16 +8,16 @@ use std::ptr::NonNull;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const PAGE_BYTES: usize = 4096;
 
-/// What kind of pages a region got.
+/// The kind of pages that back a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RegionBacking {
     /// Pages reserved in `vm.nr_hugepages`.
     HugePages,
-    /// Ordinary pages; the kernel was asked to merge them (`MADV_HUGEPAGE`).
+    /// Ordinary pages. A region of 1 MiB or more requests transparent huge pages (`MADV_HUGEPAGE`).
     Pages,
 }
 
-/// A mapping that lives as long as this value.
+/// A memory mapping that is unmapped when this value is dropped.
 #[derive(Debug)]
 pub struct Region {
     start: NonNull<u8>,
@@ -28,12 +28,12 @@ pub struct Region {
 
 // SAFETY: the mapping is private to this value and tied to no thread.
 unsafe impl Send for Region {}
-// SAFETY: a shared reference gives the address alone; who may touch which bytes is settled by ownership of
-// the buffers inside.
+// SAFETY: a shared reference exposes only the address. Ownership of the buffers in the region controls access
+// to its bytes.
 unsafe impl Sync for Region {}
 
 impl Region {
-    /// Maps and prefaults at least `bytes`; falls back to ordinary pages without failing.
+    /// Maps and prefaults at least `bytes`. If huge pages are unavailable, it uses ordinary pages.
     ///
     /// Call it on the pinned thread that will use the memory: the first touch decides the NUMA node.
     pub fn new(bytes: usize, huge_pages: bool) -> io::Result<Region> {
@@ -47,19 +47,21 @@ impl Region {
             None => {
                 let (start, mapped) = map(bytes.next_multiple_of(PAGE_BYTES), 0)?;
                 if large_enough {
-                    // SAFETY: advice on our own fresh mapping; a refusal changes nothing.
+                    // SAFETY: the advice applies to the new mapping. A failure has no effect.
                     unsafe { libc::madvise(start.as_ptr().cast(), mapped, libc::MADV_HUGEPAGE) };
                 }
                 (start, mapped, RegionBacking::Pages)
             }
         };
-        // SAFETY: advice on our own fresh mapping. What peers said, passwords too, belongs in no core dump.
+        // SAFETY: the advice applies to the new mapping. It keeps received data, which includes passwords,
+        // out of core dumps.
         unsafe { libc::madvise(start.as_ptr().cast(), mapped, libc::MADV_DONTDUMP) };
         for page in (0..mapped).step_by(PAGE_BYTES) {
-            // SAFETY: inside the mapping, which nobody else knows yet.
+            // SAFETY: the address is inside the mapping, which nothing else refers to yet.
             unsafe { start.as_ptr().add(page).write_volatile(0) };
         }
-        // SAFETY: locks our own mapping; RLIMIT_MEMLOCK may refuse, which `locked` reports.
+        // SAFETY: the range is the new mapping. RLIMIT_MEMLOCK may make the call fail, which `locked`
+        // reports.
         let locked = unsafe { libc::mlock(start.as_ptr().cast(), mapped) } == 0;
         Ok(Region { start, bytes: mapped, backing, locked })
     }
@@ -72,12 +74,12 @@ impl Region {
         self.backing
     }
 
-    /// Whether the kernel agreed to keep the region out of swap.
+    /// Whether the region is locked in memory, and so cannot be swapped out.
     pub fn locked(&self) -> bool {
         self.locked
     }
 
-    /// Gives the mapping up for the rest of the process's life.
+    /// Keeps the memory mapped until the process exits.
     pub(crate) fn leak(&mut self) {
         self.bytes = 0;
     }
@@ -92,7 +94,7 @@ impl Drop for Region {
         if self.bytes == 0 {
             return;
         }
-        // SAFETY: the very mapping that `new` made.
+        // SAFETY: this is exactly the mapping that `new` created.
         unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
     }
 }
@@ -122,8 +124,8 @@ mod tests {
         }
     }
 
-    /// Nodes that hold pages of the mapping at `start`, from the N0=… fields of numa_maps(5). `None`: this
-    /// kernel keeps no such file, or folds the mapping into a neighbour.
+    /// The NUMA nodes that hold pages of the mapping at `start`, from the N0=… fields of numa_maps(5).
+    /// Returns `None` if the kernel has no such file, or has merged the mapping with a neighbour.
     fn nodes_of(start: usize) -> Option<Vec<u32>> {
         let maps = std::fs::read_to_string("/proc/self/numa_maps").ok()?;
         let line = maps.lines().find(|line| {
@@ -134,7 +136,7 @@ mod tests {
         Some(line.split(' ').filter_map(field).collect())
     }
 
-    /// The node of a core, from its folder in sysfs.
+    /// The NUMA node of a core, from sysfs.
     fn node_of(core: usize) -> Option<u32> {
         let folder = std::fs::read_dir(format!("/sys/devices/system/cpu/cpu{core}")).ok()?;
         let names = folder.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
@@ -150,7 +152,7 @@ mod tests {
                 Region::new(8 << 20, false).expect("anonymous memory")
             });
             let region = made.join().expect("it is made");
-            // A host without the files has nothing to read, and nothing to get wrong.
+            // A host without these files has no NUMA placement to check.
             if let (Some(node), Some(nodes)) = (node_of(core.id), nodes_of(region.start() as usize)) {
                 assert_eq!(nodes, [node], "core {}", core.id);
             }

@@ -1,4 +1,4 @@
-//! The operations on sockets, and the reading of their completions.
+//! The ring's methods for sockets, and the decoding of raw completions.
 
 use crate::address::Address;
 use crate::completion::{AcceptOutcome, Completion, ReceiveOutcome};
@@ -13,7 +13,7 @@ use crate::token::Kind;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
-/// Idle send operations kept for re-use.
+/// Maximum number of idle send operations kept for reuse.
 const IDLE_SENDS_MAX: usize = 1024;
 
 impl Ring {
@@ -30,29 +30,30 @@ impl Ring {
         dispatch!(self.adopt(ticket, descriptor))
     }
 
-    /// Accepts connections of a listener into free slots until cancelled.
+    /// Accepts connections into free slots until it is cancelled. `listener` is a number that the caller
+    /// chooses to identify the completions.
     pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         dispatch!(self.accept(listener, descriptor))
     }
 
-    /// Ends [`Ring::accept`]; the listener reports [`AcceptOutcome::Ended`].
+    /// Cancels [`Ring::accept`], which then reports [`AcceptOutcome::Ended`].
     pub fn cancel_accept(&mut self, listener: u32) -> io::Result<()> {
         dispatch!(self.cancel(Kind::Accept, listener))
     }
 
-    /// Asks where an accepted connection comes from; one look-up at a time a slot. The peer of a Unix
-    /// socket has no address.
+    /// Looks up the peer address of an accepted connection, and completes with [`Completion::Peer`]. A slot
+    /// has at most one look-up in flight. The peer of a Unix socket has no address.
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
         dispatch!(self.look_up_peer(slot))
     }
 
-    /// Ends [`Ring::look_up_peer`] if the kernel is still at it: it then answers with nothing.
+    /// Cancels [`Ring::look_up_peer`] if it is still in flight. It then completes without an address.
     pub fn cancel_look_up(&mut self, slot: Slot) -> io::Result<()> {
         dispatch!(self.cancel(Kind::Peer, slot.0))
     }
 
-    /// From now on [`Ring::receive`] ends by itself with the buffer that makes so many bytes. Returns whether
-    /// the backend can do that: epoll, or Linux 6.17 and newer. To be called before any other operation.
+    /// Makes each [`Ring::receive`] end with the buffer that brings its total to `bytes`. Returns whether the
+    /// backend supports this, which needs epoll or Linux 6.17 or newer. Call it before any other operation.
     pub fn limit_receives(&mut self, bytes: u32) -> io::Result<bool> {
         let outside = Slot(self.slots());
         let is_known = match &mut self.driver {
@@ -63,14 +64,16 @@ impl Ring {
         Ok(is_known)
     }
 
-    /// Bytes that the kernel copies for one operation that is begun from now on: a receive ends with them, if
-    /// it has a limit at all, and a send goes on after [`Completion::SentPart`].
+    /// Limits the bytes that the kernel copies per operation, for operations started from now on. A receive
+    /// ends after `receive_bytes`, but only if [`Ring::limit_receives`] is in effect. A send reports
+    /// [`Completion::SentPart`] after `send_bytes` and continues.
     pub fn set_portions(&mut self, receive_bytes: u32, send_bytes: u32) {
         assert!(receive_bytes > 0 && send_bytes > 0, "an operation gets on");
         (self.receive_portion, self.send_portion) = (receive_bytes, send_bytes);
     }
 
-    /// Receives into provided buffers until end, error, cancellation, lack of buffers, or the limit.
+    /// Receives into provided buffers until the stream ends, an error occurs, the receive is cancelled, the
+    /// buffers run out, or its byte limit is reached.
     pub fn receive(&mut self, slot: Slot) -> io::Result<()> {
         self.receive_within(slot, self.receive_portion)
     }
@@ -79,8 +82,8 @@ impl Ring {
         dispatch!(self.receive(slot, self.receive_bytes_max.min(bytes)))
     }
 
-    /// Likewise, until the buffer that makes as many bytes as so many hold; into one, where the kernel has no
-    /// limit for receives.
+    /// Like [`Ring::receive`], but with a quota: it ends once it has received the capacity of `buffers`
+    /// buffers. If [`Ring::limit_receives`] is not in effect, it fills only one buffer.
     pub fn receive_ration(&mut self, slot: Slot, buffers: u16) -> io::Result<()> {
         if buffers > 1 && self.receive_bytes_max > 0 {
             return self.receive_within(slot, self.buffers.buffer_bytes.saturating_mul(buffers.into()));
@@ -88,13 +91,13 @@ impl Ring {
         dispatch!(self.receive_once(slot))
     }
 
-    /// Ends [`Ring::receive`] and [`Ring::receive_ration`]; bytes already received are still reported.
+    /// Cancels [`Ring::receive`] or [`Ring::receive_ration`]. Bytes already received are still reported.
     pub fn cancel_receive(&mut self, slot: Slot) -> io::Result<()> {
         dispatch!(self.cancel(Kind::Receive, slot.0))
     }
 
-    /// Sends all chunks, in order. One send at a time a slot; the chunks come back with
-    /// [`Completion::Sent`].
+    /// Sends 1 to 256 chunks in order, and returns them in [`Completion::Sent`]. A slot has at most one send
+    /// in flight.
     pub fn send(&mut self, slot: Slot, chunks: Vec<Chunk>) -> io::Result<()> {
         let operation = self.new_send(slot, chunks);
         self.send_next_portion(slot, operation)
@@ -142,12 +145,13 @@ impl Ring {
         dispatch!(self.connect(slot, operation))
     }
 
-    /// Ends both directions: sends fail, and receives report the end, unless they miss it: cancel them too.
+    /// Shuts down both directions. Sends fail, and receives report the end of the stream. A receive can miss
+    /// the shutdown, so cancel it as well.
     pub fn shut_down(&mut self, slot: Slot) -> io::Result<()> {
         self.shut(slot, libc::SHUT_RDWR)
     }
 
-    /// Ends the sending direction: the peer reads the end of the stream.
+    /// Shuts down the sending direction. The peer reads the end of the stream.
     pub fn shut_down_writes(&mut self, slot: Slot) -> io::Result<()> {
         self.shut(slot, libc::SHUT_WR)
     }
@@ -157,8 +161,10 @@ impl Ring {
         dispatch!(self.shut_down(slot, how))
     }
 
-    /// Closes the socket and frees its slot. A shutdown under way is awaited first: the kernel does it on
-    /// another thread, which looks up what is in the slot by then, and would shut down a stranger.
+    /// Closes the socket and frees its slot.
+    ///
+    /// The close waits for any shutdown in flight. The kernel runs a shutdown on another thread and looks up
+    /// the slot only then, so it could otherwise shut down the slot's next connection.
     pub fn close(&mut self, slot: Slot) -> io::Result<()> {
         match self.shutting.get_mut(&slot) {
             Some(shutting) => {
@@ -173,7 +179,7 @@ impl Ring {
         dispatch!(self.close(slot))
     }
 
-    /// Reports [`Completion::Doorbell`] whenever another thread rings.
+    /// Reports [`Completion::Doorbell`] whenever another thread rings the doorbell. A ring has at most one.
     pub fn listen_to(&mut self, doorbell: &Doorbell) -> io::Result<()> {
         assert!(self.doorbell.is_none(), "one doorbell a ring");
         self.doorbell = Some(doorbell.clone());
@@ -242,7 +248,8 @@ impl Ring {
                 ReceiveOutcome::Data { buffer: self.buffers.lend(id, result as u32), armed }
             }
             (0, buffer) => {
-                // The end of the stream may still name a buffer the kernel had taken for it.
+                // At the end of the stream, the completion may still carry a buffer that the kernel had
+                // selected.
                 if let Some(id) = buffer {
                     let unused = self.buffers.lend(id, 0);
                     self.buffers.recycle(unused);

@@ -1,4 +1,4 @@
-//! What the ring and its two backends exchange.
+//! Types and functions that the ring and its two backends share.
 
 use crate::token::Kind;
 use std::io;
@@ -9,7 +9,7 @@ use std::time::Duration;
 pub enum Wait {
     /// Submit, collect available completions, and return.
     Poll,
-    /// Sleep until something completes, or for this long.
+    /// Sleep until an operation completes or the timeout expires.
     Block(Option<Duration>),
 }
 

@@ -4,7 +4,7 @@
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 pub(crate) struct Rights {
-    /// Words, for the alignment of a control message.
+    /// The control message, stored as words for its alignment.
     control: Vec<usize>,
     _descriptors: Vec<OwnedFd>,
 }

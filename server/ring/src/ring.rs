@@ -1,4 +1,4 @@
-//! One ring a thread: set-up, submission, waiting, and orderly destruction.
+//! The ring of one thread: set-up, submission, waiting and teardown.
 
 use crate::backend::Backend;
 use crate::buffers::{BufferRing, BufferRingConfig, ReceivedBuffer};
@@ -14,14 +14,14 @@ use crate::uring::Uring;
 use std::collections::HashMap;
 use std::io;
 
-/// Shape of one ring.
+/// The sizes of a ring's queues, descriptor table and buffers.
 #[derive(Clone, Copy, Debug)]
 pub struct RingConfig {
-    /// Submission entries; more are submitted in several calls.
+    /// The size of the submission queue. Further operations are submitted in several system calls.
     pub entries: u32,
-    /// Completion entries.
+    /// The size of the completion queue.
     pub completion_entries: u32,
-    /// Size of the table of direct descriptors; may not exceed RLIMIT_NOFILE.
+    /// The size of the table of direct descriptors, which must not exceed RLIMIT_NOFILE.
     pub slots: u32,
     pub buffers: BufferRingConfig,
 }
@@ -43,19 +43,20 @@ macro_rules! dispatch {
 }
 pub(crate) use dispatch;
 
-/// Shutdowns of one slot that the kernel has not done yet.
+/// The shutdowns of one slot that are still in flight.
 #[derive(Default)]
 pub(crate) struct Shutting {
     pub under_way: u32,
-    /// The slot is to be closed behind them.
+    /// Close the slot once they have completed.
     pub then_close: bool,
 }
 
-/// An io_uring or epoll instance with its sockets and receive buffers. Used by the thread that made it.
+/// An io_uring or epoll instance with its sockets and receive buffers. Only the thread that created it can
+/// use it.
 pub struct Ring {
     pub(crate) driver: Driver,
     pub(crate) buffers: BufferRing,
-    /// By slot: the send in flight there, kept for the next one.
+    /// The send in flight on each slot.
     pub(crate) sends: Vec<Option<Box<SendOperation>>>,
     #[allow(clippy::vec_box, reason = "a send keeps its box, which the kernel points into, from use to use")]
     pub(crate) idle_sends: Vec<Box<SendOperation>>,
@@ -63,23 +64,23 @@ pub struct Ring {
     pub(crate) idle_stagings: Vec<Vec<u8>>,
     pub(crate) doorbell: Option<Doorbell>,
     pub(crate) shutting: HashMap<Slot, Shutting>,
-    /// Of one multishot receive; 0: no limit.
+    /// The byte limit of one multishot receive, or 0 for no limit.
     pub(crate) receive_bytes_max: u32,
     /// See [`Ring::set_portions`].
     pub(crate) receive_portion: u32,
     pub(crate) send_portion: u32,
     slots: u32,
-    /// SINGLE_ISSUER: the ring stays with the thread that made it.
+    /// With `SINGLE_ISSUER`, the ring must stay on the thread that created it.
     _not_send: std::marker::PhantomData<*const ()>,
 }
 
 impl Ring {
-    /// Makes the ring on the calling thread, which alone may use it from then on.
-    /// It uses [`Backend::current`].
+    /// Creates a ring for the calling thread, with the backend from [`Backend::current`].
     pub fn new(config: RingConfig) -> io::Result<Ring> {
         Ring::with_backend(config, Backend::current())
     }
 
+    /// Like [`Ring::new`], with a given backend.
     pub fn with_backend(config: RingConfig, backend: Backend) -> io::Result<Ring> {
         let RingConfig { entries, completion_entries, slots, .. } = config;
         let buffers = BufferRing::new(config.buffers)?;
@@ -106,7 +107,8 @@ impl Ring {
         })
     }
 
-    /// Submits what was queued, waits as told, and reports whether completions are there.
+    /// Submits the queued operations and waits as `wait` specifies. Returns whether completions are
+    /// available.
     ///
     /// With io_uring, `Poll` makes no system call when there is nothing to submit or collect.
     pub fn turn(&mut self, wait: Wait) -> io::Result<bool> {
@@ -117,7 +119,7 @@ impl Ring {
         }
     }
 
-    /// The next completion, if one is there.
+    /// Returns the next completion, if one is available.
     #[allow(clippy::should_implement_trait, reason = "none now is not the end: the ring is no iterator")]
     pub fn next(&mut self) -> Option<Completion> {
         loop {
@@ -134,49 +136,50 @@ impl Ring {
         self.buffers.bytes(buffer)
     }
 
-    /// Received bytes, for who decodes them in place.
+    /// The bytes of a received buffer, for a caller that decodes them in place.
     #[inline]
     pub fn bytes_mut<'b>(&'b mut self, buffer: &'b mut ReceivedBuffer) -> &'b mut [u8] {
         self.buffers.bytes_mut(buffer)
     }
 
-    /// Makes a received buffer part of a send; it comes back with the send's completion.
+    /// Turns a received buffer into a chunk to send. The send's completion returns it.
     pub fn lend(&self, buffer: ReceivedBuffer) -> Chunk {
         Chunk::Received(self.buffers.keep(buffer))
     }
 
-    /// Gives a buffer back to the kernel.
+    /// Returns a buffer to the ring for further receives.
     #[inline]
     pub fn recycle(&mut self, buffer: ReceivedBuffer) {
         self.buffers.recycle(buffer);
     }
 
-    /// No more than so many receive buffers are used from now on. Those that the kernel has beyond that, it
-    /// fills once more.
+    /// Limits the number of receive buffers in use. If the kernel already has more, it fills each of them
+    /// once more.
     pub fn limit_buffers(&mut self, most: u16) {
         self.buffers.limit(most);
     }
 
-    /// No receive buffer is filled with more than so many bytes from now on, also of those the kernel has.
+    /// Limits the bytes received into each buffer, including the buffers that the kernel already has.
     ///
     /// # Panics
-    /// If that is none, or more than a buffer.
+    /// Panics if `bytes` is 0 or exceeds the buffer size.
     pub fn set_fill(&mut self, bytes: u32) {
         self.buffers.set_fill(bytes);
     }
 
-    /// Receive buffers that the kernel has, with those whose completions are not collected yet.
+    /// The number of receive buffers that the kernel has, including those with uncollected completions.
     #[inline]
     pub fn buffers_provided(&self) -> u16 {
         self.buffers.provided()
     }
 
-    /// Receive buffers, as far as [`Ring::limit_buffers`] allows.
+    /// The number of receive buffers that [`Ring::limit_buffers`] allows.
     pub fn buffers_total(&self) -> u16 {
         self.buffers.usable()
     }
 
-    /// Receive buffers the kernel may fill; one whose completion is not collected yet counts as free.
+    /// The number of receive buffers that the kernel may fill. A buffer with an uncollected completion counts
+    /// as free.
     pub fn buffers_free(&self) -> u16 {
         self.buffers.free()
     }
@@ -185,10 +188,12 @@ impl Ring {
         self.buffers.backing()
     }
 
+    /// Whether the receive buffers are locked in memory.
     pub fn buffers_locked(&self) -> bool {
         self.buffers.locked()
     }
 
+    /// The size of the descriptor table.
     pub fn slots(&self) -> u32 {
         self.slots
     }

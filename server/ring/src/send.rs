@@ -10,7 +10,7 @@ use bytes::Bytes;
 use io_uring::{opcode, squeue, types};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// At most this many chunks leave in one send; the kernel's own limit is `UIO_MAXIOV` = 1024.
+/// Maximum number of chunks in one send. The kernel's limit is `UIO_MAXIOV`, which is 1024.
 pub(crate) const CHUNKS_MAX: usize = 256;
 /// Without `MSG_WAITALL`: short sends show the caller that a slow peer is still reading.
 const FLAGS: i32 = libc::MSG_NOSIGNAL;
@@ -18,11 +18,11 @@ const FLAGS: i32 = libc::MSG_NOSIGNAL;
 /// Bytes to send.
 #[derive(Debug)]
 pub enum Chunk {
-    /// A buffer of the caller's that comes back for re-use.
+    /// A buffer that the caller owns, and gets back for reuse.
     Owned(Vec<u8>),
     /// Bytes shared with other connections.
     Shared(Bytes),
-    /// A received buffer, sent from where the kernel wrote it.
+    /// A received buffer, sent without copying it.
     Received(LentBuffer),
 }
 
@@ -36,7 +36,7 @@ impl Chunk {
     }
 }
 
-/// One send in flight. Boxed by its owner: the kernel holds pointers into it.
+/// One send in flight. Its owner boxes it, because the kernel holds pointers into it.
 pub(crate) struct SendOperation {
     chunks: Vec<Chunk>,
     vectors: Vec<libc::iovec>,
@@ -74,7 +74,7 @@ impl SendOperation {
         self.rights.insert(rights).attach_to(&mut self.message);
     }
 
-    /// Call after each completion: descriptors leave with the first bytes.
+    /// Removes the descriptors, which were sent with the first bytes. Call it after each completion.
     #[inline]
     pub(crate) fn detach(&mut self) {
         (self.rights, self.message.msg_controllen) = (None, 0);

@@ -1,14 +1,16 @@
-//! The time slices of a thread.
+//! Requests short scheduler time slices for a thread.
 #![allow(unsafe_code)]
 
-/// The shortest that the kernel gives.
+/// The shortest time slice that the kernel allows.
 const SLICE_NANOS: u64 = 100_000;
 
-/// Asks that the calling thread get its share of a core in short slices, and so sooner after it wakes
-/// (sched_setattr(2), `sched_runtime`). The share stays the same, and no privilege is needed. Does nothing
-/// before Linux 6.12, where it is refused, or under another policy than the default.
+/// Requests short time slices for the calling thread, so that it runs sooner after it wakes (`sched_runtime`
+/// in sched_setattr(2)). Its share of the core stays the same, and it needs no privilege.
+///
+/// The call has no effect before Linux 6.12, if the kernel refuses it, or if the thread's scheduling policy
+/// is not the default.
 pub fn ask_for_short_slices() {
-    // SAFETY: the struct is plain numbers; the kernel writes and reads no more of it than its size.
+    // SAFETY: the struct holds only integers, and the kernel accesses no more than its size.
     unsafe {
         let mut attributes: libc::sched_attr = std::mem::zeroed();
         let size = size_of::<libc::sched_attr>();

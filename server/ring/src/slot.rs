@@ -1,6 +1,6 @@
-//! The name of a socket in a ring.
+//! Slots, which identify the sockets of a ring.
 
-/// A socket, as its index in the ring's table of direct descriptors.
+/// The index of a socket in the ring's table of direct descriptors.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct Slot(pub u32);
 

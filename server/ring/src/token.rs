@@ -1,4 +1,4 @@
-//! How an operation is named in the 64 bits that travel through the kernel.
+//! Encodes an operation's kind and index in the 64 bits of user data that the kernel returns with it.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]

@@ -49,7 +49,8 @@ impl Uring {
 
     fn queue_call(&mut self, ticket: u32) -> io::Result<()> {
         let (entry, linked) = self.files[ticket as usize].as_mut().expect("a call").entries(ticket);
-        // A link ends with the submission that it is in: the sync would overtake its write.
+        // Both entries must be in one submission. Otherwise the link breaks, and the sync could overtake its
+        // write.
         self.make_room(2)?;
         self.queue(&entry)?;
         linked.map_or(Ok(()), |linked| self.queue(&linked))

@@ -1,6 +1,7 @@
-//! Where a connection comes from. getpeername(2) does not take a direct descriptor: from Linux 6.19 on the
-//! ring has a command for it; from 6.8 on an ordinary descriptor can be installed, asked and closed again.
-//! Older kernels use [`PlainAccepts`].
+//! Looks up the peer address of a connection, since getpeername(2) does not accept a direct descriptor.
+//!
+//! From Linux 6.19, io_uring has a command for this. From 6.8, the ring installs an ordinary descriptor,
+//! queries it and closes it. Older kernels use [`PlainAccepts`].
 #![allow(unsafe_code)]
 
 use super::entry::with_optlen;
@@ -18,29 +19,29 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 const SOCKET_URING_OP_GETSOCKNAME: u32 = 5;
 const OF_PEER: u32 = 1;
 
-/// What the command writes.
+/// The output of the command.
 struct Name {
     storage: SockAddrStorage,
     bytes: libc::socklen_t,
 }
 
-/// Look-ups of one ring.
+/// The peer look-ups of one ring.
 #[derive(Default)]
 pub(crate) struct Peers {
-    /// Of commands in flight, by slot. The kernel points into the boxes.
+    /// The outputs of the commands in flight, by slot. The kernel points into the boxes.
     names: BTreeMap<u32, Box<Name>>,
     pub lacks_command: bool,
 }
 
-/// What a completion of a look-up comes to.
+/// The result of a look-up.
 pub(crate) enum Found {
     Address(Option<SocketAddr>),
-    /// It is to be begun again, and then goes the other way.
+    /// The command is unavailable. The caller must restart the look-up, which then installs a descriptor.
     NoCommand,
 }
 
 impl Peers {
-    /// Begins a look-up; one at a time a slot.
+    /// Builds the entry for a look-up. A slot has at most one in flight.
     pub(crate) fn entry(&mut self, slot: Slot) -> squeue::Entry {
         assert!(!self.names.contains_key(&slot.0), "one look-up at a time a slot");
         let (socket, token) = (types::Fixed(slot.0), Kind::Peer.token(slot.0));
@@ -49,7 +50,7 @@ impl Peers {
         }
         let storage = SockAddrStorage::zeroed();
         let name = self.names.entry(slot.0).or_insert(Box::new(Name { bytes: storage.size_of(), storage }));
-        // A command's own bytes begin with the field `addr3`.
+        // The command-specific bytes start at the field `addr3`.
         let mut own = [0; 16];
         own[..8].copy_from_slice(&(&raw mut name.bytes as u64).to_ne_bytes());
         let command = opcode::UringCmd16::new(socket, SOCKET_URING_OP_GETSOCKNAME)
@@ -58,7 +59,7 @@ impl Peers {
         with_optlen(command.build(), OF_PEER).user_data(token)
     }
 
-    /// The kernel is done with the entry of that slot.
+    /// Interprets the completion of a slot's look-up.
     #[cold]
     pub(crate) fn found(&mut self, slot: Slot, result: i32) -> Found {
         match self.names.remove(&slot.0) {
@@ -66,13 +67,13 @@ impl Peers {
                 // SAFETY: the kernel has written an address and its length.
                 Found::Address(unsafe { SockAddr::new(name.storage, name.bytes) }.as_socket())
             }
-            // The kernel is older, or a security module forbids commands.
+            // The kernel is too old, or a security module forbids commands.
             Some(_) if matches!(-result, libc::EOPNOTSUPP | libc::EINVAL | libc::EACCES | libc::EPERM) => {
                 self.lacks_command = true;
                 Found::NoCommand
             }
             None if result >= 0 => {
-                // SAFETY: the kernel made this descriptor for us just now, and nobody else knows it.
+                // SAFETY: the kernel has just created this descriptor, and it has no other owner.
                 let descriptor = unsafe { OwnedFd::from_raw_fd(result) };
                 Found::Address(TcpStream::from(descriptor).peer_addr().ok())
             }

@@ -30,7 +30,7 @@ pub(crate) struct Uring {
     pub(super) files: Vec<Option<FileOperation>>,
     /// See [`crate::Ring::hold`].
     pub(super) held: Option<Slot>,
-    /// Operations the kernel still holds.
+    /// The number of operations that the kernel has not completed yet.
     pub(super) in_flight: usize,
 }
 
@@ -130,7 +130,7 @@ impl Uring {
         let _ = self.io.submitter().register_sync_cancel(Some(limit), CancelBuilder::any());
         for _ in 0..64 {
             if self.in_flight == 0 {
-                // The kernel would take tens of milliseconds to close it.
+                // Close the held file now. The kernel's teardown would take tens of milliseconds to do it.
                 let _ = self.held.map(|slot| self.io.submitter().register_files_update(slot.0, &[-1]));
                 return true;
             }
@@ -154,7 +154,7 @@ impl Uring {
         Ok(())
     }
 
-    /// So many entries will go to the kernel together.
+    /// Frees enough of the submission queue that the next `entries` entries are submitted together.
     pub(super) fn make_room(&mut self, entries: usize) -> io::Result<()> {
         let capacity = self.io.submission().capacity();
         while self.io.submission().len() + entries > capacity {

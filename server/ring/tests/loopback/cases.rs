@@ -83,7 +83,7 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
     let (slot, mut client) = accept(&mut ring, &listener);
     let sent: Vec<u8> = (0..8192u32).map(|n| (n % 251) as u8).collect();
     client.write_all(&sent).expect("write");
-    // Every other part is asked for as a ration, which is less than the limit.
+    // Every other part is received with a quota that is smaller than the limit.
     for part in sent.chunks(1024 + 512).flat_map(|two| two.chunks(1024)) {
         let buffers = part.len() / 256;
         match buffers {
@@ -121,12 +121,12 @@ fn a_receive_that_ends_with_32_buffers_misses_no_reset() {
     }
 }
 
-/// A connection that is received from, whose peer has sent so many bytes and then a reset.
+/// A connection with an armed receive, whose peer has sent `bytes` bytes and then a reset.
 fn reset_behind(ring: &mut Ring, bytes: usize) -> Slot {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let (slot, mut client) = accept(ring, &listener);
     ring.receive(slot).expect("receive");
-    // Who closes with something unread resets.
+    // Closing a socket with unread data sends a reset.
     ring.send(slot, vec![Chunk::Owned(vec![0])]).expect("send");
     assert!(matches!(next(ring), Completion::Sent { .. }));
     client.write_all(&vec![0; bytes]).expect("write");
@@ -183,7 +183,7 @@ fn a_few_buffers_go_round_until_more_are_needed_at_once_and_again_when_it_is_cal
     let (slot, mut client) = accept(&mut ring, &listener);
     client.set_nodelay(true).expect("an option");
     ring.receive(slot).expect("receive");
-    // Returns how many different buffers so many writes came in, and how often the receive ended.
+    // Returns the number of distinct buffers that the writes arrived in, and how often the receive ended.
     let mut pass = |writes: usize, bytes: usize| {
         let (mut used, mut ends) = (BTreeSet::new(), 0);
         for number in 0..writes {
@@ -375,7 +375,7 @@ fn a_unix_socket_is_accepted_and_connected_like_any_other() {
     std::fs::remove_file(folder).expect("remove");
 }
 
-/// The kernel shuts a socket down on another thread, which looks the slot up there and then.
+/// The kernel shuts a socket down on another thread, which looks up the slot only when it runs.
 #[test]
 fn shutting_down_before_a_close_spares_whoever_has_the_slot_next() {
     let mut ring = ring(2, 256);
@@ -415,7 +415,7 @@ fn a_peer_is_looked_up_once_and_that_of_a_unix_socket_has_no_address() {
     ring.look_up_peer(slot).expect("look up");
     let Completion::Peer { address, .. } = next(&mut ring) else { panic!("no peer") };
     assert!(address.is_none_or(|address| address == client.local_addr().expect("address")), "{address:?}");
-    // It is over: there is nothing to cancel, and nothing more is reported.
+    // The look-up has completed, so the cancel has no effect and reports nothing.
     ring.cancel_look_up(slot).expect("cancel");
     let name = format!("ringbolt-loopback-{}", std::process::id());
     let name = SocketAddr::from_abstract_name(name).expect("a name");
