@@ -1,5 +1,7 @@
-//! Lines that vouch for those before them. Each ends with an HMAC-SHA-256 of itself, the one before it
-//! included. A checkpoint ends an epoch; the key of the next is made of its key, which is forgotten.
+//! The hash chain of the audit log. Each line ends with an HMAC-SHA-256 of its text, which includes the
+//! previous line's MAC.
+//!
+//! A checkpoint ends an epoch. The next epoch's key is derived from the current key, which is then erased.
 
 use super::event::Event;
 use crate::auth::{ServerKeys, jwt::token};
@@ -11,11 +13,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroize;
 
+/// The prefix of each event's `type`.
 pub const TYPES: &str = "dev.ringbolt.audit.";
 pub const CHECKPOINT: &str = "checkpoint";
-/// Between what is vouched for and what does.
+/// Separates the authenticated part of a line from its MAC.
 pub const MAC_BEGINS: &str = ",\"mac\":\"";
 
+/// The HMAC key of one epoch.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
     pub epoch: u64,
@@ -27,7 +31,7 @@ impl Key {
         Key { epoch: 1, secret: BASE64_URL_SAFE_NO_PAD.encode(random) }
     }
 
-    /// No line is that word: each begins with a brace.
+    /// Derives the next epoch's key. No line's MAC can reveal it, because every line starts with a brace.
     pub fn next(&self) -> Key {
         Key { epoch: self.epoch + 1, secret: self.mac("next") }
     }
@@ -44,7 +48,7 @@ impl Drop for Key {
     }
 }
 
-/// What the key file holds: the first key that has vouched for nothing, and a line that was written.
+/// The content of the key file: the first unused key, and the sequence and MAC of a line that was written.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct State {
     pub key: Key,
@@ -53,7 +57,7 @@ pub struct State {
 }
 
 impl State {
-    /// An error has nothing of the text.
+    /// Parses a key file. The error never quotes the text, which is secret.
     pub fn read(text: &str) -> Result<State, &'static str> {
         serde_json::from_str(text)
             .map_err(|_| "not an audit key: create one with `ringbolt-server keys new audit FILE`")
@@ -64,15 +68,16 @@ impl State {
     }
 }
 
+/// Formats events as chained lines.
 #[derive(Clone)]
 pub struct Chain {
     pub state: State,
-    /// Of the epoch that has begun, and its lines.
+    /// The key of the current epoch, and its number of lines.
     open: Option<(Key, u64)>,
 }
 
 impl Chain {
-    /// Goes on behind the last line that is known, of the state or of the log.
+    /// Continues the chain from the state, or from the log's last line if that is newer.
     pub fn resume(mut state: State, last_line: &str) -> Chain {
         let last: serde_json::Value = last_line.parse().unwrap_or_default();
         if let Some((sequence, mac)) = last["seq"].as_u64().zip(last["mac"].as_str())
@@ -84,12 +89,12 @@ impl Chain {
         Chain { state, open: None }
     }
 
-    /// Lines since the last checkpoint.
+    /// The number of lines since the last checkpoint.
     pub fn unsealed(&self) -> u64 {
         self.open.as_ref().map_or(0, |&(_, lines)| lines)
     }
 
-    /// The next line, without its end; attributes are those of CloudEvents 1.0.
+    /// Formats the next line, without a line ending. It has the attributes of CloudEvents 1.0.
     pub fn line(&mut self, event: &Event, server: &ServerKeys, now: u64) -> String {
         let state = &mut self.state;
         let (key, lines) = self.open.get_or_insert_with(|| {
@@ -110,7 +115,7 @@ impl Chain {
         format!("{vouched}{MAC_BEGINS}{}\"}}", state.mac)
     }
 
-    /// The line that ends the epoch. Who knows the id of the server can check it without a key.
+    /// Formats the line that ends the epoch. Its signature can be verified with the server id alone.
     pub fn checkpoint(&mut self, why: &str, server: &ServerKeys, now: u64) -> String {
         let signed = signed(self.state.sequence + 1, &self.state.mac, &timestamp::text(now));
         let data = json!({ "why": why, "signature": token::sign(&server.key, signed.as_bytes()) });
@@ -120,7 +125,7 @@ impl Chain {
     }
 }
 
-/// What the signature of a checkpoint is of.
+/// The text that a checkpoint signs.
 pub fn signed(sequence: u64, previous: &str, time: &str) -> String {
     format!("ringbolt audit v1 {sequence} {previous} {time}")
 }

@@ -1,5 +1,8 @@
-//! A flood must not fill the disk. Within a window, what is alike has one line at once and one with a count
-//! at the end. Beyond a bound, all of a kind from one address are alike; beyond another, all of a kind.
+//! Coalesces repeated events, so that a flood cannot fill the disk.
+//!
+//! Within a window, the first of several equal events is logged at once, and the rest as a count at the end.
+//! Above a per-address limit, further events of a kind are counted per address. Above a total limit, they
+//! share one count.
 
 use super::event::Event;
 use ringbolt_shard::auth::source;
@@ -7,9 +10,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Different events of a kind in a window: of one address, and of all.
+/// Limits on the distinct events of one kind in a window: per address, and in total.
 const FAULTS_MAX: (usize, usize) = (16, 1024);
-/// Likewise of who is let in and sent away: a fleet may have one address.
+/// The same limits for logins, renewals, expiries and revocations. They are higher because many clients may
+/// share one address.
 const USERS_MAX: (usize, usize) = (16 << 10, 32 << 10);
 
 #[derive(Default, Debug)]
@@ -17,13 +21,13 @@ pub struct Coalescer(BTreeMap<&'static str, Kind>);
 
 #[derive(Default, Debug)]
 struct Kind {
-    /// By their data: how many there were after the one that has a line.
+    /// The number of suppressed events, keyed by their data.
     alike: BTreeMap<String, u64>,
     by_source: BTreeMap<Option<IpAddr>, usize>,
 }
 
 impl Coalescer {
-    /// Returns whether it has a line now.
+    /// Counts an event. Returns whether it should be logged now.
     pub fn admits(&mut self, event: &Event) -> bool {
         let Some(address) = event.stranger else { return true };
         let (kind, data) = (self.0.entry(event.kind).or_default(), event.in_general().data.to_string());
@@ -47,7 +51,7 @@ impl Coalescer {
         false
     }
 
-    /// The window is over: what has had no line.
+    /// Ends the window. Returns one event with a count for each group of suppressed events.
     pub fn counts(&mut self) -> impl Iterator<Item = Event> + use<> {
         std::mem::take(&mut self.0).into_iter().flat_map(|(kind, of)| {
             of.alike.into_iter().filter(|&(_, count)| count > 0).map(move |(data, count)| {

@@ -1,4 +1,4 @@
-//! What a line of the audit log says.
+//! The events of the audit log.
 
 use crate::auth::omit_empty;
 use ringbolt_shard::auth::Method;
@@ -13,27 +13,29 @@ const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// Behind `dev.ringbolt.audit.`.
+    /// The event type, without the prefix `dev.ringbolt.audit.`.
     pub kind: &'static str,
     pub data: Value,
-    /// Clients choose how often it happens, and so such are summed up. Who did, if it has an address.
+    /// Set if clients control how often the event occurs, in which case it is coalesced. The inner value is
+    /// the client's address, if it has one.
     pub stranger: Option<Option<IpAddr>>,
 }
 
 impl Event {
-    /// One of the server or its operators.
+    /// An event caused by the server or an administrator. It is never coalesced.
     pub fn new(kind: &'static str, mut data: Value) -> Event {
         omit_empty(&mut data);
         shorten(&mut data);
         Event { kind, data, stranger: None }
     }
 
+    /// An event caused by the client at `address`.
     pub fn by(address: Option<IpAddr>, kind: &'static str, mut data: Value) -> Event {
         data["address"] = json!(address);
         Event { stranger: Some(address), ..Event::new(kind, data) }
     }
 
-    /// Nothing, where nothing about identity has happened.
+    /// Converts a connection event. Returns `None` if it does not concern identity, permissions or limits.
     pub fn of(client: &ConnectionReport, happening: &ConnectionEvent) -> Option<Event> {
         use CloseReason::{AccountExpired, Disowned, Expired, Kicked, Revoked};
         let (kind, mut data) = match happening {
@@ -72,7 +74,7 @@ impl Event {
         Some(Event::by(client.peer.map(|peer| peer.ip()), kind, data))
     }
 
-    /// The same without what tells connections apart.
+    /// A copy without the details of the connection, so that events of different connections compare equal.
     pub fn in_general(&self) -> Event {
         let mut general = self.clone();
         general.data.as_object_mut().expect("it has members").remove(CONNECTION);

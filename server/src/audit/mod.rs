@@ -1,5 +1,5 @@
-//! The audit log without its file: events, how floods of them are summed up, how lines are chained, and how a
-//! chain is checked (docs/operating/audit.md).
+//! The audit log without its I/O: events, the coalescing of floods, the hash chain and its verification. See
+//! `docs/operating/audit.md`.
 
 mod chain;
 mod coalesce;

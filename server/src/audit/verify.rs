@@ -1,20 +1,21 @@
-//! Checks lines of an audit log by its first key.
+//! Verifies the lines of an audit log with its initial key.
 
 use super::chain::{CHECKPOINT, Key, MAC_BEGINS, TYPES, signed};
 use crate::auth::jwt::token::is_signed;
 use serde::Deserialize;
 
-/// Keys that are made in all to get to the epochs that lines claim: thirty years of one a minute.
+/// Limit on the total number of epochs that lines may skip, since each costs a key derivation. It allows
+/// thirty years at one epoch per minute.
 const SKIPPED_MAX: u64 = 1 << 24;
 
-/// What is known of the files beside what they say.
+/// What the user knows about the log, apart from its content.
 #[derive(Default, Debug)]
 pub struct Expected {
-    /// Older files were thrown away.
+    /// Older files were deleted, so the log may start in the middle of the chain.
     pub is_part: bool,
-    /// The server still writes.
+    /// The server is still writing, so the log need not end with a final checkpoint.
     pub is_running: bool,
-    /// Lines that were kept elsewhere, and must be there.
+    /// Checkpoint lines that were saved elsewhere and must appear in the log.
     pub checkpoints: Vec<String>,
 }
 
@@ -46,7 +47,7 @@ pub struct Verifier {
     key: Key,
     skipped: u64,
     expected: Expected,
-    /// The last that was genuine.
+    /// The last authentic line.
     last: Option<Line>,
 }
 
@@ -55,8 +56,8 @@ impl Verifier {
         Verifier { key, skipped: 0, expected, last: None }
     }
 
-    /// Takes the next line. An error says what is wrong with it, or before it; later ones can be checked all
-    /// the same.
+    /// Verifies the next line. An error describes a problem in this line or a gap before it. Later lines can
+    /// still be verified.
     pub fn line(&mut self, text: &str) -> Result<(), String> {
         let text = text.trim_start_matches('\u{feff}').trim_end_matches('\r');
         let line: Line = serde_json::from_str(text).map_err(|_| "the line is not an audit record")?;
@@ -91,7 +92,7 @@ impl Verifier {
         found
     }
 
-    /// The key by which a line is genuine.
+    /// Returns the key of the line's epoch if the line's MAC is valid under it.
     fn key_of(&mut self, line: &Line, text: &str) -> Option<Key> {
         let steps = line.epoch.checked_sub(self.key.epoch)?;
         self.skipped = self.skipped.checked_add(steps.saturating_sub(1)).filter(|&all| all <= SKIPPED_MAX)?;
@@ -100,7 +101,7 @@ impl Verifier {
         (key.mac(vouched) == mac).then_some(key)
     }
 
-    /// There are no more lines. Returns the time of the last.
+    /// Checks that the log is complete. Returns the time of its last line.
     pub fn end(self) -> Result<String, String> {
         let last = self.last.ok_or("no line could be verified: check the log file and --key")?;
         if !self.expected.checkpoints.is_empty() {

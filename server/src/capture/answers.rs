@@ -1,4 +1,4 @@
-//! What a shard answers, as digests: the recorder's and the replay's are made here alike.
+//! Digests of a shard's output. The recorder and the replay both compute them here.
 
 use super::batch;
 use super::filter::Filter;
@@ -12,13 +12,13 @@ use ringbolt_shard::{Close, ConnectionId, Dialect, Effects};
 use std::hash::Hasher;
 use twox_hash::XxHash3_64;
 
-/// See the module. Payloads are not part of a digest unless they are kept.
+/// Computes the digests. They cover payloads only if the capture keeps payloads.
 #[derive(Debug)]
 pub struct Answers {
     payloads: Payloads,
-    /// By slot, what was sent to the connection so far.
+    /// The filter for each connection's output, by slot.
     filters: Vec<Option<Filter>>,
-    /// Answers hold no options.
+    /// Only passed to the filters: the server's output contains no `CONNECT` options.
     secrets: Secrets,
     spans: Vec<Span>,
     written: Vec<u8>,
@@ -40,7 +40,7 @@ impl Answers {
         }
     }
 
-    /// What an event asked for; `None` if nothing.
+    /// The digest of an event's effects, or `None` if it has none.
     pub fn effects(effects: &Effects) -> Option<Digest> {
         if effects.is_empty() {
             return None;
@@ -60,7 +60,7 @@ impl Answers {
             let alike = effects.close.iter().filter(|(_, how, _)| *how == close);
             ids(&mut hasher, &mut alike.map(|(id, ..)| *id));
         }
-        // What is to be verified is secret.
+        // The credentials to verify are secret, so only the connection ids count.
         ids(&mut hasher, &mut effects.verify.iter().map(|(id, _)| *id));
         effects.mesh.iter().for_each(|shard| hasher.write_u16(*shard));
         ids(&mut hasher, &mut effects.forgotten.iter().copied());
@@ -73,7 +73,7 @@ impl Answers {
         Some(digest(&hasher))
     }
 
-    /// What was taken to be sent.
+    /// The digest of the segments taken for sending to a connection.
     pub fn taken(&mut self, id: ConnectionId, segments: &[Segment]) -> Digest {
         let mut hasher = XxHash3_64::new();
         let filter = self.filters.get_mut(id.slot as usize).and_then(Option::as_mut);
@@ -114,7 +114,7 @@ fn digest(hasher: &XxHash3_64) -> Digest {
     Digest(hasher.finish().to_le_bytes())
 }
 
-/// Puts a connection's filter to its slot.
+/// Stores a connection's filter in its slot.
 pub fn put(filters: &mut Vec<Option<Filter>>, id: ConnectionId, filter: Filter) {
     let slot = id.slot as usize;
     if filters.len() <= slot {

@@ -1,4 +1,4 @@
-//! Batches between shards as a capture holds them: what the layout in memory is does not matter to a file.
+//! The encoding of mesh batches in a capture, which is independent of their layout in memory.
 
 use super::payloads::{LEFT_OUT_BYTES_MAX, Payloads, is_understood};
 use ringbolt_protocol::command::Flags;
@@ -36,7 +36,7 @@ enum Item<'a> {
     Relay(#[serde(borrow)] &'a Bytes),
 }
 
-/// What a message has of fixed length.
+/// The fixed-size fields of a message.
 #[derive(Serialize, Deserialize)]
 struct Head {
     account: AccountId,
@@ -54,7 +54,7 @@ struct Head {
 
 #[derive(Serialize, Deserialize)]
 struct Payload<'a> {
-    /// Headers, and the payload if it is kept.
+    /// The headers, and the payload if the capture keeps it.
     #[serde(borrow)]
     kept: &'a Bytes,
     omitted: u32,
@@ -126,7 +126,7 @@ fn write_item(item: &Item<'_>, into: &mut Vec<u8>) {
     *into = postcard::to_extend(item, std::mem::take(into)).expect("a vector takes everything");
 }
 
-/// The batch that was written. `None`: these are not its bytes.
+/// Decodes a batch. Returns `None` if the bytes are invalid.
 pub fn read(mut bytes: &[u8]) -> Option<MeshBatch> {
     let mut batch = MeshBatch::default();
     let (mut left_out, mut offered) = (0, false);

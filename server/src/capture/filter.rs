@@ -1,4 +1,4 @@
-//! Which bytes of a connection are payload or secret, while they pass in any portions.
+//! Finds the payloads and secrets in a connection's bytes, however the bytes are split.
 
 use super::native::NativeFilter;
 use super::nats::{AnswerFilter, OperationFilter};
@@ -6,10 +6,10 @@ use super::secrets::Secrets;
 use super::span::Span;
 use ringbolt_shard::Dialect;
 
-/// One direction of a connection.
+/// The filter for one direction of a connection.
 #[derive(Debug)]
 pub enum Filter {
-    /// Either direction: the frames are alike.
+    /// Serves both directions, which use the same frame format.
     Native(NativeFilter),
     Operations(OperationFilter),
     Answers(AnswerFilter),
@@ -30,7 +30,7 @@ impl Filter {
         }
     }
 
-    /// Appends the spans that `chunk` consists of; it follows what was cut before.
+    /// Splits the next chunk of the connection into spans, and appends them to `spans`.
     pub fn cut(&mut self, chunk: &[u8], secrets: &Secrets, spans: &mut Vec<Span>) {
         match self {
             Filter::Native(filter) => filter.cut(chunk, spans),

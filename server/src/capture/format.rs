@@ -1,5 +1,6 @@
-//! The file: a magic and a version, then blocks, each with its length and a checksum. The first block says
-//! what the shard was made of, the last why the capture ended, those between hold the records.
+//! The capture file: a magic string and a version, followed by blocks that each have a length and a checksum.
+//! The first block holds the shard's parameters, the last holds the reason why the capture ended, and the
+//! others hold records.
 
 use super::batch;
 use super::payloads::LEFT_OUT_BYTES_MAX;
@@ -19,23 +20,23 @@ use std::ops::{Range, RangeInclusive};
 use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
-/// Changed with every change of what stands in a file.
+/// Increase this with every change to the file's content.
 const VERSION: u32 = 11;
 pub const START_BYTES: usize = MAGIC.len() + 4;
-/// Kind, length, records, checksum.
+/// A block starts with its kind, length, record count and checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
-/// In place of options of a `CONNECT` that never became whole; as many, and no blanks.
+/// Replaces each byte of `CONNECT` options that never became complete. It must not be whitespace.
 const UNKNOWN: u8 = b'x';
 
-/// What the shard was made of.
+/// The parameters that the shard was created with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Header {
-    /// Of the server that wrote it.
+    /// The version of the server that wrote the capture.
     pub version: String,
     pub shard: ShardId,
     pub payloads: Payloads,
     pub limits: Limits,
-    /// Its secrets are hidden.
+    /// The access configuration, with its secrets replaced by digests.
     pub access: Access,
     pub identity: ServerIdentity,
     pub hash_seed: u64,
@@ -43,18 +44,18 @@ pub struct Header {
 }
 
 impl Header {
-    /// The shard that is made of this.
+    /// Creates a shard with these parameters.
     pub fn shard(&self) -> Shard {
         let Header { shard, limits, access, identity, hash_seed, random_seed, .. } = self;
         Shard::new(*shard, limits, access, identity.clone(), *hash_seed, *random_seed)
     }
 }
 
-/// A checksum of what was answered.
+/// A checksum of a shard's output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 8]);
 
-/// One record: an event, or what was answered to it.
+/// One record: an event, or the shard's output.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Entry<'a> {
     Opened(ConnectionId, Opening),
@@ -64,7 +65,7 @@ pub enum Entry<'a> {
     Sent(ConnectionId),
     SentPart(ConnectionId),
     Closed(ConnectionId, Departure),
-    /// A batch of another shard; see `batch`.
+    /// A batch from another shard, as the `batch` module encodes it.
     Mesh(ShardId, #[serde(borrow)] &'a Bytes),
     MeshRoom(ShardId),
     Tick,
@@ -75,11 +76,11 @@ pub enum Entry<'a> {
     PurgeLetters(RangeInclusive<u64>),
     LameDuck,
     Drain,
-    /// What the event before asked for, if it asked for anything.
+    /// The effects of the previous event. The record is omitted if there were none.
     Effects(Digest),
-    /// What was taken to be sent: its length and its digest.
+    /// The length and digest of the bytes taken for sending to a connection.
     Taken(ConnectionId, u64, Digest),
-    /// The batch that was taken for another shard, if there was one.
+    /// The digest of the batch taken for another shard, if there was one.
     Batch(ShardId, Option<Digest>),
     ClockSet(u64),
     Excess(ConnectionId),
@@ -90,7 +91,7 @@ pub enum Entry<'a> {
     Brief(ConnectionId),
 }
 
-/// A part of received bytes.
+/// A part of the received bytes. The variants correspond to those of `Span`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Piece<'a> {
     Kept(#[serde(borrow)] &'a Bytes),
@@ -110,13 +111,13 @@ pub enum BlockKind {
 /// Why a capture ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum End {
-    /// The shard did.
+    /// The shard stopped.
     Stopped,
-    /// The shard panicked at the last event.
+    /// The shard panicked on the last event.
     Panicked,
-    /// It reached its length.
+    /// The file reached its size limit.
     Full,
-    /// The shard was faster than the file.
+    /// The shard produced records faster than the file could be written.
     Overrun,
     /// The file could not be written.
     Failed,
@@ -139,7 +140,7 @@ pub fn start() -> Vec<u8> {
     [&MAGIC[..], &VERSION.to_le_bytes()].concat()
 }
 
-/// A block as it stands in a file.
+/// Encodes a block.
 pub fn block(kind: BlockKind, records: u32, contents: &[u8]) -> Vec<u8> {
     let mut block = Vec::with_capacity(BLOCK_HEAD_BYTES + contents.len());
     block.push(kind as u8);
@@ -158,7 +159,7 @@ fn checksum(head: &[u8], contents: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Adds a record, as long after the one before as `nanos` says.
+/// Appends a record. `nanos` is the time since the previous record.
 pub fn write_record(nanos: u64, entry: &Entry<'_>, into: &mut Vec<u8>) {
     *into = postcard::to_extend(&(nanos, entry), std::mem::take(into)).expect("a vector takes everything");
 }
@@ -167,16 +168,16 @@ pub fn write_piece(piece: &Piece<'_>, into: &mut Vec<u8>) {
     *into = postcard::to_extend(piece, std::mem::take(into)).expect("a vector takes everything");
 }
 
-/// Where a record stands.
+/// The position of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Place {
-    /// Byte of the file.
+    /// The byte offset in the file.
     pub offset: usize,
-    /// Records before it.
+    /// The number of records before it.
     pub record: u64,
 }
 
-/// Something that is not as it was written, and where.
+/// A description of corrupt data, and its position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     pub place: Place,
@@ -190,25 +191,25 @@ impl fmt::Display for Damage {
     }
 }
 
-/// A file that was read and checked as far as it is whole.
+/// A capture file, validated up to its end or the first damage.
 #[derive(Debug)]
 pub struct Capture<'f> {
     pub header: Header,
-    /// Records that can be read.
+    /// The number of readable records.
     pub records: u64,
-    /// From the first record to the last.
+    /// The time of the last readable record, since the shard's clock started.
     pub nanos: u64,
-    /// None: the file ends before its end.
+    /// Why the capture ended, or `None` if the file has no readable end block.
     pub end: Option<End>,
-    /// What follows the records that can be read.
+    /// The damage that follows the readable records, if any.
     pub damage: Option<Damage>,
     file: &'f [u8],
     blocks: Vec<(Place, Range<usize>)>,
-    /// The options of `CONNECT`s, by number of the held part.
+    /// The sanitised credentials that replace each held piece, by the number of that piece.
     options: HashMap<usize, Vec<u8>>,
 }
 
-/// A block that was read.
+/// A block whose checksum is valid.
 struct Block {
     kind: u8,
     records: u32,
@@ -216,7 +217,7 @@ struct Block {
 }
 
 impl<'f> Capture<'f> {
-    /// Checks a whole file. `Err`: not even its beginning is one of a capture.
+    /// Validates a whole file. Fails only if its start or header is invalid; later problems go into `damage`.
     pub fn read(file: &'f [u8]) -> Result<Capture<'f>, Damage> {
         let damaged =
             |offset, what: &str| Damage { place: Place { offset, record: 0 }, what: what.to_owned() };
@@ -312,7 +313,7 @@ impl<'f> Capture<'f> {
         }
     }
 
-    /// All records that can be read, each with its place and its time.
+    /// The readable records, each with its position and time.
     pub fn records(&self) -> impl Iterator<Item = (Place, Nanos, Entry<'f>)> {
         let file = self.file;
         let mut now = 0;
@@ -324,7 +325,7 @@ impl<'f> Capture<'f> {
         })
     }
 
-    /// The bytes that pieces stand for. `held` counts the held parts of all records so far.
+    /// Appends the bytes that `pieces` represent. `held` counts the held pieces of all records so far.
     pub fn bytes(&self, pieces: &[u8], held: &mut usize, into: &mut Vec<u8>) {
         for piece in Pieces(pieces) {
             match piece {
@@ -401,17 +402,18 @@ impl<'a> Iterator for Pieces<'a> {
     }
 }
 
-/// Accounts have numbers of 16 bits.
+/// Account numbers have 16 bits.
 const ACCOUNTS_MAX: usize = 1 << 16;
 
-/// Takes changed limits over. Returns whether a server could have.
+/// Applies the limits of a reload record. Returns whether a server could have had these settings.
 fn takes_over(limits: &mut Limits, settings: &[u8]) -> bool {
     let Ok((access, changed)) = serde_json::from_slice::<(Access, Limits)>(settings) else { return false };
     limits.take_over(&changed);
     limits.fault().is_none() && access.account_numbers() <= ACCOUNTS_MAX
 }
 
-/// Whether pieces stand for no more than a receive may bring: what is left out has only a length.
+/// Whether the pieces fit the size limit of one receive. Omitted bytes are stored only as a length, so a
+/// small file could otherwise claim any size.
 fn is_one_receive(pieces: &[u8]) -> bool {
     let bytes = |piece: Piece<'_>| match piece {
         Piece::Kept(bytes) => bytes.len(),
@@ -421,7 +423,7 @@ fn is_one_receive(pieces: &[u8]) -> bool {
     Pieces(pieces).map(bytes).try_fold(0, usize::checked_add).is_some_and(|sum| sum <= LEFT_OUT_BYTES_MAX)
 }
 
-/// Which held parts wait for their options, by connection.
+/// The held pieces that are waiting for their sanitised replacement, by connection.
 #[derive(Default)]
 struct Held {
     parts: usize,

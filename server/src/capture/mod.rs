@@ -1,9 +1,9 @@
-//! Capture and replay: what a shard is told and what it answers, recorded so that the same shard can be run
-//! again without sockets, to the same bytes.
+//! Capture and replay. A capture records a shard's input and output, so that a replay can run the same shard
+//! without sockets and produce the same bytes.
 //!
-//! A shard is a function of its arguments and its events. The file holds both, and of what was answered a
-//! length and a digest. Payloads are left out unless they are asked for, secrets always:
-//! `docs/operating/troubleshooting.md` lists what a file still holds.
+//! A shard is a function of its parameters and its events. The file holds both, but only lengths and digests
+//! of the output. It omits payloads unless they are requested, and always omits secrets.
+//! `docs/operating/troubleshooting.md` lists what a file still contains.
 
 mod answers;
 mod batch;

@@ -1,4 +1,4 @@
-//! Payloads of the native dialect, in either direction.
+//! Finds the payloads and secrets in the native dialect, in either direction.
 
 use super::payloads::is_understood;
 use super::span::{Body, Span, empty, push};
@@ -14,10 +14,11 @@ use ringbolt_protocol::varint;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
 
-/// See the module.
+/// Splits a stream of native frames into spans.
 #[derive(Debug, Default)]
 pub struct NativeFilter {
-    /// The frame from its header to its payload, or the length of a message of a batch, as far as it is here.
+    /// The buffered start of the current frame up to its payload, or of the length of a batch message. For a
+    /// PROOF, it holds the whole frame.
     head: Vec<u8>,
     state: State,
 }
@@ -27,19 +28,19 @@ enum State {
     #[default]
     Head,
     Body(Body),
-    /// Between the messages of a batch, and so many bytes before its end.
+    /// Between the messages of a batch, with the number of bytes left in the batch.
     Batch(usize),
-    /// In a message of a batch.
+    /// In a message of a batch, with the number of batch bytes after that message.
     Message(Body, usize),
-    /// In a PROOF, and so many bytes before its end.
+    /// In a PROOF, with the number of bytes left.
     Proof(usize),
-    /// What follows is no frame; nobody reads it.
+    /// The input is invalid. The receiver never reads the rest.
     Broken,
 }
 
-/// What the beginning of a frame says.
+/// The result of parsing the start of a frame.
 enum Head {
-    /// That so many more bytes are needed.
+    /// This many more bytes are needed.
     Needs(usize),
     Body(Body),
     Batch(usize),
@@ -87,7 +88,7 @@ impl NativeFilter {
         }
     }
 
-    /// Takes what is there of the beginning of a frame. Returns how much that was.
+    /// Consumes the available part of the start of a frame. Returns the number of bytes consumed.
     fn head(&mut self, chunk: &[u8], spans: &mut Vec<Span>) -> usize {
         if self.head.is_empty()
             && let Ok(Decoded::Frame { frame, consumed }) = decode_frame(chunk, &LIMITS)
@@ -127,7 +128,7 @@ impl NativeFilter {
         }
     }
 
-    /// Takes what is there of the length in front of a message of a batch.
+    /// Consumes one byte of the length before a batch message.
     fn length(&mut self, chunk: &[u8], spans: &mut Vec<Span>) -> usize {
         let State::Batch(left) = &mut self.state else { return 0 };
         push(spans, Span::Kept(1));
@@ -141,7 +142,7 @@ impl NativeFilter {
                 let omitted = bytes as usize;
                 State::Message(Body { kept: 0, omitted }, left - omitted)
             }
-            // Its receiver refuses the frame once it is whole, for what was kept of it.
+            // The length is invalid. The kept bytes make the receiver reject the frame once it is complete.
             _ if left == 0 => State::Head,
             _ => State::Body(Body { kept: 0, omitted: left }),
         };
@@ -151,7 +152,7 @@ impl NativeFilter {
     }
 }
 
-/// The body of a PROOF with its secrets written over. The shard only asks whether there are some.
+/// The body of a PROOF with its secrets overwritten. The shard checks only whether they are present.
 fn without_secrets(frame: &[u8]) -> Vec<u8> {
     let Ok(Decoded::Frame { frame: Frame::Control(Control::Proof(proof)), .. }) =
         decode_frame(frame, &LIMITS)
@@ -171,7 +172,7 @@ fn between(left: usize) -> State {
     if left == 0 { State::Head } else { State::Batch(left) }
 }
 
-/// A frame that is here from its first byte to its last.
+/// Appends the spans of a complete frame.
 fn whole(frame: &Frame<'_>, consumed: usize, spans: &mut Vec<Span>) {
     let (subject, header_bytes, payload) = match frame {
         Frame::Publish(publish) => (publish.subject, publish.header_bytes, publish.payload),
@@ -200,19 +201,19 @@ fn messages(
     }
 }
 
-/// How much of a frame's beginning is needed to see that it is wrong.
+/// The length of the shortest prefix that shows the frame to be invalid.
 fn wrong_start(head: &[u8]) -> usize {
     (1..head.len()).find(|&bytes| Header::decode(&head[..bytes]).is_err()).unwrap_or(head.len())
 }
 
-/// Reads the beginning of a frame, which is never more than [`Head::Needs`] asked for.
+/// Parses the start of a frame. `head` never has more bytes than [`Head::Needs`] requested.
 fn head_of(head: &[u8]) -> Result<Head, DecodeError> {
     let Some(header) = Header::decode(head)? else { return Ok(Head::Needs(HEADER_BYTES - head.len())) };
     let body_bytes = header.body_bytes as usize;
     if header.frame_type == FrameType::Proof && (1..=PROOF_BODY_BYTES_MAX).contains(&header.body_bytes) {
         return Ok(Head::Proof(body_bytes));
     }
-    // A server that captures has no streams, and does not look into it.
+    // A server that captures has no streams, so it never reads this body.
     if header.frame_type == FrameType::Stream && header.body_bytes <= FRAME_BODY_BYTES_CEILING {
         return Ok(Head::Body(Body { kept: 0, omitted: body_bytes }));
     }
@@ -225,7 +226,7 @@ fn head_of(head: &[u8]) -> Result<Head, DecodeError> {
         return Ok(Head::Broken);
     }
     let body = &head[HEADER_BYTES..];
-    // What is wrong with it is said once the frame is whole, for what is kept here.
+    // For a malformed body, the bytes kept so far cause the same error once the frame is complete.
     let rest = Head::Body(Body { kept: 0, omitted: body_bytes - body.len() });
     match message_head(&header, body) {
         Ok(Found::Needs(_)) if body.len() == body_bytes => Ok(rest),
@@ -242,21 +243,21 @@ fn head_of(head: &[u8]) -> Result<Head, DecodeError> {
 
 enum Found {
     Needs(usize),
-    /// The payload begins there; whether the server understands it.
+    /// The payload starts at offset `at`. `understood` is true if the server reads it.
     Payload {
         at: usize,
         understood: bool,
     },
 }
 
-/// Reads a message's body up to its payload.
+/// Parses a message's body up to its payload.
 fn message_head(header: &Header, body: &[u8]) -> Result<Found, DecodeError> {
     let mut at = 0;
     let mut understood = false;
     let is_delivery = matches!(header.frame_type, FrameType::Deliver | FrameType::DeliverBatch);
     let texts = usize::from(!header.flags.interned());
     let numbers = usize::from(is_delivery) + usize::from(header.flags.interned());
-    // A subscription's or a subject's number, the subject, the reply subject, the length of the headers.
+    // The fields in order: subscription id, subject number or text, reply subject, header length.
     let fields = std::iter::repeat_n(Field::Number, numbers)
         .chain(std::iter::repeat_n(Field::Subject, texts))
         .chain(header.flags.reply().then_some(Field::Reply))

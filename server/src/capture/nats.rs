@@ -1,4 +1,4 @@
-//! Payloads and options of the NATS protocol: what clients send, and what they are sent.
+//! Finds the payloads and `CONNECT` options in the NATS protocol, in both directions.
 
 use super::payloads::is_understood;
 use super::secrets::Secrets;
@@ -6,17 +6,17 @@ use super::span::{Body, Span, empty, push};
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, client, fast_publish, parse};
 
-/// The most that a server takes, whatever its settings are.
+/// The highest limits that a server can have under any settings.
 const LIMITS: ParseLimits =
     ParseLimits { line_bytes_max: 32 << 10, payload_bytes_max: u32::MAX as usize, headers: true };
 const CONNECT: &[u8] = b"CONNECT";
 const CRLF: &[u8] = b"\r\n";
 const SIZE_DIGITS_MAX: usize = 9;
 
-/// What a client sends.
+/// Splits a client's input into spans.
 #[derive(Debug, Default)]
 pub struct OperationFilter {
-    /// The line that is not whole yet.
+    /// The incomplete control line.
     line: Vec<u8>,
     state: State,
 }
@@ -26,9 +26,9 @@ enum State {
     #[default]
     Line,
     Body(Body),
-    /// After a payload, with so many bytes of its end seen.
+    /// After a payload, with the number of CRLF bytes seen.
     End(usize),
-    /// What follows is no operation; nobody reads it.
+    /// The input is invalid. The server never reads the rest.
     Broken,
 }
 
@@ -62,7 +62,8 @@ impl OperationFilter {
         }
     }
 
-    /// Takes a line or what is there of it, and the payload too if that is quick. Returns how much it was.
+    /// Consumes a control line or the available part of one. On the fast path it also consumes the payload.
+    /// Returns the number of bytes consumed.
     fn line(&mut self, chunk: &[u8], secrets: &Secrets, spans: &mut Vec<Span>) -> usize {
         if self.line.is_empty()
             && let Some((publish, consumed)) = fast_publish(chunk, &LIMITS)
@@ -93,7 +94,7 @@ impl OperationFilter {
                 Some(State::Broken)
             }
         };
-        // What a CONNECT says is shown once it is whole.
+        // The options of a `CONNECT` are held back until the line is complete.
         let is_connect =
             self.line.get(..CONNECT.len()).is_some_and(|verb| verb.eq_ignore_ascii_case(CONNECT));
         let shown = if is_connect { CONNECT.len().clamp(before, self.line.len()) } else { self.line.len() };
@@ -111,7 +112,7 @@ impl OperationFilter {
         taken
     }
 
-    /// What follows a publish's line.
+    /// The body that follows the control line of a publish.
     fn body(&self, payload_bytes: usize) -> Body {
         if is_understood(subject_of(&self.line)) {
             return Body { kept: payload_bytes, omitted: 0 };
@@ -122,19 +123,19 @@ impl OperationFilter {
     }
 }
 
-/// What stands behind the verb of a `CONNECT`, with other options.
+/// The rest of a `CONNECT` line after the verb, with sanitised options.
 fn with_options(line: &[u8], json: &[u8], secrets: &Secrets) -> Vec<u8> {
     let behind = &line[CONNECT.len()..];
     let blanks = behind.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
     let mut shown = behind[..blanks].to_vec();
     shown.extend_from_slice(&secrets.hide_options(json));
-    // A return anywhere in the line stands for its end.
+    // The parser treats a carriage return anywhere in the line as part of the line ending.
     let has_return = behind.len() > blanks + json.len() + 1;
     shown.extend_from_slice(if has_return { CRLF } else { b"\n" });
     shown
 }
 
-/// How much of a line is needed to see that it is wrong; its first `right` bytes are not.
+/// The length of the shortest prefix of `line` that causes `error`. The first `right` bytes are valid.
 fn wrong_start(line: &[u8], mut right: usize, error: ParseError) -> usize {
     let mut wrong = line.len();
     while wrong - right > 1 {
@@ -152,16 +153,16 @@ fn subject_of(line: &[u8]) -> &[u8] {
     words(line).nth(1).unwrap_or_default()
 }
 
-/// The number before the last of a line that was checked.
+/// The header size in a validated `HPUB` line, which is its second-to-last word.
 fn header_bytes(line: &[u8]) -> usize {
     words(line).rev().nth(1).and_then(|word| decimal::parse(word, SIZE_DIGITS_MAX)).unwrap_or(0) as usize
 }
 
-/// What a client is sent.
+/// Splits the server's output to a client into spans.
 #[derive(Debug, Default)]
 pub struct AnswerFilter {
     line: Vec<u8>,
-    /// What follows the line, its end included.
+    /// The rest of the current message after its control line, including the final CRLF.
     body: Body,
 }
 
@@ -189,7 +190,7 @@ impl AnswerFilter {
     }
 }
 
-/// What follows a line of the server. The end of a payload is not kept: it is the same for all.
+/// The body that follows a server's control line. The final CRLF is omitted, since it never varies.
 fn body_of(line: &[u8]) -> Body {
     match client::parse(line, &client::Limits::NONE) {
         Ok(client::Parsed::IncompletePayload { bytes_needed, header_bytes }) => {

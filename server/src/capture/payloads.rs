@@ -1,21 +1,22 @@
-//! Which payloads stand in a capture.
+//! Which payloads a capture keeps.
 
 use serde::{Deserialize, Serialize};
 
-/// Most bytes of a receive or a batch in a file, what is left out included.
+/// Maximum size of a receive in a capture, including omitted bytes. It also limits the omitted bytes of a
+/// batch.
 pub const LEFT_OUT_BYTES_MAX: usize = 64 << 20;
 
-/// What a capture holds of payloads.
+/// Whether a capture keeps payloads or only their lengths.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Payloads {
     Lengths,
     Kept,
 }
 
-/// Who acknowledges says so in a payload, and what it says decides: such payloads are kept in any case.
+/// The payload of an acknowledgement decides what the server does, so a capture always keeps it.
 const ACKNOWLEDGEMENTS: &[u8] = b"$JS.ACK.";
 
-/// Whether a message to this subject is understood by the server, payload included.
+/// Whether the server reads the payloads of messages to this subject.
 pub fn is_understood(subject: &[u8]) -> bool {
     subject.starts_with(ACKNOWLEDGEMENTS) || ringbolt_shard::internal::registry_reads_payload(subject)
 }

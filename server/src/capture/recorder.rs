@@ -1,4 +1,4 @@
-//! Records what a shard is told and what it answers, in blocks that a sink takes.
+//! Records a shard's events and output, and passes them to a sink in blocks.
 
 use super::answers::{Answers, put};
 use super::batch;
@@ -15,33 +15,33 @@ use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{ConnectionId, Effects, Event, Nanos, Shard, ShardId};
 use serde_bytes::Bytes;
 
-/// A block is written once it has so many bytes, or with the next tick. A damaged byte is found to this
-/// precision.
+/// A block is written when it reaches this size, or on the next tick. A reader can locate damage only to
+/// within a block.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Where a capture goes. Neither function waits.
+/// The destination of a capture. Neither method blocks.
 pub trait Sink {
-    /// Takes the next bytes of the file.
+    /// Accepts the next bytes of the file.
     fn put(&mut self, bytes: Vec<u8>) -> Result<(), Refused>;
-    /// Takes the last bytes of the file, even after it refused others.
+    /// Accepts the last bytes of the file, even if `put` has refused earlier ones.
     fn finish(&mut self, bytes: Vec<u8>);
 }
 
-/// Why a sink takes no more.
+/// Why a sink accepts no more data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refused {
     Overrun,
     Failed,
 }
 
-/// See the module. It ends once, and then costs nothing.
+/// Records one shard. Once the capture has ended, it never restarts and only forwards events.
 pub struct Recorder {
     shard: ShardId,
     sink: Box<dyn Sink>,
     payloads: Payloads,
     secrets: Secrets,
     answers: Answers,
-    /// By slot, what was received from the connection so far.
+    /// The filter for each connection's input, by slot.
     filters: Vec<Option<Filter>>,
     block: Vec<u8>,
     records: u32,
@@ -54,7 +54,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// `header` is of the shard before its first event; its secrets are hidden here.
+    /// `header` describes the shard before its first event. This function hides the secrets in it.
     pub fn new(header: Header, bytes_max: u64, sink: Box<dyn Sink>) -> Recorder {
         let secrets = Secrets::default();
         let access = hidden(&header.access, &secrets);
@@ -81,8 +81,8 @@ impl Recorder {
         recorder
     }
 
-    /// [`Shard::handle`], recorded. An event is recorded first: one that the shard does not survive is the
-    /// last of the file.
+    /// Calls [`Shard::handle`] and records the call. The event is recorded first, so an event that makes the
+    /// shard panic is the last one in the file.
     #[inline(never)]
     pub fn handle(&mut self, shard: &mut Shard, now: Nanos, event: Event<'_>, effects: &mut Effects) {
         if self.ended.is_none() {
@@ -96,7 +96,7 @@ impl Recorder {
         }
     }
 
-    /// What [`Shard::take_segments`] gave.
+    /// Records the result of [`Shard::take_segments`].
     pub fn taken(&mut self, now: Nanos, id: ConnectionId, segments: &[Segment]) {
         if self.ended.is_none() {
             let bytes = segments.iter().map(|segment| segment.bytes().len() as u64).sum();
@@ -105,7 +105,7 @@ impl Recorder {
         }
     }
 
-    /// What [`Shard::take_batch`] gave.
+    /// Records the result of [`Shard::take_batch`].
     pub fn batch(&mut self, now: Nanos, to: ShardId, batch: Option<&MeshBatch>) {
         if self.ended.is_none() {
             let digest = batch.map(|batch| self.answers.batch(batch));
@@ -113,12 +113,12 @@ impl Recorder {
         }
     }
 
-    /// Whether it still records.
+    /// Whether the capture is still recording.
     pub fn is_running(&self) -> bool {
         self.ended.is_none()
     }
 
-    /// Length of the file.
+    /// The length of the file.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -185,7 +185,7 @@ impl Recorder {
         self.spans.clear();
         match self.filters.get_mut(id.slot as usize) {
             Some(Some(filter)) => filter.cut(bytes, &self.secrets, &mut self.spans),
-            // The shard does not know it either.
+            // The connection is unknown, so the shard ignores these bytes too.
             _ => self.spans.push(Span::Omitted(bytes.len())),
         }
         let mut written = std::mem::take(&mut self.written);
@@ -225,7 +225,7 @@ impl Recorder {
         }
     }
 
-    /// Hands the records so far to the sink.
+    /// Passes the buffered records to the sink as one block.
     fn write(&mut self) {
         if self.records == 0 {
             return;
@@ -265,7 +265,7 @@ impl Recorder {
     }
 }
 
-/// The file of a shard that ends, whatever ends it, holds all that the shard was told.
+/// Flushes the remaining records, so that the file has all of the shard's events even after a panic.
 impl Drop for Recorder {
     fn drop(&mut self) {
         if self.ended.is_none() {

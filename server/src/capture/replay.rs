@@ -1,4 +1,4 @@
-//! Runs a captured shard again, and compares what it answers.
+//! Runs a captured shard again and compares its output with the recorded digests.
 
 use super::answers::Answers;
 use super::batch;
@@ -7,26 +7,26 @@ use ringbolt_shard::Segment;
 use ringbolt_shard::{Effects, Event, Nanos, Shard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What a replay found.
+/// The result of a replay.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// So many events led to the same bytes.
+    /// All events produced the recorded output.
     Same {
         events: u64,
     },
-    /// So many events led to the same bytes, and the last one to a panic, as it did in the server.
+    /// All events produced the recorded output until the last one panicked, as it did in the server.
     Panicked {
         events: u64,
     },
     Differs(Difference),
 }
 
-/// The first record that the replay answers otherwise.
+/// The first record for which the replay's output differs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Difference {
     pub place: Place,
     pub at: Nanos,
-    /// The record, and what the replay did.
+    /// A description of the record and of what the replay did.
     pub what: String,
 }
 
@@ -35,7 +35,7 @@ struct Replay<'c> {
     shard: Shard,
     answers: Answers,
     effects: Effects,
-    /// What the last event asked for, and where it stands, until the file says the same.
+    /// The position, time and effects digest of the last event, until its `Effects` record is compared.
     asked: Option<(Place, Nanos, Digest)>,
     segments: Vec<Segment>,
     received: Vec<u8>,
@@ -58,7 +58,7 @@ pub fn replay(capture: &Capture<'_>, mut watch: impl FnMut(Place, Nanos, &Entry<
     };
     for (place, at, entry) in capture.records() {
         watch(place, at, &entry);
-        // A shard that panicked does so again.
+        // If the recorded shard panicked, the replay panics too.
         let run = catch_unwind(AssertUnwindSafe(|| replay.run(place, at, &entry)));
         let differs = |what| Outcome::Differs(Difference { place, at, what });
         match run {
@@ -71,7 +71,7 @@ pub fn replay(capture: &Capture<'_>, mut watch: impl FnMut(Place, Nanos, &Entry<
         }
     }
     match replay.asked {
-        // The file may end between an event and what it asked for, unless the shard did.
+        // The file may end between an event and its effects, unless the shard stopped normally.
         Some((place, at, _)) if capture.end == Some(End::Stopped) => {
             Outcome::Differs(Difference { place, at, what: "the replay has extra effects".to_owned() })
         }
@@ -126,7 +126,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Runs an event. Returns whether it could be read.
+    /// Passes an event to the shard. Returns whether the record could be decoded.
     fn event(&mut self, at: Nanos, entry: &Entry<'_>) -> bool {
         match *entry {
             Entry::Bytes(id, pieces) => {
@@ -163,7 +163,7 @@ impl Replay<'_> {
     }
 }
 
-/// Events that stand in a record as they are.
+/// Converts the records that need no decoding into events.
 fn plain_event(entry: &Entry<'_>) -> Option<Event<'static>> {
     Some(match *entry {
         Entry::Verified(id, verdict) => Event::Verified(id, verdict),
@@ -185,7 +185,7 @@ fn plain_event(entry: &Entry<'_>) -> Option<Event<'static>> {
     })
 }
 
-/// A record as a person reads it.
+/// Describes a record for the user.
 pub fn describe(entry: &Entry<'_>) -> String {
     match entry {
         Entry::Bytes(id, pieces) => format!("{} bytes received by {id:?}, as recorded", pieces.len()),

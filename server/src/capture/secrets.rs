@@ -1,13 +1,13 @@
-//! Secrets are replaced before they reach a file, each by the same digest wherever it stands, so that what is
-//! decided by comparing them is decided alike.
+//! Replaces secrets with digests before they reach a file. Equal secrets get equal digests, so comparisons
+//! have the same result in a replay.
 
 use ringbolt_protocol::nats::Connect;
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};
 
-/// Options of a `CONNECT` that prove something.
+/// The options of `CONNECT` that are secret.
 pub const SECRETS: &[&str] = &["pass", "auth_token", "sig", "proxy_sig", "jwt"];
-/// Those that the server heeds besides.
+/// The other options that the server reads.
 const HEEDED: &[&str] = &[
     "verbose",
     "pedantic",
@@ -25,24 +25,25 @@ const HEEDED: &[&str] = &[
     "account",
 ];
 
-/// Digests under a key of this process that is written nowhere.
+/// Computes digests with a random key that is never written anywhere.
 #[derive(Debug, Default)]
 pub struct Secrets(RandomState);
 
 impl Secrets {
-    /// What stands for a secret. Nothing stands for nothing: whether there is one decides too.
+    /// The digest of a secret. An empty secret stays empty, because its absence also affects a login.
     pub fn hide(&self, secret: &str) -> String {
         if secret.is_empty() { String::new() } else { format!("{:016x}", self.0.hash_one(secret)) }
     }
 
-    /// The options of a `CONNECT` with the same effect, without secrets and without what the server ignores;
-    /// no shorter than they were, for lines are limited.
+    /// Returns `CONNECT` options that have the same effect, without secrets or options that the server
+    /// ignores. The result is padded to at least the original length, so that a line over the limit stays
+    /// over it.
     pub fn hide_options(&self, json: &[u8]) -> Vec<u8> {
         let mut options = Vec::new();
         let read = Connect::each_option(json, |name, value| {
             let value = match value {
                 Value::String(secret) if SECRETS.contains(&name) => Value::String(self.hide(&secret)),
-                // Of a wrong kind, which is refused.
+                // The value has the wrong type. The replacement has a wrong type too, so it is also rejected.
                 _ if SECRETS.contains(&name) => Value::Bool(false),
                 value if HEEDED.contains(&name) => value,
                 _ => return Ok(()),
@@ -50,7 +51,7 @@ impl Secrets {
             options.push(format!("\"{name}\":{value}"));
             Ok(())
         });
-        // Without its end it is refused after the same options.
+        // If the input was invalid, omit the closing brace so that parsing fails after the same options.
         let end = if read.is_ok() { "}" } else { "" };
         let mut hidden = format!("{{{}{end}", options.join(",")).into_bytes();
         hidden.resize(hidden.len().max(json.len()), b' ');

@@ -1,18 +1,19 @@
-//! A stream in parts: what is kept of it, and what is not.
+//! Spans, which divide a connection's bytes into those that a capture keeps and those that it omits.
 
-/// What becomes of the next bytes of a connection.
+/// How a capture treats the next bytes of a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Span {
     Kept(usize),
-    /// Payload, of which the length is enough.
+    /// Payload bytes, of which a replay needs only the length.
     Omitted(usize),
-    /// A part of the options of a `CONNECT`, or of the body of a PROOF.
+    /// Part of the options of a `CONNECT` or of the body of a PROOF, held back because it may contain
+    /// secrets.
     Held(usize),
-    /// The options whose parts were held since the last of these, without their secrets.
+    /// The sanitised replacement for all bytes held since the previous `Options`.
     Options(Vec<u8>),
 }
 
-/// Adds a span, as a part of the last one if it is of the same kind.
+/// Appends a span unless it is empty. Adjacent `Kept` spans are merged, as are adjacent `Omitted` spans.
 pub fn push(spans: &mut Vec<Span>, span: Span) {
     match (spans.last_mut(), span) {
         (_, Span::Kept(0) | Span::Omitted(0) | Span::Held(0)) => {}
@@ -22,7 +23,7 @@ pub fn push(spans: &mut Vec<Span>, span: Span) {
     }
 }
 
-/// A message's bytes from some place on: what is kept of them, and what is payload behind that.
+/// The rest of a message: `kept` bytes to keep, followed by `omitted` bytes of payload.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Body {
     pub kept: usize,
@@ -30,7 +31,8 @@ pub struct Body {
 }
 
 impl Body {
-    /// Takes what is there of it from the start of `chunk`. Returns how much that was.
+    /// Consumes the available part of the body from the start of `chunk`. Returns the number of bytes
+    /// consumed.
     pub fn pass(&mut self, chunk: &[u8], spans: &mut Vec<Span>) -> usize {
         let kept = self.kept.min(chunk.len());
         let omitted = self.omitted.min(chunk.len() - kept);
@@ -45,7 +47,7 @@ impl Body {
     }
 }
 
-/// Empties a buffer of a connection. There may be many connections: one that was large is freed.
+/// Clears a connection's buffer. A large one is freed, because there may be many connections.
 pub fn empty(buffer: &mut Vec<u8>) {
     const KEPT_BYTES_MAX: usize = 512;
     if buffer.capacity() > KEPT_BYTES_MAX { *buffer = Vec::new() } else { buffer.clear() }

@@ -1,4 +1,4 @@
-//! What is payload and what is not, however a stream is cut.
+//! Tests that the filters find payloads and secrets however the input is split.
 
 use super::filter::Filter;
 use super::secrets::Secrets;
@@ -11,12 +11,12 @@ use ringbolt_protocol::varint;
 use ringbolt_shard::Dialect;
 use ringbolt_shard::internal::random::Random;
 
-/// Stands in payloads, and nowhere else.
+/// A byte that occurs only in payloads.
 const PAYLOAD: u8 = b'#';
-/// Stands in options of a CONNECT, and nowhere else.
+/// A byte that occurs only in the options of a `CONNECT`.
 const OPTION: u8 = b'"';
 
-/// What becomes of each byte, and the options there were.
+/// Returns the kind of span that each byte falls in, and the sanitised options.
 fn fates(filter: &mut Filter, chunks: &[&[u8]]) -> (Vec<char>, Vec<Vec<u8>>) {
     let (secrets, mut fates, mut options) = (Secrets::default(), Vec::new(), Vec::new());
     for chunk in chunks {
@@ -36,7 +36,7 @@ fn fates(filter: &mut Filter, chunks: &[&[u8]]) -> (Vec<char>, Vec<Vec<u8>>) {
     (fates, options)
 }
 
-/// Cuts a stream at random places.
+/// Splits a stream at random positions.
 fn cut<'s>(stream: &'s [u8], random: &mut Random) -> Vec<&'s [u8]> {
     let mut rest = stream;
     let mut chunks = Vec::new();
@@ -121,7 +121,7 @@ fn what_is_no_operation_is_kept_as_far_as_it_shows_that_and_no_further() {
         let first = fates.iter().position(|fate| *fate == 'o').expect("something is left out");
         assert_eq!(first, kept, "{stream:?}");
         let secret = stream.find("secret").expect("it is there");
-        // One byte shows that a payload does not end where it should.
+        // One byte is kept to show that the payload is not followed by CRLF.
         assert!(fates[secret + 1..].iter().all(|fate| *fate == 'o'), "{stream:?}");
     }
 }
@@ -135,7 +135,7 @@ fn payloads_to_nats_clients_are_left_out() {
             let body = payload(&mut random);
             let (bytes, body) = (body.len(), String::from_utf8(body).expect("text"));
             let block = "NATS/1.0 503\r\n\r\n";
-            // The end of a payload is left out with it.
+            // The CRLF after a payload is omitted with it.
             let end = char::from(PAYLOAD).to_string().repeat(2);
             stream.extend_from_slice(
                 match random.below(4) {
@@ -219,7 +219,7 @@ fn payloads_of_native_frames_are_left_out() {
         (0..random.below(6)).for_each(|_| native_frame(&mut random, &mut stream));
         let (whole, _) = fates(&mut Filter::of_client(Dialect::Native), &[&stream]);
         let omitted = whole.iter().filter(|fate| **fate == 'o').count();
-        // A length may be the byte that stands in payloads.
+        // A length byte may equal the payload marker.
         let marked = stream.iter().filter(|byte| **byte == PAYLOAD).count();
         assert!(stream.iter().zip(&whole).all(|(byte, fate)| *fate != 'o' || *byte == PAYLOAD));
         assert!((omitted..omitted + 40).contains(&marked), "{omitted} of {marked}");
