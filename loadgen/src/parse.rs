@@ -86,7 +86,7 @@ pub fn parse_ramp(text: &str) -> Result<Ramp, String> {
 }
 
 pub fn parse_time(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is not a time: write 250us, 500ms, 10s or 2m");
+    let wrong = || format!("'{text}' is not a time: write 250us, 500ms, 10s, 2m or 1h");
     let place = text.find(|letter: char| letter.is_ascii_alphabetic() || letter == 'µ').ok_or_else(wrong)?;
     let number: f64 = text[..place].parse().map_err(|_| wrong())?;
     let seconds = match &text[place..] {
@@ -94,6 +94,7 @@ pub fn parse_time(text: &str) -> Result<Duration, String> {
         "ms" => number / 1e3,
         "s" => number,
         "m" | "min" => number * 60.0,
+        "h" => number * 3600.0,
         _ => return Err(wrong()),
     };
     Duration::try_from_secs_f64(seconds).map_err(|_| wrong())
@@ -108,6 +109,8 @@ mod tests {
         assert_eq!(parse_rate("50k"), Ok(50_000.0));
         assert_eq!(parse_rate("2.5M"), Ok(2_500_000.0));
         assert_eq!(parse_time("250us"), Ok(Duration::from_micros(250)));
+        assert_eq!(parse_time("1.5h"), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse_ramp("0..1k:1h").map(|ramp| ramp.over), Ok(Duration::from_secs(3600)));
         let ramp = parse_ramp("0..100k:30s").expect("valid");
         assert_eq!((ramp.start, ramp.end, ramp.over), (0.0, 100_000.0, Duration::from_secs(30)));
         let work = WorkTime { least: Duration::from_millis(4), most: Duration::from_millis(12) };

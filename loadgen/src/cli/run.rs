@@ -173,7 +173,7 @@ pub struct RunArgs {
         help_heading = "Run"
     )]
     pub warm_up: Duration,
-    /// Measurement time
+    /// Measurement time, such as 500ms, 10s, 2m or 1h
     #[arg(
         short,
         long,

@@ -113,7 +113,7 @@ pub struct Storage {
     /// Remove data that is older than this
     #[arg(long, value_name = "TIME", value_parser = duration)]
     max_age: Option<Duration>,
-    /// Keep at most this much data, such as 10GiB
+    /// Keep at most this much data, such as 512MiB or 10GiB; 1M and 1MB are 1000000 bytes
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<i64>,
 }
@@ -137,7 +137,7 @@ pub struct Reading {
 
 fn size(text: &str) -> std::result::Result<i64, &'static str> {
     let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
-    bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 500MB or 10GiB")
+    bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 512MiB or 10GiB")
 }
 
 impl Storage {

@@ -10,8 +10,8 @@ const DESCRIPTION: &str = "\
 Without a command, runs the server. Every setting can be given as a flag, as an environment variable or in \
 the --config file. Flags override the environment, which overrides the file.
 
-A SIZE is a number of bytes or has a unit (64KiB, 1MiB, 2GB). A TIME has a unit (500ms, 10s, 2m). An ADDR \
-is HOST:PORT. A LIST is separated by commas.";
+A SIZE is a number of bytes or has a unit (64KiB, 1MiB, 2GiB). 1M means 1MiB here, and 1MB is 1000000 \
+bytes. A TIME has a unit (500ms, 10s, 2m, 1h). An ADDR is HOST:PORT. A LIST is separated by commas.";
 
 const EXIT_STATUS: &str = "\
 Exit status: 0 after a clean shutdown, 1 if the host cannot run the server or the server failed, 2 if the \
