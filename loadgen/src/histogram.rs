@@ -27,9 +27,14 @@ pub fn new_histogram() -> Histogram<u64> {
 
 /// The quantile in nanoseconds, or `None` where the samples cannot support it.
 pub fn quantile(histogram: &Histogram<u64>, quantile: f64) -> Option<u64> {
-    let above = histogram.len() as f64 * (1.0 - quantile);
+    supports(histogram.len(), quantile).then(|| histogram.value_at_quantile(quantile))
+}
+
+/// Whether enough of these samples lie above the quantile to report it.
+pub fn supports(samples: u64, quantile: f64) -> bool {
+    let above = samples as f64 * (1.0 - quantile);
     // Rounding must not decide: 1000 samples support p99.
-    (above + 1e-6 >= SAMPLES_ABOVE_MIN).then(|| histogram.value_at_quantile(quantile))
+    above + 1e-6 >= SAMPLES_ABOVE_MIN
 }
 
 /// The three latencies of one run.

@@ -7,6 +7,7 @@ pub mod compare;
 pub mod crowd;
 pub mod demo;
 pub mod dialect;
+mod encoding;
 pub mod engine;
 pub mod find_max;
 mod fleet;

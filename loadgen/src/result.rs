@@ -2,13 +2,11 @@
 
 use crate::dialect::Dialect;
 use crate::histogram::LatencySet;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use hdrhistogram::Histogram;
-use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
+
+pub use crate::encoding::{decode, encode};
 
 /// Version of the JSON layout; readers refuse later ones.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -186,22 +184,6 @@ pub struct ServerUsage {
     pub resident_bytes_growth: i64,
 }
 
-pub fn encode(histogram: &Histogram<u64>) -> String {
-    let mut bytes = Vec::new();
-    V2DeflateSerializer::new()
-        .serialize(histogram, &mut bytes)
-        .expect("writing to memory does not fail, and counts fit their type");
-    STANDARD.encode(bytes)
-}
-
-pub fn decode(text: &str) -> io::Result<Histogram<u64>> {
-    let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-    let bytes = STANDARD.decode(text).map_err(|error| invalid(format!("histogram: {error}")))?;
-    Deserializer::new()
-        .deserialize(&mut bytes.as_slice())
-        .map_err(|error| invalid(format!("histogram: {error}")))
-}
-
 impl Histograms {
     pub fn of(set: &LatencySet) -> Histograms {
         Histograms {
@@ -240,13 +222,17 @@ impl RunResult {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()))
         };
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-        let result: RunResult = serde_json::from_str(&text)
-            .map_err(|error| named(format!("is not a valid run.json ({error})")))?;
+        RunResult::parse(&text).map_err(named)
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<RunResult, String> {
+        let result: RunResult = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| format!("is not a valid run.json ({error})"))?;
         if result.schema_version > SCHEMA_VERSION {
             let version = result.schema_version;
-            return Err(named(format!(
+            return Err(format!(
                 "schema version {version} is newer than this program supports ({SCHEMA_VERSION})"
-            )));
+            ));
         }
         Ok(result)
     }

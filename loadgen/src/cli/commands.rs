@@ -2,6 +2,7 @@
 
 use super::run::{RunArgs, cores, resolve, words};
 use crate::ab::Variant;
+use crate::compare::input::Unit;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_time};
 use crate::peers::Programs;
@@ -9,14 +10,23 @@ use crate::words::tell;
 use crate::{ab, compare, demo, limit, peers, validate};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 pub struct CompareArgs {
-    /// A run.json file, a directory that contains one, or LABEL=FILE,FILE,...
+    /// A run.json, .hlog or .hgrm file, a directory with a run.json, or LABEL=FILE,FILE,...
     #[arg(required = true, num_args = 2.., value_name = "RUN")]
     runs: Vec<String>,
-    /// Exit with 1 if this metric is significantly worse: p50, p90, p99, p99.9, mean, rate, cpu
+    /// Unit of histogram files that state none: ns, us, ms, s or auto. One for all runs, or one for each
+    #[arg(long, value_name = "UNITS", value_delimiter = ',', value_parser = unless_auto::<Unit>)]
+    unit: Vec<Option<Unit>>,
+    /// Histogram to compare: response, service, lateness, another tag of a log, or auto. One for all runs, or
+    /// one for each
+    #[arg(long, value_name = "TAGS", value_delimiter = ',', value_parser = unless_auto::<String>)]
+    tag: Vec<Option<String>>,
+    /// Exit with 1 if this metric is significantly worse: p50, p90, p99, p99.9, mean, rate, cpu, and with
+    /// histogram files p99.99 or max. Needs at least two rounds per side
     #[arg(long, value_name = "METRIC")]
     gate: Option<String>,
     /// Regression in percent that --gate tolerates
@@ -171,10 +181,16 @@ pub struct LimitArgs {
     connections: u32,
 }
 
+fn unless_auto<T: FromStr>(text: &str) -> Result<Option<T>, T::Err> {
+    if text == "auto" { Ok(None) } else { text.parse().map(Some) }
+}
+
 impl CompareArgs {
     pub fn plan(&self) -> compare::Plan {
         compare::Plan {
             runs: self.runs.clone(),
+            units: self.unit.clone(),
+            tags: self.tag.clone(),
             gate: self.gate.clone().map(|metric| compare::Gate { metric, percent: self.fail_over }),
             html: self.html.clone(),
             json: self.json.clone(),

@@ -58,10 +58,11 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 #[allow(clippy::large_enum_variant, reason = "only one value exists, and clap cannot box arguments")]
 enum Sub {
-    /// Compare saved runs, with confidence intervals
+    /// Compare saved runs or HdrHistogram files
     ///
-    /// Compares each later run with the first and lists how the hosts differ. To combine several rounds of
-    /// one variant, write LABEL=run1.json,run2.json.
+    /// Compares each later run with the first, and lists how the hosts differ. Reads run.json, histogram logs
+    /// (.hlog) and percentile tables (.hgrm) in any mix. Confidence intervals need several rounds of each
+    /// variant: write LABEL=run1.json,run2.json.
     Compare(CompareArgs),
     /// Compare two server variants in alternating (ABBA) rounds
     ///

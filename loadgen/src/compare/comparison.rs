@@ -1,27 +1,12 @@
-//! One metric of two groups of runs: what differs, how surely, and what could not have been seen.
+//! Compares two sides metric by metric: the change, its confidence interval, and the detectable change.
 
+use super::distribution::Reading;
+use super::side::{Group, Round, Side};
 use super::statistics::{Difference, difference, mean};
-use crate::histogram::{new_histogram, quantile};
-use crate::output::html;
-use crate::result::{RunResult, decode};
+use crate::output::grouped;
+use ringbolt_protocol::text;
 use serde::Serialize;
 use std::fmt::Write;
-use std::io;
-
-/// Rounds of one variant.
-#[derive(Clone, Debug)]
-pub struct Group {
-    pub label: String,
-    pub runs: Vec<RunResult>,
-}
-
-impl Group {
-    /// The runs that are compared: one that was interrupted only if there is no other.
-    fn compared(&self) -> Vec<&RunResult> {
-        let whole: Vec<&RunResult> = self.runs.iter().filter(|run| !run.interrupted).collect();
-        if whole.is_empty() { self.runs.iter().collect() } else { whole }
-    }
-}
 
 /// One metric of two groups.
 #[derive(Clone, Debug, Serialize)]
@@ -33,6 +18,10 @@ pub struct Row {
     /// Geometric means over rounds; the difference is their ratio.
     pub before: Option<f64>,
     pub after: Option<f64>,
+    /// From `before` to `after`. Unlike `difference`, it needs only one round per side.
+    pub change_percent: Option<f64>,
+    /// Whether `before` and `after` were interpolated between the rows of a percentile table.
+    pub interpolated: [bool; 2],
     /// `None` with fewer than two rounds a group, or where rounds cannot state the metric.
     pub difference: Option<Difference>,
     pub finding: Finding,
@@ -56,52 +45,91 @@ pub struct Comparison {
     pub after: String,
     pub rows: Vec<Row>,
     pub warnings: Vec<String>,
+    /// Sample counts, and how histogram files were read.
+    pub notes: Vec<String>,
     /// Fact, before, after.
     pub host_differences: Vec<(String, String, String)>,
 }
 
-type Measure = fn(&RunResult) -> Option<f64>;
+/// The name, the unit, whether more is better, and how to read the value.
+type Metric = (&'static str, &'static str, bool, fn(&Round) -> Option<Reading>);
 
-const METRICS: &[(&str, &str, bool, Measure)] = &[
-    ("p50", "µs", false, |run| response(run, 0.5)),
-    ("p90", "µs", false, |run| response(run, 0.9)),
-    ("p99", "µs", false, |run| response(run, 0.99)),
-    ("p99.9", "µs", false, |run| response(run, 0.999)),
-    ("mean", "µs", false, |run| Some(decode(&run.latency.response).ok()?.mean() / 1e3)),
-    ("rate", "msg/s", true, |run| Some(run.rates.delivered_per_second)),
-    ("cpu", "ns/msg", false, |run| Some(run.usage.server?.cpu_nanos_per_message)),
+const METRICS: &[Metric] = &[
+    ("p50", "µs", false, |round| round.latency.quantile(0.5)),
+    ("p90", "µs", false, |round| round.latency.quantile(0.9)),
+    ("p99", "µs", false, |round| round.latency.quantile(0.99)),
+    ("p99.9", "µs", false, |round| round.latency.quantile(0.999)),
+    ("p99.99", "µs", false, |round| round.latency.quantile(0.9999)),
+    ("max", "µs", false, |round| round.latency.max()),
+    ("mean", "µs", false, |round| round.latency.mean()),
+    ("rate", "msg/s", true, |round| Some(Reading::exact(round.run.as_ref()?.rates.delivered_per_second))),
+    ("cpu", "ns/msg", false, |round| {
+        Some(Reading::exact(round.run.as_ref()?.usage.server?.cpu_nanos_per_message))
+    }),
 ];
-
-fn response(run: &RunResult, share: f64) -> Option<f64> {
-    Some(quantile(&decode(&run.latency.response).ok()?, share)? as f64 / 1e3)
-}
 
 /// Compares every later group with the first.
 pub fn compare(groups: &[Group]) -> Vec<Comparison> {
-    let Some((first, later)) = groups.split_first() else { return Vec::new() };
-    later.iter().map(|group| pair(first, group)).collect()
+    compare_sides(&groups.iter().map(Side::of).collect::<Vec<_>>())
 }
 
-fn pair(before: &Group, after: &Group) -> Comparison {
-    let rows = METRICS.iter().map(|&metric| row(metric, before, after)).collect();
+pub(super) fn compare_sides(sides: &[Side]) -> Vec<Comparison> {
+    let Some((first, later)) = sides.split_first() else { return Vec::new() };
+    let has_histogram_files = sides.iter().flat_map(|side| &side.rounds).any(|round| round.run.is_none());
+    let is_shown = |metric: &Metric| match metric.0 {
+        // Programs read the rows of run files by position, so those rows stay fixed.
+        "p99.99" | "max" => has_histogram_files,
+        // A log counts messages by their due time, so under overload it would show the offered rate.
+        "rate" | "cpu" => !has_histogram_files,
+        _ => true,
+    };
+    let metrics: Vec<Metric> = METRICS.iter().copied().filter(is_shown).collect();
+    later.iter().map(|side| pair(&metrics, first, side)).collect()
+}
+
+fn pair(metrics: &[Metric], before: &Side, after: &Side) -> Comparison {
+    let rows: Vec<Row> = metrics.iter().map(|&metric| row(metric, before, after)).collect();
+    let host_differences = match (before.first_run(), after.first_run()) {
+        (Some(one), Some(other)) => one.host.differences(&other.host),
+        _ => Vec::new(),
+    };
+    Comparison {
+        before: before.label.clone(),
+        after: after.label.clone(),
+        warnings: warnings(before, after),
+        notes: notes(&rows, before, after),
+        rows,
+        host_differences,
+    }
+}
+
+fn warnings(before: &Side, after: &Side) -> Vec<String> {
     let mut warnings = Vec::new();
     let rounds = before.compared().len().min(after.compared().len());
-    if rounds < 3 {
+    if rounds == 1 {
+        warnings.push(
+            "one run on a side gives no confidence interval, so a change may be noise: use 3 rounds or more"
+                .to_owned(),
+        );
+    } else if rounds < 3 {
         warnings.push(format!("{rounds} rounds per variant: with fewer than 3, a difference may be noise"));
     }
-    for group in [before, after] {
-        let (runs, compared, label) = (group.runs.len(), group.compared(), &group.label);
+    for side in [before, after] {
+        let (runs, compared, label) = (side.rounds.len(), side.compared(), &side.label);
         if compared.len() < runs {
             let left_out = runs - compared.len();
             warnings.push(format!("{left_out} of {runs} runs of {label} were interrupted and are excluded"));
         }
-        let failed = compared.iter().filter(|run| !run.verdict.pass).count();
+        // An interrupted run never passes. A histogram file records no other failure.
+        let has_failed =
+            |round: &Round| round.run.as_ref().map_or(round.interrupted, |run| !run.verdict.pass);
+        let failed = compared.iter().filter(|round| has_failed(round)).count();
         if failed > 0 {
             warnings.push(format!("{failed} of {} runs of {label} failed their own checks", compared.len()));
         }
     }
-    let shape = |group: &Group| {
-        let workload = &group.runs.first()?.workload;
+    let shape = |side: &Side| {
+        let workload = &side.first_run()?.workload;
         Some((
             workload.kind.clone(),
             workload.payload.clone(),
@@ -109,23 +137,33 @@ fn pair(before: &Group, after: &Group) -> Comparison {
             workload.rate_asked.map(f64::to_bits),
         ))
     };
-    if shape(before) != shape(after) {
+    if shape(before).zip(shape(after)).is_some_and(|(one, other)| one != other) {
         warnings.push("the workloads differ: the figures may not be comparable".to_owned());
     }
-    let host_differences = match (before.runs.first(), after.runs.first()) {
-        (Some(one), Some(other)) => one.host.differences(&other.host),
-        _ => Vec::new(),
-    };
-    Comparison { before: before.label.clone(), after: after.label.clone(), rows, warnings, host_differences }
+    warnings
 }
 
-fn row(
-    (metric, unit, more_is_better, measure): (&'static str, &'static str, bool, Measure),
-    before: &Group,
-    after: &Group,
-) -> Row {
-    let values = |group: &Group| group.compared().into_iter().map(measure).collect::<Option<Vec<f64>>>();
-    let (one, other) = (values(before), values(after));
+fn notes(rows: &[Row], before: &Side, after: &Side) -> Vec<String> {
+    let rounds = || before.rounds.iter().chain(&after.rounds);
+    let mut notes: Vec<String> = rounds().flat_map(|round| round.notes.clone()).collect();
+    notes.dedup();
+    if rows.iter().any(|row| row.interpolated.contains(&true)) {
+        notes.push("~ marks a value that is interpolated between two rows of a percentile table".to_owned());
+    }
+    if rounds().any(|round| round.run.is_none()) {
+        let [one, other] = [before, after]
+            .map(|side| grouped(side.compared().iter().map(|round| round.latency.samples() as f64).sum()));
+        notes.push(format!("{one} → {other} samples; a percentile is shown if at least ten lie above it"));
+        notes.push("histogram files record no rate, CPU time, lost messages, workload or host".to_owned());
+    }
+    notes
+}
+
+fn row((metric, unit, more_is_better, measure): Metric, before: &Side, after: &Side) -> Row {
+    let readings =
+        [before, after].map(|side| side.compared().into_iter().map(measure).collect::<Option<Vec<_>>>());
+    let interpolated = readings.each_ref().map(|side| side.iter().flatten().any(|one| one.is_interpolated));
+    let [one, other] = readings.map(|side| Some(side?.iter().map(|one| one.value).collect::<Vec<f64>>()));
     let difference = one.as_deref().zip(other.as_deref()).and_then(|(one, other)| difference(one, other));
     let finding = match difference {
         None => Finding::Unknown,
@@ -133,15 +171,10 @@ fn row(
         Some(difference) if (difference.percent > 0.0) == more_is_better => Finding::Better,
         Some(_) => Finding::Worse,
     };
-    Row {
-        metric,
-        unit,
-        more_is_better,
-        before: one.as_deref().and_then(mean),
-        after: other.as_deref().and_then(mean),
-        difference,
-        finding,
-    }
+    let [before, after] = [one, other].map(|values| mean(&values?));
+    let change = before.zip(after).map(|(before, after)| (after / before - 1.0) * 100.0);
+    let change_percent = change.filter(|percent| percent.is_finite());
+    Row { metric, unit, more_is_better, before, after, change_percent, interpolated, difference, finding }
 }
 
 impl Comparison {
@@ -154,15 +187,20 @@ impl Comparison {
             "metric", "before", "after", "change", "95 % interval", "detectable"
         );
         for row in &self.rows {
-            let value = |value: Option<f64>| value.map_or("-".to_owned(), figure);
+            let [mark_before, mark_after] =
+                row.interpolated.map(|is_marked| if is_marked { "~" } else { "" });
+            let mark_change = if row.interpolated.contains(&true) { "~" } else { "" };
+            let cell = |mark: &str, text: Option<String>| {
+                text.map_or("-".to_owned(), |text| format!("{mark}{text}"))
+            };
+            let change = cell(mark_change, row.change_percent.map(change_words));
             let name = format!("{} {}", row.metric, row.unit);
-            let (change, interval, least) = match row.difference {
+            let (interval, least) = match row.difference {
                 Some(d) => (
-                    change_words(d.percent),
                     format!("{} … {}", change_words(d.low), change_words(d.high)),
                     change_words(d.detectable).replace('+', "±"),
                 ),
-                None => ("-".to_owned(), "-".to_owned(), "-".to_owned()),
+                None => ("-".to_owned(), "-".to_owned()),
             };
             let finding = match row.finding {
                 Finding::Better => "better",
@@ -170,7 +208,8 @@ impl Comparison {
                 Finding::NotSeen => "no difference seen",
                 Finding::Unknown => "not enough data",
             };
-            let (before, after) = (value(row.before), value(row.after));
+            let before = cell(mark_before, row.before.map(figure));
+            let after = cell(mark_after, row.after.map(figure));
             let _ = writeln!(
                 out,
                 "  {name:<12} {before:>10} {after:>14} {change:>10} {interval:>22} {least:>11}  {finding}"
@@ -179,13 +218,16 @@ impl Comparison {
         for warning in &self.warnings {
             let _ = writeln!(out, "  warning: {warning}");
         }
+        for note in &self.notes {
+            let _ = writeln!(out, "  note: {note}");
+        }
         if !self.host_differences.is_empty() {
             let _ = writeln!(out, "\n  the hosts differ in:");
             for (name, before, after) in &self.host_differences {
                 let _ = writeln!(out, "    {name}: {before} → {after}");
             }
         }
-        out
+        text::lines(out)
     }
 
     pub fn row(&self, metric: &str) -> Option<&Row> {
@@ -205,33 +247,7 @@ fn figure(value: f64) -> String {
 
 /// Percent, or from tenfold on the factor, which stays readable.
 fn change_words(percent: f64) -> String {
+    // A change that rounds to zero has no direction.
+    let percent = if percent.abs() < 0.05 { 0.0 } else { percent };
     if percent < 900.0 { format!("{percent:+.1} %") } else { format!("×{:.0}", percent / 100.0 + 1.0) }
-}
-
-/// A page with the comparison above the plots of the groups' merged histograms.
-pub fn page(title: &str, groups: &[Group], comparisons: &[Comparison]) -> io::Result<String> {
-    let mut body = String::new();
-    for comparison in comparisons {
-        let text = html::escaped(&comparison.table());
-        let _ = writeln!(body, "<section><div class=\"wide\"><pre>{}</pre></div></section>", text.trim_end());
-    }
-    let merged = groups.iter().map(merged).collect::<io::Result<Vec<RunResult>>>()?;
-    let shown: Vec<&RunResult> = merged.iter().collect();
-    body += &html::plots(&shown)?;
-    body += &html::hosts(&shown);
-    Ok(html::page(title, &body))
-}
-
-/// All rounds of a group as one run: histograms are added, the first round lends the rest.
-fn merged(group: &Group) -> io::Result<RunResult> {
-    let first = group.runs.first().ok_or_else(|| io::Error::other("a group without runs"))?;
-    let mut sum = new_histogram();
-    for run in &group.runs {
-        let round = decode(&run.latency.response)?;
-        sum.add(&round).map_err(|error| io::Error::other(error.to_string()))?;
-    }
-    let mut run = first.clone();
-    run.name.clone_from(&group.label);
-    run.latency.response = crate::result::encode(&sum);
-    Ok(run)
 }

@@ -8,17 +8,20 @@ use std::process::ExitCode;
 #[derive(Clone, Debug)]
 pub struct Gate {
     pub metric: String,
-    /// As much worse is let through.
+    /// The regression that is tolerated.
     pub percent: f64,
 }
 
 impl Gate {
-    /// Fails if any comparison is significantly worse by more than is let through, or cannot say.
+    /// Fails if any comparison is significantly worse by more than is tolerated, or has too few rounds.
     pub fn judge(&self, comparisons: &[Comparison]) -> io::Result<ExitCode> {
         let Gate { metric, percent } = self;
         for comparison in comparisons {
             let Some(row) = comparison.row(metric) else {
-                return Err(io::Error::other(format!("--gate: unknown metric '{metric}'")));
+                let known = comparison.rows.iter().map(|row| row.metric).collect::<Vec<_>>().join(", ");
+                return Err(io::Error::other(format!(
+                    "--gate: unknown metric '{metric}' for these runs: use one of {known}"
+                )));
             };
             let change = row.difference.map_or(0.0, |difference| difference.percent.abs());
             if row.finding == Finding::Worse && change > *percent {
@@ -26,7 +29,10 @@ impl Gate {
                 return Ok(ExitCode::FAILURE);
             }
             if row.finding == Finding::Unknown {
-                say(format_args!("gate: {metric} cannot be judged from these rounds\n"));
+                say(format_args!(
+                    "gate: {metric} cannot be judged from these rounds: each side needs at least two that \
+                     measured it\n"
+                ));
                 return Ok(ExitCode::FAILURE);
             }
         }

@@ -12,6 +12,10 @@ use std::io;
 
 /// A comment, of both kinds of histogram files.
 pub const INTERRUPTED: &str = "#[Interrupted: shorter than requested]\n";
+pub(crate) const INTERRUPTED_PREFIX: &str = "#[Interrupted:";
+pub(crate) const WRITER_PREFIX: &str = "#[ringbolt-loadgen ";
+/// The number of intervals lets a reader detect a log that was cut off between two lines.
+pub(crate) const INTERVALS_PREFIX: &str = "#[Intervals:";
 const NANOS_A_MILLI: f64 = 1e6;
 
 /// The whole log.
@@ -21,12 +25,14 @@ pub fn render(run: &RunResult) -> io::Result<String> {
     let _ = write!(
         out,
         "#[Histogram log format version 1.3]\n\
-         #[ringbolt-loadgen {}: {}]\n\
+         {WRITER_PREFIX}{}: {}]\n\
+         {INTERVALS_PREFIX} {}]\n\
          #[StartTime: {start:.3} (seconds since epoch)]\n\
          #[BaseTime: {start:.3} (seconds since epoch)]\n\
          \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n",
         env!("CARGO_PKG_VERSION"),
         run.name.replace(['\n', ']'], " "),
+        run.intervals.len(),
     );
     if run.interrupted {
         out.push_str(INTERRUPTED);

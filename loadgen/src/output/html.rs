@@ -94,7 +94,8 @@ fn lanes<'r>(
     Ok(())
 }
 
-fn latency_lines(run: &RunResult, several: bool) -> io::Result<Vec<Line>> {
+/// The p50 and the p99 of each interval.
+pub(crate) fn latency_lines(run: &RunResult, several: bool) -> io::Result<Vec<Line>> {
     let mut lines = [("p50", 0.5), ("p99", 0.99)].map(|(name, share)| (name, share, Vec::new()));
     for interval in &run.intervals {
         let histogram = decode(&interval.latency.response)?;

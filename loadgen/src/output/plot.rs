@@ -36,12 +36,20 @@ pub struct Line {
 pub fn percentiles(runs: &[(String, &Histogram<u64>)]) -> Result<String, Fault> {
     let lines: Vec<Line> = runs
         .iter()
-        .map(|(name, histogram)| Line { name: name.clone(), points: tail_points(histogram) })
+        .map(|(name, histogram)| Line {
+            name: name.clone(),
+            points: tail_points(|share| Some(quantile(histogram, share)? as f64 / 1e3)),
+        })
         .collect();
-    let nines = span(&lines, |point| point.0).1.max(2.0);
-    let (least, most) = span(&lines, |point| point.1);
+    over_percentiles(&lines)
+}
+
+/// Plots lines that [`tail_points`] made.
+pub fn over_percentiles(lines: &[Line]) -> Result<String, Fault> {
+    let nines = span(lines, |point| point.0).1.max(2.0);
+    let (least, most) = span(lines, |point| point.1);
     let axis = Log { low: least.max(0.1), high: most.max(1.0) };
-    draw(&lines, Nines(nines), axis, "percentile", "latency, µs")
+    draw(lines, Nines(nines), axis, "percentile", "latency, µs")
 }
 
 /// Values over seconds.
@@ -59,15 +67,10 @@ pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
     draw(lines, rates, latencies, "offered rate, msg/s", "latency, µs")
 }
 
-fn tail_points(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
-    let mut points = Vec::new();
-    for step in 0..=400 {
-        let nines = f64::from(step) * 0.015;
-        let share = 1.0 - 10f64.powf(-nines);
-        let Some(nanos) = quantile(histogram, share) else { break };
-        points.push((nines, nanos as f64 / 1e3));
-    }
-    points
+/// Pairs of the number of nines and the latency, for each quantile that `micros_at` knows.
+pub fn tail_points(micros_at: impl Fn(f64) -> Option<f64>) -> Vec<(f64, f64)> {
+    let steps = (0..=400).map(|step| f64::from(step) * 0.015);
+    steps.filter_map(|nines| Some((nines, micros_at(1.0 - 10f64.powf(-nines))?))).collect()
 }
 
 fn span(lines: &[Line], of: impl Fn(&(f64, f64)) -> f64) -> (f64, f64) {

@@ -6,6 +6,8 @@ mod demo;
 mod fallback;
 mod files;
 mod help;
+mod histogram_files;
+mod histogram_fuzz;
 mod honesty;
 mod interrupted;
 mod liar;
