@@ -5,7 +5,7 @@
 
 use clap::Command;
 use ringbolt_server::config::nats::flags;
-use ringbolt_server::config::settings::TOPICS;
+use ringbolt_server::config::settings::{Rank, SETTINGS, Setting, TOPICS};
 use ringbolt_server::config::{Config, Sources};
 use ringbolt_server::io::admin::SecurityMetrics;
 use ringbolt_server::io::metrics::ShardCollector;
@@ -46,18 +46,32 @@ fn code(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
+fn settings_table<'s>(title: &str, settings: impl Iterator<Item = &'s Setting>) -> String {
+    let mut text = table(&format!("## {title}"), &["Setting", "Value", "Default", "Reload", "Description"]);
+    for setting in settings {
+        let reload = if setting.is_reloadable() { "yes" } else { "" };
+        let mark = if setting.rank == Rank::Internal { "*Internal.* " } else { "" };
+        let help = format!("{mark}{}", setting.help);
+        text += &row(&[&code(setting.key), setting.value, &code(setting.default), reload, &help]);
+    }
+    text
+}
+
 #[test]
 fn settings_reference_page_is_current() {
-    let mut text = String::new();
+    let common = SETTINGS.iter().filter(|setting| setting.rank == Rank::Common);
+    let mut text = settings_table("Common settings", common);
     for topic in TOPICS {
-        text +=
-            &table(&format!("## {}", topic.title), &["Setting", "Value", "Default", "Reload", "Description"]);
-        for setting in topic.settings {
-            let reload = if setting.is_reloadable() { "yes" } else { "" };
-            text += &row(&[&code(setting.key), setting.value, &code(setting.default), reload, setting.help]);
-        }
+        text += &settings_table(topic.title, topic.settings.iter());
     }
     check_page("settings.md", &text);
+}
+
+#[test]
+fn limits_that_a_shard_reloads_are_marked_as_reloadable() {
+    for key in ringbolt_shard::limits::RELOADABLE {
+        assert!(Setting::find(key).is_some_and(Setting::is_reloadable), "{key}");
+    }
 }
 
 #[test]
