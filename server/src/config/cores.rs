@@ -1,6 +1,6 @@
 //! Lists of cores: `0,1`, `0-3`, `0-1,4`.
 
-/// Parses a list; the order is kept, a core named twice is an error.
+/// Parses a list and keeps its order. A repeated core is an error.
 pub fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
     let mut cores = Vec::new();
     for part in text.split(',').map(str::trim) {

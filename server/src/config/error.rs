@@ -1,8 +1,8 @@
-//! What is said of a setting that cannot be used.
+//! The error for an invalid setting.
 
 use std::fmt;
 
-/// A setting that cannot be used, with cause and cure in one sentence.
+/// An invalid setting, with the cause and the fix in one sentence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError {
     pub key: String,

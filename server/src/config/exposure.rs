@@ -1,15 +1,15 @@
-//! What other hosts can reach, and whether they must say who they are.
+//! Which listeners other hosts can reach, and whether those listeners require authentication.
 
 use super::{ClientCertificates, Config, ConfigError, Listener};
 use ringbolt_shard::Transport;
 use std::net::SocketAddr;
 
-/// What is unsafe about a listener that other hosts can reach.
+/// Why a listener that other hosts can reach is unsafe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Exposure {
-    /// Anyone may come.
+    /// The listener requires no credentials.
     Open,
-    /// Credentials are asked for, and may come in clear.
+    /// The listener requires credentials, but accepts them without TLS.
     Clear,
 }
 
@@ -30,14 +30,15 @@ impl Config {
         self.address_of(listener).filter(|address| !address.ip().to_canonical().is_loopback())
     }
 
-    /// What is unsafe, and where. `listening`: what the server began with, since listeners stay where they
-    /// are.
+    /// The unsafe listeners. `listening` is the configuration at startup, because a reload does not move
+    /// listeners.
     pub fn exposures(&self, listening: &Config) -> Vec<(Listener, SocketAddr, Exposure)> {
         let of = |listener| Some((listener, listening.exposed(listener)?, self.exposure(listener)?));
         Listener::ALL.into_iter().filter_map(of).collect()
     }
 
-    /// What a server does not run with, unless it stands in for nats-server, which does.
+    /// Rejects the exposures with which the server must not run. The check does not apply when the server
+    /// replaces nats-server, which allows them.
     pub fn check_exposure(&self, listening: &Config) -> Result<(), Vec<ConfigError>> {
         let refusal = |(listener, address, exposure): (Listener, SocketAddr, Exposure)| {
             let cure = match (exposure, listener) {

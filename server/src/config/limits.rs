@@ -1,4 +1,4 @@
-//! Bounds derived from the settings: what no single setting can know is checked here.
+//! Derives a shard's limits from the settings, and checks the rules that involve several settings.
 
 use super::{Config, ConfigError, Resources};
 use ringbolt_protocol::limits::{FRAME_BODY_BYTES_CEILING, SUBJECT_BYTES_MAX};
@@ -6,41 +6,41 @@ use ringbolt_shard::limits::{Limits, SHARDS_MAX};
 use ringbolt_shard::monitoring::closed_connections::CLOSED_BYTES_MAX;
 
 const BUFFER_POOL_MAX: usize = 1024;
-/// A message that takes less is begun whatever others do; for a larger one there must be room.
+/// Reassembly of a smaller message always starts. A larger message needs free reassembly memory.
 const GATHERED_BYTES_MIN: usize = 64 << 10;
-/// What of clients may wait in any case.
+/// The number of receive buffers that deferred input may always occupy.
 const DEFERRED_BUFFERS_MIN: usize = 32;
-/// What a cached subject takes, roughly, beside its text and what its route takes.
+/// The approximate size of a cached subject, excluding its text and its match set.
 const SUBJECT_BYTES: usize = 512;
-/// Receive buffers of one shard, prefaulted: more is a typing error and would only fail to be mapped.
+/// Bounds the prefaulted receive buffers of one shard. More is a typing error, and mapping it would fail.
 const RECEIVE_BYTES_MAX: usize = 4 << 30;
 
 const _: () = assert!((64 << 20) + 4 * SUBJECT_BYTES_MAX < FRAME_BODY_BYTES_CEILING as usize);
 
-/// Work of all clients in a turn: about half a millisecond. One client leaves something of it to the others.
+/// The work budget of all clients in a turn: about half a millisecond. One client gets only a part of it.
 const TURN_STEPS: u32 = 10_000;
 const CLIENT_STEPS: u32 = 4_096;
-/// Receivers that are sent a message at once, or the work that is; more go on in later turns.
+/// Receivers, or the equivalent work, in one increment of a fan-out. The rest follows in later turns.
 const PIECE_STEPS: u32 = 8_192;
 
 impl Config {
-    /// What a link to another shard should hold, twice, of a shard that may have so much memory.
+    /// The bytes that each of the two queues of a mesh link should hold, given the shard's memory limit.
     fn link_bytes_max(&self, memory_bytes_max: usize) -> usize {
-        // Where there is little memory, the links to all other shards take a small part of it.
+        // With little memory, the links to all other shards together get a small share of it.
         let of_memory = memory_bytes_max / 16 / (self.cores.len() - 1).max(1);
-        // What is on its way when a publisher is held back should fit the half of an outbox that is free.
+        // Messages in transit when a publisher is paused should fit into the free half of an outbox.
         of_memory.min(self.outbox_bytes_max / 8)
     }
 
-    /// What clients have said that may wait: an eighth, and more where few receive buffers would fit that.
+    /// The limit for deferred input: an eighth of the memory, or more if few receive buffers fit into that.
     fn deferred_bytes_max(&self, memory_bytes_max: usize) -> usize {
         let all_buffers = (self.receive_buffers + 1) * self.receive_buffer_bytes;
         let of_memory = all_buffers.clamp(memory_bytes_max / 8, memory_bytes_max / 4);
         of_memory.max(DEFERRED_BUFFERS_MIN * self.receive_buffer_bytes)
     }
 
-    /// An eighth is for what is on its way between shards, and for what the allocator holds; another one for
-    /// TLS and WebSocket, where there are any.
+    /// An eighth of the memory is reserved for messages between shards and for the allocator's overhead.
+    /// Another eighth is reserved for TLS and WebSocket, if they are in use.
     fn memory_bytes_max_of_shard(&self) -> usize {
         let parts = if self.tls.is_empty() && self.links.remotes.is_empty() && self.websocket.is_none() {
             7
@@ -50,8 +50,9 @@ impl Config {
         self.memory_bytes_max / 8 * parts / self.cores.len()
     }
 
-    /// Derives and checks what no single setting can know. Messages of groups and dead letters stay when who
-    /// left them is gone: together they take less than what slows others down.
+    /// Derives the limits and checks the rules that involve several settings. Ack group messages and dead
+    /// letters outlive their publishers, so together they stay below the level at which memory pressure slows
+    /// other clients.
     pub fn limits(&self) -> Result<Limits, ConfigError> {
         let error = |key: &str, message: String| Err(ConfigError { key: key.to_owned(), message });
         if self.cores.is_empty() || self.cores.len() > SHARDS_MAX {

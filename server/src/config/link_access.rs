@@ -119,7 +119,7 @@ impl Config {
         shares_users || self.leaves_need_login() || !has_own_users
     }
 
-    /// Whether every leaf node must prove a secret. A user name alone is none.
+    /// Whether every leaf node must prove a secret. A user name alone is not a secret.
     pub(super) fn leaves_need_login(&self) -> bool {
         match &self.links.leaf_users[..] {
             [] => self.access.asks_everyone(Transport::Tcp),

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 #[derive(Clone, Default, Debug)]
 pub struct Links {
-    /// There is a listener or a remote, even a disabled one.
+    /// Whether there is a listener or a remote, even a disabled one.
     pub is_enabled: bool,
     pub cluster: Option<SocketAddr>,
     pub leaf: Option<SocketAddr>,

@@ -1,4 +1,4 @@
-//! The addresses that a server listens on, by what they are for.
+//! The server's listeners, by purpose.
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Listener {
@@ -21,7 +21,7 @@ impl Listener {
     ];
     pub const OF_CLIENTS: [Listener; 3] = [Listener::Native, Listener::Nats, Listener::WebSocket];
 
-    /// The setting that has its address.
+    /// The key of the setting that holds the listener's address.
     pub fn key(self) -> &'static str {
         match self {
             Listener::Native => "native",

@@ -1,5 +1,6 @@
-//! Configuration in two stages: `sources` is syntax (file, environment, flags → text by key), `read` is
-//! meaning (text → checked values). One table, `settings`, drives both, the help and the operations page.
+//! Configuration in two stages. `sources` collects the text of each key from the file, the environment and
+//! the flags. `read` turns that text into checked values. The table in `settings` drives both stages, the
+//! help and the reference page.
 
 mod cores;
 mod error;

@@ -1,4 +1,4 @@
-//! Values: text to sizes, times, addresses and choices, collecting every error.
+//! Parses text into sizes, times, addresses and choices, and collects every error.
 
 use super::cores::parse_cores;
 use super::placement::Placement;
@@ -17,10 +17,11 @@ pub(super) const YES_OR_NO: &[(&str, bool)] = &[("yes", true), ("no", false)];
 
 const NAME_BYTES_MAX: usize = 128;
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-/// Times beyond this are typing errors, and sums of times below it cannot overflow.
+/// Longer times are typing errors. Sums of shorter times cannot overflow.
 const DURATION_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 
-/// Reads settings one by one. A wrong one is noted and stands in as its type's zero until `finish`.
+/// Reads settings one by one. For an invalid value it records an error and returns a placeholder; `finish`
+/// reports the errors.
 pub(super) struct Reader<'s> {
     sources: &'s Sources,
     errors: Vec<ConfigError>,
@@ -39,7 +40,7 @@ impl<'s> Reader<'s> {
         self.value(key).unwrap_or("").to_owned()
     }
 
-    /// Whether it was set, be it to nothing: as by a variable of the shell that was not.
+    /// Whether the setting was given, even as empty text, such as an unset shell variable produces.
     pub(super) fn is_said(&self, key: &str) -> bool {
         self.sources.get(key).is_some()
     }
@@ -49,7 +50,7 @@ impl<'s> Reader<'s> {
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Reads the settings that WebSocket has of TLS, if it has its own.
+    /// Reads the WebSocket listener's own TLS settings, if it has any.
     pub(super) fn of_websocket<T>(&mut self, read: impl FnOnce(&mut Reader<'s>) -> Option<T>) -> Option<T> {
         let sources = self.sources.websocket_tls.as_deref()?;
         let mut own = Reader::new(sources);
@@ -76,7 +77,7 @@ impl<'s> Reader<'s> {
         self.sources.get(key).is_none_or(|(_, origin)| *origin == super::Origin::Default)
     }
 
-    /// A name that fits the control frame it is sent in.
+    /// A name that is short enough for the control frame that carries it.
     pub(super) fn name(&mut self, key: &str) -> String {
         let name = self.text(key);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
@@ -90,7 +91,7 @@ impl<'s> Reader<'s> {
 
     pub(super) fn log_filter(&mut self, key: &str) -> String {
         let filter = self.text(key);
-        // A lone word that is no level would silently be taken for the name of a module.
+        // A single word that is not a level would silently be read as a module name.
         let understood = filter.split(',').all(|part| {
             part.contains(['=', '[']) || LOG_LEVELS.iter().any(|level| part.eq_ignore_ascii_case(level))
         });
@@ -151,7 +152,7 @@ impl<'s> Reader<'s> {
         (self.value(key) != Some("off")).then(|| self.address(key))
     }
 
-    /// Two listeners that share their port would share its connections too.
+    /// Rejects listeners with the same port, because they would share its connections.
     pub(super) fn apart(&mut self, addresses: &[(&str, Option<SocketAddr>)]) {
         for (place, &(key, address)) in addresses.iter().enumerate() {
             for &(earlier_key, earlier) in &addresses[..place] {
@@ -204,7 +205,7 @@ impl<'s> Reader<'s> {
         }
     }
 
-    /// A size, or by what there is.
+    /// A size, or `auto` for a share of the host's memory.
     pub(super) fn memory(&mut self, key: &str, least: usize, most: usize) -> usize {
         match self.value(key) {
             Some("auto") => Resources::of_host().default_memory_bytes().clamp(least, most),
@@ -223,7 +224,7 @@ impl<'s> Reader<'s> {
         }
     }
 
-    /// Percentages of the lanes, as thousandths.
+    /// Reads the lanes' shares as percentages and returns them as thousandths.
     pub(super) fn lane_shares(&mut self, key: &str) -> Shares {
         let text = self.value(key).unwrap_or("");
         let percents: Result<Vec<u16>, _> = text.split(',').map(|part| part.trim().parse::<u16>()).collect();
@@ -260,7 +261,7 @@ impl<'s> Reader<'s> {
         policies
     }
 
-    /// Names of hosts, without ports.
+    /// Host names without ports.
     pub(super) fn hosts(&mut self, key: &str) -> Vec<String> {
         let hosts = self.list(key);
         let part_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
@@ -273,7 +274,7 @@ impl<'s> Reader<'s> {
         hosts
     }
 
-    /// Origins of pages, as browsers write them.
+    /// Web origins in the form that browsers send.
     pub(super) fn origins(&mut self, key: &str) -> Vec<String> {
         let origins = self.list(key);
         let is_origin = |text: &str| {
@@ -291,7 +292,7 @@ impl<'s> Reader<'s> {
         origins
     }
 
-    /// What paths begin with: nothing, or `/` and what follows, without another one at its end.
+    /// A URL path prefix: either empty, or with a leading slash and no trailing slash.
     pub(super) fn base_path(&mut self, key: &str) -> String {
         let text = self.value(key).unwrap_or("").to_owned();
         let path = text.trim_matches('/');
@@ -360,7 +361,7 @@ impl<'s> Reader<'s> {
     }
 }
 
-/// The largest unit that is exact.
+/// Formats a size in the largest unit that divides it exactly.
 fn size_text(bytes: usize) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match units.into_iter().find(|&(unit, _)| bytes >= unit && bytes.is_multiple_of(unit)) {
@@ -439,7 +440,7 @@ mod tests {
         assert!(errors[0].message.contains("3 shards do not fit 2 cores"), "{errors:?}");
     }
 
-    /// The one error of a file with this text.
+    /// The only error that a file with this text causes.
     fn error(text: &str) -> String {
         let mut sources = Sources::defaults();
         sources.add_toml(text, Path::new("a.toml")).expect("valid syntax");

@@ -1,4 +1,4 @@
-//! From the text of every setting to checked values, key by key.
+//! Turns the text of every setting into a checked value.
 
 use super::links::Links;
 use super::parse::{Reader, YES_OR_NO};
@@ -23,7 +23,7 @@ const LOG_FORMATS: &[(&str, LogFormat)] =
     &[("text", LogFormat::Text), ("json", LogFormat::Json), ("nats", LogFormat::Nats)];
 
 impl Config {
-    /// Reads every setting; reports all that are wrong, not only the first.
+    /// Reads every setting, and reports all invalid ones, not only the first.
     pub fn from_sources(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut read = Reader::new(sources);
         let placement = read.placement();
@@ -104,7 +104,7 @@ impl Config {
     }
 }
 
-/// The native, the NATS and the admin address, the Unix socket, WebSocket, links to other servers, and TLS.
+/// The native, NATS and admin addresses, the Unix socket, WebSocket, links to other servers, and TLS.
 type Listeners =
     ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>, Links, BTreeMap<Listener, TlsSettings>);
 

@@ -1,4 +1,4 @@
-//! The settings of route discovery, from text to values.
+//! Reads the settings of route discovery.
 
 use super::link_url::LinkUrl;
 use super::links::{Discovery, Multicast};

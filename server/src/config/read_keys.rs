@@ -1,4 +1,4 @@
-//! The settings of encryption at rest.
+//! Reads the settings of encryption at rest.
 
 use super::parse::Reader;
 use ringbolt_streams::{Cipher, Keys};

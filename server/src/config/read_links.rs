@@ -1,4 +1,4 @@
-//! The settings of routes and leaf nodes, from text to values.
+//! Reads the settings of routes and leaf nodes.
 
 use super::link_url::LinkUrl;
 use super::links::{DialOptions, LeafKey, Links};
@@ -155,7 +155,7 @@ impl Reader<'_> {
         (settings, dial)
     }
 
-    /// Who may open a route, and the credentials that this node presents to discovered peers.
+    /// The users that may open a route, and the credentials that this node presents to discovered peers.
     fn route_login(&mut self, urls: &[LinkUrl], tls: Option<&TlsSettings>) -> (Access, Url) {
         let [user, password] = ["cluster_user", "cluster_password"].map(|key| self.text(key));
         let (mut access, credential) = (Access::default(), Credential::Password(Secret::new(&password)));
@@ -325,7 +325,7 @@ impl Reader<'_> {
             .collect()
     }
 
-    /// Port 0 stands for the listener's.
+    /// Port 0 stands for the listener's port.
     fn advertised(&mut self, key: &str) -> Option<Endpoint> {
         let text = Some(self.text(key)).filter(|text| !text.is_empty())?;
         LinkUrl::parse(&text, 0).map(|link| link.url.endpoint).map_err(|error| self.fail(key, error)).ok()
@@ -347,7 +347,7 @@ impl Reader<'_> {
         rules
     }
 
-    /// An optional name that can stand in a protocol line.
+    /// An optional name that is valid in a protocol line.
     fn word(&mut self, key: &str) -> String {
         if self.text(key).contains(char::is_whitespace) {
             self.fail(key, "must not contain spaces".to_owned());

@@ -1,9 +1,9 @@
-//! The settings about rates, from text to values.
+//! Reads the settings of rate limits.
 
 use super::parse::{Reader, parse_size};
 use ringbolt_shard::limits::rates::{RatePolicy, Rates, Scoped};
 
-/// Less would be leases of microseconds.
+/// A shorter burst would make the leases of a shared rate last only microseconds.
 const BURST_NANOS_MIN: u64 = 10_000_000;
 
 impl Reader<'_> {

@@ -1,4 +1,4 @@
-//! The settings about strangers, from text to values.
+//! Reads the security settings.
 
 use super::parse::{Reader, YES_OR_NO};
 use super::{AdminCredentials, AdminToken, Audit, GateSettings, Listener, Networks, Security};

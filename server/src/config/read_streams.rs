@@ -1,4 +1,4 @@
-//! The settings about streams, from text to values.
+//! Reads the settings of streams.
 
 use super::parse::{Reader, YES_OR_NO};
 use super::{Labels, Links, StreamSettings};

@@ -1,4 +1,4 @@
-//! The settings about TLS, from text to values.
+//! Reads the TLS settings.
 
 use super::link_url::LinkUrl;
 use super::parse::Reader;
@@ -9,14 +9,14 @@ use ringbolt_shard::auth::{Access, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// What nats-server waits for where `auto` stands.
+/// The time that nats-server waits for a handshake with `auto`.
 const AUTO_NANOS: u64 = 50_000_000;
-/// Never h2, which a browser would choose.
+/// The ALPN protocol. h2 is never offered, because a browser would choose it.
 const HTTP: &str = "http/1.1";
 const NATIVE: &str = "ringbolt/1";
 
 impl Config {
-    /// These may connect; by their certificates, if the settings say so.
+    /// Sets the users that may connect. If the TLS settings map certificates, those identify the users.
     pub fn admit(&mut self, access: Access, trust: Trust) {
         let maps =
             |listener| self.tls.get(&listener).is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
@@ -39,7 +39,7 @@ impl Config {
 }
 
 impl Reader<'_> {
-    /// Of each listener that is on, and has it.
+    /// The TLS config of each enabled listener that uses TLS.
     pub(super) fn tls(&mut self) -> BTreeMap<Listener, TlsSettings> {
         let (common, own) = (self.tls_of_nats(), self.of_websocket(Reader::tls_of_nats));
         if common.is_none() && self.text("tls_admin") == "required" {
@@ -65,7 +65,7 @@ impl Reader<'_> {
         });
         let native = native.map(|tls| TlsSettings { version_min: TlsVersion::V13, ..tls.speaking(NATIVE) });
         let websocket = own.as_ref().or(websocket).map(|tls| tls.speaking(HTTP));
-        // Probes have no certificates.
+        // Health probes have no client certificates.
         let clients =
             if named.is_some() { ClientCertificates::Optional } else { ClientCertificates::Unasked };
         if let Some(key) = named.filter(|_| admin.is_none_or(|tls| tls.ca_file.is_none())) {
@@ -155,7 +155,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Nothing without a certificate.
+    /// Returns `None` if no certificate is configured.
     fn tls_of_nats(&mut self) -> Option<TlsSettings> {
         let settings = self.tls_settings();
         if settings.certificates.is_empty() {

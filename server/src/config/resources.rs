@@ -113,7 +113,7 @@ fn cgroups(groups: &str, controller: &str) -> Vec<PathBuf> {
     directories
 }
 
-/// `max`, or what is as good as none, is no limit.
+/// `max`, or a value too large to matter, means no limit.
 fn limit(text: &str) -> Option<usize> {
     text.trim().parse().ok()
 }
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(total("MemFree: 1 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
         assert_eq!(total("MemTotal: many kB"), None);
         assert_eq!(share(Some(400 << 20), 8 << 30), 300 << 20);
-        // Version 1 says 2^63 less a page where there is none.
+        // Version 1 reports 2^63 minus a page if there is no limit.
         assert_eq!(share(Some(9_223_372_036_854_771_712), 8 << 30), 4 << 30);
         assert_eq!(share(None, 8 << 30), 4 << 30);
         assert!(Resources::of_host().default_memory_bytes() > 1 << 20);

@@ -1,4 +1,4 @@
-//! The settings about strangers, as values: who is limited, who is believed, what is kept from them.
+//! The checked security settings: connection limits, trusted proxies, admin credentials and the audit log.
 
 use super::listener::Listener;
 use super::otlp::Otlp;
@@ -14,7 +14,7 @@ const TOKEN_BYTES_MIN: usize = 22;
 
 #[derive(Clone, Debug)]
 pub struct Security {
-    /// Other hosts may connect without saying who they are.
+    /// Other hosts may connect without authentication.
     pub open: bool,
     pub core_dumps: bool,
     pub access_file: Option<PathBuf>,
@@ -22,13 +22,13 @@ pub struct Security {
     /// NATS clients may use headers.
     pub nats_headers: bool,
     pub audit: Option<Audit>,
-    /// The collector that learns the subjects of traced messages.
+    /// The collector, which receives the subjects of traced messages.
     pub otlp: Option<Otlp>,
     pub admin: AdminCredentials,
     pub gate: GateSettings,
-    /// `None`: as many as there are cores without a shard.
+    /// `None` means one thread per core that has no shard.
     pub handshake_threads: Option<usize>,
-    /// How often the files of TLS are looked at.
+    /// How often the TLS files are checked for changes.
     pub tls_watch: Option<Duration>,
 }
 
@@ -36,22 +36,22 @@ pub struct Security {
 pub struct Audit {
     pub file: PathBuf,
     pub key_file: PathBuf,
-    /// No connection is taken while events are lost.
+    /// New connections are refused while audit events are being lost.
     pub refuses_when_full: bool,
 }
 
-/// What somebody may do at the admin address.
+/// A caller's level of access to the admin API.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Role {
     Reader,
     Operator,
 }
 
-/// By [`Role`].
+/// The credentials for the admin API, indexed by [`Role`].
 #[derive(Clone, Default, Debug)]
 pub struct AdminCredentials {
     pub tokens: [Option<AdminToken>; 2],
-    /// In certificates.
+    /// Names in client certificates.
     pub names: [Vec<String>; 2],
 }
 
@@ -60,7 +60,7 @@ impl AdminCredentials {
         self.tokens.iter().any(Option::is_some) || self.names.iter().any(|names| !names.is_empty())
     }
 
-    /// Of who shows this token, and a certificate with these names.
+    /// The role of a caller that presents this token and a certificate with these names.
     pub fn role(&self, bearer: Option<&[u8]>, names: &[String]) -> Option<Role> {
         [Role::Operator, Role::Reader].into_iter().find(|&role| {
             let token = self.tokens[role as usize].as_ref().zip(bearer);
@@ -70,21 +70,21 @@ impl AdminCredentials {
     }
 }
 
-/// What is known of a token for the admin address.
+/// A token for the admin API. Only its digest is kept.
 #[derive(Clone, Debug)]
 pub struct AdminToken {
     pub file: PathBuf,
     digest: [u8; 32],
 }
 
-/// Limits by address; 0 is none.
+/// The settings of the connection limiter. 0 means no limit.
 #[derive(Clone, Default, Debug)]
 pub struct GateSettings {
-    /// No limit holds for them.
+    /// Addresses that are exempt from the limits.
     pub trusted: Networks,
-    /// What they say of their clients is believed.
+    /// Proxies whose reports of client addresses are trusted.
     pub proxies: Networks,
-    /// Where these begin with a header of the PROXY protocol.
+    /// Listeners on which those proxies start with a PROXY protocol header.
     pub proxy_protocol: Vec<Listener>,
     pub connections_a_second_max: usize,
     pub address_connections_max: usize,
@@ -98,7 +98,7 @@ pub struct GateSettings {
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {
-    /// `10.0.0.0/8,::1`, `*` or `none`. An error is the part that is wrong.
+    /// Parses `10.0.0.0/8,::1`, `*` or `none`. The error is the invalid part of the text.
     pub fn parse(text: &str) -> Result<Networks, &str> {
         let text = match text {
             "*" => "0.0.0.0/0,::/0",
@@ -132,7 +132,7 @@ impl AdminToken {
         Ok(AdminToken { digest: Sha256::digest(AdminToken::read(&file)?).into(), file })
     }
 
-    /// The token itself, for who is to show it.
+    /// Reads the token itself, for a client that must present it.
     pub fn read(file: &Path) -> Result<Zeroizing<String>, String> {
         let text = super::text::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
         let token = Zeroizing::new(Zeroizing::new(text).trim().to_owned());
@@ -146,7 +146,7 @@ impl AdminToken {
         Ok(token)
     }
 
-    /// How long this takes tells of a digest, and so nothing of the token.
+    /// Compares digests, so the time taken reveals nothing about the token.
     pub fn is(&self, shown: &[u8]) -> bool {
         self.digest == <[u8; 32]>::from(Sha256::digest(shown))
     }

@@ -1,4 +1,5 @@
-//! Syntax: where settings come from. Flags over environment over file over defaults.
+//! Collects the text of each setting. Flags override the environment, which overrides the file, which
+//! overrides the defaults.
 
 use super::ConfigError;
 use super::sections::Section;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub enum Origin {
     Default,
     File(PathBuf),
-    /// In the words of nats-server, an entry of a file or a flag: its name as it is written there, and where.
+    /// A file entry or a flag in nats-server's syntax, with its name as written and its location.
     Entry {
         key: String,
         place: String,
@@ -33,11 +34,11 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Text by key, each with where it came from.
+/// The text and the origin of each setting, by key.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     values: BTreeMap<&'static str, (String, Origin)>,
-    /// The settings `tls_…` once more: in a file of nats-server WebSocket has its own.
+    /// A second set of the `tls_…` settings, because WebSocket has its own in a `nats.conf`.
     pub websocket_tls: Option<Box<Sources>>,
     pub sections: Vec<(Section, Sources)>,
     /// Warnings about link options of nats-server that have no effect here.
@@ -45,7 +46,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// The value of a key, unset ones as `None`.
+    /// The value of a key, or `None` if it is unset.
     pub fn get(&self, key: &str) -> Option<(&str, &Origin)> {
         let (value, origin) = self.values.get(key)?;
         Some((value, origin))
@@ -59,7 +60,7 @@ impl Sources {
         self.sections.iter().filter(move |(section, _)| *section == kind).map(|(_, sources)| sources)
     }
 
-    /// A setting by the name under which somebody set it.
+    /// The name under which the user set a setting.
     pub fn name_of(&self, key: &str) -> String {
         match self.get(key) {
             Some((_, Origin::Entry { key, .. })) => key.clone(),
@@ -67,13 +68,13 @@ impl Sources {
         }
     }
 
-    /// What is wrong with a setting, by that name.
+    /// Makes an error use the name under which the user set the setting.
     pub fn blame(&self, error: ConfigError) -> ConfigError {
         let ConfigError { key, message } = error;
         ConfigError { key: self.name_of(&key), message }
     }
 
-    /// Adds where the setting of an error was set.
+    /// Adds the origin of the setting to an error.
     pub fn place(&self, error: ConfigError) -> ConfigError {
         let ConfigError { key, mut message } = error;
         if let Some((_, origin)) = self.get(&key).filter(|(_, origin)| **origin != Origin::Default) {
@@ -82,7 +83,7 @@ impl Sources {
         ConfigError { key, message }
     }
 
-    /// Adds a layer over what is there.
+    /// Sets a value, overriding an earlier one.
     pub fn set(&mut self, setting: &Setting, value: String, origin: Origin) {
         let word = match value.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => switch_word(setting, true),
@@ -177,8 +178,9 @@ impl Sources {
         errors
     }
 
-    /// Reads `RINGBOLT_…`. Returns what is no setting: a typo would go unseen, but others may set some for
-    /// reasons of their own, so it keeps no server from starting.
+    /// Reads the `RINGBOLT_…` variables, and returns a warning for each that is not a setting. Such a
+    /// variable may be a typing error, but it may also belong to another program, so it does not prevent the
+    /// start.
     pub fn add_environment(
         &mut self,
         variables: impl Iterator<Item = (OsString, OsString)>,
@@ -194,7 +196,7 @@ impl Sources {
                     let message = format!("takes {}: write it as UTF-8", setting.value);
                     errors.push(ConfigError { key: name, message });
                 }
-                // Variables of the tools beside the server.
+                // Variables of the other ringbolt tools, and of Kubernetes.
                 (None, ref value)
                     if is_of_tools(key) || is_of_service(key, value.as_deref().unwrap_or_default()) => {}
                 (None, _) => unknown.push(self::unknown(&name, "the environment")),
@@ -204,8 +206,8 @@ impl Sources {
     }
 }
 
-/// `RINGBOLT_…` variables, and first parts of such, that the `ringbolt` command, the load generator, the
-/// tests and the scripts read.
+/// The `RINGBOLT_…` variables, and prefixes of variables, that the `ringbolt` command, the load generator,
+/// the tests and the scripts read.
 const NOT_SETTINGS: &[&str] = &[
     "CONFIG",
     "URL",

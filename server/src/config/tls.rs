@@ -1,37 +1,37 @@
-//! The settings about TLS, as values.
+//! The checked TLS settings.
 
 use std::path::PathBuf;
 
-/// How the connections of one listener are protected.
+/// The TLS config of one listener.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsSettings {
-    /// Each with its key. The first stands in where none fits the name that a client asks for.
+    /// Pairs of a certificate and its key. The first is used if none matches the name that a client requests.
     pub certificates: Vec<(PathBuf, PathBuf)>,
-    /// Who signs clients' certificates.
+    /// CA certificates used to verify client certificates.
     pub ca_file: Option<PathBuf>,
     pub crl_file: Option<PathBuf>,
     pub clients: ClientCertificates,
-    /// From accept until the handshake is done.
+    /// The time allowed from accept to the end of the handshake.
     pub timeout_nanos: u64,
     pub version_min: TlsVersion,
-    /// Those of TLS 1.2; nothing: all that are safe.
+    /// TLS 1.2 cipher suites. If empty, all safe suites are enabled.
     pub cipher_suites: Vec<String>,
     pub curves: Vec<String>,
-    /// SHA-256 of public keys of clients; nothing: any.
+    /// SHA-256 digests of the allowed client public keys. If empty, any key is allowed.
     pub pinned_keys: Vec<[u8; 32]>,
     /// If not empty, a client certificate must be valid for one of these hosts.
     pub known_hosts: Vec<String>,
     pub first: HandshakeFirst,
-    /// NATS clients may do without.
+    /// NATS clients may connect without TLS.
     pub plain_allowed: bool,
-    /// What is spoken inside, for clients that ask (ALPN).
+    /// The application protocol, for clients that use ALPN.
     pub protocol: Option<&'static str>,
-    /// Of NATS clients, on the whole server; 0: any number.
+    /// The limit for NATS clients across all shards. 0 means no limit.
     pub handshakes_a_second_max: usize,
 }
 
 impl TlsSettings {
-    /// Whether clients may do without.
+    /// Whether clients may connect without TLS.
     pub fn is_optional(&self) -> bool {
         self.plain_allowed && self.first != HandshakeFirst::Always
     }
@@ -41,22 +41,22 @@ impl TlsSettings {
         own.chain(&self.ca_file).chain(&self.crl_file)
     }
 
-    /// For a listener whose clients have no words before the handshake.
+    /// The same config for a listener whose protocol exchanges nothing before the handshake.
     pub fn speaking(&self, protocol: &'static str) -> TlsSettings {
         let (first, protocol) = (HandshakeFirst::Always, Some(protocol));
         TlsSettings { first, protocol, handshakes_a_second_max: 0, ..self.clone() }
     }
 }
 
-/// What is asked of clients.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientCertificates {
     Unasked,
-    /// One that is signed by whom the server trusts.
+    /// A certificate signed by a trusted CA is required.
     Verified,
-    /// Likewise, and it says which user the client is.
+    /// A verified certificate is required, and it identifies the user.
     Mapped,
-    /// Likewise, or none.
+    /// A certificate is optional, and is verified if the client presents one.
     Optional,
 }
 
@@ -66,13 +66,13 @@ pub enum TlsVersion {
     V13,
 }
 
-/// Whether NATS clients begin with the handshake.
+/// Whether NATS clients start with the TLS handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HandshakeFirst {
-    /// They read `INFO` before.
+    /// Clients receive `INFO` before the handshake.
     Never,
     Always,
-    /// Those that say nothing for so many nanoseconds read `INFO` before.
+    /// A client that sends nothing for this many nanoseconds receives `INFO` first.
     For(u64),
 }
 

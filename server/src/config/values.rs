@@ -1,4 +1,4 @@
-//! What the settings mean: checked values.
+//! The checked values of the settings.
 
 use super::{Listener, Security, TlsSettings};
 use crate::auth::trust::Trust;
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The name by which a filter of the log knows what clients say and are told.
+/// The log filter target for the protocol traffic from and to clients.
 pub const TRACED: &str = "clients";
 
 /// How a shard waits for work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitMode {
-    /// Never sleeps: a core a shard, the lowest latency.
+    /// Never sleeps. It uses a whole core per shard and has the lowest latency.
     Latency,
     /// Spins for a short while after work, then sleeps.
     Balanced,
@@ -26,24 +26,24 @@ pub enum WaitMode {
     Efficient,
 }
 
-/// The file that a server in the place of nats-server was started with, if there is one.
+/// The configuration file of a server that replaces nats-server, if it has one.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigFile {
     pub path: Option<PathBuf>,
-    /// Of what it says, as nats-server makes it.
+    /// The digest of the file's content, computed as nats-server does.
     pub digest: String,
-    /// File and flags are those of nats-server, whose place this one takes.
+    /// The file and the flags are in nats-server's syntax.
     pub is_of_nats: bool,
 }
 
 /// Checked settings, ready to derive [`Limits`](ringbolt_shard::limits::Limits) from.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Cores to pin shards to, one a shard.
+    /// The cores to pin shards to, one per shard.
     pub cores: Vec<usize>,
     pub placement: super::placement::Placement,
     pub wait: WaitMode,
-    /// None: short while some client converses.
+    /// `None` selects short turns while an interactive client is publishing.
     pub turns: Option<TurnLength>,
     pub native: Option<SocketAddr>,
     pub native_unix: Option<PathBuf>,
@@ -52,23 +52,23 @@ pub struct Config {
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
     pub links: super::links::Links,
-    /// Of the listeners that have it.
+    /// The TLS config of each listener that uses TLS.
     pub tls: BTreeMap<Listener, TlsSettings>,
     pub security: Security,
     pub admin: Option<SocketAddr>,
-    /// Names it may be asked by.
+    /// Host names that the admin listener accepts.
     pub admin_hosts: Vec<String>,
     pub admin_origins: Vec<String>,
-    /// Empty, or with a slash at its beginning and none at its end.
+    /// Either empty, or with a leading slash and no trailing slash.
     pub admin_base_path: String,
-    /// Who may connect, and who vouches for others.
+    /// The users that may connect. `trust` has the issuers and services that authenticate further users.
     pub access: Access,
     pub trust: Trust,
     pub rates: Rates,
-    /// Empty: as its id.
+    /// If empty, the server's id is its name.
     pub server_name: String,
     pub labels: Labels,
-    /// Where the settings were read.
+    /// The file from which the settings were read.
     pub file: ConfigFile,
     pub log: String,
     pub log_format: LogFormat,
@@ -114,7 +114,7 @@ pub struct Config {
     pub streams: Option<StreamSettings>,
 }
 
-/// What placement knows of this server.
+/// The labels of this server that stream placement uses.
 #[derive(Clone, Debug)]
 pub struct Labels {
     /// In lower case.
@@ -122,11 +122,11 @@ pub struct Labels {
     pub zone: String,
 }
 
-/// Where streams are kept, and how. Only a start reads this.
+/// Where and how streams are stored. These settings are read only at startup.
 #[derive(Clone, Debug)]
 pub struct StreamSettings {
     pub directory: PathBuf,
-    /// The start adds what follows from the host: the server's name, memory, limits that are `auto`.
+    /// Startup adds the values that depend on the host: the server's name, memory and `auto` limits.
     pub rules: ringbolt_streams::Settings,
     pub batch_limits: ringbolt_streams::BatchLimits,
     /// Set if the streams are clustered.
@@ -139,19 +139,19 @@ pub struct StreamSettings {
 #[derive(Clone, Debug)]
 pub struct WebSocket {
     pub address: SocketAddr,
-    /// What clients are told to connect to instead.
+    /// The address advertised to clients in place of the listen address.
     pub advertise: Option<String>,
     pub rules: Rules,
     pub handshake_nanos_max: u64,
-    /// Where they differ from those of other clients.
+    /// Set if the timeouts differ from those of other clients.
     pub hello_timeout_nanos: Option<u64>,
     pub ping_interval_nanos: Option<u64>,
     pub cookies: Cookies,
-    /// The client for browsers and its page are served.
+    /// Whether the browser client and its demo page are served.
     pub demo: bool,
 }
 
-/// Names of the cookies that say who a NATS client is, where it does not say so itself.
+/// The names of the cookies that hold a NATS client's credentials if its `CONNECT` has none.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Cookies {
     pub user: Option<String>,
@@ -166,11 +166,11 @@ impl Cookies {
     }
 }
 
-/// How shards record themselves.
+/// The settings for recording each shard's input.
 #[derive(Clone, Debug)]
 pub struct Capture {
     pub directory: PathBuf,
-    /// Of each shard.
+    /// The limit per shard.
     pub bytes_max: usize,
     pub payloads: Payloads,
 }
@@ -179,7 +179,7 @@ pub struct Capture {
 pub enum LogFormat {
     Text,
     Json,
-    /// As nats-server writes them.
+    /// The log format of nats-server.
     Nats,
 }
 

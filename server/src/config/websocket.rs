@@ -1,4 +1,4 @@
-//! How clients connect by WebSocket.
+//! Reads the settings of the WebSocket listener.
 
 use super::parse::{Reader, YES_OR_NO};
 use super::{Cookies, Listener, TlsSettings, WebSocket};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 impl Reader<'_> {
-    /// `native`: whether that is spoken elsewhere.
+    /// `native` is true if another listener serves the native protocol.
     pub(super) fn websocket(
         &mut self,
         native: bool,
@@ -43,7 +43,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Listeners have ports of their own, and somebody must be able to connect.
+    /// Checks that the listeners have distinct ports, and that at least one accepts clients.
     pub(super) fn reachable(
         &mut self,
         [native, nats, websocket, admin]: [Option<SocketAddr>; 4],
@@ -57,7 +57,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Whose pages may connect: `*`, or `same`, sites, or both, which restrict each other.
+    /// The origins that may connect: `*`, or `same`, a list of sites, or both. With both, both checks apply.
     fn sites(&mut self, key: &str) -> Origins {
         let text = self.text(key);
         let mut origins = Origins::default();

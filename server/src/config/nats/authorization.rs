@@ -1,4 +1,4 @@
-//! `authorization` and `accounts`: users, their proofs, permissions and accounts.
+//! `authorization` and `accounts`: users with their credentials, permissions and accounts.
 
 use super::context::{Context, Single};
 use super::language::{Entry, Node, Place, Value};
@@ -17,11 +17,11 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
     let mut users = Vec::new();
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
-            // Empty ones ask for nothing.
+            // An empty value counts as unset.
             "user" | "username" => single.0 = context.text(&entry.node).filter(|name| !name.is_empty()),
             "pass" | "password" => single.1 = context.text(&entry.node).filter(|secret| !secret.is_empty()),
             "token" => token = context.text(&entry.node).filter(|secret| !secret.is_empty()),
-            // None is the default.
+            // Zero or a negative time selects the default.
             "timeout" if matches!(entry.node.value, Value::Number(..0)) || is_negative(&entry.node) => {}
             "timeout" => match context.seconds(&entry.node) {
                 0 => {}
@@ -47,8 +47,8 @@ pub(super) fn authorization(node: &Node, access: &mut Access, context: &mut Cont
     context.single = Some(Single { place, user, password, token, permissions: default_permissions });
 }
 
-/// Adds the one user or token for all. A flag takes the place of its own entry of the file and of no other,
-/// and a token counts before a user.
+/// Adds the single user or token that all clients share. A flag overrides only the matching entry of the
+/// file, and a token takes precedence over a user.
 pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
     let (flags, file) = (context.flags, context.single.as_ref());
     let of = |flag: &Option<String>, entry: fn(&Single) -> &Option<String>| {
@@ -59,7 +59,7 @@ pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
         (Some(token), _) => User::new("", Credential::Token(Secret::new(&token)), 0),
         (None, Some(name)) => User::new(&name, Credential::Password(password), 0),
         (None, None) => {
-            // As with a variable of the shell that was not set.
+            // An unset shell variable produces such an empty flag.
             if access.users().is_empty()
                 && [&flags.user, &flags.password, &flags.token].iter().any(|flag| flag.is_some())
             {
@@ -92,7 +92,7 @@ pub(super) fn single(access: &mut Access, context: &mut Context<'_>) {
     }
 }
 
-/// The user of a list that `no_auth_user` names.
+/// Finds the listed user that `no_auth_user` names.
 pub(super) fn unnamed(
     (name, place): &(String, Place),
     access: &Access,
@@ -105,10 +105,10 @@ pub(super) fn unnamed(
     user.map(|user| user.number)
 }
 
-/// `accounts { NAME: { users: […] } }`: each is a space of subjects of its own.
+/// `accounts { NAME: { users: […] } }`. Each account has its own subject space.
 pub(super) fn accounts(node: &Node, access: &mut Access, context: &mut Context<'_>) {
     let mut trade = Trade::default();
-    // A variable that is used is no account.
+    // An entry that is used as a variable is not an account.
     for account in context.block(node).iter().filter(|account| !account.is_named) {
         if account.key == GLOBAL_ACCOUNT {
             context.wrong(
@@ -259,7 +259,7 @@ pub(super) fn permissions(node: &Node, context: &mut Context<'_>) -> Permissions
         context.wrong(&node.place, "a publish permission cannot have a queue group: remove it".to_owned());
     }
     if permissions.responses.is_some() && permissions.publish.allow.is_none() {
-        // Answers are an exception from nothing else, then.
+        // The user may then publish only responses.
         permissions.publish.allow = Some(Vec::new());
     }
     permissions
@@ -307,7 +307,7 @@ fn responses(node: &Node, context: &mut Context<'_>) -> Option<Responses> {
     let mut responses = Responses::DEFAULT;
     for entry in context.block(node) {
         match entry.key.to_ascii_lowercase().as_str() {
-            // Of both, 0 is the default, and less is no limit.
+            // For both limits, 0 selects the default and a negative value means no limit.
             "max" | "max_msgs" | "max_messages" | "max_responses" => match context.number(&entry.node) {
                 0 => {}
                 count => responses.messages_max = u32::try_from(count).ok(),

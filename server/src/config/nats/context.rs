@@ -1,4 +1,4 @@
-//! What is gathered while a `nats.conf` is read, and how its values are read.
+//! The state that is collected while a `nats.conf` is read, and the readers for its values.
 
 use super::flags::Flags;
 use super::language::{Entry, Node, Place, Surroundings, Value};
@@ -15,7 +15,7 @@ const TIME_WANTED: &str = "takes a time: write 10s, 500ms or 2m";
 /// Settings with their values and origins. The last value of a key counts.
 pub type Assignments = Vec<(&'static str, String, Origin)>;
 
-/// One user or token for all, as far as the file says one.
+/// The parts of the single user or token that the file specifies.
 pub(super) struct Single {
     pub(super) place: Place,
     pub(super) user: Option<String>,
@@ -24,20 +24,20 @@ pub(super) struct Single {
     pub(super) permissions: Option<Permissions>,
 }
 
-/// Collects settings and everything that is wrong.
+/// Collects settings, errors and warnings.
 pub(super) struct Context<'f> {
     pub(super) flags: &'f Flags,
-    /// Users of lists so far.
+    /// The names of the listed users that were read so far.
     pub(super) names: HashSet<String>,
-    /// Of the block `authorization`, if there is one.
+    /// From the `authorization` block, if there is one.
     pub(super) single: Option<Single>,
-    /// Where `write_timeout` says `retry`, which counts whatever `write_deadline` is.
+    /// The location of `write_timeout: retry`, which overrides `write_deadline`.
     pub(super) retries: Option<Origin>,
     pub(super) trust: Trust,
     pub(super) resolver: Option<(Resolver, Place)>,
     pub(super) jwt_cookie: Option<Place>,
     pub(super) delegation: Option<(Delegation, Place)>,
-    /// Where the file asks for streams.
+    /// The location at which the file enables streams.
     pub(super) jetstream: Option<Origin>,
     pub(super) store_directory: Option<PathBuf>,
     pub(super) settings: Vec<(&'static str, String, Origin)>,
@@ -46,7 +46,7 @@ pub(super) struct Context<'f> {
     pub(super) sections: Vec<(Section, Assignments)>,
     pub(super) link_warnings: Vec<String>,
     pub(super) errors: Vec<ConfigError>,
-    /// What keeps no server from starting, and is no valid file to `-t`.
+    /// Problems that do not prevent a start, but that make `-t` reject the file.
     pub(super) warnings: Vec<ConfigError>,
 }
 
@@ -76,7 +76,7 @@ impl Context<'_> {
         self.settings.push((key, value, origin(entry)));
     }
 
-    /// Likewise, unless anything else says it.
+    /// Sets a value that any other entry or flag overrides.
     pub(super) fn set_below(&mut self, key: &'static str, value: String, entry: &Entry) {
         self.settings.insert(0, (key, value, origin(entry)));
     }
@@ -109,12 +109,12 @@ impl Context<'_> {
         (block.0.or(host.clone()).or(variable.0), block.1.or(port).or(variable.1))
     }
 
-    /// Whether something was said of a setting so far.
+    /// Whether the setting has been set so far.
     pub(super) fn says(&self, key: &str) -> bool {
         self.settings.iter().any(|(said, ..)| *said == key)
     }
 
-    /// An empty text says nothing.
+    /// Sets a setting to the entry's text, unless that is empty.
     pub(super) fn text_to(&mut self, key: &'static str, entry: &Entry) {
         if let Some(text) = self.text(&entry.node).filter(|text| !text.is_empty()) {
             self.set(key, text, entry);
@@ -131,7 +131,8 @@ impl Context<'_> {
         }
     }
 
-    /// Text: a secret that looks like a number or a switch is none, or its letters would be guessed.
+    /// Reads text. A secret that was parsed as a number or a boolean is rejected, because its original
+    /// spelling would have to be guessed.
     pub(super) fn text(&mut self, node: &Node) -> Option<String> {
         let message = match &node.value {
             Value::Text(text) => return Some(text.clone()),
@@ -150,7 +151,7 @@ impl Context<'_> {
         nodes.iter().filter_map(|node| self.text(node)).collect()
     }
 
-    /// That entry says which clients the authority decides on.
+    /// Records the entry that decides which clients the auth service authenticates.
     pub(super) fn delegate(&mut self, delegation: Delegation, entry: &Entry) {
         if let Some((_, other)) = self.delegation.replace((delegation, entry.place.clone())) {
             self.wrong(
@@ -170,7 +171,7 @@ impl Context<'_> {
         }
     }
 
-    /// Nanoseconds of a time with units; a number of seconds is an old way to write it.
+    /// Reads a time with units as nanoseconds. A plain number of seconds is an old notation.
     pub(super) fn time(&mut self, node: &Node) -> u64 {
         match node.value {
             Value::Number(number) => {
@@ -185,7 +186,7 @@ impl Context<'_> {
         }
     }
 
-    /// Nanoseconds of a time with units, or of a number of seconds.
+    /// Reads a time with units, or a number of seconds, as nanoseconds.
     pub(super) fn seconds(&mut self, node: &Node) -> u64 {
         let nanos = match &node.value {
             Value::Text(text) => parse_duration(text),
@@ -211,7 +212,7 @@ impl Context<'_> {
         }
     }
 
-    /// What is no key may be there for a variable.
+    /// Reports an unknown key, unless the entry defines a variable or is ignored.
     pub(super) fn unknown(&mut self, entry: &Entry) {
         if entry.is_named || self.is_let_be(&entry.key) {
             return;
@@ -219,8 +220,8 @@ impl Context<'_> {
         self.wrong(&entry.place, format!("unknown field \"{}\"", entry.key));
     }
 
-    /// A part of the file that ringbolt does not serve yet: an error, unless it asks for nothing, or is to be
-    /// let be.
+    /// Reports a section that ringbolt does not support yet, unless it enables nothing or `--ignore` names
+    /// it.
     pub(super) fn unsupported(&mut self, entry: &Entry) {
         if !self.is_let_be(&entry.key) && !asks_for_nothing(entry) {
             let name = &entry.key;
@@ -233,12 +234,12 @@ impl Context<'_> {
         self.flags.ignore.iter().any(|name| name.eq_ignore_ascii_case(key))
     }
 
-    /// The value of a key is wrong: what it `takes`.
+    /// Reports an invalid value. `takes` describes the valid values.
     pub(super) fn refuse(&mut self, node: &Node, takes: &str) {
         self.wrong(&node.place, format!("{} {takes}", node.key));
     }
 
-    /// Likewise, but a server starts with it.
+    /// Warns about a value with which the server still starts.
     pub(super) fn doubt(&mut self, node: &Node, is: &str) {
         self.warnings.push(error(&node.place, format!("{} {is}", node.key)));
     }
@@ -248,14 +249,14 @@ impl Context<'_> {
     }
 }
 
-/// Whether a part says itself that it is not wanted: by `false`, `disabled`, or with nothing in it.
+/// Whether a section enables nothing, because it is `false`, `disabled` or empty.
 pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
     let is = |names: &[&str], text: &str| names.iter().any(|name| name.eq_ignore_ascii_case(text));
     match &entry.node.value {
         Value::Bool(wanted) => !wanted,
         Value::Number(port) => *port == 0,
         Value::Text(text) => is(&["disabled", "disable"], text),
-        // A name alone makes no cluster, and is no reason to listen.
+        // A name alone does not configure a cluster or enable a listener.
         Value::Block(entries) => entries.iter().all(|entry| is(&["name"], &entry.key)),
         _ => false,
     }
@@ -273,7 +274,7 @@ pub(super) fn origin(entry: &Entry) -> Origin {
     Origin::Entry { key: entry.key.clone(), place: entry.place.to_string() }
 }
 
-/// A port below zero is any free one.
+/// A negative port selects any free port.
 pub(super) fn join(host: &str, port: i64) -> String {
     let port = port.max(0);
     match host.parse() {

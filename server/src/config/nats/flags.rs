@@ -1,11 +1,11 @@
-//! The flags of nats-server: one dash or two, `=` or a blank before the value.
+//! The flags of nats-server. They take one or two dashes, and `=` or a space before the value.
 
 use crate::config::link_url::LinkUrl;
 use crate::config::read_links::ROUTE_PORT;
 use crate::config::settings::{SETTINGS, Setting};
 use std::path::PathBuf;
 
-/// What the command line says.
+/// The parsed command line.
 #[derive(Clone, PartialEq, Eq, Default)]
 #[cfg_attr(test, derive(Debug))]
 pub struct Flags {
@@ -19,36 +19,36 @@ pub struct Flags {
     pub user: Option<String>,
     pub password: Option<String>,
     pub token: Option<String>,
-    /// There must be a certificate.
+    /// A server certificate is required.
     pub tls: bool,
     pub tls_cert: Option<String>,
-    /// Whether there are streams, whatever the file says.
+    /// Enables or disables streams, overriding the file.
     pub jetstream: Option<bool>,
     pub store_directory: Option<PathBuf>,
-    /// What is logged beside the usual.
+    /// `debug` and `trace` enable additional logging.
     pub debug: bool,
     pub trace: bool,
-    /// Parts of the file to let be.
+    /// Sections of the file to ignore.
     pub ignore: Vec<String>,
-    /// The file says who may connect, and nothing else.
+    /// The file is an access file, so it may define only users and accounts.
     pub is_access_file: bool,
     pub action: Action,
 }
 
-/// What is to be done.
+/// The action that the command line selects.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Action {
     #[default]
     Run,
-    /// Only say whether the settings are right.
+    /// Only validate the settings.
     Test,
     Version,
     Help,
-    /// Tell a running server something: a command, and perhaps the process or its pid file.
+    /// Send a command to a running server, optionally identified by its process ID or pid file.
     Signal(String, Option<String>),
 }
 
-/// Flag names, the shape of the value (empty: none), and what it does.
+/// The names of each flag, its value placeholder (empty if it takes no value), and its help.
 const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["a", "addr", "net"], "HOST", "Bind to this host (default 0.0.0.0)"),
     (&["p", "port"], "PORT", "Port for clients (default 4222); -1 for any free one"),
@@ -98,7 +98,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["h", "help"], "", "Print this help"),
 ];
 
-/// Reads the arguments behind `nats`.
+/// Parses the arguments after `nats`.
 pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
     let mut flags = Flags::default();
     let mut arguments = arguments;
@@ -123,7 +123,7 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Flags, String> {
             (false, None) => arguments.next().ok_or_else(|| format!("-{name} needs a value: {shape}"))?,
         };
         if value.is_empty() && !["", "N", "PORT"].contains(&shape) {
-            // As if it were not there.
+            // A flag with an empty value counts as absent.
             continue;
         }
         flags.set(canonical, name, value)?;
@@ -228,7 +228,7 @@ impl Flags {
                 };
                 self.action = Action::Signal(command, process);
             }
-            // Those of ringbolt have the names of their settings.
+            // ringbolt's own flags are named after their settings.
             own => self.settings.extend(Setting::find(own).map(|own| (own.key, value, name.to_owned()))),
         }
         Ok(())

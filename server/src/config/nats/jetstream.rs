@@ -1,11 +1,11 @@
-//! `jetstream`, of the server and of an account.
+//! The `jetstream` section of the server and of an account.
 
 use super::context::{Context, of_flag, origin};
 use super::language::{Entry, Node, Surroundings, Value};
 use ringbolt_streams::AccountLimits;
 use std::path::PathBuf;
 
-/// For clusters, or for queues that there are not.
+/// Options that tune nats-server's clustering, or queues that ringbolt does not have.
 const WITHOUT_EFFECT: &[&str] = &[
     "max_outstanding_catchup",
     "max_buffered_size",
@@ -20,7 +20,7 @@ const WITHOUT_EFFECT: &[&str] = &[
 
 const KEY: [&str; 3] = ["key", "ek", "encryption_key"];
 
-/// The `store_dir` where none is named.
+/// The default `store_dir`.
 pub fn temporary_store() -> PathBuf {
     std::env::temp_dir().join("nats")
 }
@@ -51,7 +51,7 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
             "limits" => limits(&entry.node, context),
             key if (key == "cipher" || KEY.contains(&key.trim_start_matches("prev_")))
                 && context.is_let_be(key) => {}
-            // An empty key must be an error, not a store in the clear.
+            // An empty key must cause an error, not an unencrypted store.
             key if KEY.contains(&key) => {
                 context
                     .text(&entry.node)
@@ -93,7 +93,7 @@ pub(super) fn store_directory(entry: &Entry, context: &mut Context<'_>) {
     }
 }
 
-/// What the file and the flags say together.
+/// Combines the stream options of the file and the flags.
 pub(super) fn settle(context: &mut Context<'_>, surroundings: &dyn Surroundings) {
     let flags = context.flags;
     let from = flags.jetstream.map_or(context.jetstream.take(), |is_on| is_on.then(|| of_flag("js")));
@@ -131,7 +131,7 @@ pub(super) fn account(section: &Entry, context: &mut Context<'_>) -> Option<Acco
     Some(limits)
 }
 
-/// What a section says, unless that is no.
+/// The entries of a section, or `None` if it is disabled or ignored.
 fn wanted<'e>(section: &'e Entry, context: &mut Context<'_>) -> Option<&'e [Entry]> {
     let is = |text: &str, words: [&str; 2]| words.contains(&text.to_lowercase().as_str());
     match &section.node.value {
@@ -182,7 +182,7 @@ fn batch_limits(node: &Node, context: &mut Context<'_>) {
     }
 }
 
-/// A number, or text like `"10G"`; below 0 it is what the host has.
+/// Reads a number, or text such as `"10G"`. A negative number leaves the limit to the host's capacity.
 fn size_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
     match entry.node.value {
         Value::Number(..0) => {}

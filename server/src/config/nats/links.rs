@@ -169,7 +169,7 @@ fn listener<'e>(
             "compression" => compression(entry, context),
             "write_timeout" => match context.text(node).as_deref() {
                 None | Some("default" | "close") => {}
-                // This overrides `write_deadline`, wherever that stands.
+                // This overrides `write_deadline`, in whichever order they appear.
                 Some("retry") => context.own_settings.insert(0, (stall, "24h".to_owned(), origin(entry))),
                 Some(_) => context.refuse(node, "takes default, close or retry"),
             },
@@ -222,7 +222,7 @@ pub(super) fn trusted_proxies(section: &Entry, context: &mut Context<'_>) {
     set_list("leaf_proxy_keys", &keys, section, context);
 }
 
-/// A switch, or `{ leader_migrate_delay: TIME }`.
+/// A boolean, or `{ leader_migrate_delay: TIME }`.
 fn migrate(entry: &Entry, context: &mut Context<'_>) {
     const KEY: &str = "leaf_remote_migrate_delay";
     let entries = match &entry.node.value {

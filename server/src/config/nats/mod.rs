@@ -1,5 +1,5 @@
-//! Settings in the words of nats-server: `nats.conf` and its flags, turned into ringbolt's own settings
-//! and [`ringbolt_shard::auth::Access`].
+//! Translates a `nats.conf` and nats-server's flags into ringbolt's own settings and
+//! [`ringbolt_shard::auth::Access`].
 
 mod account_policy;
 mod authorization;
@@ -24,7 +24,7 @@ use super::settings::{SETTINGS, Setting};
 use super::{Config, ConfigError, Origin, Sources};
 use ringbolt_shard::Transport;
 
-/// What nats-server does where nothing is said, and ringbolt does otherwise.
+/// The defaults of nats-server that differ from ringbolt's.
 const DEFAULTS: &[(&str, &str)] = &[
     ("native", "off"),
     ("nats", "0.0.0.0:4222"),
@@ -42,7 +42,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("subscriptions_max", "4294967295"),
 ];
 
-/// The settings of a server started in the words of nats-server; everything that is wrong.
+/// The settings of a server that is started with nats-server's file and flags, or all errors in them.
 pub fn sources(
     flags: &flags::Flags,
     surroundings: &dyn Surroundings,
@@ -89,7 +89,7 @@ pub fn sources(
     (sources, options, errors)
 }
 
-/// Adds who may connect by the `access_file` of native settings, if they have one.
+/// Loads the users and accounts from `access_file`, if that setting is given.
 pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
     let flags = flags::Flags {
         config: config.security.access_file.clone(),
@@ -104,7 +104,7 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
     if options.settings.iter().any(|(key, ..)| *key == "hello_timeout") {
         wrong("authorization.timeout is not allowed in this file: use the hello_timeout setting");
     }
-    // It may be about to be written.
+    // A file without users may be only partly written.
     if is_valid && flags.config.is_some() && !options.access.required(Transport::Tcp) {
         wrong("the file defines no users: add authorization, accounts, operator or oidc");
     }
@@ -113,7 +113,7 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
 }
 
 impl NatsOptions {
-    /// Adds what has no settings to what they come to.
+    /// Adds the options that have no ringbolt setting to the configuration.
     pub fn complete(self, config: &mut Config) {
         if config.security.access_file.is_none() {
             config.admit(self.access, self.trust);
@@ -123,7 +123,8 @@ impl NatsOptions {
         if let Some(websocket) = &mut config.websocket {
             websocket.cookies = self.websocket.cookies;
             websocket.rules.headers = self.websocket.headers;
-            // As nats-server, which takes any path and subprotocol for its own. The demo page is native.
+            // nats-server uses the NATS protocol for every path and subprotocol. Only the demo page needs the
+            // native one.
             websocket.rules.native &= websocket.demo;
         }
     }

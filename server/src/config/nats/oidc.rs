@@ -1,4 +1,4 @@
-//! `oidc { … }`, which nats-server does not have: whose tokens are taken, and what their roles may do.
+//! `oidc { … }`, which nats-server does not have: the accepted token issuers and the permissions of roles.
 
 use super::authorization::permissions;
 use super::context::Context;

@@ -1,4 +1,4 @@
-//! `operator`, `resolver` and `auth_callout`: who vouches for users that the file does not list.
+//! `operator`, `resolver` and `auth_callout`, which authenticate users that the file does not list.
 
 use super::context::Context;
 use super::language::{Entry, Node, Place, Surroundings, Value};
@@ -8,7 +8,7 @@ use crate::auth::jwt::token::{self, Token, is_key};
 use crate::auth::trust::{CalloutSettings, Directory, Resolver};
 use ringbolt_shard::auth::{Access, Delegation, GLOBAL_ACCOUNT};
 
-/// Takes a key about operators. Returns whether it is one.
+/// Reads an entry that concerns operators. Returns false for any other key.
 pub(super) fn entry(
     key: &str,
     entry: &Entry,
@@ -163,7 +163,7 @@ pub(super) fn callout(section: &Entry, context: &mut Context<'_>) {
     context.delegate(Delegation::Callout { auth_users, accounts }, section);
 }
 
-/// What these parts mean beside the rest of the file, which may name a system account.
+/// Combines these sections with the rest of the file, which may name a system account.
 pub(super) fn settle(access: &mut Access, system_account: Option<&str>, context: &mut Context<'_>) {
     let (delegation, place) = context.delegation.take().unzip();
     access.delegation = delegation.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! From the entries of a `nats.conf` and the flags to settings.
+//! Translates the entries of a `nats.conf` and the flags into settings.
 
 use super::super::values::TRACED;
 use super::authorization;
@@ -13,7 +13,7 @@ use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use ringbolt_streams::{AccountLimits, parse_duration};
 use std::net::IpAddr;
 
-/// What a file and the flags say, in ringbolt's own settings.
+/// The content of a file and the flags, as ringbolt's own settings.
 #[derive(Debug, Default)]
 pub struct NatsOptions {
     pub settings: Vec<(&'static str, String, Origin)>,
@@ -22,17 +22,17 @@ pub struct NatsOptions {
     pub access: Access,
     pub trust: Trust,
     pub websocket: WebSocketExtras,
-    /// What a server starts in spite of.
+    /// Problems that do not prevent a start.
     pub warnings: Vec<ConfigError>,
-    /// There is a file without entries: it may be about to be written.
+    /// The file has no entries, perhaps because it is still being written.
     pub says_nothing: bool,
-    /// Of what the file says, as nats-server makes it; empty without a file.
+    /// The digest of the file's content, computed as nats-server does. It is empty without a file.
     pub digest: String,
 }
 
-/// Sections that later versions will serve.
+/// Sections that ringbolt does not support yet.
 const SECTIONS_NOT_SUPPORTED: &[&str] = &["gateway", "mqtt", "resolver_tls", "ocsp", "ocsp_cache"];
-/// What changes nothing a client sees here, and what it takes.
+/// Keys that have no effect that a client of ringbolt can see, and the type of their values.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
     ("logtime_utc", Kind::Switch),
@@ -57,7 +57,7 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
 /// Keys of [`Context::entry`] that an access file may use.
 const ACCESS_FILE_KEYS: [&str; 5] = ["authorization", "mappings", "maps", "accounts", "no_system_account"];
 
-/// What a key takes.
+/// The type of a key's value.
 #[derive(Clone, Copy)]
 enum Kind {
     Switch,
@@ -67,15 +67,15 @@ enum Kind {
 }
 
 const PATTERN_TOKENS_MAX: i64 = 255;
-/// What does not fit where nats-server puts sizes.
+/// The smallest size that nats-server cannot store.
 const TOO_BIG: i64 = 1 << 31;
 
 const LAME_DUCK_NANOS_MIN: u64 = 30_000_000_000;
 
-/// Where nothing else is said, the account of those who watch the server.
+/// The default name of the system account, whose users monitor the server.
 const SYSTEM_ACCOUNT: &str = "$SYS";
 
-/// What several entries say together: where clients and tools connect, and what is logged.
+/// Values that several entries determine together: the listen addresses and the log level.
 #[derive(Default)]
 struct Listening {
     debug: bool,
@@ -86,7 +86,7 @@ struct Listening {
     monitor_port: Option<i64>,
     secure_monitor_port: Option<i64>,
     websocket: WebSocketExtras,
-    /// What said so last.
+    /// The origin of the last value.
     host_origin: Option<Origin>,
     port_origin: Option<Origin>,
     monitor_origin: Option<Origin>,
@@ -177,7 +177,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
 }
 
 impl Context<'_> {
-    /// What users of several parts of the file mean together.
+    /// Combines the users from all sections of the file.
     fn settle_users(&mut self, access: &mut Access, system_account: Option<(String, Place)>) {
         authorization::single(access, self);
         operator::settle(access, system_account.as_ref().map(|(name, _)| name.as_str()), self);
@@ -199,13 +199,13 @@ impl Context<'_> {
             let message = "cannot be enabled for the system account: remove it from that account".to_owned();
             self.errors.push(ConfigError { key: "jetstream".to_owned(), message });
         }
-        // Where there are accounts, each says whether it has streams.
+        // If the file defines accounts, each enables streams for itself.
         if access.accounts().iter().all(|account| account.number == 0 || Some(account.number) == system) {
             access.allow_streams(0, Some(AccountLimits::NONE));
         }
         let of_system = |user: &User| Some(user.account) == system;
-        // Whoever only named who may watch the server lets everyone else in; not so who wrote a block
-        // `authorization`, be it an empty one (CVE-2023-47090), or `-user`.
+        // A file that defines only system users admits all other clients without credentials. An
+        // `authorization` block, even an empty one (CVE-2023-47090), or `-user` turns that off.
         let only_system = access.accounts().len() == 2 && access.users().iter().all(of_system);
         let asks_all =
             self.single.is_some() || self.flags.user.is_some() || access.delegation != Delegation::None;
@@ -238,7 +238,7 @@ impl Context<'_> {
             }
             "max_payload" => self.limit_to("payload_bytes_max", (16, 64 << 20), entry),
             "max_control_line" => self.limit_to("control_line_bytes_max", (64, 32 << 10), entry),
-            // 0 and less let nobody in.
+            // Zero or a negative number admits no client.
             "max_connections" | "max_conn" if matches!(node.value, Value::Number(..=0)) => {
                 self.set("nats_connections_max", "0".to_owned(), entry);
             }
@@ -255,7 +255,7 @@ impl Context<'_> {
                 }
                 _ => self.refuse(node, "takes 1 to 255"),
             },
-            // Held back briefly, as there, or not at all.
+            // A publisher is either paused briefly, as in nats-server, or not at all.
             "no_fast_producer_stall" => {
                 let policy = if self.flag(node) { "disconnect" } else { "hold" };
                 self.set("slow_consumer", policy.to_owned(), entry);
@@ -284,7 +284,7 @@ impl Context<'_> {
         }
     }
 
-    /// Takes a key that says where or how clients and tools connect. Returns whether it is one.
+    /// Reads an entry about a client or monitoring listener. Returns false for any other key.
     fn address_entry(&mut self, key: &str, entry: &Entry, listening: &mut Listening) -> bool {
         let node = &entry.node;
         match key {
@@ -309,7 +309,7 @@ impl Context<'_> {
         true
     }
 
-    /// Takes a key whose value is a time, or says how long something lasts. Returns whether it is one.
+    /// Reads an entry that sets a time or a duration. Returns false for any other key.
     fn time_entry(&mut self, key: &str, entry: &Entry) -> bool {
         let node = &entry.node;
         match key {
@@ -354,12 +354,12 @@ impl Context<'_> {
         self.override_own("admin", is_port(flags.monitor_port) || is_port(flags.secure_monitor_port));
         self.override_own("log", flags.debug || flags.trace);
         let host = flags.host.clone().or(host).unwrap_or_else(|| "0.0.0.0".to_owned());
-        // 0 is as good as nothing.
+        // Port 0 counts as unset.
         let said = |flag: Option<i64>, file: Option<i64>| {
             flag.filter(|&port| port != 0).or(file).filter(|&port| port != 0)
         };
         let port = said(flags.port, port).unwrap_or(4222);
-        // A flag has the last word.
+        // A flag overrides the file.
         let origin = |flag: Option<&str>, entry: &Option<Origin>| match flag {
             Some(flag) => of_flag(flag),
             None => entry.clone().unwrap_or(Origin::Default),
@@ -367,7 +367,7 @@ impl Context<'_> {
         let port_flag = flags.port.filter(|&port| port != 0).map(|_| "p");
         let of_port = origin(port_flag, &listening.port_origin);
         let of_host = origin(flags.host.as_ref().map(|_| "a"), &listening.host_origin);
-        // Who reads it looks for what may be wrong with it.
+        // An error about the address should point to the part that is likely to be invalid.
         let is_of_host = of_port == Origin::Default || u16::try_from(port).is_ok() && !is_address(&host);
         self.settings.push(("nats", join(&host, port), if is_of_host { of_host } else { of_port }));
         let (debug, trace) = (flags.debug || listening.debug, flags.trace || listening.trace);
@@ -394,20 +394,20 @@ impl Context<'_> {
         }
     }
 
-    /// Flags win over the file.
+    /// Applies the flags, which override the file.
     fn flags_over(&mut self) {
         self.settings.append(&mut self.own_settings);
         for (key, value, flag) in &self.flags.settings {
             let current = self.settings.iter().rfind(|(other, ..)| other == key);
             if flag == "tlsverify" && current.is_some_and(|(_, word, _)| word == "map") {
-                // The file may ask for more: that a certificate says who it is.
+                // The file's stricter option, which maps certificates to users, stays in effect.
                 continue;
             }
             self.settings.push((key, value.clone(), of_flag(flag)));
         }
     }
 
-    /// A limit: 0 is the default, and less is none. What is beyond the bounds here is the nearest within.
+    /// Sets a limit, clamped to the bounds. 0 selects the default, and a negative number means no limit.
     fn limit_to(&mut self, key: &'static str, (least, most): (i64, i64), entry: &Entry) {
         match self.number(&entry.node) {
             0 => {}
@@ -416,13 +416,13 @@ impl Context<'_> {
         }
     }
 
-    /// A time: 0 is the default.
+    /// Sets a time. 0 selects the default.
     pub(super) fn time_to(&mut self, key: &'static str, entry: &Entry) {
         let nanos = self.time_or_none(&entry.node);
         self.set_time(key, nanos, entry);
     }
 
-    /// Nanoseconds; a time that is none, or below, stands for the default.
+    /// Reads a time as nanoseconds. Zero or a negative time yields 0, which stands for the default.
     fn time_or_none(&mut self, node: &Node) -> u64 {
         match &node.value {
             Value::Text(text) if text == "0" => 0,
@@ -444,7 +444,7 @@ impl Context<'_> {
         }
     }
 
-    /// What happens to a client that is stuck.
+    /// Reads the policy for a client that has stopped reading.
     fn write_timeout(&mut self, entry: &Entry) {
         match self.text(&entry.node).as_deref() {
             None | Some("default" | "close") => {}

@@ -1,14 +1,14 @@
-//! `tls { … }`: how clients' connections are protected.
+//! `tls { … }`: the TLS config of client connections.
 
 use super::context::Context;
 use super::language::{Entry, Node, Value};
 use crate::config::Origin;
 
-/// Handshake and authentication together: nats-server adds a second for the latter.
+/// nats-server allows authentication one second on top of the handshake timeout.
 const ADMISSION_EXTRA_NANOS: u64 = 1_000_000_000;
 const TIMEOUT_NANOS: u64 = 2_000_000_000;
 
-/// `tls` itself, and whether clients may do without.
+/// Reads `tls` or `allow_non_tls`.
 pub(super) fn entry(entry: &Entry, context: &mut Context<'_>) {
     if entry.key.eq_ignore_ascii_case("tls") {
         if !context.is_let_be(&entry.key) {
@@ -19,7 +19,7 @@ pub(super) fn entry(entry: &Entry, context: &mut Context<'_>) {
     }
 }
 
-/// The settings of a block within another, which leaves those of clients as they are.
+/// Returns the settings of a nested `tls` block, without changing those of the client listener.
 pub(super) fn apart(entry: &Entry, context: &mut Context<'_>) -> Vec<(&'static str, String, Origin)> {
     let others = std::mem::take(&mut context.settings);
     tls(entry, false, context);
@@ -31,7 +31,7 @@ pub(super) fn of_remote(entry: &Entry, context: &mut Context<'_>) {
     tls(entry, true, context);
 }
 
-/// `has_certificate`: by the flags.
+/// `has_certificate` is true if the flags supply one.
 fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
     let mut pairs = Vec::new();
     let (mut certificate, mut key) = (None, None);
@@ -43,7 +43,7 @@ fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
             "key_file" => key = context.text(node),
             "certs" | "certificates" => pairs = certificates(node, context),
             "ca_file" => context.text_to("tls_ca_file", entry),
-            // It is about servers that this one connects to, or changes nothing here.
+            // These options concern outgoing connections, or have no effect in ringbolt.
             "insecure" | "allow_insecure_cipher_suites" => drop(context.flag(node)),
             "cipher_suites" => list_to("tls_cipher_suites", entry, context),
             "curve_preferences" => list_to("tls_curves", entry, context),
@@ -85,12 +85,12 @@ fn tls(entry: &Entry, has_certificate: bool, context: &mut Context<'_>) {
     let (certificates, keys): (Vec<String>, Vec<String>) = pairs.into_iter().unzip();
     context.set("tls_cert_file", certificates.join(","), entry);
     context.set("tls_key_file", keys.join(","), entry);
-    // What `authorization` says counts more, wherever it stands.
+    // The timeout in `authorization` takes precedence, wherever it appears.
     let nanos = timeout_nanos.saturating_add(ADMISSION_EXTRA_NANOS);
     context.set_below("hello_timeout", format!("{nanos}ns"), entry);
 }
 
-/// What is asked of clients' certificates.
+/// Reads the requirements for client certificates.
 fn verify(entry: &Entry, context: &mut Context<'_>) {
     let node = &entry.node;
     match entry.key.to_ascii_lowercase().as_str() {
@@ -152,7 +152,7 @@ fn handshake_first(entry: &Entry, context: &mut Context<'_>) {
     context.set("tls_handshake_first", word, entry);
 }
 
-/// A list of texts, which is not empty.
+/// Reads a list of texts that must not be empty.
 fn list_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
     let Value::List(nodes) = &entry.node.value else {
         return context.refuse(&entry.node, "takes a list");

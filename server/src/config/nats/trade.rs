@@ -1,4 +1,4 @@
-//! `exports` and `imports` of accounts: what one gives, what another takes, and whether both fit.
+//! The `exports` and `imports` of accounts, and the checks that they match.
 
 use super::context::Context;
 use super::language::{Entry, Node, Place, Value};
@@ -6,7 +6,7 @@ use super::language::{Entry, Node, Place, Value};
 use ringbolt_shard::auth::account_links::{circle, contains};
 use ringbolt_shard::auth::{Access, Account, AccountLink, LinkKind, Mapping, import_mapping};
 
-/// All accounts' exports and imports, before they are compared.
+/// The exports and imports of all accounts, before they are matched.
 #[derive(Default)]
 pub(super) struct Trade {
     exports: Vec<Export>,
@@ -17,7 +17,7 @@ struct Export {
     kind: LinkKind,
     account: u16,
     pattern: String,
-    /// Names of the accounts it is for; everyone, if there are none.
+    /// The accounts that may import it. If empty, all may.
     only: Vec<String>,
     allows_trace: bool,
 }
@@ -26,7 +26,7 @@ struct Import {
     kind: LinkKind,
     account: u16,
     place: Place,
-    /// Name of the exporting account, and the subject there.
+    /// The name of the exporting account, and the subject in that account.
     from: String,
     subject: String,
     mapping: Mapping,
@@ -47,7 +47,7 @@ impl Trade {
                         let nodes = list(&entry.node, context);
                         only = nodes.iter().filter_map(|node| context.text(node)).collect();
                     }
-                    // How many answers there are and how they are timed is not looked at.
+                    // The number and the timing of responses are not checked.
                     "response" | "response_type" | "threshold" | "response_threshold" => {}
                     "allow_trace" => trace = Some(&entry.node),
                     "latency" | "account_token_position" => context.unsupported(entry),
@@ -113,8 +113,8 @@ impl Trade {
         }
     }
 
-    /// The export of that very subject decides. Without one, nats-server asks any that contains it: here all
-    /// of those must agree.
+    /// An export of exactly the imported subject decides. Without one, nats-server consults any export that
+    /// covers the subject; ringbolt requires all such exports to agree.
     fn exports_agree(&self, import: &Import, exporter: u16, admits: impl Fn(&&Export) -> bool) -> bool {
         let covers = |export: &&Export| {
             (export.kind, export.account) == (import.kind, exporter)
@@ -127,8 +127,8 @@ impl Trade {
         }
     }
 
-    /// Makes links of the imports that are exported, and names the others, what is imported twice, and what
-    /// runs in a circle.
+    /// Creates a link for each import that has a matching export. Reports the other imports, duplicate
+    /// imports and cycles.
     pub(super) fn settle(self, access: &mut Access, context: &mut Context<'_>) {
         let mut links: Vec<(&Import, AccountLink)> = Vec::new();
         for import in &self.imports {

@@ -1,4 +1,4 @@
-//! `websocket { … }`: where browsers connect, and whose pages may.
+//! `websocket { … }`: the listener for browsers, and the origins that may connect.
 
 use super::context::{Context, asks_for_nothing, join};
 use super::language::{Entry, Node, Place, Value};
@@ -8,21 +8,21 @@ use ringbolt_protocol::websocket::origin::Origin;
 use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use std::fmt::Write;
 
-/// What of the section has no setting of its own.
+/// The options of the section that have no ringbolt setting.
 #[derive(Clone, Default, Debug)]
 pub struct WebSocketExtras {
     pub cookies: Cookies,
-    /// Lines of the answer to a request, each with its end.
+    /// Extra header lines for the upgrade response, each with its line ending.
     pub headers: String,
-    /// What its own block `tls` sets.
+    /// The settings from the section's own `tls` block.
     pub tls: Vec<(&'static str, String, config::Origin)>,
-    /// The one user or token of its own block `authorization`.
+    /// The single user or token from the section's own `authorization` block.
     user: Option<(User, Place)>,
     no_auth_user: Option<(String, Place)>,
 }
 
 impl WebSocketExtras {
-    /// Adds who may come by WebSocket, once all other users are known.
+    /// Adds the WebSocket user, once all other users are known.
     pub(super) fn settle_users(&mut self, access: &mut Access, context: &mut Context<'_>) {
         access.websocket_no_auth_user =
             self.no_auth_user.as_ref().and_then(|named| authorization::unnamed(named, access, context));
@@ -39,7 +39,7 @@ impl WebSocketExtras {
     }
 }
 
-/// Headers that the answer has anyway.
+/// Headers that the server sets in the response itself.
 const HEADERS_TAKEN: [&str; 5] = ["host", "content-length", "connection", "upgrade", "nats-no-masking"];
 
 pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocketExtras {
@@ -88,7 +88,7 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             _ => context.unknown(entry),
         }
     }
-    // Without a port nothing of it counts.
+    // Without a port, the whole section has no effect.
     let Some(port) = port.filter(|&port| port != 0) else { return WebSocketExtras::default() };
     if !no_tls && !has_tls {
         context.wrong(
@@ -105,7 +105,7 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
     extras
 }
 
-/// 0 is the default.
+/// Sets a time. 0 selects the default.
 fn time_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
     let nanos = context.seconds(&entry.node);
     if nanos > 0 {
@@ -113,7 +113,7 @@ fn time_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
     }
 }
 
-/// `authorization { … }` of the section. A token counts before a user.
+/// Reads the section's `authorization { … }`. A token takes precedence over a user.
 fn user(node: &Node, context: &mut Context<'_>) -> Option<User> {
     let (mut name, mut password, mut token) = (None, None, None);
     for entry in context.block(node) {

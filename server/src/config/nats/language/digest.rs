@@ -1,4 +1,4 @@
-//! The digest by which nats-server names what a configuration says, whatever its comments and order.
+//! The digest by which nats-server identifies a configuration, regardless of its comments and order.
 
 use super::value::{Entry, Node, Value};
 use serde_json::Value as Json;
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 /// SHA-256 of the entries as JSON, as Go writes it.
 pub fn digest(entries: &[Entry]) -> String {
     let text = block(entries).to_string();
-    // Go writes JSON that may stand in a page.
+    // Go escapes JSON so that it can be embedded in HTML.
     let text = [
         ('<', "\\u003c"),
         ('>', "\\u003e"),
@@ -29,11 +29,11 @@ fn json(node: &Node) -> Json {
     match &node.value {
         Value::Text(text) => text.as_str().into(),
         Value::Number(number) => (*number).into(),
-        // Whole ones have no point there.
+        // Go writes whole numbers without a decimal point.
         Value::Float(float) if float.fract() == 0.0 && float.abs() < 1e15 => (*float as i64).into(),
         Value::Float(float) => (*float).into(),
         Value::Bool(value) => (*value).into(),
-        // No key takes one.
+        // No key accepts a date.
         Value::Date => Json::Null,
         Value::List(nodes) => nodes.iter().map(json).collect(),
         Value::Block(entries) => block(entries),

@@ -1,5 +1,5 @@
-//! The language of `nats.conf`: keys and values, blocks, lists, comments, variables and includes. What is
-//! accepted, and what it means, is what nats-server 2.15 does.
+//! The language of `nats.conf`: keys and values, blocks, lists, comments, variables and includes. The syntax
+//! and its meaning follow nats-server 2.15.
 
 mod digest;
 mod reader;
@@ -12,10 +12,10 @@ use std::path::Path;
 use value::last_of_each;
 pub use value::{Entry, Fault, Node, Place, Value};
 
-/// Files that include files that include files, and variables whose values name variables.
+/// The deepest nesting of includes, and of variables that refer to variables.
 const DEPTH_MAX: usize = 16;
 
-/// What may come from outside the text.
+/// Access to included files and environment variables.
 pub trait Surroundings {
     fn file(&self, path: &Path) -> std::io::Result<String>;
     fn variable(&self, name: &str) -> Option<String>;
@@ -39,7 +39,7 @@ pub fn read(path: &Path, surroundings: &dyn Surroundings) -> Result<Vec<Entry>, 
     read_file(path, surroundings, 0)
 }
 
-/// An included file is read by itself: it does not know the variables of others, and gives them its own.
+/// An included file is read on its own. It cannot see the including file's variables, but exports its own.
 fn read_file(path: &Path, surroundings: &dyn Surroundings, depth: usize) -> Result<Vec<Entry>, Fault> {
     let text = surroundings.file(path).map_err(|error| Fault {
         place: Place { file: path.to_owned(), line: 0 },
@@ -50,7 +50,7 @@ fn read_file(path: &Path, surroundings: &dyn Surroundings, depth: usize) -> Resu
     Ok(last_of_each(scopes.open.swap_remove(0)))
 }
 
-/// Blocks that are being read, the innermost last, with their entries so far.
+/// The open blocks with their entries so far. The innermost block is last.
 struct Blocks<'s> {
     surroundings: &'s dyn Surroundings,
     depth: usize,
@@ -81,8 +81,8 @@ impl Scopes for Blocks<'_> {
         Ok(())
     }
 
-    /// What a variable stands for: the last entry of that name in this block or one around it, or what the
-    /// environment says, read as if it stood here.
+    /// The value of a variable: the last entry of that name in this block or an enclosing one, or else the
+    /// environment variable, parsed as if it were written here.
     fn variable(&mut self, name: &str, place: &Place) -> Result<Value, Fault> {
         let own = |scope: &mut Vec<Entry>| scope.iter().rposition(|entry| entry.key == name);
         for scope in self.open.iter_mut().rev() {

@@ -1,4 +1,4 @@
-//! Entries, blocks and lists.
+//! Parses entries, blocks and lists.
 
 use super::value::{Entry, Fault, Node, Place, Value};
 use super::word::{Word, is_blank, is_end_of_line, word};
@@ -7,22 +7,22 @@ use std::path::Path;
 /// Far more than a file needs, and far less than the stack holds.
 const NESTING_MAX: usize = 64;
 
-/// Blocks around what is read: they collect its entries, and know what stands elsewhere.
+/// The enclosing blocks. They collect the parsed entries, and resolve variables and includes.
 pub(super) trait Scopes {
     fn open(&mut self);
     fn add(&mut self, entry: Entry);
-    /// The entries of the block that was opened last.
+    /// Closes the innermost block and returns its entries.
     fn close(&mut self) -> Vec<Entry>;
     /// Adds the entries of a file.
     fn include(&mut self, name: &str, place: &Place) -> Result<(), Fault>;
     fn variable(&mut self, name: &str, place: &Place) -> Result<Value, Fault>;
 }
 
-/// What entries and values stand in: it decides what may come behind them.
+/// The construct that contains an entry or a value. It determines what may follow them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Within {
     File,
-    /// A file or a part of it in braces, as JSON writes it: its entries are the file's.
+    /// Braces around a file or a part of it, as in JSON. The entries belong to the file.
     Braces,
     Block,
     List,
@@ -32,7 +32,7 @@ pub(super) struct Reader<'t> {
     rest: &'t str,
     line: usize,
     file: &'t Path,
-    /// Values that the one that is read lies in.
+    /// The number of values that enclose the current one.
     nesting: usize,
 }
 
@@ -41,7 +41,7 @@ impl<'t> Reader<'t> {
         Reader { rest: text, line, file, nesting: 0 }
     }
 
-    /// Everything up to the end of the text, into the innermost scope.
+    /// Parses the rest of the text into the innermost scope.
     pub(super) fn file(&mut self, scopes: &mut dyn Scopes) -> Result<(), Fault> {
         let mut braces = 0;
         loop {
@@ -95,7 +95,7 @@ impl<'t> Reader<'t> {
         self.advance(self.rest.len() - self.rest.trim_start_matches(skipped).len());
     }
 
-    /// Blanks, ends of lines and comments.
+    /// Skips spaces, line endings and comments.
     fn skip(&mut self) {
         self.skip_while(char::is_whitespace);
         while self.comment() {
@@ -103,7 +103,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A comment reaches to the end of its line.
+    /// Skips a comment, which extends to the end of its line.
     fn comment(&mut self) -> bool {
         let is_comment = self.rest.starts_with('#') || self.rest.starts_with("//");
         if is_comment {
@@ -130,7 +130,7 @@ impl<'t> Reader<'t> {
                 return Err(self.fault(format!("the value of '{key}' must be on the same line")));
             }
         } else if self.rest.is_empty() {
-            // One '}' too many at the end is let be.
+            // One extra '}' at the end is ignored.
             let is_over = within != Within::Block && key == "}";
             return if is_over { Ok(()) } else { Err(self.fault(format!("'{key}' has no value"))) };
         }
@@ -183,7 +183,7 @@ impl<'t> Reader<'t> {
         self.end_of_value(within)
     }
 
-    /// What separates a value from what comes next.
+    /// Consumes the separator after a value.
     fn end_of_value(&mut self, within: Within) -> Result<(), Fault> {
         self.skip_while(is_blank);
         self.comment();
@@ -267,7 +267,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Text over several lines, from behind `(` to a line that is `)` alone.
+    /// Reads multi-line text, from after `(` up to a line that contains only `)`.
     fn lines(&mut self) -> Result<String, Fault> {
         let mut from = 1;
         while let Some(found) = self.rest[from..].find("\n)") {

@@ -1,4 +1,4 @@
-//! What a file is read as, and what is said of one that is wrong.
+//! How files are parsed, and the errors for invalid ones.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ fn show(value: &Value) -> String {
     }
 }
 
-/// Seen of nats-server 2.15.1.
+/// The expected results were observed with nats-server 2.15.1.
 #[test]
 fn keys_and_values_are_read_in_every_spelling() {
     for (text, meaning) in [

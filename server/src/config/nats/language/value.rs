@@ -1,10 +1,10 @@
-//! What a file says: entries, and values with their places.
+//! The parsed content of a file: entries, and values with their locations.
 
 use std::collections::HashSet;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Where something stands.
+/// A location in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
     pub file: PathBuf,
@@ -21,7 +21,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// What is wrong, and where.
+/// An error and its location.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
     pub place: Place,
@@ -34,10 +34,10 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A value and where it stands.
+/// A value and its location.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Node {
-    /// The key it stands behind, by itself or in a list.
+    /// The key that the value belongs to, directly or as an item of a list.
     pub key: String,
     pub place: Place,
     pub value: Value,
@@ -59,7 +59,7 @@ pub enum Value {
     Number(i64),
     Float(f64),
     Bool(bool),
-    /// No key takes one: it is text in quotes that was meant.
+    /// No key accepts a date. The user meant text and left out the quotes.
     Date,
     List(Vec<Node>),
     Block(Vec<Entry>),
@@ -70,11 +70,11 @@ pub struct Entry {
     pub key: String,
     pub place: Place,
     pub node: Node,
-    /// A variable names it: it need not be a key that is known.
+    /// The entry is used as a variable, so its key need not be a known one.
     pub is_named: bool,
 }
 
-/// Of entries with one key the last counts.
+/// Keeps only the last entry of each key.
 pub(super) fn last_of_each(mut entries: Vec<Entry>) -> Vec<Entry> {
     let mut seen = HashSet::new();
     entries.reverse();

@@ -1,15 +1,15 @@
-//! Values of one word, and text in quotes.
+//! Parses one-word values and quoted text.
 
 use super::value::Value;
 
-/// What stands where a value is wanted.
+/// A token in the position of a value.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Word {
     Value(Value),
     Variable(String),
 }
 
-/// What a hash of bcrypt begins with, which is no variable.
+/// The prefix of a bcrypt hash, which must not be read as a variable.
 const HASH: &str = "$2a$";
 
 pub(super) fn is_blank(letter: char) -> bool {
@@ -20,7 +20,7 @@ pub(super) fn is_end_of_line(letter: char) -> bool {
     matches!(letter, '\n' | '\r')
 }
 
-/// The word at the beginning, and how many bytes it has there.
+/// Parses the word at the start of the text, and returns it with its length in bytes.
 pub(super) fn word(text: &str) -> Result<(Word, usize), String> {
     let value = |value, bytes| Ok((Word::Value(value), bytes));
     match text.chars().next() {
@@ -40,13 +40,13 @@ pub(super) fn word(text: &str) -> Result<(Word, usize), String> {
     }
 }
 
-/// Text without quotes, of which the first so many bytes are what they are.
+/// Parses unquoted text, whose first `plain` bytes are taken literally.
 fn bare(text: &str, plain: usize) -> Result<(Word, usize), String> {
     let ends = |letter| is_blank(letter) || is_end_of_line(letter) || ",;]}'".contains(letter);
     let (more, bytes) = escaped(&text[plain..], ends)?;
     let bytes = plain + bytes;
     let written = &text[..bytes];
-    // A single quote ends it, and is skipped.
+    // A single quote ends the text, and is skipped.
     let taken = bytes + usize::from(text[bytes..].starts_with('\''));
     if let Some(name) = written.strip_prefix('$').filter(|_| !written.starts_with(HASH)) {
         return Ok((Word::Variable(name.to_owned()), taken));
@@ -59,7 +59,7 @@ fn bare(text: &str, plain: usize) -> Result<(Word, usize), String> {
     Ok((Word::Value(value), taken))
 }
 
-/// Text up to its end, with its escapes as what they stand for, and how many bytes it has there.
+/// Reads text up to its terminator and resolves the escapes. Also returns its length in the source.
 fn escaped(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, usize), String> {
     let mut read = Vec::new();
     let mut letters = text.char_indices();
@@ -94,7 +94,7 @@ fn escaped(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, usize), S
     Ok((read, end))
 }
 
-/// What begins like a number: it may be a size, a date, an address or other text.
+/// Parses a word that starts like a number. It may be a size, a date, an address or other text.
 fn number(text: &str) -> Result<(Word, usize), String> {
     let is_negative = text.starts_with('-');
     let start = usize::from(is_negative);
@@ -128,7 +128,7 @@ fn ends_number(text: &str) -> bool {
     text.chars().next().is_none_or(|next| is_blank(next) || is_end_of_line(next) || ",;}".contains(next))
 }
 
-/// It is text after all: also the letter that shows it belongs to it, whatever it is.
+/// Parses a word that turned out to be text. The character that revealed this is always part of the text.
 fn as_text(text: &str, end: usize) -> Result<(Word, usize), String> {
     let letter = text[end..].chars().next().expect("something showed it");
     bare(text, end + letter.len_utf8())
@@ -156,7 +156,7 @@ fn size(digits: &str, unit: &str) -> Result<(Word, usize), String> {
     Ok((Word::Value(Value::Number(number)), digits.len() + unit.len()))
 }
 
-/// Behind a dot there are digits; behind a second one it is an address.
+/// Digits must follow the dot. A second dot makes the word an address.
 fn fraction(text: &str, dot: usize, is_negative: bool) -> Result<(Word, usize), String> {
     let end = dot + 1 + digits(&text[dot + 1..]);
     if end == dot + 1 {
