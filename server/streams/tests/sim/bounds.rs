@@ -13,8 +13,9 @@ fn large(config: Value, count: usize, subjects: usize) -> World {
     world
 }
 
+/// Reported against nats-server as #7450.
 #[test]
-fn s23_n7450_removing_much_holds_no_other_stream_up_and_is_finished_after_a_kill() {
+fn a_large_removal_blocks_no_other_stream_and_finishes_after_a_kill() {
     for (words, body, left) in [
         ("PURGE", json!({ "filter": "S.*", "keep": 10 }), json!(10)),
         ("UPDATE", stream_config("S", json!({ "max_msgs": 5 })), json!(5)),
@@ -39,8 +40,9 @@ fn s23_n7450_removing_much_holds_no_other_stream_up_and_is_finished_after_a_kill
     }
 }
 
+/// Reported against nats-server as #2706.
 #[test]
-fn n2706_what_was_deleted_within_costs_nothing() {
+fn interior_deletes_cost_no_time_or_memory() {
     let mut world = large(json!({ "max_msgs_per_subject": 1 }), 0, 1);
     for round in 0..100 {
         world.publish(&format!("S.stays{round}"), "", "");
@@ -53,8 +55,9 @@ fn n2706_what_was_deleted_within_costs_nothing() {
     assert!(world.steps_max < 1000 && world.shards[0].memory_bytes() < 256 << 10);
 }
 
+/// Reported against nats-server as #4221.
 #[test]
-fn n4221_a_key_is_found_in_one_turn_among_many_and_filters_may_be_many() {
+fn a_key_is_found_in_one_turn_and_a_consumer_may_have_many_filters() {
     let mut world = large(json!({}), 100_000, 100_000);
     (world.turns, world.steps_max) = (0, 0);
     assert_eq!(world.ask("$JS.API.DIRECT.GET.S.S.7", "", "")[0].header("Nats-Sequence"), Some("8"));

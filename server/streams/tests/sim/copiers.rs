@@ -1,7 +1,7 @@
 //! Mirrors and sources count as consumers of their origin.
 
 use crate::client::stream_config;
-use crate::schedules::at_every_step;
+use crate::crashes::at_every_step;
 use crate::world::{SECOND, World};
 use serde_json::{Value, json};
 

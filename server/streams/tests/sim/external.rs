@@ -1,7 +1,7 @@
 //! A source of an external origin, whose part the tests play.
 
+use crate::crashes::at_every_step;
 use crate::publishing::mutated;
-use crate::schedules::at_every_step;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::Incoming;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Batches, counters and message schedules on one server, with crashes.
 
-use crate::schedules::at_every_step;
+use crate::crashes::at_every_step;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::{AccountLimits, Time};
 use ringbolt_testkit::seeds;

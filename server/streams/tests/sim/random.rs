@@ -426,7 +426,7 @@ fn run(seed: u64, lies: &[Option<FileKind>], tally: Tally) -> Tally {
         run.tally.failed_jobs += jobs.verify(&mut run.world, run.is_lazy);
     }
     run.tally.paused_inputs += run.world.paused.count;
-    crate::follower::assert_logs_reproduce_streams(&mut run.world);
+    crate::log_replay::assert_logs_reproduce_streams(&mut run.world);
     run.flip();
     run.tally
 }

@@ -126,7 +126,7 @@ fn an_interest_stream_keeps_messages_for_a_mirror_that_is_adopted_later() {
 
 /// `crate::upgrade` cuts the upgrade of a standalone store at each write.
 #[test]
-fn s15_a_format_1_store_that_loses_power_while_it_joins_keeps_its_messages() {
+fn a_format_1_store_that_loses_power_while_it_joins_keeps_its_messages() {
     let disks = ["store-stopped", "store-killed"].map(crate::upgrade::fixture);
     each_seed(2, |seed| {
         let [mut alone, mut cluster] = [1, 3].map(|nodes| {

@@ -13,7 +13,7 @@ fn replicas(count: usize) -> Value {
 }
 
 #[test]
-fn s07_a_recreated_name_never_meets_the_data_of_a_node_with_old_metadata() {
+fn a_recreated_name_never_meets_the_data_of_a_node_with_old_metadata() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::formed(seed, 4);
         let count = [3, 1][seed as usize % 2];
@@ -40,7 +40,7 @@ fn s07_a_recreated_name_never_meets_the_data_of_a_node_with_old_metadata() {
 }
 
 #[test]
-fn s07_damaged_metadata_deletes_no_stream() {
+fn damaged_metadata_deletes_no_stream() {
     each_seed(3, |seed| {
         let mut cluster = Cluster::new(seed, 3);
         for node in &mut cluster.nodes {
@@ -68,7 +68,7 @@ fn s07_damaged_metadata_deletes_no_stream() {
 }
 
 #[test]
-fn s10_replica_changes_complete_across_partitions() {
+fn replica_changes_complete_across_partitions() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::formed(seed, 5);
         cluster.create("S", replicas(1));
@@ -89,7 +89,7 @@ fn s10_replica_changes_complete_across_partitions() {
 }
 
 #[test]
-fn s10_new_replicas_survive_their_leader_as_soon_as_they_are_reported() {
+fn new_replicas_survive_their_leader_as_soon_as_they_are_reported() {
     each_seed(12, |seed| {
         let mut cluster = Cluster::formed(seed, 3);
         let mut stored = Messages::new();
@@ -119,7 +119,7 @@ fn s10_new_replicas_survive_their_leader_as_soon_as_they_are_reported() {
 }
 
 #[test]
-fn s10_a_minority_changes_no_membership() {
+fn a_minority_changes_no_membership() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 5, json!({}));
         let [one, two, other] = cluster.roles(["S", META][seed as usize % 2]);
@@ -143,7 +143,7 @@ fn s10_a_minority_changes_no_membership() {
 }
 
 #[test]
-fn s11_catch_up_finishes_under_load_after_a_crash_of_either_end() {
+fn catch_up_finishes_under_load_after_a_crash_of_either_end() {
     each_seed(8, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "max_msgs": 400 }));
         cluster.consume("S", json!({}));
@@ -191,7 +191,7 @@ fn at_each_write(attempt: impl Fn(u64, u64) -> bool) {
 }
 
 #[test]
-fn s12_bootstrap_survives_the_death_of_the_founder_at_each_step() {
+fn bootstrap_survives_the_death_of_the_founder_at_each_step() {
     at_each_write(|seed, operations| {
         let mut cluster = Cluster::new(seed, 3);
         cluster.heal();
@@ -207,7 +207,7 @@ fn s12_bootstrap_survives_the_death_of_the_founder_at_each_step() {
 }
 
 #[test]
-fn s12_bootstrap_survives_the_wipe_of_a_node_at_each_step() {
+fn bootstrap_survives_the_wipe_of_a_node_at_each_step() {
     at_each_write(|seed, operations| {
         let mut cluster = Cluster::new(seed, 3);
         cluster.heal();
@@ -236,7 +236,7 @@ fn interrupt(cluster: &mut Cluster, operations: u64, words: &str, body: Value) -
 }
 
 #[test]
-fn s12_a_create_survives_the_death_of_the_metadata_leader_at_each_step() {
+fn a_create_survives_the_death_of_the_metadata_leader_at_each_step() {
     at_each_write(|seed, operations| {
         let mut cluster = Cluster::formed(seed, 3);
         let is_confirmed = interrupt(&mut cluster, operations, "STREAM.CREATE.S", replicas(3));
@@ -250,7 +250,7 @@ fn s12_a_create_survives_the_death_of_the_metadata_leader_at_each_step() {
 }
 
 #[test]
-fn s12_an_update_survives_the_death_of_the_metadata_leader_at_each_step() {
+fn an_update_survives_the_death_of_the_metadata_leader_at_each_step() {
     at_each_write(|seed, operations| {
         let (mut cluster, mut config) = (Cluster::with_stream(seed, 3, json!({})), replicas(3));
         config["subjects"] = json!(["T.>"]);
@@ -268,7 +268,7 @@ fn s12_an_update_survives_the_death_of_the_metadata_leader_at_each_step() {
 }
 
 #[test]
-fn s12_a_delete_survives_the_death_of_the_metadata_leader_at_each_step() {
+fn a_delete_survives_the_death_of_the_metadata_leader_at_each_step() {
     at_each_write(|seed, operations| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let stored = cluster.fill(0, "S", 2);
@@ -286,7 +286,7 @@ fn s12_a_delete_survives_the_death_of_the_metadata_leader_at_each_step() {
 }
 
 #[test]
-fn s12_a_create_that_fails_takes_nothing_from_its_origins() {
+fn a_create_that_fails_takes_nothing_from_its_origins() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
         let ([leader, _, hung], stored) = (cluster.roles(META), cluster.fill(0, "S", 3));
@@ -309,7 +309,7 @@ fn s12_a_create_that_fails_takes_nothing_from_its_origins() {
 }
 
 #[test]
-fn s12_a_restore_is_answered_although_the_metadata_leader_dies_at_its_end() {
+fn a_restore_is_answered_although_the_metadata_leader_dies_at_its_end() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::formed(seed, 3);
         let begun = cluster.must(0, "STREAM.RESTORE.S", json!({ "config": replicas(3) }));

@@ -1,20 +1,22 @@
-//! Bugs reported against nats-server, named by their issue numbers there.
+//! Bugs reported against nats-server.
 
 use crate::client::{consumer_config, stream_config};
-use crate::schedules::at_every_step;
+use crate::crashes::at_every_step;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::sim::Fault;
 use ringbolt_streams::{FileKind, FileName, Mode, Reach, Sizes};
 use serde_json::json;
 
+/// Reported against nats-server as #7564.
 #[test]
-fn n7564_what_is_acknowledged_outlasts_a_loss_of_power() {
+fn acknowledged_messages_survive_a_power_loss() {
     let begin = |world: &mut World| world.send("FIRST.a", "", [1; 40_000]);
     at_every_step(begin, |world, is_answered| assert!(!is_answered || world.sequences("FIRST") == [1]));
 }
 
+/// Reported against nats-server as #7549.
 #[test]
-fn n7549_each_flipped_byte_of_a_segment_costs_its_own_message() {
+fn a_flipped_byte_in_a_segment_loses_only_its_own_message() {
     let mut world = World::with(json!({}));
     world.fill("S", 5, 2);
     world.stop();
@@ -32,8 +34,9 @@ fn n7549_each_flipped_byte_of_a_segment_costs_its_own_message() {
     }
 }
 
+/// Reported against nats-server as #6888.
 #[test]
-fn n6888_what_cannot_be_read_is_not_taken_for_absent() {
+fn an_unreadable_file_is_not_treated_as_missing() {
     for kinds in [&[FileKind::Root][..], &[FileKind::State, FileKind::StateCopy]] {
         let mut world = World::with(json!({}));
         world.stop();
@@ -46,8 +49,9 @@ fn n6888_what_cannot_be_read_is_not_taken_for_absent() {
     }
 }
 
+/// Reported against nats-server as #5382.
 #[test]
-fn n5382_no_space_at_any_write_heals_and_loses_nothing() {
+fn a_full_disk_at_any_write_recovers_and_loses_nothing() {
     for write in 0..60 {
         let mut world = World::with(json!({}));
         world.disk.fault = Some((write, Fault::Full));
@@ -71,8 +75,9 @@ fn n5382_no_space_at_any_write_heals_and_loses_nothing() {
     }
 }
 
+/// Reported against nats-server as #3641.
 #[test]
-fn n3641_a_start_needs_no_free_space() {
+fn recovery_needs_no_free_space() {
     let mut world = World::with(json!({ "max_bytes": 1 << 20 }));
     world.fill("S", 100, 1);
     world.disk.capacity = Some(0);
@@ -80,8 +85,9 @@ fn n3641_a_start_needs_no_free_space() {
     assert_eq!(world.sequences("S").len(), 100);
 }
 
+/// Reported against nats-server as #2068.
 #[test]
-fn n2068_an_empty_stream_knows_its_sequence() {
+fn an_empty_stream_keeps_its_last_sequence() {
     let mut world = World::with(json!({ "retention": "workqueue" }));
     world.consume("S", json!({}));
     for sequence in 1..4 {
@@ -93,8 +99,9 @@ fn n2068_an_empty_stream_knows_its_sequence() {
     }
 }
 
+/// Reported against nats-server as #6600.
 #[test]
-fn n6600_a_consumer_is_never_ahead_of_its_stream() {
+fn a_consumer_is_never_ahead_of_its_stream() {
     let mut world = World::with(json!({ "persist_mode": "async" }));
     world.consume("S", json!({ "ack_policy": "none" }));
     for _ in 0..40 {
@@ -106,8 +113,9 @@ fn n6600_a_consumer_is_never_ahead_of_its_stream() {
     }
 }
 
+/// Reported against nats-server as #7123.
 #[test]
-fn n7123_a_stale_or_duplicated_file_is_not_believed() {
+fn a_stale_or_duplicated_file_is_rejected() {
     assert_eq!(["0-1.wal.tmp", "0-01.wal", "0-1.blk", "+0-1.wal"].map(FileName::parse), [None; 4]);
     let mut world = World::with(json!({}));
     for _ in 0..2 {
@@ -133,8 +141,9 @@ fn n7123_a_stale_or_duplicated_file_is_not_believed() {
     }
 }
 
+/// Reported against nats-server as #4771.
 #[test]
-fn n4771_under_discard_new_what_is_acknowledged_is_stored() {
+fn acknowledged_messages_are_stored_under_discard_new() {
     for (bytes, count, each) in (100..400)
         .step_by(23)
         .flat_map(|bytes| [(bytes, -1, -1), (bytes, 3, -1), (bytes, 3, 1), (bytes, -1, 2)])
@@ -150,8 +159,9 @@ fn n4771_under_discard_new_what_is_acknowledged_is_stored() {
     }
 }
 
+/// Reported against nats-server as #2589.
 #[test]
-fn n2589_a_lower_limit_under_discard_new_removes_nothing() {
+fn a_lower_limit_under_discard_new_removes_nothing() {
     let mut world = World::with(json!({}));
     world.fill("S", 6, 2);
     world.must("STREAM.UPDATE.S", stream_config("S", json!({ "discard": "new", "max_msgs": 2 })));
@@ -160,8 +170,9 @@ fn n2589_a_lower_limit_under_discard_new_removes_nothing() {
     assert_eq!(world.sequences("S"), [5, 6]);
 }
 
+/// Reported against nats-server as #2607 and #3148.
 #[test]
-fn n2607_n3148_a_consumer_counts_and_gets_exactly_what_purges_leave() {
+fn a_consumer_counts_and_delivers_exactly_what_purges_leave() {
     for seed in 0..60 {
         let mut world = World::new(seed).having(json!({}));
         world.turn_steps = 1 + seed as i64;
@@ -189,8 +200,9 @@ fn n2607_n3148_a_consumer_counts_and_gets_exactly_what_purges_leave() {
     }
 }
 
+/// Reported against nats-server as #3528.
 #[test]
-fn n3528_a_purge_by_filter_leaves_none_over_many_segments() {
+fn a_filtered_purge_removes_every_match_across_segments() {
     let mut world = World::with(json!({}));
     (0..10).for_each(|_| world.fill("S", 900, 3));
     assert!(world.disk.of(FileKind::Segment).len() > 5);
@@ -198,8 +210,9 @@ fn n3528_a_purge_by_filter_leaves_none_over_many_segments() {
     assert!(world.sequences("S").into_iter().eq((1..=9000).filter(|sequence| sequence % 3 != 2)));
 }
 
+/// Reported against nats-server as #5148.
 #[test]
-fn n5148_a_work_queue_ends_empty() {
+fn a_work_queue_ends_empty() {
     let mut world = World::with(json!({ "retention": "workqueue" }));
     world.consume("S", json!({ "ack_wait": SECOND }));
     world.fill("S", 200, 3);
@@ -220,8 +233,9 @@ fn n5148_a_work_queue_ends_empty() {
     );
 }
 
+/// Reported against nats-server as #5612.
 #[test]
-fn n5612_interest_is_exactly_that_of_the_consumers_there_are() {
+fn interest_follows_the_current_consumers() {
     let mut world = World::new(0);
     world.settings.sizes = Sizes::default();
     let mut world = world.having(json!({ "retention": "interest" }));
@@ -239,8 +253,9 @@ fn n5612_interest_is_exactly_that_of_the_consumers_there_are() {
     assert_eq!((world.sequences("S").len(), world.pulled("S").len()), (121, 121));
 }
 
+/// Reported against nats-server as #7817 and #1716.
 #[test]
-fn n7817_n1716_an_exhausted_message_stays_and_is_told_of_without_a_pull() {
+fn an_exhausted_message_stays_and_is_advised_without_a_pull() {
     let mut world = World::with(json!({ "retention": "workqueue" }));
     world.consume("S", json!({ "max_deliver": 2, "ack_wait": SECOND }));
     world.fill("S", 1, 1);
@@ -256,8 +271,9 @@ fn n7817_n1716_an_exhausted_message_stays_and_is_told_of_without_a_pull() {
     assert_eq!((world.pulled("S"), world.sequences("S")), (vec![], vec![1]));
 }
 
+/// Reported against nats-server as #3099.
 #[test]
-fn n3099_pulls_that_have_ended_are_in_nobodys_way() {
+fn expired_pulls_do_not_block_new_ones() {
     for (waiting, words) in [(1, r#"{"expires":1000}"#), (1, "1"), (512, "1")] {
         let mut world = World::with(json!({}));
         world.consume("S", json!({ "max_waiting": waiting }));
@@ -271,8 +287,9 @@ fn n3099_pulls_that_have_ended_are_in_nobodys_way() {
     }
 }
 
+/// Reported against nats-server as #8594.
 #[test]
-fn n8594_a_time_to_live_goes_with_its_message_and_outlasts_a_start() {
+fn a_ttl_is_removed_with_its_message_and_survives_a_restart() {
     let mut world = World::with(json!({ "allow_msg_ttl": true }));
     (0..5000).for_each(|number| world.send_from("", "S.a", &format!("Nats-TTL: {}", 100 + number), b""));
     world.must("STREAM.PURGE.S", json!({ "keep": 1 }));
@@ -283,8 +300,9 @@ fn n8594_a_time_to_live_goes_with_its_message_and_outlasts_a_start() {
     assert_eq!((world.sequences("S"), world.shards[0].due()), (vec![], None));
 }
 
+/// Reported against nats-server as #8368.
 #[test]
-fn n8368_stamps_rise_though_the_clock_goes_back() {
+fn timestamps_increase_although_the_clock_goes_back() {
     let mut world = World::with(json!({}));
     for _ in 0..5 {
         world.fill("S", 2, 1);
@@ -296,8 +314,9 @@ fn n8368_stamps_rise_though_the_clock_goes_back() {
     }
 }
 
+/// Reported against nats-server as #6206.
 #[test]
-fn n6206_a_source_goes_on_when_its_origin_is_made_anew() {
+fn a_source_continues_when_its_origin_is_recreated() {
     let mut world = World::with(json!({ "sources": [{ "name": "O" }] }));
     for (count, all) in [(5, 5), (2, 7)] {
         world.create("O", json!({}));
@@ -310,8 +329,9 @@ fn n6206_a_source_goes_on_when_its_origin_is_made_anew() {
     }
 }
 
+/// Reported against nats-server as #2443.
 #[test]
-fn n2443_a_start_reads_no_message() {
+fn recovery_reads_no_message() {
     let mut world = World::with(json!({}));
     world.fill("S", 2000, 10);
     for number in 0..10 {
@@ -327,8 +347,9 @@ fn n2443_a_start_reads_no_message() {
     );
 }
 
+/// Reported against nats-server as #7680.
 #[test]
-fn n7680_more_room_for_pending_messages_is_used_at_once() {
+fn a_higher_limit_on_pending_messages_applies_at_once() {
     let mut world = World::with(json!({}));
     world.fill("S", 9, 1);
     for (most, more) in [(2, 2), (5, 3)] {

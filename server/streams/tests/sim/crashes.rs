@@ -46,7 +46,7 @@ pub fn at_every_step(begin: impl Fn(&mut World) -> String, judge: impl Fn(&mut W
 }
 
 #[test]
-fn s01_what_a_start_has_shown_outlasts_a_loss_of_power() {
+fn recovered_data_survives_another_power_loss() {
     let mut world = World::with(json!({}));
     kill_during(&mut world, "Nats-Msg-Id: 1", "one");
     world.start(1);
@@ -57,7 +57,7 @@ fn s01_what_a_start_has_shown_outlasts_a_loss_of_power() {
 }
 
 #[test]
-fn s02_a_hole_among_unsynced_flushes_is_the_end_of_the_log() {
+fn a_hole_among_unsynced_flushes_ends_the_log() {
     for (sync, config) in
         [(SyncPolicy::Every(SECOND), json!({})), (SyncPolicy::Always, json!({ "persist_mode": "async" }))]
     {
@@ -76,7 +76,7 @@ fn s02_a_hole_among_unsynced_flushes_is_the_end_of_the_log() {
 }
 
 #[test]
-fn s03_a_flipped_flush_is_damage_at_the_end_of_a_file_and_after_a_start() {
+fn a_corrupt_flush_is_reported_at_the_end_of_a_file_and_after_a_restart() {
     for spoilt in 1..=12 {
         let mut world = without_checkpoints();
         for number in 1..=12 {
@@ -98,7 +98,7 @@ fn s03_a_flipped_flush_is_damage_at_the_end_of_a_file_and_after_a_start() {
 }
 
 #[test]
-fn s04_old_flushes_in_a_file_that_is_used_again_do_not_count() {
+fn old_flushes_in_a_reused_file_are_ignored() {
     let mut world = World::with(json!({ "max_msgs": 1 }));
     for sequence in 1..150 {
         assert_eq!(world.publish("S.a", "", "whole"), sequence);
@@ -110,7 +110,7 @@ fn s04_old_flushes_in_a_file_that_is_used_again_do_not_count() {
 }
 
 #[test]
-fn s06_recovery_may_be_cut_off_anywhere_and_files_stay_few() {
+fn recovery_may_be_interrupted_anywhere_and_leaks_no_files() {
     let mut world = World::with(json!({}));
     for round in 0..200 {
         let sequence = world.publish("S.a", "", "answered");
@@ -128,7 +128,7 @@ fn s06_recovery_may_be_cut_off_anywhere_and_files_stay_few() {
 }
 
 #[test]
-fn s07_a_torn_flush_is_not_believed_nor_a_log_within_it() {
+fn a_torn_flush_and_a_log_inside_its_payload_are_ignored() {
     let mut other = without_checkpoints();
     other.fill("S", 1, 1);
     // Even of a store with the same secret: it is at another place.
@@ -143,7 +143,7 @@ fn s07_a_torn_flush_is_not_believed_nor_a_log_within_it() {
 }
 
 #[test]
-fn s08_any_one_file_that_is_gone_cut_or_flipped_is_reported() {
+fn a_missing_truncated_or_corrupt_file_is_reported() {
     let mut world = World::with(json!({}));
     world.fill("S", 30, 3);
     world.must("STREAM.PURGE.S", json!({ "filter": "S.0" }));
@@ -179,7 +179,7 @@ fn s08_any_one_file_that_is_gone_cut_or_flipped_is_reported() {
 }
 
 #[test]
-fn s09_repair_keeps_the_sequences_behind_a_lost_flush() {
+fn repair_keeps_the_sequences_behind_a_lost_flush() {
     for (spoilt, left) in [(2, [1, 3]), (3, [1, 2])] {
         let mut world = without_checkpoints();
         world.create("T", json!({}));
@@ -198,7 +198,7 @@ fn s09_repair_keeps_the_sequences_behind_a_lost_flush() {
 }
 
 #[test]
-fn s10_quiet_streams_keep_their_order_and_cost_a_checkpoint_no_syncs() {
+fn quiet_streams_keep_their_order_and_cost_a_checkpoint_no_syncs() {
     let mut world = World::new(0);
     world.settings.sizes = Sizes::default();
     world.start(1);
@@ -226,7 +226,7 @@ fn s10_quiet_streams_keep_their_order_and_cost_a_checkpoint_no_syncs() {
 }
 
 #[test]
-fn s11_nothing_replaced_or_acknowledged_comes_back_and_its_room_does() {
+fn replaced_and_acknowledged_messages_stay_removed_and_free_their_space() {
     let mut world = World::with(json!({ "max_msgs_per_subject": 1 }));
     world.create("Q", json!({ "retention": "workqueue" }));
     world.consume("Q", json!({}));
@@ -242,7 +242,7 @@ fn s11_nothing_replaced_or_acknowledged_comes_back_and_its_room_does() {
 }
 
 #[test]
-fn s12_what_follows_the_begin_of_a_checkpoint_is_replayed_on_either_state() {
+fn entries_after_the_start_of_a_checkpoint_are_replayed_on_either_state() {
     for words in ["STREAM.PURGE.S", "STREAM.DELETE.S"] {
         let begin = |world: &mut World| {
             world.create("S", json!({}));
@@ -265,7 +265,7 @@ fn s12_what_follows_the_begin_of_a_checkpoint_is_replayed_on_either_state() {
 }
 
 #[test]
-fn s13_a_segment_is_rewritten_without_a_moment_at_which_it_is_missing() {
+fn a_segment_is_never_missing_while_it_is_rewritten() {
     let begin = |world: &mut World| {
         world.create("S", json!({}));
         world.fill("S", 60, 1);
@@ -284,7 +284,7 @@ fn s13_a_segment_is_rewritten_without_a_moment_at_which_it_is_missing() {
 }
 
 #[test]
-fn s14_room_that_a_delivery_has_made_is_there_in_a_replay() {
+fn capacity_freed_by_a_delivery_is_free_in_a_replay() {
     for mem_storage in [false, true] {
         let mut world = World::with(json!({ "retention": "interest", "max_msgs": 1, "discard": "new" }));
         world.consume("S", json!({ "ack_policy": "none", "mem_storage": mem_storage }));
@@ -299,7 +299,7 @@ fn s14_room_that_a_delivery_has_made_is_there_in_a_replay() {
 }
 
 #[test]
-fn s15_other_settings_and_another_clock_change_no_replay() {
+fn other_settings_and_another_clock_change_no_replay() {
     const YEARS: u64 = 14 * 365 * 86_400 * SECOND;
     let mut world = World::with(json!({}));
     world.is_stalled = true;
@@ -327,7 +327,7 @@ fn s15_other_settings_and_another_clock_change_no_replay() {
 }
 
 #[test]
-fn s16_streams_go_on_with_any_number_of_shards() {
+fn streams_continue_with_any_number_of_shards() {
     let (mut world, names) = (World::new(0), ["A", "B", "C", "D"]);
     world.start(4);
     names.iter().for_each(|name| world.create(name, json!({})));
@@ -343,7 +343,7 @@ fn s16_streams_go_on_with_any_number_of_shards() {
 }
 
 #[test]
-fn s17_a_stream_of_another_shard_is_made_changed_and_deleted_whole_or_not_at_all() {
+fn changes_to_a_stream_of_another_shard_are_atomic() {
     let limited = stream_config("S", json!({ "max_msgs": 7 }));
     for (verb, body, before, after) in [
         ("CREATE", limited.clone(), Value::Null, json!(7)),
@@ -369,7 +369,7 @@ fn s17_a_stream_of_another_shard_is_made_changed_and_deleted_whole_or_not_at_all
 }
 
 #[test]
-fn s18_a_failed_flush_is_not_answered_and_is_the_last() {
+fn a_failed_flush_is_not_acknowledged_and_no_flush_follows_it() {
     for fault in [Fault::Sync, Fault::Write, Fault::Short] {
         let mut world = World::with(json!({}));
         world.fill("S", 1, 1);
@@ -385,7 +385,7 @@ fn s18_a_failed_flush_is_not_answered_and_is_the_last() {
 }
 
 #[test]
-fn s18_a_full_disk_has_room_again_after_a_purge() {
+fn a_full_disk_has_room_again_after_a_purge() {
     for capacity in (300..900).step_by(37) {
         let mut world = World::with(json!({}));
         world.disk.capacity = Some(capacity << 10);
@@ -400,7 +400,7 @@ fn s18_a_full_disk_has_room_again_after_a_purge() {
 }
 
 #[test]
-fn s19_a_confirmed_acknowledgement_holds_and_no_message_is_skipped() {
+fn a_confirmed_acknowledgement_holds_and_no_message_is_skipped() {
     for (policy, left) in [("explicit", &[1, 3][..]), ("all", &[3])] {
         let begin = |world: &mut World| {
             world.create("S", json!({}));
@@ -420,7 +420,7 @@ fn s19_a_confirmed_acknowledgement_holds_and_no_message_is_skipped() {
 }
 
 #[test]
-fn s20_an_acknowledgement_counts_before_the_disk_has_it() {
+fn an_acknowledgement_takes_effect_before_it_is_written() {
     let mut world = World::with(json!({ "retention": "workqueue" }));
     world.consume("S", json!({ "max_ack_pending": 1, "ack_wait": MILLISECOND }));
     world.fill("S", 20, 1);
@@ -434,7 +434,7 @@ fn s20_an_acknowledgement_counts_before_the_disk_has_it() {
 }
 
 #[test]
-fn s21_an_expired_message_leaves_one_marker() {
+fn an_expired_message_leaves_one_marker() {
     let begin = |world: &mut World| {
         world.create("S", json!({ "subject_delete_marker_ttl": 5 * SECOND }));
         let inbox = world.send("S.a", "Nats-TTL: 5", "");
@@ -449,7 +449,7 @@ fn s21_an_expired_message_leaves_one_marker() {
 }
 
 #[test]
-fn s24_a_mirror_that_is_ahead_of_its_lazy_origin_says_so() {
+fn a_mirror_that_is_ahead_of_its_unsynced_origin_reports_it() {
     let mut world = World::new(0);
     world.start(2);
     world.create("S", json!({ "persist_mode": "async" }));

@@ -18,7 +18,7 @@ fn lazily_synced(seed: u64) -> Cluster {
 }
 
 #[test]
-fn s01_an_ack_survives_a_power_loss_of_all_nodes() {
+fn an_ack_survives_a_power_loss_of_all_nodes() {
     each_seed(4, |seed| {
         let (mut cluster, mut stored) = (lazily_synced(seed), Messages::new());
         for _ in 0..4 {
@@ -31,7 +31,7 @@ fn s01_an_ack_survives_a_power_loss_of_all_nodes() {
 }
 
 #[test]
-fn s01_an_ack_survives_when_a_rebooted_node_and_a_laggard_form_the_quorum() {
+fn an_ack_survives_when_a_rebooted_node_and_a_laggard_form_the_quorum() {
     each_seed(4, |seed| {
         let mut cluster = lazily_synced(seed);
         let [leader, follower, laggard] = cluster.roles("S");
@@ -47,7 +47,7 @@ fn s01_an_ack_survives_when_a_rebooted_node_and_a_laggard_form_the_quorum() {
 }
 
 #[test]
-fn s02_overwritten_entries_never_return() {
+fn overwritten_entries_never_return() {
     each_seed(1, |seed| {
         for operations in 0.. {
             let mut cluster = Cluster::with_stream(seed, 3, json!({}));
@@ -96,7 +96,7 @@ fn check_sent_votes(cluster: &mut Cluster, voter: usize) -> usize {
 
 /// Two candidates cannot see each other. The invariants check the votes and the leaders.
 #[test]
-fn s03_a_voter_that_crashes_around_its_sync_votes_once_per_term() {
+fn a_voter_that_crashes_around_its_sync_votes_once_per_term() {
     each_seed(2, |seed| {
         let mut cluster = lazily_synced(seed);
         let stored = cluster.fill(0, "S", 3);
@@ -129,7 +129,7 @@ fn s03_a_voter_that_crashes_around_its_sync_votes_once_per_term() {
 }
 
 #[test]
-fn s04_a_leader_that_resumes_from_a_pause_gives_no_stale_answer() {
+fn a_leader_that_resumes_from_a_pause_gives_no_stale_answer() {
     each_seed(8, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "max_msgs_per_subject": 1 }));
         let [old, other] = cluster.roles("S");
@@ -164,7 +164,7 @@ fn s04_a_leader_that_resumes_from_a_pause_gives_no_stale_answer() {
 }
 
 #[test]
-fn s05_a_wiped_node_and_a_laggard_elect_no_leader() {
+fn a_wiped_node_and_a_laggard_elect_no_leader() {
     each_seed(3, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let [leader, wiped, laggard] = cluster.roles("S");
@@ -187,7 +187,7 @@ fn s05_a_wiped_node_and_a_laggard_elect_no_leader() {
 }
 
 #[test]
-fn s06_a_replica_with_a_corrupt_log_is_recopied_after_a_repair_or_wipe() {
+fn a_replica_with_a_corrupt_log_is_recopied_after_a_repair_or_wipe() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::new(seed, 3);
         cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Sizes::default());
@@ -209,7 +209,7 @@ fn s06_a_replica_with_a_corrupt_log_is_recopied_after_a_repair_or_wipe() {
 }
 
 #[test]
-fn s06_a_damaged_segment_loses_no_message() {
+fn a_damaged_segment_loses_no_message() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let stored = cluster.fill(0, "S", 100);
@@ -236,7 +236,7 @@ fn s06_a_damaged_segment_loses_no_message() {
 }
 
 #[test]
-fn s06_a_follower_that_was_rolled_back_catches_up() {
+fn a_follower_that_was_rolled_back_catches_up() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let [leader, victim] = cluster.roles("S");
@@ -252,7 +252,7 @@ fn s06_a_follower_that_was_rolled_back_catches_up() {
 }
 
 #[test]
-fn s08_a_retry_after_the_leader_died_before_its_ack_is_a_duplicate() {
+fn a_retry_after_the_leader_died_before_its_ack_is_a_duplicate() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let mut unanswered_duplicates = 0;
@@ -276,7 +276,7 @@ fn s08_a_retry_after_the_leader_died_before_its_ack_is_a_duplicate() {
 }
 
 #[test]
-fn s09_a_returning_leader_skips_no_work_and_undoes_no_ack() {
+fn a_returning_leader_skips_no_work_and_undoes_no_ack() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
         cluster.consume("S", json!({ "ack_wait": SECOND }));
@@ -310,7 +310,7 @@ fn s09_a_returning_leader_skips_no_work_and_undoes_no_ack() {
 }
 
 #[test]
-fn s09_a_deposed_leader_does_not_deliver_what_was_acknowledged_since() {
+fn a_deposed_leader_does_not_deliver_what_was_acknowledged_since() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
         cluster.consume("S", json!({}));

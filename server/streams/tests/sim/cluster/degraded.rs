@@ -21,7 +21,7 @@ fn with_real_sizes(seed: u64) -> Cluster {
 }
 
 #[test]
-fn s13_writes_proceed_when_one_disk_fills_slows_or_hangs() {
+fn writes_proceed_when_one_disk_fills_slows_or_hangs() {
     each_seed(6, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         let roles: [usize; 3] = cluster.roles("S");
@@ -38,7 +38,7 @@ fn s13_writes_proceed_when_one_disk_fills_slows_or_hangs() {
 }
 
 #[test]
-fn s13_slow_disks_neither_depose_a_leader_nor_prevent_an_election() {
+fn slow_disks_neither_depose_a_leader_nor_prevent_an_election() {
     each_seed(3, |seed| {
         let mut cluster = with_real_sizes(seed);
         cluster.nodes.iter_mut().for_each(|node| node.disk_latency = 400 * MILLISECOND);
@@ -51,7 +51,7 @@ fn s13_slow_disks_neither_depose_a_leader_nor_prevent_an_election() {
 }
 
 #[test]
-fn s13_a_leaderless_group_does_not_pin_the_log_of_its_volume() {
+fn a_leaderless_group_does_not_pin_the_log_of_its_volume() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::new(seed, 3);
         cluster.nodes.iter_mut().for_each(|node| node.shard_count = 1);
@@ -73,7 +73,7 @@ fn s13_a_leaderless_group_does_not_pin_the_log_of_its_volume() {
 }
 
 #[test]
-fn s14_one_way_cuts_cause_no_election_storm() {
+fn one_way_cuts_cause_no_election_storm() {
     each_seed(12, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         cluster.pass(seed / 6 % 2 * 3 * SECOND);
@@ -101,7 +101,7 @@ fn s14_one_way_cuts_cause_no_election_storm() {
 }
 
 #[test]
-fn s14_a_flood_and_a_32_mib_message_cause_no_election() {
+fn a_flood_and_a_32_mib_message_cause_no_election() {
     each_seed(1, |seed| {
         let mut cluster = with_real_sizes(seed);
         cluster.invariants.is_disabled = true;
@@ -119,7 +119,7 @@ fn s14_a_flood_and_a_32_mib_message_cause_no_election() {
 }
 
 #[test]
-fn s14_the_death_of_a_node_with_many_quiesced_groups_costs_one_election_each() {
+fn the_death_of_a_node_with_many_quiesced_groups_costs_one_election_each() {
     let groups = if ringbolt_testkit::is_long() { 10_000 } else { 200 };
     let mut cluster = with_real_sizes(ringbolt_testkit::seeds::first());
     cluster.invariants.is_disabled = true;
@@ -156,7 +156,7 @@ fn s14_the_death_of_a_node_with_many_quiesced_groups_costs_one_election_each() {
 }
 
 #[test]
-fn s13_a_follower_that_is_short_of_memory_catches_up_after_a_purge() {
+fn a_follower_that_is_short_of_memory_catches_up_after_a_purge() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({ "duplicate_window": SECOND }));
         let [leader, small] = cluster.roles("S");
@@ -190,7 +190,7 @@ fn fill_up_and_purge(cluster: &mut Cluster) {
 }
 
 #[test]
-fn s13_a_purge_frees_the_memory_of_all_nodes() {
+fn a_purge_frees_the_memory_of_all_nodes() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::new(seed, 3);
         for node in &mut cluster.nodes {
@@ -203,7 +203,7 @@ fn s13_a_purge_frees_the_memory_of_all_nodes() {
 }
 
 #[test]
-fn s13_a_purge_frees_the_disks_of_all_nodes() {
+fn a_purge_frees_the_disks_of_all_nodes() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         cluster.nodes.iter_mut().for_each(|node| node.disk.capacity = Some(2 << 20));
