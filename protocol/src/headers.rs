@@ -74,7 +74,6 @@ const PRIORITIES: [(&str, Priority); 5] = [
 ];
 const COMPRESSIONS: [(&str, Compression); 3] =
     [("none", Compression::None), ("lz4", Compression::Lz4), ("zstd", Compression::Zstd)];
-const CORRELATION_DIGITS_MAX: usize = 19;
 /// Longer blocks use a substring search, which is slower to set up but faster than checking each line.
 const BY_LINE_BYTES_MAX: usize = 2 << 10;
 
@@ -221,10 +220,15 @@ impl<'a> ServerHeaders<'a> {
             priority.and_then(|text| choice(text, &PRIORITIES)).unwrap_or(Priority::Normal),
             compression.and_then(|text| choice(text, &COMPRESSIONS)).unwrap_or(Compression::None),
         );
-        let digits = correlation_id.and_then(|text| decimal::parse(text, CORRELATION_DIGITS_MAX));
-        said.correlation_id = digits.unwrap_or_default();
+        said.correlation_id = correlation_id.and_then(parse_correlation_id).unwrap_or_default();
         said
     }
+}
+
+/// An id may have 20 digits, which is one more than [`decimal::parse`] takes.
+fn parse_correlation_id(text: &[u8]) -> Option<u64> {
+    let Some((head, last @ [_, ..])) = text.split_at_checked(19) else { return decimal::parse(text, 19) };
+    decimal::parse(head, 19)?.checked_mul(10)?.checked_add(decimal::parse(last, 1)?)
 }
 
 fn choice<T: Copy>(text: &[u8], choices: &[(&str, T)]) -> Option<T> {
@@ -353,6 +357,19 @@ mod tests {
         assert_eq!((said.flags, said.correlation_id), (flags, 42));
         assert_eq!(find(&block, "Trace"), Some(&b"a b"[..]));
         assert_eq!(find(&block, "Tra"), None);
+    }
+
+    #[test]
+    fn every_correlation_id_is_read_as_it_was_written() {
+        for id in [1, 9_999_999_999_999_999_999, 10_000_000_000_000_000_000, u64::MAX] {
+            let mut block = Vec::new();
+            write(Flags::default(), id, b"", &mut block);
+            assert_eq!(ServerHeaders::read(&block).correlation_id, id);
+        }
+        for text in ["18446744073709551616", "+10000000000000000000", "1000000000000000000x", ""] {
+            let block = format!("NATS/1.0\r\n{CORRELATION_ID}: {text}\r\n\r\n");
+            assert_eq!(ServerHeaders::read(block.as_bytes()).correlation_id, 0, "{text}");
+        }
     }
 
     #[test]
