@@ -20,6 +20,8 @@ const LENGTH_OFFSET: usize = size_of::<u64>();
 /// many have been filled without another busy turn.
 const CALM_BUFFERS: u32 = 1 << 14;
 
+static NEXT_RING: AtomicU32 = AtomicU32::new(0);
+
 /// The size and number of a ring's receive buffers.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferRingConfig {
@@ -35,13 +37,14 @@ pub struct BufferRingConfig {
     pub huge_pages: bool,
 }
 
-/// A buffer with received bytes, which the caller holds until it calls [`crate::Ring::recycle`]. Pass it only
-/// to the ring that it came from.
+/// A buffer with received bytes, which the caller holds until it calls [`crate::Ring::recycle`]. A ring
+/// panics if it is given a buffer of another ring.
 ///
 /// Callers can neither copy nor construct it, so a buffer is never recycled twice.
 #[derive(Debug)]
 #[must_use = "a buffer that is not recycled is lost to the ring"]
 pub struct ReceivedBuffer {
+    ring: u32,
     pub(crate) id: u16,
     pub(crate) filled_bytes: u32,
 }
@@ -71,6 +74,8 @@ impl LentBuffer {
 }
 
 pub(crate) struct BufferRing {
+    /// Distinguishes the rings of a process.
+    number: u32,
     /// Never in reserved huge pages, which other processes may be waiting for: the kernel pins these pages
     /// until it has torn the ring down, some time after its descriptor is closed.
     entries: Region,
@@ -105,6 +110,7 @@ impl BufferRing {
         let bytes = usize::from(config.buffers) * config.buffer_bytes as usize;
         let region = Arc::new(Region::new(bytes, config.huge_pages)?);
         let mut this = BufferRing {
+            number: NEXT_RING.fetch_add(1, Ordering::Relaxed),
             entries,
             region,
             buffer_bytes: config.buffer_bytes,
@@ -121,7 +127,7 @@ impl BufferRing {
             ran_short: false,
         };
         for id in 0..config.buffers {
-            this.recycle(ReceivedBuffer { id, filled_bytes: 0 });
+            this.recycle(ReceivedBuffer { ring: this.number, id, filled_bytes: 0 });
         }
         Ok(this)
     }
@@ -157,7 +163,7 @@ impl BufferRing {
         );
         self.lent += 1;
         self.filled += 1;
-        ReceivedBuffer { id, filled_bytes: bytes }
+        ReceivedBuffer { ring: self.number, id, filled_bytes: bytes }
     }
 
     pub(crate) fn limit(&mut self, most: u16) {
@@ -203,7 +209,14 @@ impl BufferRing {
         self.ran_short
     }
 
+    /// Another ring's buffer may lie outside this region, or name bytes that the kernel is filling.
+    #[inline]
+    fn assert_owns(&self, buffer: &ReceivedBuffer) {
+        assert!(buffer.ring == self.number, "the buffer belongs to another ring");
+    }
+
     pub(crate) fn bytes(&self, buffer: &ReceivedBuffer) -> &[u8] {
+        self.assert_owns(buffer);
         // SAFETY: the bytes are inside the region. The kernel does not write to a buffer between its
         // completion and its recycling, which consumes the `ReceivedBuffer` and cannot happen while the slice
         // borrows `self`.
@@ -211,17 +224,20 @@ impl BufferRing {
     }
 
     pub(crate) fn bytes_mut(&mut self, buffer: &mut ReceivedBuffer) -> &mut [u8] {
+        self.assert_owns(buffer);
         // SAFETY: as in `bytes`, and both borrows are exclusive. The only other access to the bytes is
         // through a `LentBuffer`, which would own the `ReceivedBuffer`.
         unsafe { std::slice::from_raw_parts_mut(self.address(buffer.id), buffer.filled_bytes as usize) }
     }
 
     pub(crate) fn keep(&self, buffer: ReceivedBuffer) -> LentBuffer {
+        self.assert_owns(&buffer);
         let offset = usize::from(buffer.id) * self.buffer_bytes as usize;
         LentBuffer { buffer, region: Arc::clone(&self.region), offset }
     }
 
     pub(crate) fn recycle(&mut self, buffer: ReceivedBuffer) {
+        self.assert_owns(&buffer);
         let provided = self.provided();
         self.lent -= 1;
         let few_will_do = self.until_calm == 0 && provided >= self.few;
@@ -297,5 +313,30 @@ impl BufferRing {
         debug_assert!(offset + self.buffer_bytes as usize <= self.region.bytes());
         // SAFETY: the region was sized for every id up to the mask.
         unsafe { self.region.start().add(offset) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    #[test]
+    fn a_buffer_of_another_ring_is_refused() {
+        let config = BufferRingConfig { buffer_bytes: 64, buffers: 8, favoured: None, huge_pages: false };
+        let uses: [fn(&mut BufferRing, ReceivedBuffer); 4] = [
+            |ring, buffer| _ = ring.bytes(&buffer),
+            |ring, mut buffer| _ = ring.bytes_mut(&mut buffer),
+            |ring, buffer| _ = ring.keep(buffer),
+            |ring, buffer| ring.recycle(buffer),
+        ];
+        for use_buffer in uses {
+            let mut first = BufferRing::new(config).expect("a ring");
+            let mut second = BufferRing::new(config).expect("a ring");
+            let own = second.lend(0, 1);
+            let foreign = first.lend(0, 1);
+            assert!(catch_unwind(AssertUnwindSafe(|| use_buffer(&mut second, foreign))).is_err());
+            use_buffer(&mut second, own);
+        }
     }
 }

@@ -70,8 +70,9 @@ fn an_account_has_its_own_streams() {
     }
 }
 
+/// Reported against nats-server as #2686.
 #[test]
-fn n2686_an_importing_account_is_delivered_to_and_its_pulls_end_with_its_interest() {
+fn an_importing_account_receives_deliveries_and_its_pulls_end_with_its_interest() {
     let (server, _store, mut own) = start("");
     own.request("S.a", "one");
     consume(&mut own, "S", "PULL", json!({}));
