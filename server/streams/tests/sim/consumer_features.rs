@@ -233,6 +233,8 @@ fn odd_consumer_requests_leave_a_working_stream() {
 #[test]
 fn a_flood_of_calls_and_a_full_disk_are_announced() {
     let mut world = World::new(0);
+    // A host that pauses clients reaches the limit only with tens of megabytes of calls.
+    world.bus.has_defaults = true;
     world.settings.memory_bytes_max = 1 << 20;
     let mut world = world.having(json!({}));
     (0..500).for_each(|_| drop(world.call("STREAM.INFO.S", json!({}))));

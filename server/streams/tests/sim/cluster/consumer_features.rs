@@ -92,8 +92,9 @@ fn a_new_leader_orders_and_expires_jobs_by_their_deadlines() {
         letters.sort_by(|one, other| one.payload.cmp(&other.payload));
         letters.dedup_by(|one, other| one.payload == other.payload);
         assert_eq!(Vec::from_iter(letters.iter().map(|own| &own.payload)), ["running", "waiting"]);
+        let leader = cluster.current_leader("S").expect("a leader");
         for letter in letters {
-            cluster.env.network.push(node, Channel::Server, 0, Event::DeadLetterStored(letter.reply));
+            cluster.env.network.push(leader, Channel::Server, 0, Event::DeadLetterStored(letter.reply));
         }
         cluster.pass(SECOND);
         for expected in ["soon", "late", "patient"] {

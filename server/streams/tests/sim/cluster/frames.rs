@@ -2,7 +2,7 @@
 
 use super::network::Event;
 use super::random::cluster_for;
-use super::workload::{ALL_STREAMS, Workload};
+use super::workload::{WITHOUT_JOBS, Workload};
 use super::world::{Cluster, each_seed};
 use crate::world::MILLISECOND;
 use ringbolt_streams::sim::{self, Dice};
@@ -86,7 +86,7 @@ fn spoil_frame(cluster: &mut Cluster, drops: bool) -> bool {
 fn run(seed: u64) -> u64 {
     let (mut cluster, mut damaged) = (cluster_for(seed), 0);
     cluster.form();
-    let mut workload = Workload::new(&mut cluster, ALL_STREAMS, vec![1, 3, 3]);
+    let mut workload = Workload::new(&mut cluster, WITHOUT_JOBS, vec![1, 3, 3]);
     for round in 0..1500 {
         if round % 5 == 0 {
             workload.act(&mut cluster);

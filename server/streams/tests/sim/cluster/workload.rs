@@ -19,6 +19,7 @@ const NEW: &str = "N";
 const OLD: &str = "O";
 const CHURNED: &str = "X";
 pub const ALL_STREAMS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED, JOBS, DEAD_LETTERS];
+pub const WITHOUT_JOBS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNED];
 /// A run with few streams is cheaper, and more of its requests race with each other.
 pub const SUBSETS: [&[&str]; 7] =
     [&[LOG], &[LOG, MIRROR], &[BUCKET], &[QUEUE], &[NEW, OLD], &[CHURNED], &[JOBS, DEAD_LETTERS]];

@@ -5,7 +5,7 @@ use crate::base::frame;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
 use crate::cluster::node_health::Peer;
-use crate::config::metadata_records::{MetadataRecord, NodeRecord, NodeState, StreamRecord};
+use crate::config::metadata_records::{MetadataRecord, NodeRecord, NodeState, Phase, StreamRecord};
 use crate::context::turn::Turn;
 use crate::engine::catalogue::Catalogue;
 use crate::engine::cluster::homes::Homes;
@@ -104,7 +104,9 @@ impl ControllerState {
         assert!(self.last_node_sequence <= self.last_sequence);
         for (group, Proposed { sequence, record }) in &self.proposed {
             assert!(*sequence <= self.last_sequence);
-            if let Some(stored) = metadata.streams.get(group).filter(|_| *sequence > metadata.read) {
+            // A tombstone has no assignment.
+            let is_newer = *sequence > metadata.read && record.phase != Phase::Deleted;
+            if is_newer && let Some(stored) = metadata.streams.get(group) {
                 assert!(stored.assignment.revision < record.assignment.revision, "revisions increase");
             }
         }
