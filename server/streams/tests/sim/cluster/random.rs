@@ -85,9 +85,6 @@ pub fn cluster_for(seed: u64) -> Cluster {
         node.turn_steps = cluster.env.dice.pick(&[40, 10_000, 10_000]);
         node.settings.sizes.chunk_bytes = cluster.env.dice.pick(&[128, 512, 8192]);
         node.settings.sizes.checkpoint_bytes = cluster.env.dice.pick(&[48 << 10, 256 << 10]);
-        if seed % 3 == 1 {
-            node.settings.memory_bytes_max = TIGHT_MEMORY_BYTES;
-        }
     }
     cluster
 }
@@ -107,9 +104,14 @@ pub fn run(cluster: &mut Cluster) -> Tally {
             cluster.env.dice.pick(&[SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
     }
     let counts = [3, cluster.nodes.len(), 1, 2][..if has_r1 { 4 } else { 2 }].to_vec();
-    cluster.form();
     let dice = &mut cluster.env.dice;
     let (names, actions) = if dice.one_in(32) { (ALL_STREAMS, 250) } else { (dice.pick(&SUBSETS), 70) };
+    if names != ALL_STREAMS && dice.one_in(3) {
+        for node in &mut cluster.nodes {
+            node.settings.memory_bytes_max = TIGHT_MEMORY_BYTES;
+        }
+    }
+    cluster.form();
     let (mut workload, mut may_wipe) = (Workload::new(cluster, names, counts), !has_r1);
     let calm = cluster.env.dice.pick(&[4, 8, 16]);
     for _ in 0..actions {

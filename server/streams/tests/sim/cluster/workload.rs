@@ -24,11 +24,15 @@ pub const WITHOUT_JOBS: &[&str] = &[LOG, MIRROR, BUCKET, QUEUE, NEW, OLD, CHURNE
 pub const SUBSETS: [&[&str]; 7] =
     [&[LOG], &[LOG, MIRROR], &[BUCKET], &[QUEUE], &[NEW, OLD], &[CHURNED], &[JOBS, DEAD_LETTERS]];
 
-/// With so little memory for each shard, large messages pause their publishers.
+/// With so little memory for each shard, a burst of large messages pauses its publisher. Two streams fit.
 pub const TIGHT_MEMORY_BYTES: usize = 128 << 10;
 const ACK_WAIT: u64 = 500 * MILLISECOND;
 const WRONG_SEQUENCE: u64 = 10071;
 const NOT_FOUND: u64 = 10059;
+
+fn is_tight(cluster: &Cluster, node: usize) -> bool {
+    cluster.nodes[node].settings.memory_bytes_max == TIGHT_MEMORY_BYTES
+}
 
 #[derive(Clone, Debug)]
 enum Pending {
@@ -105,7 +109,7 @@ impl Workload {
 
     /// Bucket writes have no id, so a request that the cluster sends twice is stored twice.
     fn publish(&mut self, cluster: &mut Cluster, node: usize, name: &'static str) -> String {
-        let is_tight = cluster.nodes[node].settings.memory_bytes_max == TIGHT_MEMORY_BYTES;
+        let is_tight = is_tight(cluster, node);
         let (history, dice) = (self.history(name), &mut cluster.env.dice);
         let (count, floor) = (history.writes.len(), history.floor());
         let back = if name != BUCKET && dice.one_in(4) { dice.below(count.min(8) + 1) } else { 0 };
@@ -164,6 +168,12 @@ impl Workload {
                 history.purge_sent = below;
                 let inbox = cluster.call(node, &format!("STREAM.PURGE.{LOG}"), json!({ "seq": below }));
                 (Pending::Purge(below), inbox)
+            }
+            (_, 80..) if is_tight(cluster, node) => {
+                for _ in 0..12 {
+                    self.publish(cluster, node, name);
+                }
+                return;
             }
             _ => return drop(self.publish(cluster, node, name)),
         };
