@@ -1,11 +1,11 @@
-//! What a turn may cost, in the shard's steps of about 50 ns.
+//! The work budget of a turn, in the shard's steps of about 50 ns.
 
 use std::task::Poll;
 
-const BYTES_A_STEP: usize = 256;
+const BYTES_PER_STEP: usize = 256;
 
-/// Steps that are left. What may take many is resumable: it returns [`Poll::Pending`] when they are spent,
-/// and is called again with the same arguments.
+/// The remaining steps, negative after overspending. An operation that may take many steps is resumable: it
+/// returns [`Poll::Pending`] when the budget is spent, and is called again with the same arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget(pub i64);
 
@@ -18,9 +18,9 @@ impl Budget {
         self.0 -= steps as i64;
     }
 
-    /// For copying a message of so many bytes.
+    /// Charges for copying a message of this size.
     pub fn charge_bytes(&mut self, bytes: usize) {
-        self.charge(4 + bytes / BYTES_A_STEP);
+        self.charge(4 + bytes / BYTES_PER_STEP);
     }
 
     pub fn is_spent(self) -> bool {
@@ -36,7 +36,7 @@ impl Budget {
         result
     }
 
-    /// Charges, unless nothing is left.
+    /// Charges `steps`, or returns [`Poll::Pending`] without charging if the budget is already spent.
     pub fn take(&mut self, steps: usize) -> Poll<()> {
         if self.is_spent() {
             return Poll::Pending;

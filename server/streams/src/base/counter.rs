@@ -7,24 +7,25 @@ use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Converting a number takes quadratic time.
+/// Limits the length of a number, because parsing and formatting it take quadratic time.
 const DIGITS_MAX: usize = 1000;
 const INCREMENT: &str = "Nats-Incr";
 const SOURCES: &str = "Nats-Counter-Sources";
 
-/// By stream and subject, the last total that was sourced.
+/// The last total copied from each source, by stream name and subject.
 type Sources = BTreeMap<String, BTreeMap<String, String>>;
 
-/// By subject. `None`: the subject's last message holds no readable total.
+/// The current total of each subject. `None` if the subject's last message holds no readable total.
 pub type Totals = BTreeMap<String, Option<Total>>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Total {
+    /// A decimal integer.
     pub value: String,
     sources: Sources,
 }
 
-/// An increment as it is stored.
+/// The result of an increment: the new total, and the headers and payload to store.
 #[derive(Debug)]
 pub struct Counted {
     pub total: Total,
@@ -46,10 +47,10 @@ pub fn is_integer(text: &[u8]) -> bool {
 }
 
 fn integer(text: &[u8]) -> Option<BigInt> {
-    is_integer(text).then(|| BigInt::parse_bytes(text, 10))?
+    if is_integer(text) { BigInt::parse_bytes(text, 10) } else { None }
 }
 
-/// The total in a stored payload.
+/// Returns the total in a stored payload, or `None` if the payload holds no valid total.
 pub fn value_of(payload: &[u8]) -> Option<&str> {
     #[derive(Deserialize)]
     struct Body<'a> {
@@ -63,23 +64,25 @@ impl Total {
         Total { value: "0".to_owned(), sources: Sources::new() }
     }
 
+    /// Reads the total from the header block and payload of a stored message.
     pub fn read((block, payload): (&[u8], &[u8])) -> Option<Total> {
         let sources = headers::find(block, SOURCES).map(serde_json::from_slice).transpose().ok()?;
         Some(Total { value: value_of(payload)?.to_owned(), sources: sources.unwrap_or_default() })
     }
 
-    /// A sourced message carries its origin's total, and adds the difference from the previous one.
+    /// Applies a message's increment. A message copied from a source carries its origin's total instead, and
+    /// adds the difference from that origin's previous total.
     pub fn add(mut self, block: &[u8], payload: &[u8]) -> Result<Counted> {
         let number = |text: &str| integer(text.as_bytes()).ok_or_else(broken);
         let mut headers = block.to_vec();
         let increment = match headers::find(block, "Nats-Stream-Source").filter(|_| !payload.is_empty()) {
             None => headers::find(block, INCREMENT).and_then(integer).ok_or_else(invalid)?,
             Some(source) => {
-                let (source, value) =
-                    (String::from_utf8_lossy(source), value_of(payload).ok_or_else(broken)?);
+                let source = String::from_utf8_lossy(source);
+                let value = value_of(payload).ok_or_else(broken)?;
                 // The transforms between the stream's name and the subject may contain spaces.
-                let [stream, subject] = [source.split(' ').next(), source.rsplit(' ').next()]
-                    .map(|word| word.unwrap_or_default().to_owned());
+                let stream = source.split(' ').next().unwrap_or_default().to_owned();
+                let subject = source.rsplit(' ').next().unwrap_or_default().to_owned();
                 let previous = self.sources.entry(stream).or_default().insert(subject, value.to_owned());
                 let increment = number(value)? - number(previous.as_deref().unwrap_or("0"))?;
                 headers = with_header(&headers, INCREMENT, &increment.to_string());
@@ -88,7 +91,7 @@ impl Total {
         };
         self.value = (number(&self.value)? + increment).to_string();
         invalid().when(!is_integer(self.value.as_bytes()))?;
-        // A publisher's own header would be read back as the counter's state.
+        // A header set by the publisher is overwritten, or it would be read back as the counter's state.
         if !self.sources.is_empty() || headers::find(block, SOURCES).is_some() {
             headers = with_header(&headers, SOURCES, &serde_json::json!(self.sources).to_string());
         }

@@ -1,10 +1,12 @@
-//! What the store asks of a disk. All files are in one directory.
+//! The interface between the store and the disk: file names, operations and their results. All files are in
+//! one directory.
 
 use std::fmt;
 
-/// Writes are of whole blocks, at multiples of this.
+/// The offset and the length of every write are multiples of this block size.
 pub const BLOCK_BYTES: usize = 4096;
 
+/// The role of a file in a volume. See `docs/reference/storage-format.md`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FileKind {
     Root,
@@ -24,7 +26,7 @@ const SUFFIXES: [(FileKind, &str); 6] = [
     (FileKind::Index, "index"),
 ];
 
-/// Like `0-17.segment`.
+/// The name of a store file, such as `0-17.segment` for segment 17 of volume 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FileName {
     pub volume: u16,
@@ -39,7 +41,8 @@ impl FileKind {
 }
 
 impl FileName {
-    /// Only exactly what [`fmt::Display`] writes: any other file is not the store's.
+    /// Accepts only the exact text that [`fmt::Display`] writes. Returns `None` for any other file, which
+    /// does not belong to the store.
     pub fn parse(text: &str) -> Option<FileName> {
         let (volume, rest) = text.split_once('-')?;
         let (number, suffix) = rest.split_once('.')?;
@@ -54,35 +57,37 @@ impl fmt::Display for FileName {
     }
 }
 
+/// What an [`Operation`] does to its file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Makes the file, or empties it.
+    /// Creates the file, or truncates it if it exists.
     Create,
-    /// All of it or a failure. `sync`: then, as [`Action::Sync`].
+    /// Writes all the bytes or fails. If `sync` is set, an [`Action::Sync`] follows the write.
     Write { offset: u64, bytes: Vec<u8>, sync: bool },
-    /// All that was written to the file is durable, with its length.
+    /// Makes the file's written data and its length durable.
     Sync,
-    /// Which files there are is durable.
+    /// Makes the creation and removal of files durable.
     SyncDirectory,
-    /// At any offset; fewer bytes only at the end of the file.
+    /// Reads at any offset. Returns fewer bytes than requested only at the end of the file.
     Read { offset: u64, bytes: usize },
-    /// Gives the room of these bytes back, and keeps the length.
+    /// Frees the disk space of this range (punches a hole), and keeps the file's length.
     Punch { offset: u64, bytes: u64 },
-    /// Succeeds if it is not there.
+    /// Removes the file. Succeeds if the file does not exist.
     Remove,
 }
 
-/// What an operation is for. Of each one is in flight at most.
+/// Identifies an operation and its purpose. At most one operation per tag is in flight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Tag {
-    /// The log of that volume: somebody waits for it.
+    /// An operation on this volume's write-ahead log. Clients wait for it.
     Flush(u16),
-    /// Its other files.
+    /// An operation on another file of this volume.
     Upkeep(u16),
+    /// A read of stored data, with a number that distinguishes concurrent reads.
     Read(usize),
 }
 
-/// Answered by one [`Done`].
+/// A disk operation. The host reports its completion with exactly one [`Done`].
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub tag: Tag,
@@ -90,13 +95,14 @@ pub struct Operation {
     pub action: Action,
 }
 
+/// Why a disk operation failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// No room (`ENOSPC`, `EDQUOT`), said by anything but a sync.
+    /// The disk is full (`ENOSPC`, `EDQUOT`). A sync never fails with this variant.
     Full,
-    /// The process lacks descriptors or memory; nothing was done.
+    /// The process is out of file descriptors or memory. The operation had no effect.
     Busy,
-    /// Anything else, and every failed sync.
+    /// Any other error, and every failed sync, with its description.
     Broken(String),
 }
 
@@ -105,22 +111,24 @@ impl fmt::Display for Failure {
         formatter.write_str(match self {
             Failure::Full => "no space left on device",
             Failure::Busy => "out of file descriptors (`ulimit -Hn`) or memory",
-            Failure::Broken(words) => words,
+            Failure::Broken(text) => text,
         })
     }
 }
 
+/// The completion of the [`Operation`] with this tag.
 #[derive(Debug)]
 pub struct Done {
     pub tag: Tag,
-    /// What was read.
+    /// On success, the bytes that an [`Action::Read`] has read.
     pub result: Result<Vec<u8>, Failure>,
 }
 
-/// The same disk while nobody is served yet: one operation after the other.
+/// Blocking access to the same directory, one operation at a time, for use before clients are served.
 pub trait Files {
-    /// With their lengths.
+    /// Returns the store's files with their lengths in bytes.
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, Failure>;
 
+    /// Performs an action. Returns the bytes that an [`Action::Read`] has read.
     fn run(&mut self, file: FileName, action: Action) -> Result<Vec<u8>, Failure>;
 }

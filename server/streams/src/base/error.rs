@@ -1,4 +1,5 @@
-//! Errors of the API. Clients decide by `err_code`, some by the text: both are those of nats-server.
+//! Errors of the JetStream API. Clients match on `err_code`, and some on the description, so both follow
+//! nats-server.
 
 use super::codes;
 use serde::{Deserialize, Serialize};
@@ -6,6 +7,7 @@ use std::borrow::Cow;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Error {
+    /// An HTTP-style status, derived from `err_code`.
     pub code: u16,
     pub err_code: u16,
     pub description: Cow<'static, str>,
@@ -13,26 +15,29 @@ pub struct Error {
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-pub const ACCOUNT_FULL: Error = known(10002, "resource limits exceeded for account");
-pub const BAD_REQUEST: Error = known(codes::BAD_REQUEST, "bad request");
-pub const NO_LEADER: Error =
-    known(codes::NO_LEADER, "JetStream system temporarily unavailable: no quorum of replicas is reachable");
-pub const NOT_CLUSTERED: Error = known(codes::NOT_CLUSTERED, "JetStream clustering support required");
-pub const NO_CONSUMER: Error = known(codes::NO_CONSUMER, "consumer not found");
-pub const SERVER_FULL: Error = known(codes::NO_RESOURCES, "insufficient resources");
-pub const NO_MESSAGE: Error = known(codes::NO_MESSAGE, "no message found");
-pub const NOT_ENABLED: Error = known(codes::NOT_ENABLED, "JetStream not enabled for account");
-pub const OTHER_NAME: Error = known(10056, "stream name in subject does not match request");
-pub const NO_STREAM: Error = known(codes::NO_STREAM, "stream not found");
+pub const ACCOUNT_FULL: Error = constant(10002, "resource limits exceeded for account");
+pub const BAD_REQUEST: Error = constant(codes::BAD_REQUEST, "bad request");
+pub const NO_LEADER: Error = constant(
+    codes::NO_LEADER,
+    "JetStream system temporarily unavailable: no quorum of replicas is reachable",
+);
+pub const NOT_CLUSTERED: Error = constant(codes::NOT_CLUSTERED, "JetStream clustering support required");
+pub const NO_CONSUMER: Error = constant(codes::NO_CONSUMER, "consumer not found");
+pub const SERVER_FULL: Error = constant(codes::NO_RESOURCES, "insufficient resources");
+pub const NO_MESSAGE: Error = constant(codes::NO_MESSAGE, "no message found");
+pub const NOT_ENABLED: Error = constant(codes::NOT_ENABLED, "JetStream not enabled for account");
+pub const OTHER_NAME: Error = constant(10056, "stream name in subject does not match request");
+pub const NO_STREAM: Error = constant(codes::NO_STREAM, "stream not found");
 pub const REPLICATED: Error =
-    known(codes::NOT_REPLICATED, "replicas > 1 not supported in non-clustered mode");
-pub const DISK_FULL: Error = known(codes::STORE_FAILED, "no space left on device");
-pub const READ_ONLY: Error = known(codes::STORE_FAILED, "the store is read-only after a disk fault");
-pub const LOST: Error = known(codes::STORE_FAILED, "the message cannot be read from disk");
-pub const RESTORING: Error = known(codes::STORE_FAILED, "the stream is being restored");
-pub const SEALED: Error = known(10109, "invalid operation on sealed stream");
-pub const TOO_MANY: Error = known(codes::TOO_MANY_REQUESTS, "too many requests");
+    constant(codes::REPLICAS_NOT_SUPPORTED, "replicas > 1 not supported in non-clustered mode");
+pub const DISK_FULL: Error = constant(codes::STORE_FAILED, "no space left on device");
+pub const READ_ONLY: Error = constant(codes::STORE_FAILED, "the store is read-only after a disk fault");
+pub const LOST: Error = constant(codes::STORE_FAILED, "the message cannot be read from disk");
+pub const RESTORING: Error = constant(codes::STORE_FAILED, "the stream is being restored");
+pub const SEALED: Error = constant(10109, "invalid operation on sealed stream");
+pub const TOO_MANY: Error = constant(codes::TOO_MANY_REQUESTS, "too many requests");
 
+/// Returns the value of [`Error::code`] for an `err_code`.
 const fn status(err_code: u16) -> u16 {
     match err_code {
         codes::NO_CONSUMER | codes::NO_MESSAGE | codes::NO_STREAM => 404,
@@ -48,7 +53,7 @@ const fn status(err_code: u16) -> u16 {
         | codes::RESTORE_FAILED
         | codes::SNAPSHOT_FAILED
         | codes::UPDATE_FAILED
-        | codes::NOT_REPLICATED
+        | codes::REPLICAS_NOT_SUPPORTED
         | codes::PURGE_FAILED
         | codes::ROLLUP_FAILED
         | codes::DETAILS_TOO_LARGE => 500,
@@ -62,7 +67,7 @@ const fn status(err_code: u16) -> u16 {
     }
 }
 
-const fn known(err_code: u16, text: &'static str) -> Error {
+const fn constant(err_code: u16, text: &'static str) -> Error {
     Error { code: status(err_code), err_code, description: Cow::Borrowed(text) }
 }
 
@@ -71,13 +76,14 @@ impl Error {
         Error { code: status(err_code), err_code, description: text.into() }
     }
 
-    /// This error, if so.
-    pub fn when(self, is_so: bool) -> Result<()> {
-        if is_so { Err(self) } else { Ok(()) }
+    /// Returns this error if `condition` holds.
+    pub fn when(self, condition: bool) -> Result<()> {
+        if condition { Err(self) } else { Ok(()) }
     }
 }
 
-/// Returns the error of the first rule that is broken: `condition => err_code, text;`.
+/// Returns from the enclosing function with the error of the first rule whose condition holds. A rule is
+/// `condition => err_code, text;`, and its text is a format string.
 macro_rules! refuse {
     ($($broken:expr => $code:expr, $text:literal;)+) => {
         $(if $broken {

@@ -5,13 +5,14 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A set of features, one bit each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Features(u64);
 
 impl Features {
     /// Heartbeats report clocks, and logs may hold `Command::Clock`.
     pub const CLOCKS: Features = Features(1);
-    /// A leader answers `ReplicaMessage::AskCurrent`.
+    /// A leader replies to `ReplicaMessage::AskCurrent`.
     pub const CURRENT_REPLICAS: Features = Features(1 << 1);
     /// A schedule may have the time zone `Local`.
     pub const LOCAL_ZONE: Features = Features(1 << 2);

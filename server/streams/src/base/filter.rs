@@ -1,15 +1,15 @@
-//! Which subjects are meant.
+//! Subject filters: sets of literal and wildcard patterns.
 
 use ringbolt_protocol::subject::Pattern;
 pub use ringbolt_protocol::subject::{covers, is_literal, overlap};
 
-/// Bytes of a pattern in a configuration.
+/// The maximum length of a pattern in a configuration.
 const PATTERN_BYTES_MAX: usize = 1024;
 
-/// Some patterns; without any, every subject.
+/// A set of patterns. An empty set matches every subject.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
-    /// Sorted.
+    /// Sorted, for binary search.
     pub literals: Vec<String>,
     pub wildcards: Vec<String>,
 }
@@ -20,7 +20,8 @@ impl Filter {
         for pattern in patterns {
             match pattern {
                 "" | ">" => return Filter::default(),
-                // No subject is like it. Comparing it with each would take as long as its client likes.
+                // An oversized pattern is treated as a literal. Matching it against every subject would let a
+                // client cause unbounded work.
                 _ if pattern.len() > PATTERN_BYTES_MAX => filter.literals.push(pattern.to_owned()),
                 _ if is_literal(pattern) => filter.literals.push(pattern.to_owned()),
                 _ => filter.wildcards.push(pattern.to_owned()),
@@ -31,7 +32,7 @@ impl Filter {
         filter
     }
 
-    /// Exactly that subject, whatever it looks like.
+    /// Matches exactly this subject, even if it contains wildcard characters.
     pub fn only(subject: &str) -> Filter {
         Filter { literals: vec![subject.to_owned()], wildcards: Vec::new() }
     }
@@ -40,6 +41,7 @@ impl Filter {
         self.literals.is_empty() && self.wildcards.is_empty()
     }
 
+    /// Whether the filter matches only the subjects in `literals`.
     pub fn is_literal(&self) -> bool {
         !self.literals.is_empty() && self.wildcards.is_empty()
     }
@@ -50,7 +52,7 @@ impl Filter {
             || self.wildcards.iter().any(|pattern| covers(pattern, subject))
     }
 
-    /// What [`Filter::matches`] takes.
+    /// The cost of [`Filter::matches`] in budget steps.
     pub fn steps(&self, subject: &str) -> usize {
         1 + self.wildcards.iter().map(|pattern| pattern.len() + subject.len()).sum::<usize>() / 32
     }

@@ -1,4 +1,4 @@
-//! Where a stream's replicas are and should be. These types are part of the storage and wire formats.
+//! Raft membership and replica placement of a stream. These types are part of the storage and wire formats.
 
 use super::node::NodeId;
 use serde::{Deserialize, Serialize};
@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 /// Identifies a stream in the whole cluster. All ids are at least [`METADATA`].
 pub type GroupId = u64;
+/// The group that replicates the cluster's metadata.
 pub const METADATA: GroupId = 1 << 63;
 
 /// Drawn at random when a replica is created, and stored with it, so an id never outlives its data.
@@ -18,6 +19,7 @@ pub const EPOCH_SHIFT: u32 = 32;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Members {
     pub voters: BTreeMap<ReplicaId, NodeId>,
+    /// The voters of the previous configuration, during a membership change.
     pub outgoing: BTreeMap<ReplicaId, NodeId>,
     pub learners: BTreeMap<ReplicaId, NodeId>,
 }
@@ -36,19 +38,22 @@ impl Members {
     }
 
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
-        self.all().find(|member| member.0 == replica).map(|member| member.1)
+        self.all().find(|&(member, _)| member == replica).map(|(_, node)| node)
     }
 
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
+    /// Whether `counts` holds for a majority of the voters and, in a joint configuration, also for a majority
+    /// of the outgoing voters.
     pub fn has_quorum(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
         [&self.voters, &self.outgoing].iter().all(|set| {
             set.is_empty() || 2 * set.keys().filter(|&&replica| counts(replica)).count() > set.len()
         })
     }
 
+    /// Whether there is a voter, no replica has the id 0, and no learner is also a voter.
     pub fn is_valid(&self) -> bool {
         let votes = |replica| self.voters.contains_key(replica) || self.outgoing.contains_key(replica);
         !self.voters.is_empty() && self.node_of(0).is_none() && !self.learners.keys().any(votes)
@@ -68,26 +73,29 @@ impl Targets {
     }
 
     pub fn contains(&self, node: NodeId) -> bool {
-        self.all().any(|own| own == node)
+        self.all().any(|target| target == node)
     }
 }
 
-/// What the metadata asks of a stream. The stream's leader logs it and carries it out.
+/// The placement and configuration that the metadata prescribes for a stream. The stream's leader logs the
+/// assignment and carries it out.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Assignment {
     pub revision: u64,
     pub targets: Targets,
+    /// The stream's configuration as JSON.
     pub config: String,
 }
 
-/// An entry of a Raft log.
+/// Identifies an entry of a Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Point {
     pub term: u64,
     pub index: u64,
 }
 
-/// Ties a replica's own log to the Raft log: its entry `local_index` stands for all up to `point`.
+/// Maps between the indexes of a replica's local log and those of the Raft log. The local entry `local_index`
+/// stands for all Raft entries up to `point`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Base {
     pub replica: ReplicaId,
@@ -110,7 +118,7 @@ impl Base {
 /// The part of a state machine that exists only in a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Replication {
-    /// Of the last logged [`Assignment`].
+    /// The revision of the last logged [`Assignment`].
     pub revision: u64,
     pub targets: Targets,
     pub members: Members,
@@ -125,6 +133,7 @@ impl Replication {
         self.base.is_some_and(|base| base.is_partial)
     }
 
+    /// Whether the stream has been part of a cluster.
     pub fn is_used(&self) -> bool {
         self.revision > 0 || self.base.is_some()
     }

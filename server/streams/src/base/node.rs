@@ -13,24 +13,29 @@ impl std::fmt::Display for NodeId {
     }
 }
 
-/// Frames from one shard to one node in one lane arrive in order, or not at all.
+/// The traffic class of a frame between nodes. Frames from one shard to one node in one lane arrive in order,
+/// or not at all.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lane {
     /// Heartbeats and votes. They must not wait behind data.
     Control,
+    /// All other traffic.
     Data,
 }
 
-/// No frame is longer. Only a large message makes one longer than 1 MiB.
+/// The maximum length of a frame between nodes. Only a large message makes a frame longer than 1 MiB.
 pub const FRAME_BYTES_MAX: usize = 48 << 20;
 
-/// The node's name is [`crate::Settings::server_name`], which must be unique in the cluster.
+/// The cluster settings of a node. The node's name is [`crate::Settings::server_name`], which must be unique
+/// in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ClusterSettings {
+    /// The cluster's name.
     pub name: String,
+    /// The node's tags, which a stream's placement can require or exclude.
     pub tags: Vec<String>,
-    /// Replicas are spread over zones.
+    /// The node's zone. The replicas of a stream are spread over zones.
     pub zone: String,
     /// If not empty, the replicas of a stream must differ in their tag with this prefix.
     pub unique_tag: String,
@@ -40,22 +45,27 @@ pub struct ClusterSettings {
 
 impl Default for ClusterSettings {
     fn default() -> ClusterSettings {
-        let (name, tags, zone, unique_tag) = Default::default();
-        ClusterSettings { name, tags, zone, unique_tag, election_nanos: 150 * MILLISECOND }
+        ClusterSettings {
+            name: String::new(),
+            tags: Vec::new(),
+            zone: String::new(),
+            unique_tag: String::new(),
+            election_nanos: 150 * MILLISECOND,
+        }
     }
 }
 
-/// What a host measures of its node.
+/// The load of a node, as measured by its host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeLoad {
     pub cpu_percent: u8,
-    /// Of the memory limit.
+    /// Memory use as a percentage of the memory limit.
     pub memory_percent: u8,
-    /// Bytes that wait to be sent.
+    /// Bytes queued for sending.
     pub queued_bytes: u64,
 }
 
-/// The counts of one shard. Those of nodes and metadata are zero except on shard 0.
+/// The cluster metrics of one shard. The fields about nodes and metadata are zero except on shard 0.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterGauges {
@@ -64,14 +74,19 @@ pub struct ClusterGauges {
     pub nodes_unhealthy: u64,
     /// 1 if this node has caught up with the metadata and is in contact with its leader.
     pub metadata_current: u64,
+    /// 1 if this node is the metadata leader.
     pub metadata_leader: u64,
-    /// Replicas on this shard, and those that lead, know no leader, are quiesced or are catching up.
+    /// Replicas on this shard.
     pub replicas: u64,
+    /// Replicas that lead their stream.
     pub leaders: u64,
+    /// Replicas that know no leader.
     pub leaderless: u64,
+    /// Replicas that are quiesced because their stream is idle.
     pub quiesced: u64,
+    /// Replicas that are catching up.
     pub catching_up: u64,
-    /// Led streams with fewer current replicas than they should have.
+    /// Streams that this shard leads and that have fewer current replicas than they should have.
     pub under_replicated: u64,
     /// Replicas that this node should have and that are absent or behind, including that of the metadata.
     #[doc(hidden)]
@@ -79,7 +94,7 @@ pub struct ClusterGauges {
     /// Records that this version cannot decode, plus one if it has just received such a frame or command.
     #[doc(hidden)]
     pub unsupported: u64,
-    /// Totals since the start.
+    /// This field and the following ones are totals since the server started.
     pub elections_won: u64,
     pub catch_ups: u64,
     pub forwarded: u64,

@@ -4,26 +4,38 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
 pub struct Scheduler<K> {
-    line: VecDeque<K>,
+    ready: VecDeque<K>,
+    /// Ordered by due time. All times are monotonic nanoseconds.
     timers: BTreeSet<(u64, K)>,
-    /// Whether it is in line, and its timer.
-    marks: BTreeMap<K, (bool, Option<u64>)>,
+    states: BTreeMap<K, ItemState>,
+}
+
+#[derive(Debug, Default)]
+struct ItemState {
+    /// The item is in the `ready` queue.
+    is_queued: bool,
+    /// The due time of the item's entry in `timers`.
+    timer: Option<u64>,
 }
 
 impl<K: Copy + Ord> Scheduler<K> {
+    /// Adds the item to the ready queue, unless it is already queued.
     pub fn wake(&mut self, key: K) {
-        if !std::mem::replace(&mut self.marks.entry(key).or_default().0, true) {
-            self.line.push_back(key);
+        let state = self.states.entry(key).or_default();
+        if !state.is_queued {
+            state.is_queued = true;
+            self.ready.push_back(key);
         }
     }
 
-    /// At that time at the latest: an earlier timer stays, so that busy ones seldom move theirs.
+    /// Wakes the item at `due` at the latest. An earlier timer is kept, so that busy items rarely have to
+    /// move their timers.
     pub fn wake_at(&mut self, key: K, due: Option<u64>, now: u64) {
         let Some(due) = due else { return };
         if due <= now {
             return self.wake(key);
         }
-        let timer = &mut self.marks.entry(key).or_default().1;
+        let timer = &mut self.states.entry(key).or_default().timer;
         if timer.is_none_or(|earlier| due < earlier) {
             if let Some(later) = timer.replace(due) {
                 self.timers.remove(&(later, key));
@@ -32,28 +44,33 @@ impl<K: Copy + Ord> Scheduler<K> {
         }
     }
 
-    /// The next in line. It may have been forgotten since.
+    /// Fires at most one due timer, and returns the next ready item. That item may have been passed to
+    /// [`Scheduler::forget`] since it was queued.
     pub fn next(&mut self, now: u64) -> Option<K> {
         if let Some(&(due, key)) = self.timers.first()
             && due <= now
         {
             self.timers.pop_first();
-            self.marks.entry(key).or_default().1 = None;
+            self.states.entry(key).or_default().timer = None;
             self.wake(key);
         }
-        let key = self.line.pop_front()?;
-        self.marks.entry(key).and_modify(|marks| marks.0 = false);
+        let key = self.ready.pop_front()?;
+        if let Some(state) = self.states.get_mut(&key) {
+            state.is_queued = false;
+        }
         Some(key)
     }
 
+    /// Removes the item's state and timer, but not its entry in the ready queue.
     pub fn forget(&mut self, key: K) {
-        if let Some((_, Some(due))) = self.marks.remove(&key) {
+        if let Some(ItemState { timer: Some(due), .. }) = self.states.remove(&key) {
             self.timers.remove(&(due, key));
         }
     }
 
+    /// Returns 0 if an item is ready, otherwise the time of the first timer, if there is one.
     pub fn due(&self) -> Option<u64> {
-        if self.line.is_empty() { self.timers.first().map(|&(due, _)| due) } else { Some(0) }
+        if self.ready.is_empty() { self.timers.first().map(|&(due, _)| due) } else { Some(0) }
     }
 }
 

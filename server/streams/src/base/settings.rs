@@ -1,25 +1,25 @@
-//! What the operator decides. None of it is looked at when a logged command is applied.
+//! Server settings and account limits for streams. Applying a logged command never depends on them.
 
 use super::time::SECOND;
 use serde::{Deserialize, Serialize};
 
-/// What an acknowledgement waits for.
+/// When a write to a file stream is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SyncPolicy {
-    /// The disk's sync.
+    /// After the data has been synced to disk.
     #[default]
     Always,
-    /// The write; a sync follows within so many nanoseconds.
+    /// After the write. A sync follows within this many nanoseconds.
     Every(u64),
-    /// The write.
+    /// After the write. The operating system decides when the data reaches the disk.
     Os,
 }
 
 impl SyncPolicy {
-    /// How long something that was written may stay without a sync.
+    /// How many nanoseconds written data may remain unsynced. `None` means no limit.
     pub(crate) fn patience(self) -> Option<u64> {
         match self {
-            // Streams with `persist_mode: async`.
+            // This applies to streams with `persist_mode: async`.
             SyncPolicy::Always => Some(SECOND),
             SyncPolicy::Every(nanos) => Some(nanos),
             SyncPolicy::Os => None,
@@ -27,33 +27,38 @@ impl SyncPolicy {
     }
 }
 
-/// Of one shard's streams. A limit that is `None` is none.
+/// The settings of one shard's streams. A limit of `None` means unlimited.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Settings {
     pub server_name: String,
+    /// The JetStream domain, or empty if there is none.
     pub domain: String,
     pub sync: SyncPolicy,
-    /// Unknown members of a request are refused.
+    /// Whether a request with an unknown JSON member is refused.
     pub strict: bool,
-    /// Dead letters are moved from memory to a stream.
+    /// Whether dead letters are moved from memory to a stream.
     pub keeps_letters: bool,
-    /// Bytes of messages in all memory streams of the server, and in all file streams.
+    /// The limits on the bytes of messages in all of the server's memory streams (index 0) and file streams
+    /// (index 1).
     pub stored_bytes_max: [Option<u64>; 2],
     /// This shard's contribution to the memory that the streams of all shards share.
     pub memory_bytes_max: usize,
+    /// The highest `max_ack_pending` that a consumer may have.
     pub ack_pending_max: Option<i64>,
+    /// The highest `max_batch` that a pull consumer may have.
     pub request_batch_max: Option<i64>,
+    /// The longest `duplicate_window` that a stream may have, in nanoseconds.
     pub duplicate_window_max: Option<i64>,
     pub sizes: Sizes,
 }
 
 impl Settings {
-    /// Requests that may wait for one stream, or for the catalogue.
+    /// The limit on the bytes of requests queued for one stream, or for the catalogue.
     pub(crate) fn backlog_bytes_max(&self) -> usize {
         (self.memory_bytes_max / 16).min(128 << 20)
     }
 
-    /// The part of that at which their senders are paused.
+    /// The bytes of queued requests at which their senders are paused.
     pub(crate) fn requests_pause_bytes(&self) -> usize {
         self.backlog_bytes_max() / 8
     }
@@ -62,10 +67,13 @@ impl Settings {
 /// Limits on uncommitted atomic batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchLimits {
+    /// Messages in one batch.
     pub messages_max: u64,
+    /// Open batches per stream.
     pub per_stream_max: usize,
+    /// Open batches per shard.
     pub per_shard_max: usize,
-    /// A batch is abandoned after this long without a message. That holds for fast batches too.
+    /// A batch is abandoned after this long without a message. The timeout also applies to fast batches.
     pub timeout_nanos: u64,
 }
 
@@ -80,15 +88,16 @@ impl Default for BatchLimits {
     }
 }
 
-/// Of files and buffers; a simulation makes them small.
+/// The sizes of files and buffers. Simulations use small values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// The first file of a log; they double four times.
+    /// The size of the first file of a write-ahead log. Later files double in size, up to four times.
     pub wal_bytes: u64,
-    /// Of the log, after which a checkpoint begins. The log may be eight times as long.
+    /// The bytes in the log at which a checkpoint begins. The log may grow to eight times this size.
     pub checkpoint_bytes: u64,
-    /// Bodies that are read together.
+    /// The size of a chunk, the unit in which message bodies are read from disk.
     pub chunk_bytes: usize,
+    /// The limit on one shard's read cache.
     pub cache_bytes_max: usize,
 }
 
@@ -104,30 +113,42 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// Sizes with which the logs of all volumes, and compaction, need a small part of a disk.
+    /// Returns sizes with which the logs of all volumes, and compaction, need only a small part of a disk of
+    /// `bytes` bytes.
     pub fn for_disk(bytes: u64, volumes: u16) -> Sizes {
-        let most = Sizes::default();
-        let part = (bytes / 64 / u64::from(volumes.max(1))).clamp(256 << 10, most.checkpoint_bytes);
+        let defaults = Sizes::default();
+        let part = (bytes / 64 / u64::from(volumes.max(1))).clamp(256 << 10, defaults.checkpoint_bytes);
         let checkpoint_bytes: u64 = 1 << part.ilog2();
-        Sizes { checkpoint_bytes, wal_bytes: (checkpoint_bytes / 8).clamp(64 << 10, most.wal_bytes), ..most }
+        Sizes {
+            checkpoint_bytes,
+            wal_bytes: (checkpoint_bytes / 8).clamp(64 << 10, defaults.wal_bytes),
+            ..defaults
+        }
     }
 }
 
-/// What an account may have, as `$JS.API.INFO` shows it; -1: any amount.
+/// An account's limits, as `$JS.API.INFO` reports them. -1 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AccountLimits {
+    /// Bytes in all memory streams.
     pub max_memory: i64,
+    /// Bytes in all file streams.
     pub max_storage: i64,
     pub max_streams: i64,
-    /// Of each stream.
+    /// Consumers per stream.
     pub max_consumers: i64,
+    /// The highest `max_ack_pending` that a consumer may have.
     pub max_ack_pending: i64,
+    /// The highest `max_bytes` that a memory stream may have.
     pub memory_max_stream_bytes: i64,
+    /// The highest `max_bytes` that a file stream may have.
     pub storage_max_stream_bytes: i64,
+    /// Whether every stream must set `max_bytes`.
     pub max_bytes_required: bool,
 }
 
 impl AccountLimits {
+    /// No limits.
     pub const NONE: AccountLimits = AccountLimits {
         max_memory: -1,
         max_storage: -1,
@@ -139,8 +160,8 @@ impl AccountLimits {
         max_bytes_required: false,
     };
 
-    /// In memory streams, and in file streams.
+    /// The byte limits for memory streams (index 0) and file streams (index 1). `None` means unlimited.
     pub(crate) fn stored_bytes_max(&self) -> [Option<u64>; 2] {
-        [self.max_memory, self.max_storage].map(|most| u64::try_from(most).ok())
+        [self.max_memory, self.max_storage].map(|limit| u64::try_from(limit).ok())
     }
 }

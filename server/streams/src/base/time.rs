@@ -1,4 +1,4 @@
-//! Moments and durations in nanoseconds, and as Go writes them.
+//! Times and durations in nanoseconds, and their text in Go's formats.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,14 +10,17 @@ pub const MILLISECOND: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MILLISECOND;
 pub const DAY: u64 = 86_400 * SECOND;
 
-/// Waits go by the monotonic clock; stamps and expiry of messages by the wall clock.
+/// A reading of both clocks. Timeouts use the monotonic clock. Message timestamps and expiry use the wall
+/// clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
+    /// Monotonic time in nanoseconds.
     pub now: u64,
+    /// Unix time in nanoseconds.
     pub unix: u64,
 }
 
-/// Unix time, written as RFC 3339; 0 is Go's zero time.
+/// Unix time in nanoseconds, formatted as RFC 3339. 0 stands for Go's zero time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Time(pub u64);
 
@@ -43,9 +46,10 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// Like `1m0s` or `100ms`.
+/// Formats a duration as Go does, such as `1m0s` or `100ms`.
 pub fn duration_text(nanos: u64) -> String {
-    let (minutes, seconds) = (nanos / (60 * SECOND), (nanos % (60 * SECOND)) as f64 / 1e9);
+    let minutes = nanos / (60 * SECOND);
+    let seconds = (nanos % (60 * SECOND)) as f64 / 1e9;
     match (nanos, minutes) {
         (1..1000, _) => format!("{nanos}ns"),
         (1000..MILLISECOND, _) => format!("{}µs", nanos as f64 / 1e3),

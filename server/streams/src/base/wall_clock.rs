@@ -1,8 +1,8 @@
-//! The time by which a shard's streams stamp and expire messages.
+//! The wall clock that a shard's streams use to timestamp and expire messages.
 //!
-//! A clock is described by its *epoch*: the Unix time at which the monotonic clock was zero. The epoch
-//! changes only when the clock is set. A standalone server uses the system clock. A node of a cluster uses it
-//! only while it is close to the majority's.
+//! A clock is described by its *epoch*: the Unix time in nanoseconds at which the monotonic clock was zero.
+//! The epoch changes only when the clock is set. A standalone server uses the system clock. A node of a
+//! cluster uses it only while it is close to the majority's.
 
 use super::time::{Clock, DAY, SECOND};
 use serde::{Deserialize, Serialize};
@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 pub const CLOCK_TOLERANCE: u64 = 5 * SECOND;
 /// A smaller change of an epoch is drift or an error of measurement.
 pub const EPOCH_NOISE: u64 = SECOND;
-/// A clock that has stepped back is expected to return within this time. Then it counts as right.
+/// A clock that has stepped back is expected to return to its earlier epoch within this time. After that, the
+/// new time counts as correct.
 pub const RETURN_NANOS_MAX: u64 = DAY;
 
-/// What a node has learned about the time from the other nodes.
+/// The result of comparing a node's clock with those of the other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Agreement {
     pub epoch: i64,
@@ -32,12 +33,20 @@ pub struct WallClock {
     correction: i64,
     /// This node has not been able to compare its clock with a majority's.
     is_unknown: bool,
-    /// The time may be behind, and only a comparison with other nodes can tell.
+    /// The time may be behind, which only a comparison with other nodes can show.
     is_unconfirmed: bool,
     /// The system clock differs from the majority's.
     is_wrong: bool,
-    /// The epoch before a step back, and the monotonic time until which the clock may return to it.
-    before_step: Option<(i64, u64)>,
+    step_back: Option<StepBack>,
+}
+
+/// A backward step of the clock that may still be reversed.
+#[derive(Clone, Copy, Debug)]
+struct StepBack {
+    /// The highest epoch before the step.
+    epoch: i64,
+    /// The monotonic time until which the clock may return to `epoch`.
+    until: u64,
 }
 
 fn epoch_of(clock: Clock) -> i64 {
@@ -50,7 +59,8 @@ fn is_behind(epoch: i64, other: i64) -> bool {
 }
 
 impl WallClock {
-    /// Corrects a reading of the system clock. Returns `None` if the clock was set, which needs an update.
+    /// Corrects a reading of the system clock. Returns `None` before the first [`WallClock::update`], and if
+    /// the clock has been set since the last one.
     #[inline]
     pub fn read(&self, system: Clock) -> Option<Clock> {
         let is_unchanged = epoch_of(system).abs_diff(self.system_epoch?) <= EPOCH_NOISE;
@@ -61,40 +71,41 @@ impl WallClock {
         Clock { now: system.now, unix: system.unix.saturating_add_signed(self.correction) }
     }
 
-    /// The system clock's reading that gave this corrected one.
+    /// Reverses [`WallClock::corrected`].
     pub fn uncorrected(&self, clock: Clock) -> Clock {
         Clock { now: clock.now, unix: clock.unix.saturating_add_signed(self.correction.saturating_neg()) }
     }
 
-    /// Takes a new reading or a new agreement. Returns whether the time has stepped, or a doubt about it has
-    /// begun or ended.
+    /// Records a new reading or a new agreement. Returns whether the time has stepped, or has become or
+    /// ceased to be unknown or unconfirmed.
     pub fn update(&mut self, system: Clock, is_clustered: bool, agreement: Option<Agreement>) -> bool {
         let before = *self;
-        let own = match self.system_epoch {
+        let system_epoch = match self.system_epoch {
             Some(epoch) if self.read(system).is_some() => epoch,
             _ => epoch_of(system),
         };
-        let differing = agreement.filter(|agreed| agreed.epoch.abs_diff(own) > CLOCK_TOLERANCE);
-        self.system_epoch = Some(own);
-        self.correction = differing.map_or(0, |agreed| agreed.epoch.saturating_sub(own));
+        let differing = agreement.filter(|agreed| agreed.epoch.abs_diff(system_epoch) > CLOCK_TOLERANCE);
+        self.system_epoch = Some(system_epoch);
+        self.correction = differing.map_or(0, |agreed| agreed.epoch.saturating_sub(system_epoch));
         self.is_wrong = differing.is_some_and(|agreed| !agreed.is_disputed);
         self.is_unknown = is_clustered && agreement.is_none();
         // A system clock that jumps ahead is right if the monotonic clock stood still in a suspended machine.
         let may_have_slept = |agreed: Agreement| {
-            is_behind(agreed.epoch, own)
-                && agreed.checked_epoch.is_none_or(|checked| checked.abs_diff(own) > EPOCH_NOISE)
+            is_behind(agreed.epoch, system_epoch)
+                && agreed.checked_epoch.is_none_or(|checked| checked.abs_diff(system_epoch) > EPOCH_NOISE)
         };
         self.is_unconfirmed =
             self.is_unknown || agreement.is_some_and(|agreed| agreed.is_disputed || may_have_slept(agreed));
 
         let (Some(old), Some(new)) = (before.epoch(), self.epoch()) else { return false };
-        self.before_step.take_if(|(epoch, until)| !is_behind(new, *epoch) || *until <= system.now);
+        self.step_back.take_if(|step| !is_behind(new, step.epoch) || step.until <= system.now);
         if is_behind(new, old) && !before.is_unknown {
-            let highest = self.before_step.map_or(old, |(epoch, _)| epoch.max(old));
-            self.before_step = Some((highest, system.now.saturating_add(RETURN_NANOS_MAX)));
+            let highest = self.step_back.map_or(old, |step| step.epoch.max(old));
+            let until = system.now.saturating_add(RETURN_NANOS_MAX);
+            self.step_back = Some(StepBack { epoch: highest, until });
         }
-        new.abs_diff(old) > CLOCK_TOLERANCE
-            || (self.is_unknown, self.is_unconfirmed) != (before.is_unknown, before.is_unconfirmed)
+        let has_stepped = new.abs_diff(old) > CLOCK_TOLERANCE;
+        has_stepped || self.is_unknown != before.is_unknown || self.is_unconfirmed != before.is_unconfirmed
     }
 
     fn epoch(&self) -> Option<i64> {
@@ -114,14 +125,18 @@ impl WallClock {
         self.is_unknown
     }
 
-    /// If the system clock differs from the majority's: the nanoseconds by which it is behind.
+    /// Returns the nanoseconds by which the system clock is behind the majority's, or `None` unless they
+    /// differ.
     pub fn error(&self) -> Option<i64> {
         self.is_wrong.then_some(self.correction)
     }
 
-    /// If the time may be behind: the Unix time that it would be without its steps back, or else 0.
+    /// Returns `None` unless the time may be behind. Otherwise returns the Unix time that the clock would
+    /// show without its backward steps, or 0 if it has not stepped back.
     pub fn doubt(&self, now: u64) -> Option<u64> {
-        let before_step = self.before_step.filter(|&(_, until)| now < until);
-        before_step.map(|(epoch, _)| now.saturating_add_signed(epoch)).or(self.is_unconfirmed.then_some(0))
+        match self.step_back {
+            Some(step) if now < step.until => Some(now.saturating_add_signed(step.epoch)),
+            _ => self.is_unconfirmed.then_some(0),
+        }
     }
 }
