@@ -1,4 +1,5 @@
-//! The configuration of a consumer. Durations are nanoseconds; a limit of -1 is none.
+//! The configuration of a consumer, with its defaults and validation. Durations are in nanoseconds, and a
+//! limit of -1 means unlimited.
 
 use super::shared::{self, DESCRIPTION_BYTES_MAX, Metadata, NAME_BYTES_MAX, NOT_IN_NAMES};
 use super::stream::{Retention, SEQUENCE_MAX, StreamConfig};
@@ -11,9 +12,10 @@ use crate::base::time::{MILLISECOND, SECOND, Time, duration_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Filters with wildcards, times the bytes of all filters: each is compared with each.
+/// Limits the number of wildcard filters times the bytes of all filters, because the overlap check compares
+/// every such pair.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
-/// A wait that never ends, and can still be added to a time.
+/// A timeout that never expires, but can be added to a time without overflow.
 const FOREVER_NANOS: u64 = 1 << 62;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -36,7 +38,7 @@ pub enum AckPolicy {
     None,
     All,
     Explicit,
-    /// Like `All`, by the answers to flow control.
+    /// Like `All`, but the replies to flow control requests serve as acknowledgements.
     FlowControl,
 }
 
@@ -66,6 +68,7 @@ pub enum ReplayPolicy {
     Original,
 }
 
+/// The fields are those of nats-server's JSON.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerConfig {
@@ -112,21 +115,24 @@ impl ConsumerConfig {
         !self.deliver_subject.is_empty()
     }
 
+    /// The subject filters, from either `filter_subject` or `filter_subjects`.
     pub fn patterns(&self) -> impl Iterator<Item = &str> {
         let single = Some(self.filter_subject.as_str()).filter(|pattern| !pattern.is_empty());
         single.into_iter().chain(self.filter_subjects.iter().map(String::as_str))
     }
 
-    /// How long the acknowledgement of the delivery with that number is waited for.
+    /// Returns the nanoseconds to wait for the acknowledgement of a message that has been delivered
+    /// `deliveries` times.
     pub fn wait(&self, deliveries: u64) -> u64 {
-        debug_assert!(deliveries > 0, "they are counted from 1");
+        debug_assert!(deliveries > 0, "deliveries are counted from 1");
         if self.ack_policy == AckPolicy::FlowControl {
             return FOREVER_NANOS;
         }
         *self.backoff.get(deliveries as usize - 1).or(self.backoff.last()).unwrap_or(&self.ack_wait) as u64
     }
 
-    /// Fills in the defaults, and checks all that can be checked without other consumers.
+    /// Fills in the defaults, and checks everything that does not depend on other consumers. If `pedantic` is
+    /// set, a value that would be adjusted is refused instead.
     pub fn normalise(
         &mut self,
         stream: &StreamConfig,
@@ -138,9 +144,9 @@ impl ConsumerConfig {
             account.max_ack_pending,
             stream.consumer_limits.max_ack_pending,
         ];
-        let pending_max = ceilings.into_iter().filter(|&most| most > 0).min().unwrap_or(i64::MAX);
-        self.fill_in(stream, pending_max, pedantic)?;
-        self.check_alone(stream)?;
+        let pending_max = ceilings.into_iter().filter(|&ceiling| ceiling > 0).min().unwrap_or(i64::MAX);
+        self.fill_in_defaults(stream, pending_max, pedantic)?;
+        self.check_basics(stream)?;
         if self.ack_policy == AckPolicy::FlowControl {
             self.normalise_flow_acks(pedantic)?;
         }
@@ -172,10 +178,10 @@ impl ConsumerConfig {
         self.normalise_options(stream)
     }
 
-    fn fill_in(&mut self, stream: &StreamConfig, pending_max: i64, pedantic: bool) -> Result<()> {
-        shared::unlimited("max_deliver", &mut self.max_deliver, pedantic)?;
+    fn fill_in_defaults(&mut self, stream: &StreamConfig, pending_max: i64, pedantic: bool) -> Result<()> {
+        shared::normalise_limit("max_deliver", &mut self.max_deliver, pedantic)?;
         if self.max_ack_pending < 0 {
-            shared::unlimited("max_ack_pending", &mut self.max_ack_pending, pedantic)?;
+            shared::normalise_limit("max_ack_pending", &mut self.max_ack_pending, pedantic)?;
         }
         for (name, amount) in [
             ("max_waiting", &mut self.max_waiting),
@@ -186,7 +192,9 @@ impl ConsumerConfig {
             ("inactive_threshold", &mut self.inactive_threshold),
             ("priority_timeout", &mut self.priority_timeout),
         ] {
-            refuse! { pedantic && *amount < 0 => codes::PEDANTIC, "pedantic mode: {name} must not be negative"; }
+            refuse! {
+                pedantic && *amount < 0 => codes::PEDANTIC, "pedantic mode: {name} must not be negative";
+            }
             *amount = (*amount).max(0);
         }
         let acknowledges = self.ack_policy != AckPolicy::None;
@@ -208,7 +216,8 @@ impl ConsumerConfig {
             if *amount == 0 && limit > 0 {
                 refuse! {
                     pedantic
-                        => codes::PEDANTIC, "pedantic mode: {name} must be set if it's configured in stream limits";
+                        => codes::PEDANTIC,
+                        "pedantic mode: {name} must be set if it's configured in stream limits";
                 }
                 *amount = limit;
             }
@@ -219,9 +228,10 @@ impl ConsumerConfig {
         Ok(())
     }
 
-    fn check_alone(&self, stream: &StreamConfig) -> Result<()> {
+    fn check_basics(&self, stream: &StreamConfig) -> Result<()> {
         refuse! {
-            !shared::is_name(&self.name) => codes::STREAM_INVALID, "consumer name can not contain {NOT_IN_NAMES}";
+            !shared::is_name(&self.name)
+                => codes::STREAM_INVALID, "consumer name can not contain {NOT_IN_NAMES}";
             self.name.len() > NAME_BYTES_MAX => 10102, "consumer name is too long, maximum allowed is 255";
             self.num_replicas > stream.num_replicas
                 => 10126, "consumer config replica count exceeds parent stream";
@@ -243,7 +253,7 @@ impl ConsumerConfig {
             !filter::is_valid(subject) => 10112, "invalid push consumer deliver subject";
             self.deliver_group.len() > NAME_BYTES_MAX || self.deliver_group.contains(' ')
                 => codes::CONSUMER_INVALID, "invalid deliver group";
-            stream.subjects.iter().any(|own| covers(own, subject))
+            stream.subjects.iter().any(|pattern| covers(pattern, subject))
                 => 10081, "consumer deliver subject forms a cycle";
             self.max_waiting != 0 => 10080, "consumer in push mode can not set max waiting";
             self.max_ack_pending > 0 && self.ack_policy == AckPolicy::None
@@ -255,7 +265,7 @@ impl ConsumerConfig {
     }
 
     fn normalise_pull(&mut self, stream: &StreamConfig, settings: &Settings) -> Result<()> {
-        let most = settings.request_batch_max.unwrap_or(i64::MAX);
+        let batch_max = settings.request_batch_max.unwrap_or(i64::MAX);
         refuse! {
             self.ack_policy == AckPolicy::None && stream.retention == Retention::WorkQueue
                 => 10084, "consumer in pull mode requires explicit ack policy on workqueue stream";
@@ -264,7 +274,8 @@ impl ConsumerConfig {
             self.flow_control => 10089, "consumer flow control requires a push based consumer";
             (1..MILLISECOND as i64).contains(&self.max_expires)
                 => 10115, "consumer max request expires needs to be >= 1ms";
-            self.max_batch > most => 10125, "consumer max request batch exceeds server limit of {most}";
+            self.max_batch > batch_max
+                => 10125, "consumer max request batch exceeds server limit of {batch_max}";
         }
         if self.max_waiting == 0 {
             self.max_waiting = 512;
@@ -276,8 +287,12 @@ impl ConsumerConfig {
     }
 
     fn check_filters(&self) -> Result<()> {
-        let (count, Filter { literals, wildcards }) = (self.patterns().count(), Filter::new(self.patterns()));
-        let covers_others = |own: &String| self.patterns().filter(|other| covers(own, other)).count() > 1;
+        let count = self.patterns().count();
+        let Filter { literals, wildcards } = Filter::new(self.patterns());
+        // `Filter::new` drops duplicates, and all patterns if one of them is `>`.
+        let has_redundant = count > 1 && literals.len() + wildcards.len() < count;
+        let covers_others =
+            |wildcard: &String| self.patterns().filter(|other| covers(wildcard, other)).count() > 1;
         refuse! {
             !self.filter_subject.is_empty() && count > 1
                 => 10136, "consumer cannot have both FilterSubject and FilterSubjects specified";
@@ -285,7 +300,7 @@ impl ConsumerConfig {
             !self.patterns().all(filter::is_valid) => codes::STREAM_INVALID, "invalid subject";
             wildcards.len() * self.patterns().map(str::len).sum::<usize>() > COMPARED_BYTES_MAX
                 => codes::CONSUMER_INVALID, "too many filters with wildcards";
-            count > 1 && literals.len() + wildcards.len() < count || wildcards.iter().any(covers_others)
+            has_redundant || wildcards.iter().any(covers_others)
                 => 10138, "consumer subject filters cannot overlap";
         }
         Ok(())
@@ -294,46 +309,60 @@ impl ConsumerConfig {
     fn check_start(&self) -> Result<()> {
         let policy = self.deliver_policy;
         let name = json!(policy).as_str().unwrap_or_default().replace('_', " ");
-        let but = format!("consumer delivery policy is deliver {name}, but optional");
-        let (by_sequence, by_time) =
-            (policy == DeliverPolicy::ByStartSequence, policy == DeliverPolicy::ByStartTime);
+        let prefix = format!("consumer delivery policy is deliver {name}, but optional");
+        let by_sequence = policy == DeliverPolicy::ByStartSequence;
+        let by_time = policy == DeliverPolicy::ByStartTime;
         refuse! {
-            by_sequence && self.opt_start_seq == 0 => codes::DELIVER_POLICY, "{but} start sequence is not set";
-            by_time && self.opt_start_time.is_none() => codes::DELIVER_POLICY, "{but} start time is not set";
-            !by_sequence && self.opt_start_seq > 0 => codes::DELIVER_POLICY, "{but} start sequence is also set";
-            !by_time && self.opt_start_time.is_some() => codes::DELIVER_POLICY, "{but} start time is also set";
+            by_sequence && self.opt_start_seq == 0
+                => codes::DELIVER_POLICY_INVALID, "{prefix} start sequence is not set";
+            by_time && self.opt_start_time.is_none()
+                => codes::DELIVER_POLICY_INVALID, "{prefix} start time is not set";
+            !by_sequence && self.opt_start_seq > 0
+                => codes::DELIVER_POLICY_INVALID, "{prefix} start sequence is also set";
+            !by_time && self.opt_start_time.is_some()
+                => codes::DELIVER_POLICY_INVALID, "{prefix} start time is also set";
             policy == DeliverPolicy::LastPerSubject && self.patterns().next().is_none()
-                => codes::DELIVER_POLICY, "{but} filter subject is not set";
-            self.opt_start_seq >= SEQUENCE_MAX => codes::DELIVER_POLICY, "start sequence must be below {SEQUENCE_MAX}";
+                => codes::DELIVER_POLICY_INVALID, "{prefix} filter subject is not set";
+            self.opt_start_seq >= SEQUENCE_MAX
+                => codes::DELIVER_POLICY_INVALID, "start sequence must be below {SEQUENCE_MAX}";
         }
         Ok(())
     }
 
-    /// Checks that it may follow `old`.
+    /// Checks that an update may replace `old` with this configuration.
     pub fn succeed(&self, old: &ConsumerConfig) -> Result<()> {
         refuse! {
-            self.deliver_policy != old.deliver_policy => codes::CONSUMER_INVALID, "deliver policy can not be updated";
+            self.deliver_policy != old.deliver_policy
+                => codes::CONSUMER_INVALID, "deliver policy can not be updated";
             self.mem_storage != old.mem_storage => codes::CONSUMER_INVALID, "storage type can not be updated";
             self.direct != old.direct => codes::CONSUMER_INVALID, "direct can not be updated";
             self.sourcing != old.sourcing => codes::CONSUMER_INVALID, "sourcing can not be updated";
-            self.opt_start_seq != old.opt_start_seq => codes::CONSUMER_INVALID, "start sequence can not be updated";
-            self.opt_start_time != old.opt_start_time => codes::CONSUMER_INVALID, "start time can not be updated";
+            self.opt_start_seq != old.opt_start_seq
+                => codes::CONSUMER_INVALID, "start sequence can not be updated";
+            self.opt_start_time != old.opt_start_time
+                => codes::CONSUMER_INVALID, "start time can not be updated";
             self.ack_policy != old.ack_policy => codes::CONSUMER_INVALID, "ack policy can not be updated";
-            self.replay_policy != old.replay_policy => codes::CONSUMER_INVALID, "replay policy can not be updated";
-            self.idle_heartbeat != old.idle_heartbeat => codes::CONSUMER_INVALID, "heart beats can not be updated";
-            self.flow_control != old.flow_control => codes::CONSUMER_INVALID, "flow control can not be updated";
-            self.is_push() && !old.is_push() => codes::CONSUMER_INVALID, "can not update pull consumer to push based";
-            old.is_push() && !self.is_push() => codes::CONSUMER_INVALID, "can not update push consumer to pull based";
+            self.replay_policy != old.replay_policy
+                => codes::CONSUMER_INVALID, "replay policy can not be updated";
+            self.idle_heartbeat != old.idle_heartbeat
+                => codes::CONSUMER_INVALID, "heart beats can not be updated";
+            self.flow_control != old.flow_control
+                => codes::CONSUMER_INVALID, "flow control can not be updated";
+            self.is_push() && !old.is_push()
+                => codes::CONSUMER_INVALID, "can not update pull consumer to push based";
+            old.is_push() && !self.is_push()
+                => codes::CONSUMER_INVALID, "can not update push consumer to pull based";
             self.max_waiting != old.max_waiting => codes::CONSUMER_INVALID, "max waiting can not be updated";
         }
         Ok(())
     }
 
-    /// As it is stored.
+    /// Returns the JSON that is stored.
     pub fn to_json(&self) -> Value {
         without_empty(json!(self), "num_replicas")
     }
 
+    /// Returns the JSON for API responses, which includes the server's version.
     pub fn shown(&self) -> Value {
         shared::with_version(self.to_json())
     }

@@ -11,6 +11,7 @@ use crate::base::time::{SECOND, Time};
 /// The metadata key that enables dead letters. Unlike a new field, every client can set it.
 const DEAD_LETTERS: &str = "ringbolt.dead_letters";
 
+/// Checks the name of a priority group.
 pub fn check_group_name(name: &str) -> Result<()> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_=-".contains(&byte);
     refuse! {
@@ -31,39 +32,47 @@ impl ConsumerConfig {
         self.metadata.get(DEAD_LETTERS).is_some_and(|value| value == "true")
     }
 
+    /// Returns `None` if `sample_freq` is empty or not a percentage.
     pub fn sample_percent(&self) -> Option<u64> {
         self.sample_freq.strip_suffix('%').unwrap_or(&self.sample_freq).parse().ok()
     }
 
+    /// Returns the nanoseconds from the Unix time `unix` to the end of the pause, or 0 if there is no pause.
     pub fn pause_remaining(&self, unix: u64) -> u64 {
-        self.pause_until.map_or(0, |until| until.0.saturating_sub(unix))
+        self.pause_until.map_or(0, |Time(until)| until.saturating_sub(unix))
     }
 
-    /// Also records the API level that the configuration needs.
+    /// Sets or clears the pause, and records the API level that the configuration needs.
     pub fn set_pause(&mut self, until: Option<Time>) {
         self.pause_until = until.filter(|until| until.0 > 0);
         let level = match self.ack_policy {
             AckPolicy::FlowControl => 4,
             _ => u8::from(self.pause_until.is_some() || !self.priority_policy.is_none()),
         };
-        shared::stamp(&mut self.metadata, level);
+        shared::set_required_level(&mut self.metadata, level);
     }
 
-    /// Makes a sourcing consumer durable, for a stream that removes what its consumers have passed.
+    /// Makes a sourcing consumer durable and acknowledged, for a stream that removes messages once its
+    /// consumers have processed them.
     pub fn make_reliable(&mut self) {
-        (self.direct, self.ack_policy) = (false, AckPolicy::FlowControl);
-        (self.ack_wait, self.max_deliver, self.inactive_threshold) = (0, 0, 0);
+        self.direct = false;
+        self.ack_policy = AckPolicy::FlowControl;
+        self.ack_wait = 0;
+        self.max_deliver = 0;
+        self.inactive_threshold = 0;
         self.durable_name.clone_from(&self.name);
     }
 
     pub(super) fn normalise_flow_acks(&mut self, pedantic: bool) -> Result<()> {
         if !pedantic {
-            (self.flow_control, self.idle_heartbeat) = (true, SECOND as i64);
+            self.flow_control = true;
+            self.idle_heartbeat = SECOND as i64;
         }
         refuse! {
             !self.is_push() => 10218, "flow control ack policy requires a push based consumer";
             !self.flow_control => 10219, "flow control ack policy requires flow control";
-            self.idle_heartbeat != SECOND as i64 => codes::STREAM_INVALID, "flow control ack policy heartbeat needs to be 1s";
+            self.idle_heartbeat != SECOND as i64
+                => codes::STREAM_INVALID, "flow control ack policy heartbeat needs to be 1s";
             self.max_ack_pending <= 0 => 10220, "flow control ack policy requires max ack pending";
             self.ack_wait != 0 || !self.backoff.is_empty()
                 => 10221, "flow control ack policy requires unset ack wait";
@@ -73,7 +82,8 @@ impl ConsumerConfig {
     }
 
     pub(super) fn normalise_options(&mut self, stream: &StreamConfig) -> Result<()> {
-        let (has_policy, has_groups) = (!self.priority_policy.is_none(), !self.priority_groups.is_empty());
+        let has_policy = !self.priority_policy.is_none();
+        let has_groups = !self.priority_groups.is_empty();
         refuse! {
             self.direct && !self.is_push() => 10090, "consumer direct requires a push based consumer";
             self.direct && !self.durable_name.is_empty()
@@ -87,18 +97,21 @@ impl ConsumerConfig {
             !has_policy && self.priority_timeout > 0
                 => 10197, "PinnedTTL cannot be set when PriorityPolicy is none";
         }
-        self.priority_groups.iter().try_for_each(|name| check_group_name(name))?;
+        for name in &self.priority_groups {
+            check_group_name(name)?;
+        }
         if self.priority_policy == PriorityPolicy::PinnedClient && self.priority_timeout == 0 {
             self.priority_timeout = 120 * SECOND as i64;
         }
-        let is_wanted = self.wants_dead_letters();
+        let has_dead_letters = self.wants_dead_letters();
         refuse! {
-            !is_wanted && self.metadata.get(DEAD_LETTERS).is_some_and(|value| value != "false")
+            !has_dead_letters && self.metadata.get(DEAD_LETTERS).is_some_and(|value| value != "false")
                 => codes::CONSUMER_INVALID, "the metadata key {DEAD_LETTERS} must be \"true\" or \"false\"";
-            is_wanted && self.ack_policy != AckPolicy::Explicit
+            has_dead_letters && self.ack_policy != AckPolicy::Explicit
                 => codes::CONSUMER_INVALID, "{DEAD_LETTERS} requires the ack policy explicit";
-            is_wanted && stream.subjects.iter().any(|own| overlap(own, "$DLQ.*.>"))
-                => codes::CONSUMER_INVALID, "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
+            has_dead_letters && stream.subjects.iter().any(|subject| overlap(subject, "$DLQ.*.>"))
+                => codes::CONSUMER_INVALID,
+                "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
         }
         self.set_pause(self.pause_until);
         Ok(())

@@ -1,4 +1,4 @@
-//! The values in the metadata stream. These types are part of the storage and wire formats.
+//! The records in the cluster's metadata stream. These types are part of the storage and wire formats.
 
 use super::stream::StreamConfig;
 use crate::base::features::Release;
@@ -7,7 +7,7 @@ use crate::base::members::{Assignment, GroupId};
 use crate::base::node::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// What a node says about itself.
+/// The name and placement attributes that a node advertises.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Profile {
     pub name: String,
@@ -16,9 +16,10 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// As in nats-server, case does not matter and `!tag` excludes a tag.
+    /// Whether the node satisfies all these placement tags. As in nats-server, case does not matter and
+    /// `!tag` excludes a tag.
     pub fn has_tags(&self, tags: &[String]) -> bool {
-        let has = |tag: &str| self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
+        let has = |tag: &str| self.tags.iter().any(|present| present.eq_ignore_ascii_case(tag));
         tags.iter().all(|tag| tag.strip_prefix('!').map_or_else(|| has(tag), |excluded| !has(excluded)))
     }
 }
@@ -26,9 +27,10 @@ impl Profile {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum NodeState {
     Member,
-    /// Another store has taken its name. It is a member again if it returns while that one is away.
+    /// A node with another store has taken this node's name. This node becomes a member again if it returns
+    /// while the other one is away.
     Replaced,
-    /// An operator has removed it. It may serve clients, but gets no replicas.
+    /// An administrator has removed the node. It may serve clients, but gets no replicas.
     Removed,
 }
 
@@ -53,25 +55,25 @@ pub struct StreamRecord {
     pub name: String,
     pub phase: Phase,
     pub assignment: Assignment,
-    /// The start of a node that creates the first replica. No later start may, so lost data is never replaced
-    /// by an empty stream. Only a memory stream with one replica keeps a founder, and gets a new one.
+    /// The boot id of the node that creates the first replica. After a restart that node may not create it
+    /// again, so lost data is never replaced by an empty stream. Only a memory stream with one replica keeps
+    /// a founder, and gets a new one.
     pub founder: Option<u64>,
     /// The revision at which a memory stream last started empty.
     pub refounded: u64,
-    /// `max_bytes`, in memory and in files.
+    /// The stream's `max_bytes`, at index 0 for a memory stream and at index 1 for a file stream.
     pub reserved: [u64; 2],
     pub replicas: usize,
 }
 
 impl StreamRecord {
-    /// An active stream without nodes.
+    /// Returns the record of an active stream that is not assigned to any node.
     pub fn new(account: &str, config: &StreamConfig) -> StreamRecord {
-        let (account, name, assignment) = (account.to_owned(), config.name.clone(), Assignment::default());
         let mut record = StreamRecord {
-            account,
-            name,
+            account: account.to_owned(),
+            name: config.name.clone(),
             phase: Phase::Active,
-            assignment,
+            assignment: Assignment::default(),
             founder: None,
             refounded: 0,
             reserved: [0; 2],
@@ -85,7 +87,8 @@ impl StreamRecord {
         serde_json::from_str(&self.assignment.config).unwrap_or_default()
     }
 
-    /// Describes what this version does not know in the configuration.
+    /// Describes the part of the configuration that this version does not support. Returns `None` if all of
+    /// it is supported or the stream is deleted.
     pub fn unsupported_part(&self) -> Option<String> {
         let text = &self.assignment.config;
         let part = match serde_json::from_str::<StreamConfig>(text) {
@@ -111,12 +114,12 @@ impl StreamRecord {
 pub enum MetadataRecord {
     Node(NodeId, NodeRecord),
     Stream(GroupId, StreamRecord),
-    /// What a member last advertised. Version 0.2.0 skips this record.
+    /// The version and features that a member last advertised. Version 0.2.0 skips this record.
     Release(NodeId, Release),
 }
 
 impl MetadataRecord {
-    /// The stream whose record has this key.
+    /// Returns the group id in the key of a stream's record, or `None` for any other key.
     pub fn group_of(key: &str) -> Option<GroupId> {
         GroupId::from_str_radix(key.strip_prefix("stream.")?, 16).ok()
     }

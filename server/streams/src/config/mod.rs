@@ -1,4 +1,4 @@
-//! Configurations as clients write them: their defaults, and what is refused.
+//! Stream and consumer configurations: their JSON form, defaults and validation.
 
 pub mod consumer;
 pub mod consumer_options;

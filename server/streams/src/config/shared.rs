@@ -1,4 +1,4 @@
-//! What the configurations of streams and of consumers have in common.
+//! Names, metadata and limits: the rules that stream and consumer configurations share.
 
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
@@ -10,8 +10,11 @@ pub type Metadata = BTreeMap<String, String>;
 
 pub const NAME_BYTES_MAX: usize = 255;
 pub const DESCRIPTION_BYTES_MAX: usize = 4096;
+/// The forbidden characters, as error texts list them.
 pub const NOT_IN_NAMES: &str = r"'.', '*', '>', '\', '/'";
 
+/// Whether the text is valid as the name of a stream or consumer: it is not empty and contains no byte up to
+/// the space (0x20) and none of `.*>\/`. The length is not checked.
 pub fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.bytes().any(|byte| byte <= b' ' || b".*>\\/".contains(&byte))
 }
@@ -20,21 +23,22 @@ pub fn is_too_large(metadata: &Metadata) -> bool {
     metadata.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > 128 << 10
 }
 
-/// Puts what the server stores there in the place of what a client said.
-pub fn stamp(metadata: &mut Metadata, level: u8) {
+/// Records the API level that a configuration requires, and removes the version keys that a client may have
+/// copied from a response.
+pub fn set_required_level(metadata: &mut Metadata, level: u8) {
     metadata.retain(|name, _| name != "_nats.ver" && name != "_nats.level");
     metadata.insert("_nats.req.level".to_owned(), level.to_string());
 }
 
-/// Adds what is shown and not stored.
+/// Adds the server's version and API level, which responses include but which are not stored.
 pub fn with_version(mut config: Value) -> Value {
     config["metadata"]["_nats.ver"] = COMPATIBLE_VERSION.into();
     config["metadata"]["_nats.level"] = COMPATIBLE_API_LEVEL.to_string().into();
     config
 }
 
-/// Makes -1 of what means no limit.
-pub fn unlimited(name: &str, limit: &mut i64, pedantic: bool) -> Result<()> {
+/// Replaces zero and negative limits with -1, which means unlimited. Pedantic mode refuses values below -1.
+pub fn normalise_limit(name: &str, limit: &mut i64, pedantic: bool) -> Result<()> {
     refuse! { pedantic && *limit < -1 => codes::PEDANTIC, "pedantic mode: {name} must be set to -1"; }
     if *limit <= 0 {
         *limit = -1;

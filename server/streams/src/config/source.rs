@@ -1,4 +1,4 @@
-//! A stream that another one copies: as its mirror, or as one of its sources.
+//! The configuration of a mirror or source: which stream (the *origin*) is copied, and how.
 
 use super::shared::{NAME_BYTES_MAX, is_name};
 use crate::base::error::{Error, Result, refuse};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 const TRANSFORMS_MAX: usize = 32;
 
+/// A subject transform from the pattern `src` to `dest`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mapping {
@@ -47,6 +48,40 @@ pub struct SourceConsumer {
     pub deliver_subject: String,
 }
 
+/// The error codes and terms that differ between mirrors and sources.
+struct Role {
+    name: &'static str,
+    participle: &'static str,
+    filters: &'static str,
+    invalid_name: u16,
+    invalid_consumer: u16,
+    filter_with_transforms: u16,
+    invalid_transform: u16,
+    overlapping_filters: u16,
+}
+
+const MIRROR: Role = Role {
+    name: "mirror",
+    participle: "mirrored",
+    filters: "subject filters",
+    invalid_name: 10142,
+    invalid_consumer: 10213,
+    filter_with_transforms: 10150,
+    invalid_transform: 10154,
+    overlapping_filters: 10152,
+};
+
+const SOURCE: Role = Role {
+    name: "source",
+    participle: "sourced",
+    filters: "filters",
+    invalid_name: 10141,
+    invalid_consumer: 10215,
+    filter_with_transforms: 10144,
+    invalid_transform: 10146,
+    overlapping_filters: 10147,
+};
+
 fn is_subject(text: &str) -> bool {
     filter::is_valid(text) && filter::is_literal(text)
 }
@@ -60,39 +95,40 @@ fn short_hash(text: &str) -> String {
 
 impl Source {
     pub fn check(&self, is_mirror: bool) -> Result<()> {
-        let (role, [name, both, destination, overlap]) = if is_mirror {
-            ("mirror", [10142, 10150, 10154, 10152])
-        } else {
-            ("source", [10141, 10144, 10146, 10147])
-        };
-        let (copied, filters) =
-            if is_mirror { ("mirrored", "subject filters") } else { ("sourced", "filters") };
-        let (mappings, is_filtered) = (&self.subject_transforms, !self.filter_subject.is_empty());
-        self.check_access(role, if is_mirror { 10213 } else { 10215 })?;
+        let role = if is_mirror { MIRROR } else { SOURCE };
+        let Role { name: kind, participle, filters, .. } = role;
+        let mappings = &self.subject_transforms;
+        let is_filtered = !self.filter_subject.is_empty();
+        self.check_access(kind, role.invalid_consumer)?;
         refuse! {
             !is_name(&self.name) || self.name.len() > NAME_BYTES_MAX
-                => name, "{copied} stream name is invalid";
+                => role.invalid_name, "{participle} stream name is invalid";
             is_filtered && !mappings.is_empty()
-                => both, "{role} with multiple subject transforms cannot also have a single subject filter";
-            is_filtered && !filter::is_valid(&self.filter_subject) => codes::STREAM_INVALID, "invalid subject";
-            mappings.len() > TRANSFORMS_MAX => codes::STREAM_INVALID, "a {role} is limited to {TRANSFORMS_MAX} transforms";
+                => role.filter_with_transforms,
+                "{kind} with multiple subject transforms cannot also have a single subject filter";
+            is_filtered && !filter::is_valid(&self.filter_subject)
+                => codes::STREAM_INVALID, "invalid subject";
+            mappings.len() > TRANSFORMS_MAX
+                => codes::STREAM_INVALID, "a {kind} is limited to {TRANSFORMS_MAX} transforms";
         }
-        for (place, Mapping { src, dest }) in mappings.iter().enumerate() {
-            Transform::new(src, dest)
-                .map_err(|why| Error::new(destination, format!("{role} transform: {why}")))?;
-            let overlaps = mappings[..place].iter().any(|other| filter::overlap(&other.src, src));
-            refuse! { overlaps => overlap, "{role} {filters} can not overlap"; }
+        for (index, Mapping { src, dest }) in mappings.iter().enumerate() {
+            Transform::new(src, dest).map_err(|reason| {
+                Error::new(role.invalid_transform, format!("{kind} transform: {reason}"))
+            })?;
+            let overlaps = mappings[..index].iter().any(|other| filter::overlap(&other.src, src));
+            refuse! { overlaps => role.overlapping_filters, "{kind} {filters} can not overlap"; }
         }
         Ok(())
     }
 
-    fn check_access(&self, role: &str, bad_consumer: u16) -> Result<()> {
+    /// Checks the options that determine how the origin is reached: `consumer` and `external`.
+    fn check_access(&self, kind: &str, invalid_consumer: u16) -> Result<()> {
         if let Some(SourceConsumer { name, deliver_subject }) = &self.consumer {
-            let selects =
+            let has_selection =
                 self.opt_start_seq > 0 || self.opt_start_time.is_some() || !self.filter_subject.is_empty();
             refuse! {
-                selects || !is_name(name) || name.len() > NAME_BYTES_MAX || !is_subject(deliver_subject)
-                    => bad_consumer, "stream {role} consumer config is invalid";
+                has_selection || !is_name(name) || name.len() > NAME_BYTES_MAX || !is_subject(deliver_subject)
+                    => invalid_consumer, "stream {kind} consumer config is invalid";
             }
         }
         if let Some(External { api, deliver }) = &self.external {
@@ -100,27 +136,37 @@ impl Source {
                 !is_subject(self.deliver_prefix())
                     => 10024, "stream external delivery prefix {deliver} must not contain wildcards";
                 !is_subject(self.api())
-                    => codes::STREAM_INVALID, "stream external api prefix {api:?} must be a valid subject without wildcards";
+                    => codes::STREAM_INVALID,
+                    "stream external api prefix {api:?} must be a valid subject without wildcards";
                 api == "$JS.API" => 10021, "stream external api prefix {api} must not overlap with $JS.API";
             }
         }
         Ok(())
     }
 
-    /// Otherwise the origin hands its messages over directly.
+    /// Whether messages are copied through a consumer on the origin. Otherwise they are fetched from the
+    /// origin directly.
     pub fn uses_consumer(&self) -> bool {
         self.external.is_some() || self.consumer.is_some()
     }
 
+    /// The prefix of the origin's JetStream API.
     pub fn api(&self) -> &str {
-        self.external.as_ref().filter(|own| !own.api.is_empty()).map_or("$JS.API", |own| &own.api)
+        match &self.external {
+            Some(external) if !external.api.is_empty() => &external.api,
+            _ => "$JS.API",
+        }
     }
 
     pub fn deliver_prefix(&self) -> &str {
-        self.external.as_ref().filter(|own| !own.deliver.is_empty()).map_or("$JS", |own| &own.deliver)
+        match &self.external {
+            Some(external) if !external.deliver.is_empty() => &external.deliver,
+            _ => "$JS",
+        }
     }
 
-    /// Which subjects are copied, and what they become.
+    /// Returns the patterns that are copied, each with its transform. An empty `src` matches every subject,
+    /// and an empty `dest` leaves the subject unchanged.
     pub fn mappings(&self) -> Vec<Mapping> {
         if self.subject_transforms.is_empty() {
             return vec![Mapping { src: self.filter_subject.clone(), dest: String::new() }];
@@ -128,18 +174,25 @@ impl Source {
         self.subject_transforms.clone()
     }
 
-    /// What tells it from the stream's other sources: name, filters and destinations.
+    /// Identifies this source among the stream's sources by its name, filters and destinations.
     pub fn key(&self) -> String {
-        let all = |of: fn(Mapping) -> String| {
+        let joined = |field: fn(Mapping) -> String| {
             let or_all = |text: String| if text.is_empty() { ">".to_owned() } else { text };
-            self.mappings().into_iter().map(of).map(or_all).collect::<Vec<String>>().join("\x0c")
+            self.mappings().into_iter().map(field).map(or_all).collect::<Vec<String>>().join("\x0c")
         };
         let mut name = self.name.clone();
-        name.extend(self.external.as_ref().map(|own| format!(":{}", short_hash(&own.api))));
-        name.extend(self.consumer.as_ref().map(|own| format!(":C={}", own.name)));
-        format!("{name} {} {}", all(|mapping| mapping.src), all(|mapping| mapping.dest))
+        if let Some(external) = &self.external {
+            name.push(':');
+            name.push_str(&short_hash(&external.api));
+        }
+        if let Some(consumer) = &self.consumer {
+            name.push_str(":C=");
+            name.push_str(&consumer.name);
+        }
+        format!("{name} {} {}", joined(|mapping| mapping.src), joined(|mapping| mapping.dest))
     }
 
+    /// Returns the JSON without empty members.
     pub fn shown(&self) -> Value {
         without_empty(json!(self), "")
     }
