@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
 
-/// What an [`Outgoing`](crate::Outgoing) message is.
+/// The kind of an [`Outgoing`](crate::Outgoing) message, with its main fields.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Content<'a> {
-    /// A stream has stored a published message, now or earlier.
+    /// A publish acknowledgement. If `duplicate` is set, the stream had already stored the message.
     PubAck { stream: &'a str, sequence: u64, duplicate: bool },
     /// A consumer delivers a stored message.
     Delivery(#[serde(borrow)] DeliveryInfo<'a>),
@@ -20,10 +20,11 @@ pub enum Content<'a> {
         subject: &'a str,
         sequence: u64,
         unix_nanos: u64,
-        /// Where the publisher's headers end and those added by the server begin; 0 if it had none.
+        /// The offset at which the publisher's headers end and those added by the server begin. 0 if the
+        /// publisher sent no headers.
         own_header_bytes: usize,
     },
-    /// A message that a durable group gave up on. See [`crate::Streams::confirm_dead_letter`].
+    /// A message that a durable group has dead-lettered. See [`crate::Streams::confirm_dead_letter`].
     DeadLetter,
     /// The stream or consumer that a request names does not exist.
     NoResponders,
@@ -36,17 +37,21 @@ pub enum Content<'a> {
 pub struct DeliveryInfo<'a> {
     pub stream: &'a str,
     pub consumer: &'a str,
+    /// How often the message has been delivered, counting this delivery.
     pub deliveries: u64,
+    /// The message's sequence in the stream.
     pub sequence: u64,
     pub consumer_sequence: u64,
+    /// The time at which the stream stored the message.
     pub unix_nanos: u64,
+    /// Messages that the consumer has yet to deliver.
     pub pending: u64,
 }
 
 /// The main fields of a response. Fields that do not apply are zero or empty.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Response<'a> {
-    /// 0 on success.
+    /// The HTTP-style code of an error or a status message. 0 on success.
     pub status: u16,
     /// JetStream's `err_code`.
     pub error: u16,
@@ -86,20 +91,22 @@ impl<'a> Content<'a> {
 
     pub(crate) fn stored(message: Stored<'a>, stream: &'a str) -> Content<'a> {
         let Stored { subject, sequence, time: unix_nanos, .. } = message;
-        let lines = message.parts().0.strip_suffix(b"\r\n");
-        let own = lines.filter(|&lines| lines.ends_with(b"\r\n") && lines != VERSION_LINE);
+        let (headers, _) = message.parts();
+        let lines = headers.strip_suffix(b"\r\n");
+        let publisher_lines = lines.filter(|&lines| lines.ends_with(b"\r\n") && lines != VERSION_LINE);
         Content::Stored {
             stream,
             subject,
             sequence,
             unix_nanos,
-            own_header_bytes: own.map_or(0, <[u8]>::len),
+            own_header_bytes: publisher_lines.map_or(0, <[u8]>::len),
         }
     }
 
     /// Summarises the body of an API response or advisory before it is serialised.
     pub(crate) fn response(body: &'a Value) -> Content<'a> {
-        let (error, number) = (&body["error"], |value: &Value| value.as_u64().unwrap_or(0));
+        let error = &body["error"];
+        let number = |value: &Value| value.as_u64().unwrap_or(0);
         let stream = [&body["stream"], &body["stream_name"], &body["config"]["name"]];
         Content::Response(Response {
             status: number(&error["code"]) as u16,

@@ -1,4 +1,4 @@
-//! All that streams can ask of the shard they live on.
+//! The [`Host`] trait, through which streams use their shard, and the types that pass through it.
 
 use super::content::Content;
 use crate::base::disk::Operation;
@@ -7,7 +7,7 @@ use crate::base::settings::AccountLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A stream for as long as it lives. It stays in its volume, and so with that volume's shard.
+/// Identifies a stream for its lifetime. A stream stays in its volume, and therefore on that volume's shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct StreamId {
     pub volume: u16,
@@ -15,12 +15,14 @@ pub struct StreamId {
 }
 
 impl StreamId {
+    /// Returns the shard that owns the stream on a server with `shards` shards.
     pub fn shard(self, shards: u16) -> u16 {
         self.volume % shards
     }
 }
 
-/// Who asked for something. Streams only give it back with the answer.
+/// Identifies the sender of a message or request. The host chooses the values, and streams return them
+/// unchanged with the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Requester {
     pub shard: u16,
@@ -31,20 +33,21 @@ pub struct Requester {
 }
 
 impl Requester {
-    /// Stands for no client: the output is to be published on that shard.
+    /// Returns a requester that stands for no client: output addressed to it is published on `shard`.
     pub fn relay(shard: u16) -> Requester {
         Requester { shard, slot: u32::MAX, generation: u32::MAX, ..Requester::default() }
     }
 }
 
-/// A message for a stream, or a request.
+/// A message published to a stream, or an API request.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Incoming<'a> {
     pub account: &'a str,
     pub asker: Requester,
     pub subject: &'a str,
-    /// Empty: no answer is wanted.
+    /// The reply subject. Empty if the sender wants no reply.
     pub reply: &'a str,
+    /// The header block, or empty.
     #[serde(with = "serde_bytes")]
     pub headers: &'a [u8],
     #[serde(with = "serde_bytes")]
@@ -52,22 +55,22 @@ pub struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    /// Precedes a subject that the stream has stored before, and so must not transform again. No client can
-    /// publish to such a subject.
+    /// The prefix of a subject under which the stream has stored the message before, and which it therefore
+    /// must not transform again. No client can publish to such a subject.
     pub const REPLAYED: char = ' ';
 }
 
-/// As the group of an address: other streams count as interest too.
+/// The value of [`Address::group`] for advisories. With it, streams count as interest too.
 pub const ADVISED: &str = " ";
 
-/// What a message is routed by.
+/// The destination of an outgoing message.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Address<'a> {
     pub account: &'a str,
     pub subject: &'a str,
     /// If not empty, only members of this queue group count as interest.
     pub group: &'a str,
-    /// Who named the subject, and whose rights count for it.
+    /// The client that named the subject, if any. Its permissions apply.
     pub asker: Option<Requester>,
 }
 
@@ -77,39 +80,46 @@ impl<'a> Address<'a> {
     }
 }
 
+/// A message that streams send to an [`Address`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Outgoing<'a> {
-    /// If not empty, receivers see this subject in the place of the one it is routed by.
+    /// If not empty, receivers see this subject instead of [`Address::subject`].
     pub shown: &'a str,
+    /// The reply subject, or empty.
     #[serde(with = "serde_bytes")]
     pub reply: &'a [u8],
+    /// The length of the header block at the start of `whole`.
     pub header_bytes: usize,
-    /// Headers and payload.
+    /// The header block followed by the payload.
     #[serde(with = "serde_bytes")]
     pub whole: &'a [u8],
 }
 
-/// Who listens at an address.
+/// Whether an address has subscribers that can take more messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reach {
+    /// There is no subscriber.
     Nobody,
-    /// Only some who have much to read yet.
+    /// There are subscribers, but all of them have a large backlog.
     Full,
+    /// At least one subscriber can take more messages.
     Ready,
 }
 
-/// What the operator is told.
+/// The kind of a problem passed to [`Host::report`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Incident {
-    /// A message or request met a limit of the server or of its account.
+    /// A message or request was refused because of a limit of the server or of its account.
     Refused,
-    /// The disk is full, has failed, or gave back something else than it was given.
+    /// The disk is full, has failed, or returned corrupt data.
     Disk,
     /// The wall clock went back by more than a minute.
     Clock,
 }
 
+/// The services that a shard provides to its streams: routing, disk I/O, account limits and logging.
 pub trait Host {
+    /// Routes a message to the subscribers of an address.
     fn send(&mut self, to: Address<'_>, message: Outgoing<'_>);
 
     /// Sends a message together with its meaning. Streams send everything through this method; a host that
@@ -119,12 +129,12 @@ pub trait Host {
     }
 
     /// Whether the host calls [`crate::Streams::confirm_dead_letter`]. Otherwise it must route the publish
-    /// acknowledgement of a dead letter to that letter's reply subject, like any other message.
+    /// acknowledgement of a dead letter to the dead letter's reply subject, like any other message.
     fn confirms_dead_letters(&self) -> bool {
         false
     }
 
-    /// Asks for a stream that stores the account's dead letters with at least so many replicas.
+    /// Requests a stream that stores the account's dead letters, with at least `replicas` replicas.
     fn prepare_dead_letters(&mut self, _account: &str, _replicas: u8) {}
 
     /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
@@ -142,6 +152,7 @@ pub trait Host {
         None
     }
 
+    /// Returns whether the address has subscribers, and whether they can take more messages.
     fn reach(&mut self, to: Address<'_>) -> Reach;
 
     /// Whether a subscription that does not start with a wildcard matches the subject.
@@ -149,27 +160,32 @@ pub trait Host {
         true
     }
 
-    /// Steps that the host has taken since it was last asked.
+    /// Returns the budget steps that the host has spent since the previous call.
     fn steps(&mut self) -> usize;
 
-    /// What is published to a pattern on this shard is for that stream from now on, or no longer.
+    /// Starts (`listens` is true) or stops routing the messages published to `pattern` on this shard to
+    /// `stream`.
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool);
 
-    /// What is published or delivered to a subject on this shard goes to [`crate::Streams::deliver`] from now
-    /// on, or no longer. Only external mirrors and sources, and source consumers, need it.
+    /// Starts (`listens` is true) or stops passing the messages published or delivered to `subject` on this
+    /// shard to [`crate::Streams::deliver`]. Only external mirrors and sources, and source consumers, need
+    /// this.
     fn listen_inbox(&mut self, _account: &str, _subject: &str, _stream: StreamId, _listens: bool) {}
 
-    /// Publishes for a mirror or source. Unlike other output, the message may reach the JetStream API.
+    /// Publishes a message for a mirror or source. Unlike other output, the message may reach the JetStream
+    /// API.
     fn request(&mut self, to: Address<'_>, message: Outgoing<'_>) {
         self.send(to, message);
     }
 
-    /// A stream was created or deleted, on any shard.
+    /// Notifies the host that a stream on any shard now exists, or no longer does.
     fn listed(&mut self, _account: &str, _stream: &str, _exists: bool) {}
 
-    /// Notes to a shard, which may be this one, arrive in order.
-    fn tell(&mut self, shard: u16, note: &[u8]);
+    /// Sends an opaque message to [`crate::Streams::note`] on a shard, which may be this one. Messages to one
+    /// shard must arrive in order.
+    fn tell(&mut self, shard: u16, message: &[u8]);
 
+    /// Starts a disk operation. The host later passes its result to [`crate::Streams::disk`].
     fn disk(&mut self, operation: Operation);
 
     /// Whether the host stops reading from the publishers of a stream while
@@ -182,26 +198,31 @@ pub trait Host {
     /// See [`crate::Streams::set_blocked`].
     fn set_republisher(&mut self, _republisher: Option<(StreamId, u8)>) {}
 
-    /// Somebody sends faster than it is dealt with.
-    fn slow_down(&mut self, asker: Requester, bytes: usize);
+    /// Reports a client that sends faster than its messages are processed. `bytes` is the size of its
+    /// message.
+    fn slow_down(&mut self, requester: Requester, bytes: usize);
 
-    /// `None`: the account may have no streams.
+    /// Returns the account's limits, or `None` if the account may not use streams.
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
 
-    /// An account's limits by number of replicas. If it has any, they replace those of [`Host::allowance`].
+    /// Returns the account's limits by number of replicas. If it has any, they replace those of
+    /// [`Host::allowance`].
     fn tiers(&self, _account: &str) -> Option<&BTreeMap<u8, AccountLimits>> {
         None
     }
 
-    /// Whether a server itself asks. Such requests are not counted, and may delete orphaned streams.
-    fn is_internal(&self, _asker: Requester) -> bool {
+    /// Whether the requester is a server rather than a client. Such requests are not counted in the API
+    /// statistics, and may delete orphaned streams.
+    fn is_internal(&self, _requester: Requester) -> bool {
         false
     }
 
-    /// Another node has sent a request of this account, which a resolver may still have to load here.
+    /// Notifies the host that another node has sent a request for this account, which a resolver may still
+    /// have to load on this node.
     fn load_account(&mut self, _account: &str) {}
 
-    fn report(&mut self, incident: Incident, words: std::fmt::Arguments<'_>);
+    /// Reports a problem that an administrator should know about.
+    fn report(&mut self, incident: Incident, text: std::fmt::Arguments<'_>);
 
     /// Sends a frame to [`crate::Streams::receive`] on another node. It may be lost, but never duplicated.
     fn send_to_node(&mut self, _node: NodeId, _lane: Lane, _frame: Vec<u8>) {}
@@ -212,25 +233,32 @@ pub trait Host {
     }
 
     /// Logs an event of the cluster.
-    fn log(&mut self, _is_warning: bool, _words: std::fmt::Arguments<'_>) {}
+    fn log(&mut self, _is_warning: bool, _text: std::fmt::Arguments<'_>) {}
 }
 
-/// Of one shard.
+/// The stream metrics of one shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Gauges {
     pub streams: u64,
     pub consumers: u64,
     pub messages: u64,
-    /// Of memory streams, and of file streams.
+    /// The bytes stored in memory streams (index 0) and in file streams (index 1).
     pub stored_bytes: [u64; 2],
     /// Messages that are reported as lost.
     pub lost: u64,
 
+    /// Log flushes since the server started.
     pub flushes: u64,
+    /// The total duration of those flushes.
     pub flush_nanos: u64,
+    /// Checkpoints since the server started.
     pub checkpoints: u64,
+    /// Checkpoints in progress.
     pub checkpointing: u64,
+    /// Disk reads of uncached data since the server started.
     pub cold_reads: u64,
+    /// Volumes that have run out of disk space.
     pub volumes_full: u64,
+    /// Volumes that are read-only after a disk failure.
     pub volumes_failed: u64,
 }

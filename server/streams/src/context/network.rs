@@ -18,14 +18,19 @@ use std::fmt::Arguments;
 pub const VERSION: u8 = 1;
 /// In place of a group id: the item is output for a client of the receiving node.
 pub const OUTPUT: GroupId = 0;
+/// A group id of 8 bytes and a length of 4 bytes.
 pub const ITEM_HEAD_BYTES: usize = 12;
 /// A frame is sent when it reaches this length, which bounds the receiver's work per event.
 const FRAME_BYTES: usize = 64 << 10;
+/// Ticks per election timeout.
 pub const ELECTION_TICKS: usize = 6;
-/// Input that cannot be decoded makes the node not ready for this long. A sender that needs it repeats it.
+/// Input that cannot be decoded makes the node not ready for this long. If the input matters, its sender
+/// repeats it, which extends the time.
 const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
+/// The minimum interval between warnings about version differences.
 const WARNING_NANOS: u64 = 10 * SECOND;
 
+/// One node's entry in the [`View`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeView {
     pub profile: Profile,
@@ -33,30 +38,33 @@ pub struct NodeView {
     pub is_reachable: bool,
     /// Counts restarts and changes of reachability.
     pub changes: u64,
+    /// The node is unreachable, and is either considered dead or no longer a member.
     pub is_down: bool,
-    /// It has been reachable and healthy long enough to get its leaderships back.
+    /// The node has been reachable and healthy for long enough to get its leaderships back.
     pub is_stable: bool,
     pub features: Features,
 }
 
-/// Shard 0 keeps it, and sends each change to all shards.
+/// This node's view of the cluster. Shard 0 maintains it, and sends each change to all shards.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct View {
-    /// 0 until this node has joined a cluster.
+    /// The cluster's id. 0 until this node has joined a cluster.
     pub cluster: u64,
-    /// Identifies this start of this node.
+    /// The boot id: a random number drawn each time this node starts.
     pub boot: u64,
-    /// Every shard knows all that this node's copy of the metadata held at the start, and the node has had
-    /// the time to compare its clock.
+    /// Every shard has received the records that this node's copy of the metadata held at startup, and the
+    /// node has had time to compare its clock.
     pub is_loaded: bool,
     /// This node is in contact with the metadata leader and has caught up with it.
     pub is_current: bool,
     pub leads_metadata: bool,
+    /// The number of members that can take replicas.
     pub available_nodes: usize,
     /// The features that every node has.
     pub features: Features,
+    /// `None` until this node has compared its clock with those of the other nodes.
     pub clock: Option<Agreement>,
-    /// Including this one.
+    /// All known nodes, including this one.
     pub nodes: BTreeMap<NodeId, NodeView>,
 }
 
@@ -73,6 +81,7 @@ impl View {
         self.nodes.get(&node).map_or(0, |node| node.changes)
     }
 
+    /// Returns the node's name, or its id if the node is unknown.
     pub fn name(&self, node: NodeId) -> String {
         self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.profile.name.clone())
     }
@@ -80,6 +89,7 @@ impl View {
 
 #[derive(Debug, Default)]
 pub struct Network {
+    /// False on a standalone server.
     pub is_enabled: bool,
     pub node: NodeId,
     pub settings: ClusterSettings,
@@ -87,11 +97,13 @@ pub struct Network {
     pub gauges: ClusterGauges,
     /// The bytes in the Raft tails of this shard.
     pub tail_bytes: usize,
-    /// What this node advertises. Simulations remove it to act as version 0.2.0.
+    /// The version and features that this node advertises. Simulations remove them to act as version 0.2.0.
     pub release: Option<Release>,
-    /// The node is not ready until then, because it has received input that it cannot decode.
+    /// The node is not ready until this monotonic time, because it has received input that it cannot decode.
     pub unsupported_until: Option<u64>,
+    /// The monotonic time from which the next warning may be logged.
     warning_at: u64,
+    /// The unsent frame for each node and lane.
     frames: BTreeMap<(NodeId, Lane), Vec<u8>>,
 }
 
@@ -105,13 +117,16 @@ impl Network {
         !self.is_enabled || self.view.features.has(feature)
     }
 
-    /// Counts and logs input that this version cannot decode. Returns until when the node is not ready.
+    /// Counts and logs input that this version cannot decode. Returns the monotonic time until which the node
+    /// is not ready.
     pub fn refuse_input(&mut self, from: NodeId, what: Arguments<'_>, now: u64, host: &mut dyn Host) -> u64 {
         self.gauges.invalid_frames += 1;
         let name = self.view.name(from);
         let advice = "this server is not ready while that lasts, and may need an upgrade";
         self.warn(format_args!("cannot decode {what} from server {name:?}; {advice}"), now, host);
-        *self.unsupported_until.insert(now + UNSUPPORTED_NANOS)
+        let until = now + UNSUPPORTED_NANOS;
+        self.unsupported_until = Some(until);
+        until
     }
 
     /// Logs a difference between versions, unless one was logged recently.
@@ -135,7 +150,8 @@ impl Network {
             .collect()
     }
 
-    /// Returns the item's length.
+    /// Appends an item to the frame for a node and lane, and sends the frame if it is full. Returns the
+    /// length of the encoded value.
     pub fn push(
         &mut self,
         to: (NodeId, Lane),
@@ -147,13 +163,17 @@ impl Network {
             .frames
             .entry(to)
             .or_insert_with(|| [&[VERSION][..], &self.view.cluster.to_le_bytes()].concat());
+        // The last four bytes are zero until the length is known.
         frame.extend_from_slice(&u128::from(group).to_le_bytes()[..ITEM_HEAD_BYTES]);
         let start = frame.len();
         frame::append(value, frame);
         let length = frame.len() - start;
         frame[start - 4..start].copy_from_slice(&(length as u32).to_le_bytes());
-        if frame.len() >= FRAME_BYTES {
-            self.frames.remove(&to).into_iter().for_each(|frame| host.send_to_node(to.0, to.1, frame));
+        if frame.len() >= FRAME_BYTES
+            && let Some(frame) = self.frames.remove(&to)
+        {
+            let (node, lane) = to;
+            host.send_to_node(node, lane, frame);
         }
         length
     }
@@ -165,15 +185,16 @@ impl Network {
     }
 }
 
-/// Returns the sender's cluster id and the items.
+/// Returns the sender's cluster id and the items, or `None` if the frame is too short or of another version.
 pub fn open_frame(frame: &[u8]) -> Option<(u64, &[u8])> {
     let (cluster, items) = frame.strip_prefix(&[VERSION])?.split_first_chunk()?;
     Some((u64::from_le_bytes(*cluster), items))
 }
 
-/// Takes the first item, including its head.
+/// Splits off the first item, including its head. Returns `None` if there is no complete item.
 pub fn take_item<'a>(items: &mut &'a [u8]) -> Option<(GroupId, &'a [u8])> {
     let (group, rest) = items.split_first_chunk()?;
-    let (group, length) = (u64::from_le_bytes(*group), u32::from_le_bytes(*rest.first_chunk()?) as usize);
+    let group = u64::from_le_bytes(*group);
+    let length = u32::from_le_bytes(*rest.first_chunk()?) as usize;
     Some((group, items.split_off(..ITEM_HEAD_BYTES + length)?))
 }

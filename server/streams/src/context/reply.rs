@@ -1,4 +1,4 @@
-//! Who has sent a request, and where its reply goes.
+//! The sender of a request, and the address of its reply.
 //!
 //! The host and the other nodes know only [`Requester`] and [`Address`], which have no field for a node.
 //! Frames therefore mark the client of another node with a bit in its shard, and put the node in front of its
@@ -47,7 +47,7 @@ impl Client {
         }
         let mut encoded = String::with_capacity(2 * DIGITS + reply.len());
         for number in [ingress.node.0, ingress.interest_due] {
-            encoded.extend((0..DIGITS).map(|place| char::from((number >> (7 * place)) as u8 & 0x7f)));
+            encoded.extend((0..DIGITS).map(|index| char::from((number >> (7 * index)) as u8 & 0x7f)));
         }
         encoded.push_str(reply);
         (requester, encoded.into())
@@ -79,13 +79,15 @@ pub struct Reply {
 }
 
 impl Reply {
+    /// Returns the destination of the reply in this account.
     #[inline]
     pub fn within<'a>(&'a self, account: &'a str) -> Destination<'a> {
         Destination { client: Some(self.client), ..Destination::new(account, &self.subject) }
     }
 
-    /// For the client of another node: the address by which output reaches `subject` through that client's
-    /// node and shard. Other shards of that node may not know the client's subscription yet.
+    /// Returns the address by which output reaches `subject` through the node and shard of a remote client,
+    /// because other shards of that node may not know the client's subscription yet. Returns `None` if the
+    /// client is local or wants no reply.
     pub fn relay(&self, subject: &str) -> Option<Box<Reply>> {
         let ingress = self.client.ingress.filter(|_| !self.subject.is_empty())?;
         let client = Client {

@@ -5,13 +5,13 @@ use crate::base::error::{Error, NOT_ENABLED, Result};
 use crate::base::settings::AccountLimits;
 use serde::{Deserialize, Serialize};
 
-/// One for each possible number of replicas.
+/// The number of tiers: one for each possible number of replicas.
 pub const TIERS: usize = 5;
 
 /// For each tier, the bytes in memory streams and in file streams.
 pub type StoredByTier = [[u64; 2]; TIERS];
 
-/// The streams with one number of replicas.
+/// The class of streams that have the same number of replicas. Holds that number minus one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Tier(u8);
 
@@ -39,7 +39,8 @@ pub fn limits_of(account: &str, tier: Tier, turn: &mut Turn<'_>) -> Result<(Acco
     }
 }
 
-/// The limit on the bytes of all replicas together. A tier's limit is that of one replica.
+/// Returns the limit on the bytes of all replicas together, or `None` if there is no limit. A tier's limit is
+/// that of one replica. `kind` is 0 for memory streams and 1 for file streams.
 pub fn bytes_max((limits, tier): (AccountLimits, Option<Tier>), kind: usize) -> Option<u64> {
     Some(limits.stored_bytes_max()[kind]?.saturating_mul(tier.unwrap_or_default().replicas().into()))
 }

@@ -1,4 +1,5 @@
-//! What everything but the application of commands may use while a shard gives streams their turn.
+//! [`Turn`]: the host, clock and work budget of one event-loop iteration, with helpers that send replies and
+//! advisories. Code that applies logged commands must not use it.
 
 use super::content::{Content, Response, Status};
 use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
@@ -18,26 +19,30 @@ use std::fmt::Arguments;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
+/// The capacity that the scratch buffer keeps between messages.
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
-/// Fits the largest messages, however small the memory is.
+/// The lower bound of [`Turn::overflow_bytes`] if the host pauses publishers. It fits the largest messages,
+/// however low the memory limit is.
 const OVERFLOW_BYTES_MIN: usize = 64 << 20;
 
-/// What outlasts a turn.
+/// The state that a shard's streams share and that persists between turns.
 #[derive(Debug, Default)]
 pub struct Common {
     pub settings: Settings,
     pub shard: u16,
     pub shards: u16,
+    /// The seed of [`Turn::random`].
     pub seed: u64,
-    pub drawn: u64,
+    pub random_calls: u64,
     /// The budget of the current call of `Streams::work`.
     pub turn_steps: i64,
-    /// By account: requests of the API that were answered here, and those with an error.
+    /// By account, the number of API requests that this shard has answered, and how many of them failed.
     pub calls: BTreeMap<String, [u64; 2]>,
+    /// The buffer that [`Turn::compose`] reuses.
     pub scratch: Vec<u8>,
-    /// The account whose turn it is holds all the memory it may.
+    /// The account being served, or the server as a whole, has no memory left for streams.
     pub is_tight: bool,
-    /// The server ends: nothing more is delivered.
+    /// The server is shutting down, so consumers deliver no more messages.
     pub is_leaving: bool,
     /// The last checkpoint is being written.
     pub is_stopping: bool,
@@ -46,18 +51,19 @@ pub struct Common {
     pub batch_limits: BatchLimits,
     /// The time zone `Local` of schedules. `None` is UTC.
     pub local_zone: Option<jiff::tz::TimeZone>,
-    /// Each open batch holds a clone.
+    /// Each open batch holds a clone of one of these, so their reference counts give the number of open
+    /// batches.
     pub atomic_batches: Arc<()>,
     pub fast_batches: Arc<()>,
 }
 
 impl Common {
-    /// Memory for the streams of all shards.
+    /// The memory limit for the streams of all shards.
     pub fn memory_bytes_max(&self) -> usize {
         self.settings.memory_bytes_max.saturating_mul(self.shards.into())
     }
 
-    /// The part of it that streams may keep for as long as they have their data.
+    /// The part of that limit that streams may retain for as long as they have their data.
     pub fn retained_bytes_max(&self) -> usize {
         self.memory_bytes_max() / 8 * 7
     }
@@ -71,7 +77,7 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Gives something at most so many of the steps that are left, and at least one.
+    /// Runs `work` with at most `steps` of the remaining budget, and with at least one step.
     pub fn share<R>(&mut self, steps: i64, work: impl FnOnce(&mut Self) -> R) -> R {
         let kept = self.budget.0 - self.budget.0.clamp(1, steps);
         self.budget.0 -= kept;
@@ -80,14 +86,14 @@ impl Turn<'_> {
         result
     }
 
-    /// The unwritten data at which input is refused. It bounds the input that pausing does not stop, such as
-    /// one message from each of thousands of clients.
+    /// The bytes of unwritten data at which input is refused. This bounds the input that pausing does not
+    /// stop, such as one message from each of thousands of clients.
     pub fn overflow_bytes(&self) -> usize {
         let bytes = self.common.memory_bytes_max() / 4 * 3;
         if self.host.pauses_publishers() { bytes.max(OVERFLOW_BYTES_MIN) } else { bytes }
     }
 
-    /// Likewise, for a queue of requests.
+    /// The bytes in a queue of requests at which further requests are refused.
     pub fn requests_overflow_bytes(&self) -> usize {
         if self.host.pauses_publishers() {
             self.overflow_bytes()
@@ -112,16 +118,18 @@ impl Turn<'_> {
     }
 
     pub fn random(&mut self) -> u64 {
-        self.common.drawn += 1;
-        XxHash3_64::oneshot_with_seed(self.common.seed, &self.common.drawn.to_le_bytes())
+        self.common.random_calls += 1;
+        XxHash3_64::oneshot_with_seed(self.common.seed, &self.common.random_calls.to_le_bytes())
     }
 
-    /// So many letters and digits.
-    pub fn random_name(&mut self, letters: usize) -> String {
-        const LETTERS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-        (0..letters).map(|_| char::from(LETTERS[self.random() as usize % LETTERS.len()])).collect()
+    /// Returns `length` random letters and digits.
+    pub fn random_name(&mut self, length: usize) -> String {
+        const ALPHABET: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        (0..length).map(|_| char::from(ALPHABET[self.random() as usize % ALPHABET.len()])).collect()
     }
 
+    /// Sends a message, through another node if the client is connected there. Does nothing if the subject is
+    /// empty.
     pub fn send(&mut self, to: Destination<'_>, message: Outgoing<'_>, content: Content<'_>) {
         if to.subject.is_empty() {
             return;
@@ -144,7 +152,8 @@ impl Turn<'_> {
         self.budget.charge_bytes(bytes);
     }
 
-    /// The clients of other nodes are slowed down by their windows instead.
+    /// Reports a local client that sends too fast. The clients of other nodes are slowed down by their
+    /// forwarding windows instead.
     pub fn slow_down(&mut self, client: Client, bytes: usize) {
         if client.ingress.is_none() {
             self.host.slow_down(client.requester, bytes);
@@ -156,6 +165,7 @@ impl Turn<'_> {
         self.host.is_internal(client.requester)
     }
 
+    /// Returns whether the destination has subscribers, and whether they can take more messages.
     pub fn reach(&mut self, to: Destination<'_>) -> Reach {
         match to.ingress() {
             Some(ingress) => self.reach_remote(ingress, to.address()),
@@ -203,7 +213,8 @@ impl Turn<'_> {
         self.budget.charge(self.host.steps());
     }
 
-    /// Sends what `write` writes; that returns how much of it is headers.
+    /// Sends the message that `write` puts into the scratch buffer. `write` returns the length of the header
+    /// block.
     pub fn compose(
         &mut self,
         to: Destination<'_>,
@@ -219,6 +230,7 @@ impl Turn<'_> {
         self.common.scratch = whole;
     }
 
+    /// Sends a status message, which has no payload.
     pub fn status(&mut self, to: Destination<'_>, status: &Status) {
         self.status_with(to, status, format_args!(""));
     }
@@ -241,32 +253,38 @@ impl Turn<'_> {
         self.send(to, Outgoing::default(), Content::Response(Response::default()));
     }
 
-    fn send_json(&mut self, to: Destination<'_>, value: &Value, (after, more): (&str, &str)) {
+    /// Sends `value` with the text `inserted` placed after the first occurrence of `after`.
+    fn send_json(&mut self, to: Destination<'_>, value: &Value, after: &str, inserted: &str) {
         let mut text = value.to_string();
         self.budget.charge(json::steps(text.len()));
-        if let Some(place) = text.find(after) {
-            text.insert_str(place + after.len(), more);
+        if let Some(position) = text.find(after) {
+            text.insert_str(position + after.len(), inserted);
         }
         self.send(to, Outgoing { whole: text.as_bytes(), ..Outgoing::default() }, Content::response(value));
     }
 
-    /// Answers a request of the API, and counts it.
+    /// Sends the response to an API request, and counts the request. `kind` is the type of the response, such
+    /// as `stream_info`.
     pub fn answer(&mut self, to: Destination<'_>, kind: &str, result: Result<Value>) {
-        self.answer_with(to, kind, result, ("", ""));
+        self.answer_with(to, kind, result, "", "");
     }
 
-    /// Likewise, with JSON that is text already, and what it goes after.
+    /// Like [`Turn::answer`], but places `inserted`, which is already serialised JSON, after the first
+    /// occurrence of `after` in the response.
     pub fn answer_with(
         &mut self,
         to: Destination<'_>,
         kind: &str,
         result: Result<Value>,
-        more: (&str, &str),
+        after: &str,
+        inserted: &str,
     ) {
         let value = self.counted_answer(to, kind, result);
-        self.send_json(to, &value, more);
+        self.send_json(to, &value, after, inserted);
     }
 
+    /// Counts an API request in its account's statistics, and returns the response without sending it.
+    /// Internal requests and successful message gets are not counted.
     pub fn counted_answer(&mut self, to: Destination<'_>, kind: &str, result: Result<Value>) -> Value {
         if !to.client.is_some_and(|client| self.is_internal(client)) {
             let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
@@ -278,7 +296,7 @@ impl Turn<'_> {
         value
     }
 
-    /// Publishes an advisory, if somebody listens.
+    /// Publishes an advisory under `$JS.EVENT.ADVISORY` if it has a subscriber.
     pub fn advise(
         &mut self,
         account: &str,
@@ -298,6 +316,7 @@ impl Turn<'_> {
         }
     }
 
+    /// Publishes `fields` with a type, an id and a timestamp, if the subject has a subscriber.
     pub fn publish_event(
         &mut self,
         account: &str,
@@ -311,10 +330,11 @@ impl Turn<'_> {
             value["type"] = format!("io.nats.jetstream.{kind}").into();
             value["id"] = self.random_name(22).into();
             value["timestamp"] = json!(Time(self.clock.unix));
-            self.send_json(to, &value, ("", ""));
+            self.send_json(to, &value, "", "");
         }
     }
 
+    /// Adds the server's JetStream domain, if it has one, to a JSON object.
     pub fn with_domain(&self, mut value: Value) -> Value {
         if !self.common.settings.domain.is_empty() {
             value["domain"] = json!(self.common.settings.domain);
@@ -322,7 +342,7 @@ impl Turn<'_> {
         value
     }
 
-    /// Tells the operator that somebody has met a limit.
+    /// Reports to the host that a limit caused a refusal in the stream `name`, and returns the error.
     pub fn refusal(&mut self, account: &str, name: &str, error: Error) -> Error {
         self.host.report(
             Incident::Refused,
