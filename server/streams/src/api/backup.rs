@@ -11,15 +11,16 @@ use crate::context::turn::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
-/// Followed by the stream's name.
+/// The subject prefix of a [`Request`]. The stream's name follows.
 pub const CALL: &str = "$BACKUP.CALL.";
-/// Likewise. It is the only update that a stream accepts while it is being restored.
+/// The subject prefix of the update that finishes a restore. The stream's name follows. A stream accepts no
+/// other update while it is being restored.
 pub const FINISH: &str = "$BACKUP.FINISH.";
 pub use super::restore::FINISH_KIND;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// Some of the streams of all accounts that follow this account and name.
+    /// Lists the next page of the streams of all accounts, starting after this account and stream name.
     List(&'a str, &'a str),
     /// Keeps the messages that mirrors and sources copy from now on, until the stream is exported.
     Retain {
@@ -36,10 +37,10 @@ pub enum Request<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer<'a> {
     Done,
-    /// The request was not carried out: repeat it shortly.
+    /// The request was not carried out, and should be repeated shortly.
     Busy,
     Streams(Vec<Listed>),
-    /// With the number of messages that the stream has now.
+    /// Exported records, and the number of messages that the stream has now.
     Records(#[serde(borrow)] &'a Bytes, u64),
 }
 
@@ -48,7 +49,7 @@ pub enum Answer<'a> {
 pub struct Listed {
     pub account: String,
     pub name: String,
-    /// The streams that it copies.
+    /// The names of the streams that this stream mirrors or sources.
     pub origins: Vec<String>,
 }
 

@@ -12,7 +12,7 @@ use ringbolt_protocol::headers;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// By this header a mirror or source notices that its origin was deleted and created again.
+/// The header by which a mirror or source detects that its origin was deleted and created again.
 pub const STREAM_IDENTITY: &str = "Nats-Stream-Identity";
 
 #[derive(Debug, Default, Deserialize)]
@@ -48,13 +48,17 @@ impl Control {
             Verb::Pause => parse_optional(text, strict).map(Control::Pause),
             Verb::Unpin => {
                 let unpin: Unpin = parse(text, false)?;
-                refuse! { unpin.group.is_empty() => codes::INVALID_JSON, "invalid JSON: consumer group not specified"; }
+                refuse! {
+                    unpin.group.is_empty()
+                        => codes::INVALID_JSON, "invalid JSON: consumer group not specified";
+                }
                 check_group_name(&unpin.group).map(|()| Control::Unpin(unpin))
             }
             _ => {
                 let reset: Reset = parse(text, strict)?;
                 refuse! {
-                    reset.seq >= SEQUENCE_MAX => codes::INVALID_RESET, "invalid reset: seq must be below {SEQUENCE_MAX}";
+                    reset.seq >= SEQUENCE_MAX
+                        => codes::INVALID_RESET, "invalid reset: seq must be below {SEQUENCE_MAX}";
                 }
                 Ok(Control::Reset(reset))
             }
@@ -62,7 +66,8 @@ impl Control {
     }
 }
 
-/// The body of a call. Calls have no headers, so [`STREAM_IDENTITY`] becomes a member of it.
+/// Returns the payload for a call. Calls have no headers, so the [`STREAM_IDENTITY`] header becomes a member
+/// of the JSON body.
 pub fn body_of(verb: Verb, input: Input<'_>) -> Vec<u8> {
     if matches!(verb, Verb::Define | Verb::DefineDurable | Verb::Reset)
         && let Some(identity) = headers::find(input.headers, STREAM_IDENTITY)

@@ -1,4 +1,4 @@
-//! Requests of the JetStream API, from subjects and JSON to what they ask for.
+//! Parses the subjects and JSON bodies of JetStream API requests.
 
 pub mod backup;
 pub mod consumer_control;

@@ -1,4 +1,4 @@
-//! The bodies of requests, and what is refused of them whatever their stream is like.
+//! The bodies of API requests, and the validation that does not depend on the stream's state.
 
 use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
@@ -22,21 +22,22 @@ pub const INFOS_A_PAGE: usize = 256;
 /// A page with this many bytes of configurations ends early and reports a lower `limit`.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// A request that is answered with JSON.
+/// An API request that has a JSON response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Call {
     pub account: String,
     pub reply: Reply,
     pub verb: Verb,
-    /// The type of the answer.
+    /// The type of the response, such as `stream_info`.
     pub kind: String,
     pub stream: String,
-    /// What follows that in the subject.
+    /// The tokens that follow the stream's name in the subject.
     pub rest: String,
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
 }
 
+/// The body of a request for a list or for names.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Page {
@@ -44,6 +45,7 @@ pub struct Page {
     pub subject: String,
 }
 
+/// The body of `STREAM.INFO`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Details {
@@ -52,6 +54,7 @@ pub struct Details {
     pub subjects_filter: String,
 }
 
+/// The body of `STREAM.MSG.DELETE`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Removal {
@@ -59,6 +62,7 @@ pub struct Removal {
     pub no_erase: bool,
 }
 
+/// The body of `STREAM.SNAPSHOT`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Snapshot {
@@ -69,6 +73,7 @@ pub struct Snapshot {
     pub jsck: bool,
 }
 
+/// The body of `STREAM.MSG.GET` and `DIRECT.GET`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Get {
@@ -84,6 +89,7 @@ pub struct Get {
     pub no_hdr: bool,
 }
 
+/// Whether a [`Define`] may create a consumer, update one, or do either.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
@@ -94,6 +100,7 @@ pub enum Action {
     Update,
 }
 
+/// The body of `CONSUMER.CREATE`, which creates or updates a consumer.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Define {
@@ -105,13 +112,14 @@ pub struct Define {
     pub identity: String,
 }
 
+/// The body of a `LEADER.STEPDOWN` request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct StepDown {
     pub placement: Placement,
 }
 
-/// What a call asks of its stream.
+/// A parsed [`Call`].
 #[derive(Debug)]
 pub enum Request {
     Create(Box<StreamConfig>),
@@ -120,29 +128,34 @@ pub enum Request {
     Info(Details),
     Purge(Purge),
     Get(Get),
+    /// Deletes a message.
     Remove(Removal),
     Snapshot(Snapshot),
+    /// Creates or updates a consumer.
     Define(Box<Define>),
     Consumers(Page),
     StepDown(StepDown),
     Control(Control),
     ConsumerInfo,
+    /// Deletes a consumer.
     Dismiss,
 }
 
 impl Page {
-    /// The answer without its items, and those. `bytes`: of an item's configuration.
+    /// Selects this page from `all`. Returns the response's paging members and the page's items. `bytes`
+    /// returns the size of an item's configuration.
     pub fn of<T>(
         &self,
         all: impl ExactSizeIterator<Item = T>,
         limit: usize,
         bytes: impl Fn(&T) -> usize,
     ) -> (Value, Vec<T>) {
-        let (total, mut taken) = (all.len(), 0);
+        let total = all.len();
+        let mut page_bytes = 0;
         let offset = (self.offset.max(0) as usize).min(total);
         let fits = |item: &T| {
-            let fits = taken < PAGE_BYTES_MAX;
-            taken += bytes(item);
+            let fits = page_bytes < PAGE_BYTES_MAX;
+            page_bytes += bytes(item);
             fits
         };
         let items: Vec<T> = all.skip(offset).take(limit).take_while(fits).collect();
@@ -153,20 +166,24 @@ impl Page {
 }
 
 impl Get {
+    /// Whether the request selects messages by sequence, time or subject.
     pub fn selects(&self) -> bool {
         self.seq > 0
             || self.start_time.is_some()
             || self.last_by_subj.len() + self.next_by_subj.len() + self.multi_last.len() > 0
     }
 
+    /// Whether the request selects messages and has no options that exclude each other.
     pub fn is_sound(&self) -> bool {
-        let (by_time, by_next, by_many) =
-            (self.start_time.is_some(), !self.next_by_subj.is_empty(), !self.multi_last.is_empty());
-        let contradicts = self.seq > 0 && by_time
-            || by_next && by_many
-            || self.up_to_seq > 0 && self.up_to_time.is_some()
-            || !self.last_by_subj.is_empty()
-                && (self.seq > 0 || by_time || by_next || by_many || self.batch > 0);
+        let by_sequence = self.seq > 0;
+        let by_time = self.start_time.is_some();
+        let by_last = !self.last_by_subj.is_empty();
+        let by_next = !self.next_by_subj.is_empty();
+        let by_many = !self.multi_last.is_empty();
+        let has_two_starts = by_sequence && by_time;
+        let has_two_ends = self.up_to_seq > 0 && self.up_to_time.is_some();
+        let combines_last = by_last && (by_sequence || by_time || by_next || by_many || self.batch > 0);
+        let contradicts = has_two_starts || has_two_ends || combines_last || by_next && by_many;
         self.selects() && !contradicts
     }
 }
@@ -177,12 +194,12 @@ impl Call {
     }
 
     /// See [`Turn::answer_with`].
-    pub fn answer_with(&self, result: Result<Value>, more: (&str, &str), turn: &mut Turn<'_>) {
+    pub fn answer_with(&self, result: Result<Value>, (after, inserted): (&str, &str), turn: &mut Turn<'_>) {
         let (kind, result) = restore::response(&self.kind, result);
-        turn.answer_with(self.address(), kind, result, more);
+        turn.answer_with(self.address(), kind, result, after, inserted);
     }
 
-    /// Counts the call, and returns the answer without sending it.
+    /// Counts the call, and returns the response without sending it.
     pub fn counted_answer(&self, result: Result<Value>, turn: &mut Turn<'_>) -> Value {
         let (kind, result) = restore::response(&self.kind, result);
         turn.counted_answer(self.address(), kind, result)
@@ -192,6 +209,7 @@ impl Call {
         self.reply.within(&self.account)
     }
 
+    /// Estimates the memory that the call takes while it is queued.
     pub fn bytes(&self) -> usize {
         4 * size_of::<Call>()
             + self.reply.subject.len()
@@ -218,9 +236,12 @@ impl Call {
         turn.advise(&self.account, format_args!("STREAM.{event}.{}", self.stream), "stream_action", fields);
     }
 
+    /// Parses and validates the payload.
     pub fn read(&self, common: &Common) -> Result<Request> {
-        let (strict, is_clustered) = (common.settings.strict, common.network.is_enabled);
-        let (text, is_empty) = (&self.payload, json::is_empty(&self.payload));
+        let strict = common.settings.strict;
+        let is_clustered = common.network.is_enabled;
+        let text = &self.payload;
+        let is_empty = json::is_empty(text);
         let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
         BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove | Verb::Snapshot))?;
@@ -236,15 +257,14 @@ impl Call {
             }
             Verb::Get => {
                 let get: Get = parse(text, strict)?;
-                BAD_REQUEST.when(
-                    !get.is_sound() || get.batch > 0 || get.max_bytes > 0 || !get.multi_last.is_empty(),
-                )?;
+                let is_batch = get.batch > 0 || get.max_bytes > 0 || !get.multi_last.is_empty();
+                BAD_REQUEST.when(!get.is_sound() || is_batch)?;
                 Request::Get(get)
             }
             Verb::Remove => Request::Remove(parse(text, strict)?),
             Verb::Snapshot => Request::Snapshot(parse(text, strict)?),
             Verb::Define | Verb::DefineDurable => {
-                let define = self.named(match NativeBody::read(text) {
+                let define = self.match_subject(match NativeBody::read(text) {
                     Some(body) => Box::new(Define {
                         stream_name: body.0.stream.to_owned(),
                         config: body.consumer(),
@@ -270,11 +290,14 @@ impl Call {
         })
     }
 
-    /// Holds a consumer's names and filter against the subject, which is what permissions are about.
-    fn named(&self, mut define: Box<Define>) -> Result<Box<Define>> {
+    /// Checks a consumer's names and filter against the request's subject, because permissions apply to the
+    /// subject. Also takes the consumer's name from the subject.
+    fn match_subject(&self, mut define: Box<Define>) -> Result<Box<Define>> {
         OTHER_NAME.when(define.stream_name != self.stream)?;
-        let ((name, filter), config) = (first(&self.rest), &mut define.config);
-        let (is_durable, is_legacy) = (!config.durable_name.is_empty(), self.verb == Verb::DefineDurable);
+        let (name, filter) = first(&self.rest);
+        let config = &mut define.config;
+        let is_durable = !config.durable_name.is_empty();
+        let is_legacy = self.verb == Verb::DefineDurable;
         refuse! {
             name.contains(['/', '\\']) => 10127, "Consumer name can not contain path separators";
             is_legacy && !is_durable
@@ -301,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_that_is_cut_by_size_reports_its_length_as_the_limit() {
+    fn page_truncated_by_size_reports_its_length_as_the_limit() {
         let (answer, items) = Page::default().of(0..10, INFOS_A_PAGE, |_| PAGE_BYTES_MAX / 4);
         assert_eq!((items.len(), &answer["limit"]), (4, &json!(4)));
     }

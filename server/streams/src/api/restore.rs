@@ -1,5 +1,6 @@
-//! `STREAM.RESTORE` as ordinary changes of the catalogue. A create makes the stream with a marker, and the
-//! stream itself later asks for the update that removes the marker, or for its deletion.
+//! Implements `STREAM.RESTORE` as ordinary changes of the catalogue. A create request creates the stream with
+//! a marker in its metadata. The stream later submits the update that removes the marker, or its own deletion
+//! if the restore fails.
 
 use crate::base::error::{BAD_REQUEST, Error, Result, refuse};
 use crate::base::settings::Settings;
@@ -9,12 +10,16 @@ use crate::config::stream::{RESTORING_KEY, StreamConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+/// The kind of the call that creates the marked stream.
 pub const BEGIN_KIND: &str = "stream_restore";
+/// The kind of the update that removes the marker.
 pub const FINISH_KIND: &str = "stream_restored";
-/// The kind of the deletion, followed by the reason. The client hears of the failure once nothing is left.
+/// The kind of the deletion, followed by the reason. The client receives the error only after the stream has
+/// been deleted.
 pub const ABORT_KIND: &str = "restore failed: ";
-/// Followed by the stream's name and the id of the transfer.
+/// The subject prefix of a restore's chunks. The stream's name and the id of the transfer follow.
 pub const CHUNKS: &str = "$JS.SNAPSHOT.RESTORE.";
+/// The subject prefix of the acknowledgements of a snapshot's chunks.
 pub const SNAPSHOT_ACKS: &str = "$JS.SNAPSHOT.ACK.";
 
 /// A stream could not be created or filled with these settings, so they are set last. Setting the limit per
@@ -32,11 +37,13 @@ struct Request {
 /// The value of [`RESTORING_KEY`] during a `STREAM.RESTORE`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Marker {
+    /// The id of the transfer.
     pub id: String,
     /// The first and the last sequence according to the request.
     pub sequences: [u64; 2],
     #[serde(default)]
     pub positions: Positions,
+    /// The requested values of the [`DEFERRED`] settings.
     deferred: [Value; DEFERRED.len()],
 }
 
@@ -45,11 +52,16 @@ impl Marker {
         serde_json::from_str(config.restore_marker()?).ok()
     }
 
-    /// The configuration that the request asked for.
+    /// Returns the configuration that the request specified: without the marker, and with the deferred
+    /// settings.
     pub fn final_config(&self, marked: &StreamConfig) -> Value {
         let mut config = marked.to_json();
-        config["metadata"].as_object_mut().and_then(|metadata| metadata.remove(RESTORING_KEY));
-        DEFERRED.iter().zip(&self.deferred).for_each(|(name, value)| config[name] = value.clone());
+        if let Some(metadata) = config["metadata"].as_object_mut() {
+            metadata.remove(RESTORING_KEY);
+        }
+        for (name, value) in DEFERRED.iter().zip(&self.deferred) {
+            config[name] = value.clone();
+        }
         config
     }
 }
@@ -65,24 +77,27 @@ pub fn marked_config(body: &[u8], stream: &str, id: String, settings: &Settings)
     let mut config = config.to_json();
     let sequences = ["first_seq", "last_seq"].map(|name| state[name].as_u64().unwrap_or(0));
     let positions = Option::<Positions>::deserialize(&state["positions"])
-        .map_err(|why| Error::new(codes::BAD_REQUEST, format!("invalid positions: {why}")))?
+        .map_err(|reason| Error::new(codes::BAD_REQUEST, format!("invalid positions: {reason}")))?
         .unwrap_or_default();
     let marker = Marker { id, sequences, positions, deferred: DEFERRED.map(|name| config[name].take()) };
     config["metadata"][RESTORING_KEY] = json!(marker).to_string().into();
     Ok(config.to_string().into_bytes())
 }
 
-/// Keeps a restore away from other streams of its name. `existing` is the id of such a stream's restore.
+/// Prevents a restore from changing another stream with the same name. `existing` is `None` if no stream has
+/// the name, and otherwise holds the id of that stream's restore, if it is being restored.
 pub fn check(kind: &str, id: &str, existing: Option<Option<&str>>) -> Result<()> {
     let is_ending = kind.starts_with(ABORT_KIND) || kind == FINISH_KIND && !id.is_empty();
     refuse! {
         kind == BEGIN_KIND && existing.is_some() => 10130, "stream name already in use, cannot restore";
-        is_ending && existing.flatten() != Some(id) => codes::RESTORE_FAILED, "{ABORT_KIND}the stream was deleted";
+        is_ending && existing.flatten() != Some(id)
+            => codes::RESTORE_FAILED, "{ABORT_KIND}the stream was deleted";
     }
     Ok(())
 }
 
-/// Turns the result of one of these changes into what the client of a restore expects.
+/// Converts the kind and result of one of these changes into the response that the client of a restore
+/// expects. Other calls pass through unchanged.
 pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
     let subject = |info: Value| {
         let config = StreamConfig::deserialize(&info["config"]).unwrap_or_default();

@@ -1,10 +1,12 @@
-//! What a subject under `$JS` asks for.
+//! Parses the subjects under `$JS` into a kind of request, a stream name and the remaining tokens.
 
 use super::{backup, restore, unserved};
 use crate::base::delivery::Delivery;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
+/// The operation of an API call. [`ENDPOINTS`] lists the subjects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Verb {
     Account,
@@ -16,16 +18,19 @@ pub enum Verb {
     Info,
     Purge,
     Get,
+    /// Deletes a message.
     Remove,
+    /// Creates or updates a consumer.
     Define,
     DefineDurable,
     ConsumerNames,
     ConsumerList,
     ConsumerInfo,
+    /// Deletes a consumer.
     Dismiss,
     StepDown,
     RemovePeer,
-    /// An operator's request under `$CLUSTER`, which no client can send.
+    /// An administrator's request under `$CLUSTER`, which no client can send.
     Operate,
     /// Any other subject under `$JS.API`. It names no stream, and `rest` is the whole call.
     Unsupported,
@@ -36,81 +41,90 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// The catalogue lets one change of a stream through at a time.
+    /// Whether the call creates, updates or deletes a stream. The catalogue runs one such change per stream
+    /// at a time.
     pub fn is_change(self) -> bool {
         matches!(self, Verb::Create | Verb::Update | Verb::Delete)
     }
 }
 
-/// How the subject begins, the verb, how many tokens may follow, and the type of the answer.
-const ENDPOINTS: &[(&str, Verb, [usize; 2], &str)] = &[
-    ("INFO", Verb::Account, [0, 0], "account_info"),
-    ("STREAM.NAMES", Verb::Names, [0, 0], "stream_names"),
-    ("STREAM.LIST", Verb::List, [0, 0], "stream_list"),
-    ("STREAM.CREATE.", Verb::Create, [1, 1], "stream_create"),
-    ("STREAM.UPDATE.", Verb::Update, [1, 1], "stream_update"),
-    ("STREAM.DELETE.", Verb::Delete, [1, 1], "stream_delete"),
-    ("STREAM.INFO.", Verb::Info, [1, 1], "stream_info"),
-    ("STREAM.PURGE.", Verb::Purge, [1, 1], "stream_purge"),
-    ("STREAM.MSG.GET.", Verb::Get, [1, 1], "stream_msg_get"),
-    ("STREAM.MSG.DELETE.", Verb::Remove, [1, 1], "stream_msg_delete"),
-    ("CONSUMER.CREATE.", Verb::Define, [1, usize::MAX], "consumer_create"),
-    ("CONSUMER.DURABLE.CREATE.", Verb::DefineDurable, [2, 2], "consumer_create"),
-    ("CONSUMER.NAMES.", Verb::ConsumerNames, [1, 1], "consumer_names"),
-    ("CONSUMER.LIST.", Verb::ConsumerList, [1, 1], "consumer_list"),
-    ("CONSUMER.INFO.", Verb::ConsumerInfo, [2, 2], "consumer_info"),
-    ("CONSUMER.DELETE.", Verb::Dismiss, [2, 2], "consumer_delete"),
-    ("STREAM.LEADER.STEPDOWN.", Verb::StepDown, [1, 1], "stream_leader_stepdown"),
-    ("STREAM.PEER.REMOVE.", Verb::RemovePeer, [1, 1], "stream_remove_peer"),
+/// For each endpoint: the prefix after `$JS.API.`, the verb, how many tokens may follow the prefix, and the
+/// type of the response.
+const ENDPOINTS: &[(&str, Verb, RangeInclusive<usize>, &str)] = &[
+    ("INFO", Verb::Account, 0..=0, "account_info"),
+    ("STREAM.NAMES", Verb::Names, 0..=0, "stream_names"),
+    ("STREAM.LIST", Verb::List, 0..=0, "stream_list"),
+    ("STREAM.CREATE.", Verb::Create, 1..=1, "stream_create"),
+    ("STREAM.UPDATE.", Verb::Update, 1..=1, "stream_update"),
+    ("STREAM.DELETE.", Verb::Delete, 1..=1, "stream_delete"),
+    ("STREAM.INFO.", Verb::Info, 1..=1, "stream_info"),
+    ("STREAM.PURGE.", Verb::Purge, 1..=1, "stream_purge"),
+    ("STREAM.MSG.GET.", Verb::Get, 1..=1, "stream_msg_get"),
+    ("STREAM.MSG.DELETE.", Verb::Remove, 1..=1, "stream_msg_delete"),
+    ("CONSUMER.CREATE.", Verb::Define, 1..=usize::MAX, "consumer_create"),
+    ("CONSUMER.DURABLE.CREATE.", Verb::DefineDurable, 2..=2, "consumer_create"),
+    ("CONSUMER.NAMES.", Verb::ConsumerNames, 1..=1, "consumer_names"),
+    ("CONSUMER.LIST.", Verb::ConsumerList, 1..=1, "consumer_list"),
+    ("CONSUMER.INFO.", Verb::ConsumerInfo, 2..=2, "consumer_info"),
+    ("CONSUMER.DELETE.", Verb::Dismiss, 2..=2, "consumer_delete"),
+    ("STREAM.LEADER.STEPDOWN.", Verb::StepDown, 1..=1, "stream_leader_stepdown"),
+    ("STREAM.PEER.REMOVE.", Verb::RemovePeer, 1..=1, "stream_remove_peer"),
     // A removal copies the replica first, as an evacuation does.
-    ("STREAM.PEER.EVACUATE.", Verb::RemovePeer, [1, 1], "stream_evacuate_peer"),
-    ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, [2, 2], "consumer_leader_stepdown"),
-    ("STREAM.SNAPSHOT.", Verb::Snapshot, [1, 1], "stream_snapshot"),
-    ("STREAM.RESTORE.", Verb::Create, [1, 1], restore::BEGIN_KIND),
-    ("CONSUMER.PAUSE.", Verb::Pause, [2, 2], "consumer_pause"),
-    ("CONSUMER.UNPIN.", Verb::Unpin, [2, 2], "consumer_unpin"),
-    ("CONSUMER.RESET.", Verb::Reset, [2, 2], "consumer_reset"),
+    ("STREAM.PEER.EVACUATE.", Verb::RemovePeer, 1..=1, "stream_evacuate_peer"),
+    ("CONSUMER.LEADER.STEPDOWN.", Verb::StepDown, 2..=2, "consumer_leader_stepdown"),
+    ("STREAM.SNAPSHOT.", Verb::Snapshot, 1..=1, "stream_snapshot"),
+    ("STREAM.RESTORE.", Verb::Create, 1..=1, restore::BEGIN_KIND),
+    ("CONSUMER.PAUSE.", Verb::Pause, 2..=2, "consumer_pause"),
+    ("CONSUMER.UNPIN.", Verb::Unpin, 2..=2, "consumer_unpin"),
+    ("CONSUMER.RESET.", Verb::Reset, 2..=2, "consumer_reset"),
 ];
 
 #[derive(Clone, Copy, Debug)]
 pub enum RequestKind {
     Acknowledge(Delivery),
+    /// The reply to a flow control request.
     Flow,
+    /// A pull request.
     Next,
+    /// A direct get.
     Direct,
+    /// A [`backup::Request`].
     Backup,
     /// A chunk of a restore, or the acknowledgement of a snapshot's chunk.
     Transfer,
-    /// It goes through the catalogue, and is answered with JSON of that type.
+    /// A call that goes through the catalogue, with the type of its JSON response.
     Call(Verb, &'static str),
 }
 
-/// What is asked of which stream; `rest` follows its name, and begins with the consumer's if there is one.
+/// A parsed request subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     pub kind: RequestKind,
     pub stream: &'a str,
+    /// The tokens after the stream's name. They start with the consumer's name if there is one.
     pub rest: &'a str,
 }
 
-/// Whether streams listen at a subject.
+/// Whether a message on this subject is a request for the streams: an API call, an acknowledgement, a flow
+/// control reply or part of a snapshot transfer.
 pub fn is_request(subject: &[u8]) -> bool {
     [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC.", b"$JS.SNAPSHOT."]
         .iter()
         .any(|prefix| subject.starts_with(prefix))
 }
 
-/// If a subject is that of an API call: the type of its response, like `stream_info`.
+/// Returns the type of the response to an API call, such as `stream_info`, or `None` if the subject is not
+/// that of a call.
 pub fn response_kind(subject: &str) -> Option<&'static str> {
     if let RequestKind::Call(_, kind) = read(subject)?.kind { Some(kind) } else { None }
 }
 
-/// The first token, and the others.
+/// Splits a subject into its first token and the rest.
 pub fn first(text: &str) -> (&str, &str) {
     text.bytes().position(|byte| byte == b'.').map_or((text, ""), |dot| (&text[..dot], &text[dot + 1..]))
 }
 
-/// `None`: nobody answers there.
+/// Parses a subject. Returns `None` if streams do not serve it.
 pub fn read(subject: &str) -> Option<Target<'_>> {
     let target = |kind, names| {
         let (stream, rest) = first(names);
@@ -118,12 +132,14 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
     };
     if let Some(names) = subject.strip_prefix("$JS.ACK.") {
         let (stream, rest) = first(names);
-        let mut numbers = first(rest).1.as_bytes();
+        let (_consumer, numbers) = first(rest);
+        let mut numbers = numbers.as_bytes();
         let mut number = || {
             let dot = numbers.iter().position(|&byte| byte == b'.')?;
             decimal::parse(&numbers.split_off(..=dot)?[..dot], 19)
         };
         let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
+        // The timestamp and the pending count must follow.
         let has_two_more =
             numbers.iter().rposition(|&byte| byte == b'.').is_some_and(|dot| !numbers[..dot].contains(&b'.'));
         return has_two_more.then_some(Target { kind: RequestKind::Acknowledge(delivery), stream, rest });
@@ -142,18 +158,19 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
             return target(kind, names);
         }
     }
-    // An import of the API under a prefix also receives the prefixed subjects of buckets, which are no calls.
-    let words = subject.strip_prefix("$JS.API.").filter(|words| !words.starts_with('$'))?;
-    let served = ENDPOINTS.iter().find_map(|&(prefix, verb, [least, most], kind)| {
-        let names = words.strip_prefix(prefix)?;
+    // An import of the API under a prefix also receives the prefixed subjects of buckets, which are not API
+    // calls.
+    let call = subject.strip_prefix("$JS.API.").filter(|call| !call.starts_with('$'))?;
+    let served = ENDPOINTS.iter().find_map(|&(prefix, verb, ref tokens, kind)| {
+        let names = call.strip_prefix(prefix)?;
         target(RequestKind::Call(verb, kind), names)
-            .filter(|_| (least..=most).contains(&names.split_terminator('.').count()))
+            .filter(|_| tokens.contains(&names.split_terminator('.').count()))
     });
     served.or_else(|| {
         Some(Target {
-            kind: RequestKind::Call(Verb::Unsupported, unserved::kind(words)),
+            kind: RequestKind::Call(Verb::Unsupported, unserved::kind(call)),
             stream: "",
-            rest: words,
+            rest: call,
         })
     })
 }

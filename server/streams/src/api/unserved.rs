@@ -1,4 +1,4 @@
-//! The calls under `$JS.API` that the engine does not carry out, and the errors that answer them.
+//! The calls under `$JS.API` that the engine does not serve, and their error responses.
 
 use crate::base::codes;
 use crate::base::error::{Error, NOT_CLUSTERED};
@@ -13,7 +13,8 @@ const EVACUATE: &str = "is not supported: request STREAM.PEER.EVACUATE for each 
 const RESCUE: &str = "is not supported: run `ringbolt-server nodes recover`";
 const PURGE_KIND: &str = "account_purge";
 
-/// The calls of nats-server: a pattern, the type of the response, and why the engine refuses the call.
+/// The unserved calls that nats-server has: a pattern, the type of the response, and the reason for the
+/// refusal.
 const KNOWN: [(&str, &str, &str); 10] = [
     ("ACCOUNT.PURGE.*", PURGE_KIND, SYSTEM_ONLY),
     ("SERVER.REMOVE", "meta_server_remove", SYSTEM_ONLY),
@@ -27,20 +28,21 @@ const KNOWN: [(&str, &str, &str); 10] = [
     ("CONSUMER.PEER.EVACUATE.*.*", "consumer_evacuate_peer", OF_CONSUMER),
 ];
 
+/// Returns the type of the response and the reason for the refusal.
 fn find(call: &str) -> Option<(&'static str, &'static str)> {
-    KNOWN.into_iter().find(|(pattern, ..)| covers(pattern, call)).map(|(_, kind, why)| (kind, why))
+    KNOWN.into_iter().find(|(pattern, ..)| covers(pattern, call)).map(|(_, kind, reason)| (kind, reason))
 }
 
-/// The type of the response. `call` is the subject without `$JS.API.`.
+/// Returns the type of the response. `call` is the subject without `$JS.API.`.
 pub fn kind(call: &str) -> &'static str {
     find(call).map_or("system", |(kind, _)| kind)
 }
 
 pub fn error(call: &str, is_clustered: bool) -> Error {
-    let why = match find(call) {
+    let reason = match find(call) {
         Some((kind, _)) if !is_clustered && kind != PURGE_KIND => return NOT_CLUSTERED,
-        Some((_, why)) => why,
+        Some((_, reason)) => reason,
         None => "is not a JetStream API call: check its spelling and its number of tokens",
     };
-    Error::new(codes::BAD_REQUEST, format!("$JS.API.{call:.255} {why}"))
+    Error::new(codes::BAD_REQUEST, format!("$JS.API.{call:.255} {reason}"))
 }
