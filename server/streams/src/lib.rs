@@ -1,8 +1,27 @@
 //! Streams and consumers behind the JetStream API, and the log that makes them durable.
 //!
-//! Each shard has one [`Streams`]. It is given messages, notes of other shards and results of disk
-//! operations, and acts through a [`Host`]. Every change of a stream is ordered, made durable, applied, and
-//! only then acknowledged. See `docs/guides/streams.md` and `docs/reference/storage-format.md`.
+//! Each shard has one [`Streams`]. It receives client messages, messages from other shards and the results of
+//! disk operations, and sends all its output through a [`Host`]. Every change to a stream is ordered, made
+//! durable, applied, and only then acknowledged. See `docs/guides/streams.md` and
+//! `docs/reference/storage-format.md`.
+//!
+//! # Layers
+//!
+//! The modules are listed lowest first. A module imports only from the rows before its own.
+//!
+//! - `base`: errors, time, ids, encodings, settings and the disk interface.
+//! - `config`: stream and consumer configurations, with their defaults and validation.
+//! - `index`: a stream's messages, by sequence and by subject.
+//! - `context`: what code may use during a turn, such as the host, the clock and the work budget.
+//! - `consumer`: delivery, acknowledgement and redelivery.
+//! - `machine`: a stream's deterministic state machine and its commands.
+//! - `api`: parsing of JetStream API requests. `archive`: nats-server's snapshot format.
+//! - `shard_message`: messages between the engines of different shards.
+//! - `store`: the write-ahead log, checkpoints, segments and recovery.
+//! - `cluster`: consensus, failure detection and request forwarding.
+//! - `stream`: one running stream, with its queued requests, unapplied commands and replica.
+//! - `engine`: all streams and volumes of a shard, and the entry points of [`Streams`].
+//! - `backup`: the client side of online backup and restore. `sim`: support for simulators and benchmarks.
 
 #[doc(hidden)]
 pub mod backup;

@@ -17,7 +17,7 @@ use crate::machine::command::Position;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What every shard knows of a stream.
+/// The summary of a stream that every shard keeps in its directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Listing {
     pub(crate) id: StreamId,
@@ -26,28 +26,31 @@ pub struct Listing {
     pub(crate) account: String,
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
-    /// The streams that it copies, each with a pattern that has all that it takes.
+    /// The name of each origin in the same account and domain, with a pattern that covers all the subjects
+    /// copied from it.
     pub(crate) origins: Vec<(String, String)>,
-    /// By origin and source key: the exact patterns that it copies.
+    /// The exact patterns that the stream copies, by origin name and source key.
     pub(crate) sources: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     pub(crate) allows_direct: bool,
-    /// The stream that it mirrors, in whatever account or domain.
+    /// The name of the mirrored stream, in any account or domain.
     pub(crate) mirror_of: Option<String>,
-    /// The origin whose direct gets it answers as a mirror.
+    /// The name of the origin, if this stream is a mirror that serves direct gets for it.
     pub(crate) stands_in_for: Option<String>,
     pub(crate) no_ack: bool,
     pub(crate) message_bytes_max: i64,
     pub(crate) storage: Storage,
+    /// The stream's `max_bytes` times its number of replicas, or 0 if it has no limit.
     pub(crate) reserved: u64,
     pub(crate) tier: Tier,
+    /// The length of the configuration as JSON.
     pub(crate) config_bytes: usize,
-    /// The id of the `STREAM.RESTORE` that is filling it.
+    /// The id of the `STREAM.RESTORE` that is filling the stream.
     pub(crate) restore: Option<String>,
 }
 
 impl Listing {
     pub(crate) fn new(id: StreamId, account: &str, config: &StreamConfig) -> Listing {
-        let taken = |origin: &Source| {
+        let pattern_of = |origin: &Source| {
             if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
         };
         let mut sources = BTreeMap::<String, BTreeMap<_, _>>::new();
@@ -62,7 +65,7 @@ impl Listing {
             account: account.to_owned(),
             name: config.name.clone(),
             subjects: config.subjects.clone(),
-            origins: config.local_origins().map(|origin| (origin.name.clone(), taken(origin))).collect(),
+            origins: config.local_origins().map(|origin| (origin.name.clone(), pattern_of(origin))).collect(),
             allows_direct: config.allow_direct,
             mirror_of: config.mirror.as_ref().map(|origin| origin.name.clone()),
             stands_in_for: config.stands_in_for().map(str::to_owned),
@@ -76,11 +79,12 @@ impl Listing {
         }
     }
 
+    /// The stream's subjects, and the patterns that it copies from its origins.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &String> {
         self.subjects.iter().chain(self.origins.iter().map(|(_, pattern)| pattern))
     }
 
-    /// With what routing its subjects takes.
+    /// Estimates the listing's memory, including the routing entries for its subjects.
     pub(crate) fn bytes(&self) -> usize {
         let keys = self.sources.values().flat_map(BTreeMap::keys).map(|key| 4 * key.len());
         512 + keys.sum::<usize>()
@@ -91,11 +95,14 @@ impl Listing {
     }
 }
 
-/// Bytes of stream memory, by what frees them: clients, the disk or eviction.
+/// Bytes of stream memory, divided by what frees them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Footprint {
+    /// Freed when clients remove data.
     pub retained: usize,
+    /// Freed when disk writes complete.
     pub pending: usize,
+    /// Freed by eviction.
     pub cached: usize,
 }
 
@@ -104,6 +111,7 @@ impl Footprint {
         self.retained + self.pending + self.cached
     }
 
+    /// The sum of the absolute differences of the three amounts.
     pub fn distance(self, other: Footprint) -> usize {
         self.retained.abs_diff(other.retained)
             + self.pending.abs_diff(other.pending)
@@ -111,7 +119,7 @@ impl Footprint {
     }
 }
 
-/// What a shard tells the others about an account.
+/// An account's usage on one shard, which that shard sends to the others.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct AccountUsage {
     /// The bytes in memory streams and in file streams, and the retained memory.
@@ -119,70 +127,82 @@ pub struct AccountUsage {
     pub by_tier: StoredByTier,
 }
 
-/// A request that every shard adds to.
+/// An account info or stream list request that visits every shard. Each shard adds its part of the response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Survey {
     pub call: Call,
-    /// The answer so far, as JSON.
+    /// The response so far, as JSON.
     pub answer: String,
-    /// The streams of a list, with their infos once those are known.
+    /// For a stream list, each stream's name, with its info as JSON once its shard has been visited.
     pub infos: Vec<(String, Option<String>)>,
-    /// Of an account: the memory, storage and consumers of each tier, and its calls and errors.
+    /// For each tier, the account's bytes in memory streams, bytes in file streams and number of consumers.
     pub usage: Box<[[u64; 3]; TIERS]>,
+    /// The number of the account's API requests, and how many of them failed.
     pub calls: [u64; 2],
-    /// The nodes that it has yet to visit, and the one that answers.
+    /// The nodes that the survey has yet to visit.
     pub nodes: Vec<NodeId>,
+    /// The node that sends the response.
     pub origin: NodeId,
 }
 
-/// A stream asks for messages of one that it copies.
+/// The request of a mirror or source for messages from its origin.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Fetch {
     pub account: String,
+    /// The name of the stream to copy from.
     pub origin: String,
+    /// The stream that stores the copies.
     pub target: StreamId,
     /// The key of the mirror or source in the target's configuration.
     pub source: String,
+    /// Matches the reply to this request.
     pub ticket: u64,
     pub is_mirror: bool,
-    /// The last that it has.
+    /// The position in the origin of the last message that the target has copied.
     pub position: Position,
-    /// Nothing before that sequence or time is wanted.
+    /// The lowest sequence to copy.
     pub from: u64,
+    /// The earliest Unix time to copy, in nanoseconds.
     pub since: u64,
     pub patterns: Vec<String>,
 }
 
+/// A message of the origin.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Copied {
+    /// The message's position in the origin.
     pub at: Position,
     pub subject: String,
     pub header_bytes: usize,
+    /// The header block, of length `header_bytes`, followed by the payload.
     pub whole: serde_bytes::ByteBuf,
 }
 
+/// The reply to a [`Fetch`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Fetched {
     pub messages: Vec<Copied>,
-    /// Sequences of the origin behind these.
+    /// The number of sequences in the origin after these messages.
     pub lag: u64,
     /// The origin may remove these messages when the next fetch arrives, so they must be synced before it.
     pub needs_sync: bool,
 }
 
-/// For every shard: a mirror or source starts or stops listening. The last shard then sends the request.
+/// Makes every shard start or stop listening on the inboxes of a mirror or source. Shard 0, which is visited
+/// last, then sends the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inboxes {
     pub stream: StreamId,
     pub account: String,
-    /// The first is the request's reply subject.
+    /// The request's reply subject, and the consumer's deliver subject.
     pub subjects: [String; 2],
     pub listens: bool,
-    /// A subject, headers and a payload.
+    /// The request's subject, header block and payload.
     pub request: Option<[String; 3]>,
 }
 
 impl Inboxes {
+    /// Applies the change on this shard, and passes it on to the next.
     pub fn visit(self, turn: &mut Turn<'_>) {
         for subject in &self.subjects {
             turn.host.listen_inbox(&self.account, subject, self.stream, self.listens);
@@ -190,51 +210,57 @@ impl Inboxes {
         if let Some(next) = turn.common.shard.checked_sub(1) {
             ShardMessage::Inboxes(self).send(next, turn);
         } else if let Some([subject, headers, payload]) = &self.request {
-            turn.request(
-                &self.account,
-                (subject, &self.subjects[0]),
-                headers.len(),
-                format!("{headers}{payload}").as_bytes(),
-            );
+            let [reply, _] = &self.subjects;
+            let whole = format!("{headers}{payload}");
+            turn.request(&self.account, (subject, reply), headers.len(), whole.as_bytes());
         }
     }
 }
 
-/// Those that every shard is to see go from the last shard down to shard 0.
+/// A message for every shard is passed from the highest shard down to shard 0.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ShardMessage {
-    /// From the catalogue to a stream's shard. With `true` the stream is new.
+    /// An API call, from the catalogue to the stream's shard. The flag is true if the call creates the
+    /// stream.
     Call(StreamId, Call, bool),
-    /// A stream was made, changed or deleted, or not. It is answered when every shard knows.
+    /// For every shard: the result of a create, update or delete, with the listing if the stream now exists.
+    /// The client gets the response once every shard has updated its directory.
     Settled(Call, Option<Listing>, Result<String>),
     Survey(Survey),
-    /// From a stream to the catalogue.
+    /// An API call that a stream submits to the catalogue.
     Submit(Call),
-    /// Of a shard: whether one of its volumes has failed, its memory, and the accounts whose use has changed.
+    /// A shard's number, whether one of its volumes has failed, its memory, and the accounts whose usage has
+    /// changed.
     Usage(u16, bool, Footprint, Vec<(String, AccountUsage)>),
     Fetch(Fetch),
+    /// The reply to a fetch, with its target and ticket.
     Fetched(StreamId, u64, Result<Fetched>),
     Cluster(ClusterMessage),
     Inboxes(Inboxes),
 }
 
+/// The messages between shards that exist only in a cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ClusterMessage {
-    /// Items of a frame from that node and cluster, for this shard.
+    /// The items of a received frame that belong to this shard, with the sender's node id and cluster id.
     Items(NodeId, u64, serde_bytes::ByteBuf),
     /// An encoded request for the leader of a group.
     Forward(GroupId, serde_bytes::ByteBuf),
     View(View),
     /// For every shard: a record of the metadata, with its listing if the stream is active.
     Record(GroupId, Box<StreamRecord>, Option<Box<Listing>>),
-    /// For every shard: the records up to this sequence were sent. 0: forget them all.
+    /// For every shard: all metadata records up to this sequence have been sent. 0 means that the shard must
+    /// discard all records.
     Applied(u64),
     /// The stored bytes of accounts on all other nodes.
     Usage(BTreeMap<String, StoredByTier>),
-    /// How many streams a shard serves, and how many it stores.
+    /// A shard's number, and how many streams it serves and stores.
     Counts(u16, [u64; 2]),
+    /// For every shard: return leaderships to the preferred nodes.
     Balance,
+    /// An administrator's request to force the recovery of a group.
     Recover(GroupId, Call),
+    /// A conflict that keeps this group's stream offline, with its description.
     Conflict(GroupId, String),
     /// For every shard: the metadata's record with this key cannot be decoded, and concerns this group.
     UnknownRecord(GroupId, String),
