@@ -1,4 +1,6 @@
-//! Consecutive messages of one stream that share an index page and are written together.
+//! A chunk: consecutive messages of one stream that share an index page and are written together.
+//!
+//! Each message has a row in the page. A row is live until its message is removed.
 
 use super::page::{BODY_HEAD_BYTES, Entry, Page};
 use super::sequences::{bit, first_bit, last_bit};
@@ -10,6 +12,14 @@ use twox_hash::XxHash3_64;
 
 pub const ROWS_MAX: usize = 4096;
 
+/// The index in [`Chunk::weight`] of memory that is held as long as the chunk exists.
+pub const RESIDENT: usize = 0;
+/// The index of memory that can be evicted only after a checkpoint has written it.
+pub const UNWRITTEN: usize = 1;
+/// The index of memory that is also on disk, and can be evicted.
+pub const CACHED: usize = 2;
+
+/// The location of a chunk's bodies on disk: a segment number and a byte offset in that segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BodiesPlace {
     pub segment: u64,
@@ -26,7 +36,8 @@ pub enum Encoding {
     },
 }
 
-/// A page is stored twice: in a segment and in that segment's index file.
+/// The location of a page on disk. A page is stored twice: at `offset` in a segment, and at `index_offset` in
+/// that segment's index file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PagePlace {
     pub segment: u64,
@@ -40,10 +51,13 @@ pub struct PagePlace {
 pub struct Summary {
     /// The sequence after that of the last row.
     pub end: u64,
-    /// Totals over all rows, and over those that were not removed.
+    /// The number of rows, including removed ones.
     pub rows: u32,
+    /// The length of all bodies with their heads, including removed ones.
     pub bytes: u32,
+    /// The number of rows that were not removed.
     pub live_rows: u32,
+    /// The part of `bytes` that belongs to live rows.
     pub live_bytes: u32,
     /// The sequence and time of the first live message.
     pub first: (u64, u64),
@@ -51,7 +65,9 @@ pub struct Summary {
     pub deadline: Option<(u64, u64)>,
     /// A bit per removed row, without trailing zero words.
     removed: Vec<u64>,
+    /// `None` until a checkpoint has written the bodies.
     pub bodies_at: Option<BodiesPlace>,
+    /// `None` until a checkpoint has written the page, and while a damaged copy has to be rewritten.
     pub page_at: Option<PagePlace>,
 }
 
@@ -61,15 +77,17 @@ pub enum Recency {
     #[default]
     Idle,
     Used,
-    /// It was loaded for a reader that has not run since.
+    /// The page or block was loaded for a reader that has not run since.
     Awaited,
 }
 
-/// The bodies whose offset, divided by the block size, is this block's number.
+/// The unit in which bodies are read and cached. A body belongs to the block whose number is the body's
+/// offset divided by the block size.
 #[derive(Debug)]
 pub struct Block {
+    /// The byte offset of the block's first body among the chunk's bodies.
     pub offset: usize,
-    /// Shared with the checkpoint that writes them.
+    /// The bodies, shared with the checkpoint that writes them.
     pub bytes: Arc<Vec<u8>>,
     pub recency: Cell<Recency>,
 }
@@ -79,7 +97,9 @@ pub struct Block {
 pub struct Resident {
     pub page: Page,
     pub recency: Cell<Recency>,
+    /// By block number. `None` if the block is empty or not in memory.
     pub blocks: Vec<Option<Block>>,
+    /// The allocated bytes of all blocks.
     block_bytes: usize,
     /// Some bodies were read from disk, so each read verifies its checksum.
     pub is_from_disk: bool,
@@ -90,17 +110,30 @@ pub struct Resident {
 #[derive(Debug, Default)]
 pub struct Chunk {
     pub summary: Summary,
+    /// `None` while the page is evicted.
     pub resident: Option<Box<Resident>>,
-    /// Only a chunk on disk has one, so no rows are added to it.
+    /// Only a chunk on disk has a filter, so no rows are added after the filter is built.
     pub subjects: Option<Box<SubjectFilter>>,
     /// Changes whenever the page or the bodies do.
     pub version: u64,
     /// No message may be appended.
     pub is_sealed: bool,
+    /// The summary has changed since a checkpoint saved it.
     pub is_unsaved: bool,
 }
 
 impl Summary {
+    /// The sequence of the first live message.
+    pub fn first_sequence(&self) -> u64 {
+        self.first.0
+    }
+
+    /// The time of the first live message.
+    pub fn first_time(&self) -> u64 {
+        self.first.1
+    }
+
+    /// Whether both the bodies and the page are on disk.
     pub fn is_written(&self) -> bool {
         self.bodies_at.is_some() && self.page_at.is_some()
     }
@@ -113,10 +146,12 @@ impl Summary {
         }
     }
 
+    /// Whether at most a third of the rows or of the bytes are live.
     pub fn is_sparse(&self) -> bool {
         self.live_rows * 3 <= self.rows || self.live_bytes * 3 <= self.bytes
     }
 
+    /// A bit per live row, for the 64 rows from `64 * word`. Bits beyond the last row are set too.
     fn live_word(&self, word: u64) -> u64 {
         !self.removed.get(word as usize).unwrap_or(&0)
     }
@@ -125,22 +160,25 @@ impl Summary {
         row < self.rows as usize && self.live_word(row as u64 / 64) & bit(row as u64) != 0
     }
 
-    /// The first live row from `row` on.
+    /// The first live row at or after `row`.
     pub fn live_from(&self, row: usize) -> Option<usize> {
         let found = (row as u64 / 64..).find_map(|word| first_bit(word, self.live_word(word), row as u64))?;
         (found < self.rows.into()).then_some(found as usize)
     }
 
+    /// The last live row before `row`.
     pub fn live_before(&self, row: usize) -> Option<usize> {
         let to = row.checked_sub(1)? as u64;
         (0..=to / 64).rev().find_map(|word| last_bit(word, self.live_word(word), to)).map(|row| row as usize)
     }
 
+    /// All live rows, in order.
     pub fn live(&self) -> impl Iterator<Item = usize> {
         std::iter::successors(self.live_from(0), |row| self.live_from(row + 1))
     }
 
-    /// The bytes that the chunk uses in each segment. Rounding up to sixteenths keeps changes rare.
+    /// The segment and the live bytes of the bodies, then of the page. The live fraction is rounded up to
+    /// sixteenths, so that the result rarely changes.
     pub fn disk_usage(&self) -> [Option<(u64, u64)>; 2] {
         let live = |bytes: u32| {
             let sixteenths = (16 * u64::from(self.live_bytes)).div_ceil(self.bytes.into());
@@ -158,6 +196,7 @@ impl Resident {
         Box::new(Resident { page, ..Resident::default() })
     }
 
+    /// The memory used, without the contents of the blocks.
     pub fn page_bytes(&self) -> usize {
         size_of::<Resident>() + self.page.heap_bytes() + self.blocks.capacity() * size_of::<Block>()
     }
@@ -166,6 +205,7 @@ impl Resident {
         self.blocks.get(number)?.as_ref()
     }
 
+    /// Installs a block or, with `None`, evicts it.
     pub fn set_block(&mut self, number: usize, block: Option<Block>) {
         let capacity = |block: &Option<Block>| block.as_ref().map_or(0, |block| block.bytes.capacity());
         self.blocks.resize_with(self.blocks.len().max(number + 1), || None);
@@ -191,22 +231,26 @@ impl Resident {
 }
 
 impl Chunk {
-    /// Memory that stays, that a checkpoint frees, and that is cached.
+    /// The chunk's memory in bytes, indexed by [`RESIDENT`], [`UNWRITTEN`] and [`CACHED`].
     pub fn weight(&self) -> [usize; 3] {
-        // The chunk's map takes about 32 bytes per entry.
-        let mut weight = [32 + size_of::<Chunk>() + 8 * self.summary.removed.capacity(), 0, 0];
-        weight[0] += self.subjects.as_ref().map_or(0, |filter| filter.bytes());
+        let kind = |is_on_disk: bool| if is_on_disk { CACHED } else { UNWRITTEN };
+        let mut weight = [0; 3];
+        // The map of chunks takes about 32 bytes per entry.
+        weight[RESIDENT] = 32 + size_of::<Chunk>() + 8 * self.summary.removed.capacity();
+        weight[RESIDENT] += self.subjects.as_ref().map_or(0, |filter| filter.bytes());
         if let Some(resident) = &self.resident {
-            weight[1 + usize::from(self.summary.page_at.is_some())] += resident.page_bytes();
-            weight[1 + usize::from(self.summary.bodies_at.is_some())] += resident.block_bytes;
+            weight[kind(self.summary.page_at.is_some())] += resident.page_bytes();
+            weight[kind(self.summary.bodies_at.is_some())] += resident.block_bytes;
         }
         weight
     }
 
+    /// The page and the cached blocks. Panics if the page is not in memory.
     pub fn loaded(&self) -> &Resident {
         self.resident.as_ref().expect("the page is in memory")
     }
 
+    /// Whether all bodies are in memory.
     pub fn has_all_bodies(&self) -> bool {
         let blocks = self.resident.iter().flat_map(|resident| resident.blocks.iter().flatten());
         blocks.map(|block| block.bytes.len()).sum::<usize>() == self.summary.bytes as usize
@@ -214,7 +258,8 @@ impl Chunk {
 
     /// Appends a message to the index only.
     pub fn push_row(&mut self, entry: Entry) {
-        let (summary, resident) = (&mut self.summary, self.resident.get_or_insert_default());
+        let summary = &mut self.summary;
+        let resident = self.resident.get_or_insert_default();
         debug_assert!((summary.rows as usize) < ROWS_MAX && summary.end <= entry.sequence);
         debug_assert!(self.subjects.is_none());
         resident.page.push(entry);
@@ -227,18 +272,21 @@ impl Chunk {
         }
         let bytes = (BODY_HEAD_BYTES + entry.bytes) as u32;
         summary.end = entry.sequence + 1;
-        (summary.rows, summary.live_rows) = (summary.rows + 1, summary.live_rows + 1);
-        (summary.bytes, summary.live_bytes) = (summary.bytes + bytes, summary.live_bytes + bytes);
+        summary.rows += 1;
+        summary.live_rows += 1;
+        summary.bytes += bytes;
+        summary.live_bytes += bytes;
     }
 
     /// Appends a message. `write` appends its body to the given buffer.
     pub fn push(&mut self, entry: Entry, block_size: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let (offset, length) = (self.summary.bytes as usize, BODY_HEAD_BYTES + entry.bytes);
+        let offset = self.summary.bytes as usize;
+        let length = BODY_HEAD_BYTES + entry.bytes;
         self.push_row(entry);
         let resident = self.resident.as_mut().expect("a row was pushed");
         if offset >= resident.blocks.len() * block_size {
             resident.shrink_last_block();
-            // The first block grows with its contents, because most streams are quiet.
+            // The first block grows with its contents, because most streams have little traffic.
             let capacity = if offset == 0 { length } else { block_size.next_multiple_of(length) };
             let block =
                 Block { offset, bytes: Arc::new(Vec::with_capacity(capacity)), recency: Cell::default() };
@@ -252,24 +300,28 @@ impl Chunk {
         resident.block_bytes += bytes.capacity();
     }
 
+    /// Marks a row as removed. Its body remains until the chunk is rewritten.
     pub fn remove(&mut self, row: usize) {
-        let (summary, page) = (&mut self.summary, &self.resident.as_ref().expect("it was looked up").page);
+        let summary = &mut self.summary;
+        let page = &self.resident.as_ref().expect("it was looked up").page;
         assert!(summary.is_live(row), "a message is removed once");
         summary.removed.resize(summary.removed.len().max(row / 64 + 1), 0);
         summary.removed[row / 64] |= bit(row as u64);
         summary.live_rows -= 1;
         summary.live_bytes -= page.span(row).len() as u32;
-        if summary.first.0 == page.sequence(row)
+        if summary.first_sequence() == page.sequence(row)
             && let Some(next) = summary.live_from(row)
         {
             summary.first = (page.sequence(next), page.time(next));
         }
     }
 
-    /// Raises the summary's deadline to that of a live message. Returns the number of rows sorted for it.
+    /// Raises the summary's deadline to the earliest one of a live message. Returns the number of rows that
+    /// had to be sorted.
     pub fn refresh_deadline(&mut self, deadline: impl Fn(Entry) -> Option<(u64, u64)>) -> usize {
         let Resident { page, by_deadline, .. } = &mut **self.resident.as_mut().expect("it was looked up");
-        let (deadline, mut sorted) = (|&row: &u16| deadline(page.entry(row.into())), 0);
+        let deadline = |&row: &u16| deadline(page.entry(row.into()));
+        let mut sorted = 0;
         // The deadline of a live message was postponed, so the order is out of date.
         if by_deadline.last().is_some_and(|&row| self.summary.is_live(row.into())) {
             by_deadline.clear();
@@ -286,11 +338,13 @@ impl Chunk {
     }
 
     pub fn seal(&mut self) {
-        if !std::mem::replace(&mut self.is_sealed, true) {
+        if !self.is_sealed {
+            self.is_sealed = true;
             self.shrink();
         }
     }
 
+    /// Frees the unused capacity of the page and of the last block.
     pub fn shrink(&mut self) {
         if let Some(resident) = &mut self.resident {
             resident.page.shrink();
@@ -299,6 +353,7 @@ impl Chunk {
     }
 }
 
+/// Appends a body: a checksum and the length of the headers, 4 bytes each, then the headers and the payload.
 pub fn write_body(entry: Entry, headers: &[u8], payload: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&((headers.len() as u64) << 32).to_le_bytes());
@@ -310,15 +365,16 @@ pub fn write_body(entry: Entry, headers: &[u8], payload: &[u8], out: &mut Vec<u8
 
 /// Returns the length of the headers, and the headers with the payload.
 pub fn split_body(body: &[u8]) -> (usize, &[u8]) {
-    let (head, whole) = body.split_first_chunk::<BODY_HEAD_BYTES>().expect("a body has a head");
-    ((u64::from_le_bytes(*head) >> 32) as usize, whole)
+    let (head, message) = body.split_first_chunk::<BODY_HEAD_BYTES>().expect("a body has a head");
+    ((u64::from_le_bytes(*head) >> 32) as usize, message)
 }
 
+/// Whether a body matches its checksum.
 pub fn is_intact(entry: Entry, body: &[u8]) -> bool {
     body[..4] == checksum(entry, &body[4..])
 }
 
-/// Includes the sequence and time, so that another message's body does not pass.
+/// The checksum includes the sequence and time, so that another message's body does not match.
 fn checksum(entry: Entry, bytes: &[u8]) -> [u8; 4] {
     let identity = XxHash3_64::oneshot([entry.sequence, entry.time].map(u64::to_le_bytes).as_flattened());
     ((XxHash3_64::oneshot(bytes) ^ identity) as u32).to_le_bytes()

@@ -1,4 +1,4 @@
-//! Rewrites chunks without their removed messages.
+//! Compaction: rewrites chunks without their removed messages, and merges small chunks.
 
 use super::chunk::{Chunk, ROWS_MAX, Summary};
 use super::messages::Messages;
@@ -14,15 +14,16 @@ impl Messages {
     /// are small. `bodies` are required unless the chunk has all of them in memory.
     pub fn rewrite(&mut self, key: u64, bodies: Option<&[u8]>, budget: &mut Budget) {
         let old = self.chunks.remove(key);
-        let (summary, resident) = (&old.summary, old.loaded());
-        let joins = |(_, previous): &(u64, &Chunk)| {
+        let summary = &old.summary;
+        let resident = old.loaded();
+        let can_append = |(_, previous): &(u64, &Chunk)| {
             previous.summary.bodies_at.is_none()
                 && (previous.summary.rows + summary.live_rows) as usize <= ROWS_MAX / 2
                 && (previous.summary.bytes + summary.live_bytes) as usize <= self.chunk_bytes_max / 2
         };
-        let (key, mut new) = match self.chunks.at_most(key).filter(joins) {
+        let (key, mut new) = match self.chunks.at_most(key).filter(can_append) {
             Some((previous, _)) => (previous, self.chunks.remove(previous)),
-            None => (summary.first.0, Box::default()),
+            None => (summary.first_sequence(), Box::default()),
         };
         for row in summary.live() {
             let body = match bodies {
@@ -41,42 +42,49 @@ impl Messages {
         self.insert_chunk(key, new);
     }
 
+    /// Returns a predicate for chunks that are on disk and small enough to merge.
     fn is_small(&self) -> impl Fn(&Summary) -> bool + Copy + use<> {
         let bytes_max = self.chunk_bytes_max / 8;
-        move |own| own.is_written() && (own.rows as usize) < ROWS_MAX / 8 && (own.bytes as usize) < bytes_max
+        move |summary| {
+            summary.is_written()
+                && (summary.rows as usize) < ROWS_MAX / 8
+                && (summary.bytes as usize) < bytes_max
+        }
     }
 
-    /// Call this when a chunk was written. Beside a busy stream, a quiet one gets a chunk per checkpoint, and
-    /// without merging their summaries would take more memory than the messages take disk.
+    /// Starts a merge if the chunk that was just written ends a run of small chunks. A low-traffic stream
+    /// that shares a volume with a busy one gets a chunk per checkpoint. Without merging, the summaries of
+    /// these chunks would use more memory than their messages use disk space.
     pub(super) fn plan_merge(&mut self, key: u64) {
         let earlier = self.chunks.all().range(..=key).rev().take(8 * SMALL_RUN);
         let run = earlier.take_while(|(_, chunk)| self.is_small()(&chunk.summary));
-        self.merge_from = self.merge_from.or(run.skip(SMALL_RUN - 1).last().map(|(&key, _)| key));
+        let run_start = run.skip(SMALL_RUN - 1).last().map(|(&key, _)| key);
+        self.merge_from = self.merge_from.or(run_start);
     }
 
     /// Continues a planned merge.
     pub fn merge(&mut self, budget: &mut Budget) -> Poll<()> {
         while let Some(mut from) = self.merge_from {
             let has_more = self.relocate_next(&mut from, self.is_small(), budget);
-            self.merge_from = Some(from).filter(|_| has_more != Poll::Ready(false));
+            self.merge_from = if has_more == Poll::Ready(false) { None } else { Some(from) };
             ready!(has_more);
         }
         Poll::Ready(())
     }
 
-    /// Starts rewriting the next chosen chunk from `from` on. Returns false if there is none. Only one chunk
-    /// is read at a time.
+    /// Starts rewriting the first selected chunk at or after the key `from`, and advances `from`. Returns
+    /// false if there is none. Only one chunk is read at a time.
     pub fn relocate_next(
         &mut self,
         from: &mut u64,
-        is_chosen: impl Fn(&Summary) -> bool,
+        is_selected: impl Fn(&Summary) -> bool,
         budget: &mut Budget,
     ) -> Poll<bool> {
         ready!(self.pager.await_relocation());
         for (&key, chunk) in self.chunks.all().range(*from..) {
             *from = key;
             ready!(budget.take(1));
-            if is_chosen(&chunk.summary) {
+            if is_selected(&chunk.summary) {
                 ready!(self.pager.page(key, chunk));
                 *from = key + 1;
                 if chunk.has_all_bodies() {

@@ -1,33 +1,38 @@
-//! The ids of recent messages, by a keyed hash of 128 bits, oldest first.
+//! Message deduplication: a queue of recent message ids, each stored as a keyed 128-bit hash.
 
 use super::table::{ENTRY_BYTES, Table};
 use std::collections::VecDeque;
 use twox_hash::XxHash3_64;
 
-/// Beyond so many the oldest are forgotten. A rule of applying commands: another number is another format.
+/// Above this number of ids, the oldest are dropped. The limit affects how commands are applied, so changing
+/// it changes the log format.
 pub const IDS_MAX: usize = 1 << 20;
 pub const RECORD_BYTES: usize = 32;
 const PAGE_BYTES: usize = 1024 * RECORD_BYTES;
 
-/// Two words of hash, sequence, time.
+/// The low and high words of the id's hash, then the message's sequence and time. State files and snapshots
+/// store records in this layout.
 type Record = [u64; 4];
 
 #[derive(Debug, Default)]
 pub struct Duplicates {
+    /// The key of the hash.
     pub seed: u64,
-    /// Records as they are in a state file.
+    /// The records, oldest first, encoded as in a state file.
     pages: VecDeque<Vec<u8>>,
-    /// The number of the first page's first record; they wrap around.
+    /// The number of the first page's first record. Record numbers wrap around.
     base: u32,
-    /// Records of the first page that are forgotten, and those after them.
+    /// The number of dropped records at the start of the first page.
     skipped: usize,
+    /// The number of records, without the dropped ones.
     pub count: usize,
     /// How many of the newest records no checkpoint has saved.
     pub unsaved: usize,
+    /// The number of the newest record for each hash.
     table: Table,
 }
 
-fn read(bytes: &[u8]) -> Record {
+fn decode_record(bytes: &[u8]) -> Record {
     std::array::from_fn(|word| u64::from_le_bytes(bytes.as_chunks().0[word]))
 }
 
@@ -36,39 +41,50 @@ impl Duplicates {
         Duplicates { seed, ..Duplicates::default() }
     }
 
+    /// The approximate memory used.
     pub fn bytes(&self) -> usize {
         self.count * (RECORD_BYTES + ENTRY_BYTES)
     }
 
+    /// The number of the record that has `position` older records before it.
+    fn number_at(&self, position: usize) -> u32 {
+        self.base.wrapping_add((self.skipped + position) as u32)
+    }
+
     fn at(&self, number: u32) -> Record {
         let offset = number.wrapping_sub(self.base) as usize * RECORD_BYTES;
-        read(&self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..])
+        decode_record(&self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..])
     }
 
     pub fn hash(&self, id: &[u8]) -> [u64; 2] {
         [self.seed, !self.seed.rotate_left(17)].map(|seed| XxHash3_64::oneshot_with_seed(seed, id))
     }
 
-    fn number(&self, hash: &[u64]) -> Option<u32> {
-        self.table.find(hash[0] as u32, |number| self.at(number)[..2] == *hash)
+    /// The number of the newest record with this hash.
+    fn number(&self, hash: [u64; 2]) -> Option<u32> {
+        self.table.find(hash[0] as u32, |number| self.at(number)[..2] == hash)
     }
 
-    /// Sequence and time of the last message with that id.
+    /// The sequence and time of the last message with this id.
     pub fn find(&self, id: &[u8]) -> Option<(u64, u64)> {
-        let [_, _, sequence, time] = self.at(self.number(&self.hash(id))?);
+        let [_, _, sequence, time] = self.at(self.number(self.hash(id))?);
         Some((sequence, time))
     }
 
-    /// Likewise, of the one that is forgotten next.
+    /// The sequence and time of the oldest record, which is dropped next.
     pub fn oldest(&self) -> Option<(u64, u64)> {
-        let [_, _, sequence, time] =
-            (self.count > 0).then(|| self.at(self.base.wrapping_add(self.skipped as u32)))?;
+        if self.count == 0 {
+            return None;
+        }
+        let [_, _, sequence, time] = self.at(self.number_at(0));
         Some((sequence, time))
     }
 
     /// The sequence after that of the newest record.
     pub fn end(&self) -> u64 {
-        self.pages.back().map_or(0, |page| read(&page[page.len() - RECORD_BYTES..])[2] + 1)
+        let Some(page) = self.pages.back() else { return 0 };
+        let [_, _, sequence, _] = decode_record(&page[page.len() - RECORD_BYTES..]);
+        sequence + 1
     }
 
     pub fn add(&mut self, id: &[u8], sequence: u64, time: u64) {
@@ -80,32 +96,40 @@ impl Duplicates {
         if self.count == IDS_MAX {
             self.forget_oldest();
         }
-        if let Some(earlier) = self.number(&record[..2]) {
-            self.table.remove(record[0] as u32, earlier);
+        let [low, high, ..] = record;
+        if let Some(earlier) = self.number([low, high]) {
+            self.table.remove(low as u32, earlier);
         }
         if self.pages.back().is_none_or(|page| page.len() == PAGE_BYTES) {
             self.pages.push_back(Vec::new());
         }
         let page = self.pages.back_mut().expect("there is one with room");
         page.extend_from_slice(record.map(u64::to_le_bytes).as_flattened());
-        self.table.insert(record[0] as u32, self.base.wrapping_add((self.skipped + self.count) as u32));
-        (self.count, self.unsaved) = (self.count + 1, self.unsaved + 1);
+        self.table.insert(low as u32, self.number_at(self.count));
+        self.count += 1;
+        self.unsaved += 1;
     }
 
     pub fn forget_oldest(&mut self) {
-        let number = self.base.wrapping_add(self.skipped as u32);
-        self.table.remove(self.at(number)[0] as u32, number);
-        (self.skipped, self.count) = (self.skipped + 1, self.count - 1);
+        let number = self.number_at(0);
+        let [low, ..] = self.at(number);
+        self.table.remove(low as u32, number);
+        self.skipped += 1;
+        self.count -= 1;
         self.unsaved = self.unsaved.min(self.count);
         if self.skipped * RECORD_BYTES == PAGE_BYTES || self.count == 0 {
             self.pages.pop_front();
-            (self.base, self.skipped) = (number.wrapping_add(1), 0);
+            self.base = number.wrapping_add(1);
+            self.skipped = 0;
         }
     }
 
     /// Marks the oldest unsaved records as saved, at most a page of them, and returns them.
     pub fn pop_unsaved(&mut self) -> Option<&[u8]> {
-        let offset = (self.unsaved > 0).then(|| (self.skipped + self.count - self.unsaved) * RECORD_BYTES)?;
+        if self.unsaved == 0 {
+            return None;
+        }
+        let offset = (self.skipped + self.count - self.unsaved) * RECORD_BYTES;
         let records = &self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..];
         self.unsaved -= records.len() / RECORD_BYTES;
         Some(records)
@@ -116,18 +140,27 @@ impl Duplicates {
         self.pages.iter().flat_map(|page| page.chunks_exact(RECORD_BYTES)).skip(self.skipped)
     }
 
-    /// The records of the messages from `sequence` on, oldest first.
+    /// The records of the messages at or after `sequence`, oldest first.
     pub fn since(&self, sequence: u64) -> impl Iterator<Item = Record> {
-        let nth = |place: usize| self.at(self.base.wrapping_add((self.skipped + place) as u32));
-        let (mut low, mut high) = (0, self.count);
+        let nth = |position: usize| self.at(self.number_at(position));
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
             let middle = low.midpoint(high);
-            (low, high) = if nth(middle)[2] < sequence { (middle + 1, high) } else { (low, middle) };
+            let [_, _, middle_sequence, _] = nth(middle);
+            if middle_sequence < sequence {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
         (low..self.count).map(nth)
     }
 
-    pub fn restore(&mut self, page: &[u8]) {
-        page.chunks_exact(RECORD_BYTES).for_each(|record| self.push(read(record)));
+    /// Appends encoded records from a state file or a snapshot.
+    pub fn restore(&mut self, records: &[u8]) {
+        for record in records.chunks_exact(RECORD_BYTES) {
+            self.push(decode_record(record));
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Rewrites the chunks that still hold the bodies of erased messages.
+//! Secure erasure: rewrites the chunks that still hold the bodies of erased messages.
 
 use super::chunk::Chunk;
 use super::messages::Messages;
@@ -17,15 +17,18 @@ impl Messages {
             return Poll::Ready(false);
         };
         ready!(budget.take(1));
-        if let Some((key, chunk)) = self.chunks.at_most(sequence).filter(|own| sequence < own.1.summary.end) {
+        if let Some((key, chunk)) = self.chunks.at_most(sequence)
+            && sequence < chunk.summary.end
+        {
             ready!(self.pager.page(key, chunk));
-            let (has_body, load) = (has_removed_rows(chunk), Load::new(key, chunk, Part::Bodies));
-            if has_body && chunk.has_all_bodies() {
+            let needs_rewrite = has_removed_rows(chunk);
+            let load = Load::new(key, chunk, Part::Bodies);
+            if needs_rewrite && chunk.has_all_bodies() {
                 self.rewrite(key, None, budget);
-            } else if has_body {
+            } else if needs_rewrite {
                 ready!(self.pager.await_relocation());
                 if self.erasing_load.take() == Some(load) {
-                    // The read has failed. The next erasure or start tries again.
+                    // The read has failed. The next erasure or server start retries it.
                     self.erasing_from = sequence + 1;
                     return Poll::Ready(true);
                 }
@@ -38,9 +41,11 @@ impl Messages {
         Poll::Ready(true)
     }
 
-    /// Has the body of a message that was just removed taken out of the files.
+    /// Schedules the overwriting of the body of a message that was just removed.
     pub fn erase(&mut self, sequence: u64) {
-        self.erasing.extend(self.chunks.is_durable.then_some(sequence));
+        if self.chunks.is_durable {
+            self.erasing.insert(sequence);
+        }
         self.erasing_from = 0;
     }
 
@@ -49,7 +54,7 @@ impl Messages {
         budget.charge(self.chunks.all().len());
         let chunks = self.chunks.all().iter().filter(|(_, chunk)| has_removed_rows(chunk));
         self.erasing.extend(chunks.map(|(&key, _)| key));
-        // No chunk has this sequence. It stands for the chunks that are gone as a whole.
+        // No chunk has this sequence. It represents the chunks that were removed entirely.
         self.erase(0);
     }
 }

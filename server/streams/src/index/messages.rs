@@ -1,12 +1,12 @@
 //! Adds, finds and removes a stream's messages by sequence.
 
-use super::chunk::{self, Chunk, PagePlace, ROWS_MAX, Resident};
+use super::chunk::{self, Chunk, PagePlace, RESIDENT, ROWS_MAX, Resident};
 use super::chunks::Chunks;
 use super::occurrences::Occurrences;
 use super::page::{Entry, HAS_HEADERS, Page};
 use super::pager::{Load, Pager};
 use super::sequences::Sequences;
-use super::subjects::{GROUP, Subject, Subjects};
+use super::subjects::{GROUP_LENGTH, Subject, Subjects};
 use crate::base::budget::Budget;
 use crate::config::stream::Storage;
 use std::collections::BTreeSet;
@@ -23,7 +23,9 @@ pub struct Fresh<'a> {
     pub subject: &'a str,
     pub headers: &'a [u8],
     pub payload: &'a [u8],
+    /// The flags defined in [`super::page`]. [`Messages::push`] adds [`HAS_HEADERS`].
     pub flags: u8,
+    /// Zero if the message has no TTL.
     pub ttl_seconds: u64,
 }
 
@@ -31,14 +33,16 @@ pub struct Fresh<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
     pub sequence: u64,
+    /// When the message was stored, in Unix nanoseconds.
     pub time: u64,
     pub subject: &'a str,
     pub header_bytes: usize,
+    /// The headers followed by the payload.
     pub whole: &'a [u8],
 }
 
 impl<'a> Stored<'a> {
-    /// Headers and payload.
+    /// Returns the headers and the payload.
     pub fn parts(&self) -> (&'a [u8], &'a [u8]) {
         self.whole.split_at(self.header_bytes)
     }
@@ -47,40 +51,50 @@ impl<'a> Stored<'a> {
 /// Why a message cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unread {
+    /// No message has this sequence.
     Absent,
-    /// It is being loaded from disk.
+    /// The message is being loaded from disk.
     Cold,
-    /// The disk has reported errors for it. The read is being retried.
+    /// The disk has reported errors and the read is being retried, or the body is damaged and another replica
+    /// may have it.
     Failing,
-    /// Its body is damaged.
+    /// The body is damaged.
     Lost,
 }
 
+/// All messages of one stream.
 #[derive(Debug, Default)]
 pub struct Messages {
     storage: Storage,
-    /// Bodies are read and cached in blocks of about this size.
+    /// Bodies are read and cached in blocks of about this many bytes.
     pub(super) block_size: usize,
+    /// A new chunk is started when the bodies of the last one would exceed this many bytes.
     pub(super) chunk_bytes_max: usize,
+    /// How many of its newest sequences each subject lists. See [`Occurrences`].
     listed_max: usize,
     pub chunks: Chunks,
     pub subjects: Subjects,
+    /// Groups of purged subjects whose memory is not freed yet.
     purged_subjects: Vec<Vec<Subject>>,
+    /// The number of live messages.
     pub count: u64,
-    /// The size that limits count.
+    /// The sum of [`Messages::size_of`] over all live messages.
     pub bytes: u64,
-    /// Messages whose bodies were found damaged since the start.
+    /// Messages whose bodies were found damaged since the server started.
     pub unreadable: Sequences,
     pub unreadable_bytes: u64,
-    /// Another replica may have them, so readers wait instead of skipping them.
+    /// Another replica may have the unreadable messages, so readers wait instead of skipping them.
     pub has_intact_replica: bool,
     pub pager: Pager,
-    /// The key from which on small chunks are being merged.
+    /// While small chunks are being merged: the key at which the merge continues.
     pub(super) merge_from: Option<u64>,
+    /// The last [`Chunk::version`] that was assigned.
     pub versions: u64,
-    /// Erased messages whose chunks may still hold their bodies, the next to look at, and the read for it.
+    /// The sequences of erased messages whose chunks may still hold their bodies.
     pub erasing: BTreeSet<u64>,
+    /// The sequence at which the pass over `erasing` continues.
     pub(super) erasing_from: u64,
+    /// The read that was requested to rewrite the current chunk of `erasing`.
     pub(super) erasing_load: Option<Load>,
 }
 
@@ -107,17 +121,18 @@ impl Messages {
         self.listed_max = if is_listed { LISTED_MIN.max(limit + 1) } else { LISTED_MIN };
     }
 
-    /// Memory that neither eviction nor a checkpoint frees.
+    /// The bytes of memory that neither eviction nor a checkpoint frees.
     pub fn resident_bytes(&self) -> usize {
-        self.chunks.weight[0]
+        self.chunks.weight[RESIDENT]
             + self.subjects.bytes()
-            + self.purged_subjects.len() * GROUP * size_of::<Subject>()
+            + self.purged_subjects.len() * GROUP_LENGTH * size_of::<Subject>()
     }
 
-    /// What limits count for a message: the size of nats-server's record.
+    /// The size of a message for the purpose of limits, which is the size of nats-server's record. `bytes` is
+    /// the length of the headers and the payload.
     pub fn size(&self, subject: &str, has_headers: bool, bytes: usize) -> u64 {
-        let own = if self.storage == Storage::Memory { 16 } else { 30 + 4 * usize::from(has_headers) };
-        (own + subject.len() + bytes) as u64
+        let overhead = if self.storage == Storage::Memory { 16 } else { 30 + 4 * usize::from(has_headers) };
+        (overhead + subject.len() + bytes) as u64
     }
 
     pub fn size_of(&self, entry: Entry) -> u64 {
@@ -139,7 +154,10 @@ impl Messages {
 
     /// A range that starts with the first message and contains all others.
     pub fn span(&self) -> std::ops::Range<u64> {
-        self.first().zip(self.chunks.last()).map_or(0..0, |((first, _), (_, last))| first..last.summary.end)
+        match (self.first(), self.chunks.last()) {
+            (Some((first_sequence, _)), Some((_, last_chunk))) => first_sequence..last_chunk.summary.end,
+            _ => 0..0,
+        }
     }
 
     pub fn contains(&self, sequence: u64) -> Poll<bool> {
@@ -153,30 +171,31 @@ impl Messages {
         self.pager.page(key, chunk).map(|page| Some(page.entry(row)))
     }
 
-    /// The first message from `sequence` on.
+    /// The first message at or after `sequence`.
     pub fn at_least(&self, sequence: u64) -> Poll<Option<Entry>> {
         let Some((key, chunk)) = self.chunks.at_least(sequence) else { return Poll::Ready(None) };
         let page = ready!(self.pager.page(key, chunk));
-        match chunk.summary.live_from(page.rank(sequence.max(chunk.summary.first.0))) {
+        match chunk.summary.live_from(page.rank(sequence.max(chunk.summary.first_sequence()))) {
             Some(row) => Poll::Ready(Some(page.entry(row))),
             None => self.at_least(chunk.summary.end),
         }
     }
 
-    /// The message whose TTL ends first, if it has ended at `time`. `deadline` may postpone that of an entry,
-    /// but never returns an earlier one than it has before.
+    /// The message whose TTL ends first, if it has ended at `time`. The `deadline` function may postpone an
+    /// entry's deadline, but must never return an earlier one than it did before.
     pub fn expired(
         &mut self,
         time: u64,
         deadline: impl Fn(Entry) -> Option<(u64, u64)>,
         budget: &mut Budget,
     ) -> Poll<Option<Entry>> {
-        while let Some(&first @ (_, sequence)) = self.chunks.deadlines.first().filter(|(due, _)| *due <= time)
+        while let Some(&earliest @ (due, sequence)) = self.chunks.deadlines.first()
+            && due <= time
         {
             let (key, chunk) = self.chunks.at_most(sequence).expect("a deadline belongs to a chunk");
             ready!(self.pager.page(key, chunk));
             let entry = ready!(self.get(sequence));
-            if entry.is_some_and(|entry| deadline(entry) <= Some(first)) {
+            if entry.is_some_and(|entry| deadline(entry) <= Some(earliest)) {
                 return Poll::Ready(entry);
             }
             budget.charge(self.chunks.change(key, |chunk| chunk.refresh_deadline(&deadline)));
@@ -185,10 +204,11 @@ impl Messages {
         Poll::Ready(None)
     }
 
+    /// Appends a message, whose sequence must be above all others.
     pub fn push(&mut self, sequence: u64, time: u64, message: Fresh<'_>, budget: &mut Budget) -> Entry {
         let Fresh { subject, headers, payload, ttl_seconds, .. } = message;
-        let (flags, bytes) =
-            (message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS }, headers.len() + payload.len());
+        let flags = message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS };
+        let bytes = headers.len() + payload.len();
         budget.charge_bytes(bytes + subject.len());
         let key = self.open_chunk(sequence, bytes, budget);
         let entry =
@@ -197,7 +217,8 @@ impl Messages {
         self.versions += 1;
         self.chunks.change(key, |chunk| {
             chunk.push(entry, self.block_size, |out| chunk::write_body(entry, headers, payload, out));
-            (chunk.version, chunk.is_unsaved) = (self.versions, true);
+            chunk.version = self.versions;
+            chunk.is_unsaved = true;
         });
         entry
     }
@@ -206,9 +227,11 @@ impl Messages {
     pub fn count_in(&mut self, entry: Entry) {
         self.subjects
             .change(entry.subject, |subject| subject.occurrences.push(entry.sequence, self.listed_max));
-        (self.count, self.bytes) = (self.count + 1, self.bytes + self.size_of(entry));
+        self.count += 1;
+        self.bytes += self.size_of(entry);
     }
 
+    /// Adds a chunk under a new version. The totals of messages and subjects do not change.
     pub fn insert_chunk(&mut self, key: u64, mut chunk: Box<Chunk>) {
         self.versions += 1;
         chunk.version = self.versions;
@@ -219,9 +242,10 @@ impl Messages {
     fn open_chunk(&mut self, sequence: u64, bytes: usize, budget: &mut Budget) -> u64 {
         let mut page = Page::default();
         if let Some((key, last)) = self.chunks.last() {
-            let (summary, length) = (&last.summary, last.summary.bytes as usize);
+            let summary = &last.summary;
+            let length = summary.bytes as usize;
             let fits = (summary.rows as usize) < ROWS_MAX && length + bytes <= self.chunk_bytes_max;
-            // Reopening a small chunk keeps a quiet stream from getting one per checkpoint.
+            // Reopening a small chunk prevents a low-traffic stream from getting a new chunk per checkpoint.
             let reopens = fits && last.is_sealed && length < self.block_size / 2;
             let is_wasteful = summary.is_sparse() && (length > self.block_size || !fits);
             if (reopens || is_wasteful) && last.has_all_bodies() {
@@ -247,21 +271,24 @@ impl Messages {
     pub fn remove(&mut self, entry: Entry, budget: &mut Budget) {
         budget.charge(4);
         let (key, chunk) = self.chunks.around(entry.sequence).expect("the message exists");
-        let (row, is_last) = (chunk.loaded().page.rank(entry.sequence), chunk.summary.live_rows == 1);
-        (self.count, self.bytes) = (self.count - 1, self.bytes - self.size_of(entry));
+        let row = chunk.loaded().page.rank(entry.sequence);
+        let empties_chunk = chunk.summary.live_rows == 1;
+        self.count -= 1;
+        self.bytes -= self.size_of(entry);
         if self.unreadable.remove(entry.sequence) {
             self.unreadable_bytes -= self.size_of(entry);
         }
         self.subjects.remove(entry.subject, entry.sequence);
-        if is_last {
-            return drop(self.chunks.remove(key));
+        if empties_chunk {
+            self.chunks.remove(key);
+            return;
         }
         let is_wasteful = self.chunks.change(key, |chunk| {
             chunk.remove(row);
             chunk.is_unsaved = true;
             chunk.summary.bodies_at.is_none() && chunk.summary.is_sparse()
         });
-        // The first chunk usually goes as a whole, and the last is being filled.
+        // Do not rewrite the first chunk, which is usually removed entirely, or the last, which is filling.
         let mut keys = self.chunks.all().keys();
         if is_wasteful && keys.next() != Some(&key) && keys.next_back() != Some(&key) {
             self.rewrite(key, None, budget);
@@ -271,7 +298,10 @@ impl Messages {
     /// Removes all messages at once, without reading the disk. Freeing their memory may take further calls.
     pub fn purge(&mut self, budget: &mut Budget) -> Poll<()> {
         if self.count > 0 {
-            (self.count, self.bytes, self.unreadable, self.unreadable_bytes) = (0, 0, Sequences::None, 0);
+            self.count = 0;
+            self.bytes = 0;
+            self.unreadable = Sequences::None;
+            self.unreadable_bytes = 0;
             self.purged_subjects = self.subjects.clear();
             self.chunks.purge();
         }
@@ -285,6 +315,7 @@ impl Messages {
     }
 
     /// The entries of all live messages, for checks. `read` supplies the pages that are not in memory.
+    /// Returns `None` if such a page cannot be read.
     pub fn entries(&self, mut read: impl FnMut(PagePlace) -> Option<Page>) -> Option<Vec<Entry>> {
         let mut entries = Vec::new();
         for chunk in self.chunks.all().values() {
@@ -297,7 +328,7 @@ impl Messages {
         Some(entries)
     }
 
-    /// Recomputes every total from the entries of all live messages.
+    /// Asserts that every total matches the entries of all live messages.
     pub fn check(&self, entries: &[Entry], deadline: impl Fn(Entry) -> Option<(u64, u64)>) {
         let bytes = entries.iter().map(|&entry| self.size_of(entry)).sum();
         assert_eq!((self.count, self.bytes), (entries.len() as u64, bytes));

@@ -1,8 +1,11 @@
-//! A stream's messages. Subjects and a summary of each chunk stay in memory; index pages and bodies are
-//! loaded on demand.
+//! The message index and body cache of a stream. Subjects and a summary of each chunk stay in memory; index
+//! pages and bodies are loaded on demand.
 //!
-//! A lookup that needs a page from disk requests it and returns `Poll::Pending`, as one that runs out of
-//! steps does. [`messages::Messages::take_miss`] tells the two apart.
+//! A lookup returns `Poll::Pending` if it has requested a page from disk, and also if its work budget is
+//! spent. [`messages::Messages::take_miss`] distinguishes the two cases.
+//!
+//! Times are Unix times in nanoseconds. A deadline is a pair of the time at which a message's TTL ends and
+//! that message's sequence.
 
 pub mod chunk;
 pub mod chunks;

@@ -1,4 +1,5 @@
-//! Where a subject's messages are, in bounded memory: the newest are listed, and a range covers the rest.
+//! The sequences of a subject's messages, in bounded memory: the newest are listed, and a range covers the
+//! rest.
 
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
@@ -15,16 +16,19 @@ pub enum Occurrences {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Many {
-    /// The number of unlisted messages, and a range that contains them. Searches narrow the range.
+    /// The number of messages that are older than the listed ones.
     older: u64,
+    /// `start..end` contains the sequences of the older messages. Searches narrow the range.
     start: Cell<u64>,
     end: Cell<u64>,
+    /// The sequences of the newest messages, in ascending order.
     listed: VecDeque<u64>,
 }
 
 /// Where to look for a subject's next message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hint {
+    /// The message has this sequence.
     At(u64),
     /// The range has to be scanned, and may hold no message of the subject.
     Within(Range<u64>),
@@ -40,11 +44,13 @@ impl Hint {
 }
 
 impl Many {
+    /// The part of `start..end` that may hold unlisted messages.
     fn older_in(&self, start: u64, end: u64) -> Option<Hint> {
         let range = self.start.get().max(start)..self.end.get().min(end);
         (self.older > 0 && !range.is_empty()).then_some(Hint::Within(range))
     }
 
+    /// The number of listed sequences below `sequence`.
     fn rank(&self, sequence: u64) -> usize {
         self.listed.partition_point(|&listed| listed < sequence)
     }
@@ -93,7 +99,8 @@ impl Occurrences {
                 matches!(*self, Occurrences::One(only) if only == sequence),
                 "the subject has the message"
             );
-            return *self = Occurrences::None;
+            *self = Occurrences::None;
+            return;
         };
         if many.older_in(sequence, sequence + 1).is_some() {
             many.older -= 1;
@@ -110,6 +117,7 @@ impl Occurrences {
         }
     }
 
+    /// Where to look for the first message at or after `start`. `None` if there is no such message.
     pub fn at_least(&self, start: u64) -> Option<Hint> {
         match self {
             Occurrences::None => None,
@@ -120,6 +128,7 @@ impl Occurrences {
         }
     }
 
+    /// Where to look for the last message before `end`. `None` if there is no such message.
     pub fn before(&self, end: u64) -> Option<Hint> {
         match self {
             Occurrences::None => None,

@@ -1,4 +1,4 @@
-//! The index of one chunk: a row per message, with each column as narrow as its values allow.
+//! The index page of one chunk: a row per message, with each column as narrow as its values allow.
 //!
 //! Rows have the same layout in memory and on disk, so loading a page does not decode them.
 
@@ -9,13 +9,14 @@ use std::ops::Range;
 pub const BODY_HEAD_BYTES: usize = 8;
 
 pub const HAS_HEADERS: u8 = 1;
-/// The message marks the removal of a subject's messages, and leaves no marker itself.
+/// The message marks the removal of a subject's messages, and its own removal creates no marker.
 pub const IS_MARKER: u8 = 2;
 /// `max_age` does not apply to the message.
 pub const IS_AGELESS: u8 = 4;
 /// The message is a schedule, which a publisher on another subject may cancel.
 pub const IS_SCHEDULE: u8 = 8;
 
+// The columns of a row.
 /// The number of sequences skipped since the first row.
 const GAP: usize = 0;
 /// Nanoseconds since the first row.
@@ -26,28 +27,31 @@ const END: usize = 3;
 const FLAGS: usize = 4;
 const TTL: usize = 5;
 const COLUMNS: usize = 6;
-/// No column starts this late in a row.
+/// Every column starts at a lower byte offset in its row.
 const OFFSET_LIMIT: usize = 32;
-/// A row is accessed through this many bytes, with one bounds check. As many follow the last row.
+/// A row is accessed through a window of this many bytes, with one bounds check. The same number of padding
+/// bytes follows the last row.
 const WINDOW: usize = OFFSET_LIMIT + 8;
-/// Values whose widths nearly every page needs.
+/// Each column is at least wide enough for its value here, because nearly every page needs these widths.
 const TYPICAL: [u64; COLUMNS] = [0, 1 << 24, 0, 1 << 8, 0, 0];
 
 /// A message without its body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Entry {
     pub sequence: u64,
+    /// When the message was stored, in Unix nanoseconds.
     pub time: u64,
     /// The subject's number, valid until the message is removed.
     pub subject: u32,
     pub flags: u8,
     /// The length of headers and payload.
     pub bytes: usize,
+    /// Zero if the message has no TTL.
     pub ttl_seconds: u64,
 }
 
 impl Entry {
-    /// The time at which the message's TTL ends, and its sequence.
+    /// The time at which the message's TTL ends, and its sequence. `None` if it has no TTL.
     pub fn deadline(self) -> Option<(u64, u64)> {
         let end = self.time.saturating_add(self.ttl_seconds.saturating_mul(crate::base::time::SECOND));
         (self.ttl_seconds > 0).then_some((end, self.sequence))
@@ -61,7 +65,7 @@ pub struct Page {
     rows: usize,
     /// Where each column starts in a row, followed by the length of a row.
     offsets: [u8; COLUMNS + 1],
-    /// The largest value of each column.
+    /// The largest value that fits in each column.
     masks: [u64; COLUMNS],
     #[serde(with = "serde_bytes")]
     data: Vec<u8>,
@@ -78,6 +82,7 @@ impl Page {
         page
     }
 
+    /// The number of rows, including those of removed messages.
     pub fn rows(&self) -> usize {
         self.rows
     }
@@ -148,10 +153,15 @@ impl Page {
 
     /// The first row for which `is_before` is false, by binary search.
     pub fn partition_point(&self, is_before: impl Fn(usize) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.rows);
+        let mut low = 0;
+        let mut high = self.rows;
         while low < high {
             let middle = low.midpoint(high);
-            (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
+            if is_before(middle) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
         low
     }
@@ -166,7 +176,8 @@ impl Page {
 
     pub fn push(&mut self, entry: Entry) {
         if self.rows == 0 {
-            (self.first_sequence, self.first_time) = (entry.sequence, entry.time);
+            self.first_sequence = entry.sequence;
+            self.first_time = entry.time;
         }
         let values = [
             entry.sequence - self.first_sequence - self.rows as u64,
@@ -207,10 +218,12 @@ impl Page {
         }
         self.rows = 0;
         self.data.resize(WINDOW, 0);
-        (0..old.rows).for_each(|row| self.append(old.row(row)));
+        for row in 0..old.rows {
+            self.append(old.row(row));
+        }
     }
 
-    /// Frees unused capacity. It copies the rows, because an allocator may keep a shrunk allocation whole.
+    /// Frees unused capacity by copying the rows, because an allocator may not free part of an allocation.
     pub fn shrink(&mut self) {
         if self.data.capacity() > self.data.len() / 8 * 9 {
             self.data = self.data.clone();
@@ -226,7 +239,9 @@ mod tests {
     #[test]
     fn entries_survive_widening_and_encoding() {
         for seed in 0..200 {
-            let (mut dice, mut page, mut entries) = (Dice(seed), Page::default(), Vec::<Entry>::new());
+            let mut dice = Dice(seed);
+            let mut page = Page::default();
+            let mut entries = Vec::<Entry>::new();
             for row in 0..64 {
                 let mut value = |bits: usize| dice.below(1 << bits.min(row)) as u64;
                 entries.push(Entry {

@@ -1,4 +1,4 @@
-//! The reads from disk that a stream has requested.
+//! Tracks the pages and blocks that a stream has requested from disk.
 
 use super::chunk::{Chunk, PagePlace, Recency};
 use super::chunks::Chunks;
@@ -9,15 +9,18 @@ use std::task::{Poll, ready};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {
+    /// The index page.
     Page,
+    /// The block of bodies with this number.
     Block(usize),
     /// All bodies, in order to rewrite the chunk.
     Bodies,
 }
 
-/// A part of one version of a chunk.
+/// Identifies a part of one version of a chunk, to read or to evict.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Load {
+    /// The chunk's key in [`Chunks`].
     pub key: u64,
     pub(super) version: u64,
     pub part: Part,
@@ -28,11 +31,13 @@ impl Load {
         Load { key, version: chunk.version, part }
     }
 
+    /// Another part of the same chunk version.
     pub fn with(self, part: Part) -> Load {
         Load { part, ..self }
     }
 }
 
+/// Where a [`Load`] is read from.
 #[derive(Clone, Copy, Debug)]
 pub enum Location {
     Page(PagePlace),
@@ -41,26 +46,30 @@ pub enum Location {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Status {
+    /// No reader is waiting for the load.
     Prefetched,
+    /// A reader is waiting for the load.
     Awaited,
+    /// The disk has reported errors, and the read is being retried.
     Failing,
 }
 
-/// A stream's reads from disk. Lookups add to it through a shared reference.
+/// A stream's reads from disk. Lookups request reads through a shared reference.
 #[derive(Debug, Default)]
 pub struct Pager {
     unfinished: RefCell<BTreeMap<Load, Status>>,
     /// The loads that the engine has not taken yet.
     requests: RefCell<Vec<Load>>,
+    /// A lookup has had to wait for the disk. See [`super::messages::Messages::take_miss`].
     pub(super) has_missed: Cell<bool>,
-    /// A search for literal subjects has run past a page, so loaded pages get a subject filter.
+    /// A search for literal subjects has scanned to the end of a page, so loaded pages get a subject filter.
     pub(super) wants_filters: Cell<bool>,
-    /// The last message found damaged, until the engine reports it.
+    /// The sequence of the last message found damaged, until the engine reports it.
     pub damaged: Option<u64>,
 }
 
 impl Pager {
-    /// Returns false if the disk keeps failing to read it.
+    /// Requests a load unless it is in progress. Returns false if the disk keeps failing to read it.
     pub(super) fn request(&self, load: Load, is_awaited: bool) -> bool {
         let mut unfinished = self.unfinished.borrow_mut();
         let status = unfinished.entry(load).or_insert_with(|| {
@@ -74,11 +83,12 @@ impl Pager {
         *status != Status::Failing
     }
 
-    /// Whether some bodies of this page's chunk are being loaded.
-    pub(super) fn needs(&self, page: Load) -> bool {
+    /// Whether any part of this page's chunk is being loaded. A load of bodies needs the page in memory.
+    pub(super) fn is_loading_chunk(&self, page: Load) -> bool {
         self.unfinished.borrow().range(page..=page.with(Part::Bodies)).next().is_some()
     }
 
+    /// Returns a chunk's page, or requests it from disk.
     #[inline]
     pub(super) fn page<'a>(&self, key: u64, chunk: &'a Chunk) -> Poll<&'a Page> {
         let Some(resident) = &chunk.resident else {
@@ -96,6 +106,7 @@ impl Pager {
         sequence: u64,
     ) -> Poll<Option<(u64, &'a Chunk, usize)>> {
         let Some((key, chunk)) = chunks.around(sequence) else { return Poll::Ready(None) };
+        // If the chunk's sequences have no gaps, the row is known without the page.
         let row = if chunk.summary.end - key == u64::from(chunk.summary.rows) {
             Some((sequence - key) as usize)
         } else {
@@ -113,7 +124,7 @@ impl Pager {
         self.unfinished.get_mut().insert(load, Status::Failing);
     }
 
-    /// Ends a load, whether or not it succeeded.
+    /// Ends a load, whether or not it succeeded. Returns the initial cache state of the loaded part.
     pub fn finish(&mut self, load: Load) -> Recency {
         match self.unfinished.get_mut().remove(&load) {
             Some(Status::Awaited | Status::Failing) => Recency::Awaited,
@@ -121,6 +132,7 @@ impl Pager {
         }
     }
 
+    /// Returns `Pending` while the bodies of any chunk are being loaded for a rewrite.
     pub(super) fn await_relocation(&self) -> Poll<()> {
         if self.unfinished.borrow().keys().all(|load| load.part != Part::Bodies) {
             return Poll::Ready(());

@@ -19,69 +19,80 @@ impl Messages {
         self.pager.has_missed.take()
     }
 
-    /// With `ahead`, the following messages are prefetched.
-    pub fn read(&mut self, sequence: u64, ahead: bool) -> Result<Stored<'_>, Unread> {
+    /// The error for a message whose body is damaged.
+    fn damaged_error(&self) -> Unread {
+        if self.has_intact_replica { Unread::Failing } else { Unread::Lost }
+    }
+
+    /// Reads a message, or requests it from disk. With `read_ahead`, the following messages are prefetched.
+    pub fn read(&mut self, sequence: u64, read_ahead: bool) -> Result<Stored<'_>, Unread> {
         let Poll::Ready(found) = self.pager.find(&self.chunks, sequence) else { return Err(Unread::Cold) };
         let (key, chunk, row) = found.ok_or(Unread::Absent)?;
         if self.unreadable.contains(sequence) {
-            return Err(if self.has_intact_replica { Unread::Failing } else { Unread::Lost });
+            return Err(self.damaged_error());
         }
         let Poll::Ready(page) = self.pager.page(key, chunk) else { return Err(Unread::Cold) };
-        let (resident, span) = (chunk.loaded(), page.span(row));
+        let resident = chunk.loaded();
+        let span = page.span(row);
         let number = span.start / self.block_size;
         let block = resident.block(number).ok_or_else(|| {
-            let is_coming = self.pager.request(Load::new(key, chunk, Part::Block(number)), true);
-            if is_coming { Unread::Cold } else { Unread::Failing }
+            let is_loading = self.pager.request(Load::new(key, chunk, Part::Block(number)), true);
+            if is_loading { Unread::Cold } else { Unread::Failing }
         })?;
         block.recency.set(Recency::Used);
-        if ahead && span.start == block.offset {
+        if read_ahead && span.start == block.offset {
             self.prefetch(key, number + 1);
         }
-        let (entry, body) =
-            (page.entry(row), &block.bytes[span.start - block.offset..span.end - block.offset]);
+        let entry = page.entry(row);
+        let body = &block.bytes[span.start - block.offset..span.end - block.offset];
         if resident.is_from_disk && !chunk::is_intact(entry, body) {
             self.unreadable.insert(sequence);
             self.unreadable_bytes += self.size_of(entry);
             self.pager.damaged = Some(sequence);
-            return Err(if self.has_intact_replica { Unread::Failing } else { Unread::Lost });
+            return Err(self.damaged_error());
         }
-        let ((header_bytes, whole), subject) =
-            (chunk::split_body(body), &self.subjects.at(entry.subject).name);
+        let (header_bytes, whole) = chunk::split_body(body);
+        let subject = &self.subjects.at(entry.subject).name;
         Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
     }
 
+    /// Requests the missing blocks among the next [`READ_AHEAD_BLOCKS`], starting at `first_block` of chunk
+    /// `key`. Stops at the first chunk whose page is not in memory, and requests that page.
     fn prefetch(&self, key: u64, mut first_block: usize) {
-        let mut left = READ_AHEAD_BLOCKS;
+        let mut blocks_left = READ_AHEAD_BLOCKS;
         for (&key, chunk) in self.chunks.all().range(key..).take(READ_AHEAD_BLOCKS) {
             let Some(resident @ Resident { page, .. }) = chunk.resident.as_deref() else {
                 self.pager.request(Load::new(key, chunk, Part::Page), false);
                 return;
             };
-            for number in std::mem::take(&mut first_block)..=page.offset(page.rows() - 1) / self.block_size {
+            let last_block = page.offset(page.rows() - 1) / self.block_size;
+            for number in std::mem::take(&mut first_block)..=last_block {
                 if resident.block(number).is_none() && !self.block_span(page, number).is_empty() {
                     self.pager.request(Load::new(key, chunk, Part::Block(number)), false);
                 }
-                left -= 1;
-                if left == 0 {
+                blocks_left -= 1;
+                if blocks_left == 0 {
                     return;
                 }
             }
         }
     }
 
+    /// The byte range of a block among its chunk's bodies.
     fn block_span(&self, page: &Page, number: usize) -> Range<usize> {
         let start =
             |number| page.offset(page.partition_point(|row| page.offset(row) < number * self.block_size));
         start(number)..start(number + 1)
     }
 
-    fn current(&self, load: Load) -> Option<&Chunk> {
+    /// The chunk of a load, if it still has the same version.
+    fn current_chunk(&self, load: Load) -> Option<&Chunk> {
         self.chunks.all().get(&load.key).map(|chunk| &**chunk).filter(|chunk| chunk.version == load.version)
     }
 
-    /// Returns `None` if the chunk was removed or rewritten since the load was requested.
+    /// Where to read a load from. Returns `None` if the chunk was removed or rewritten since the request.
     pub fn locate(&self, load: Load) -> Option<Location> {
-        let chunk = self.current(load)?;
+        let chunk = self.current_chunk(load)?;
         if load.part == Part::Page {
             return chunk.summary.page_at.map(Location::Page);
         }
@@ -97,7 +108,8 @@ impl Messages {
         Some(Location::Bodies { segment, offset: offset + span.start as u64, bytes: span.len() })
     }
 
-    /// The place, the page and the span of the bodies that a located load asks for.
+    /// The disk location, the page and the byte range of the bodies that a load requests.
+    /// [`Messages::locate`] must have succeeded for the load.
     pub fn bodies_of(&self, load: Load) -> (BodiesPlace, &Page, Range<usize>) {
         let chunk = &self.chunks.all()[&load.key];
         let span = match load.part {
@@ -107,23 +119,27 @@ impl Messages {
         (chunk.summary.bodies_at.expect("the load was located"), &chunk.loaded().page, span)
     }
 
-    /// Completes a load of a page. If one copy was unreadable, the next checkpoint writes both again.
+    /// Completes a load of a page. `is_degraded` means that one of its two copies was unreadable, so the next
+    /// checkpoint writes both again.
     pub fn install_page(&mut self, load: Load, page: Page, is_degraded: bool) {
         let recency = self.pager.finish(load);
         self.chunks.change(load.key, |chunk| {
             if self.pager.wants_filters.get() && chunk.subjects.is_none() {
                 chunk.subjects = SubjectFilter::of(&page);
             }
-            chunk.resident.insert(Resident::new(page)).recency.set(recency);
+            let resident = chunk.resident.insert(Resident::new(page));
+            resident.recency.set(recency);
             if is_degraded {
-                (chunk.summary.page_at, chunk.is_unsaved) = (None, true);
+                chunk.summary.page_at = None;
+                chunk.is_unsaved = true;
             }
         });
     }
 
     /// Completes a load of bodies. Bytes missing from a truncated file fail their checksums later.
     pub fn install_bodies(&mut self, load: Load, mut bytes: Vec<u8>, budget: &mut Budget) {
-        let (recency, chunk) = (Cell::new(self.pager.finish(load)), &self.chunks.all()[&load.key]);
+        let recency = Cell::new(self.pager.finish(load));
+        let chunk = &self.chunks.all()[&load.key];
         let Part::Block(number) = load.part else {
             if bytes.len() == chunk.summary.bytes as usize {
                 self.rewrite(load.key, Some(&bytes), budget);
@@ -145,23 +161,25 @@ impl Messages {
         self.pager.finish(load);
         let summary = self.chunks.remove(load.key).summary;
         self.count -= u64::from(summary.live_rows);
-        summary.first.0..summary.end
+        summary.first_sequence()..summary.end
     }
 
     /// Records where a checkpoint has written a chunk. Returns the parts that can now be evicted.
-    pub fn written(&mut self, page: Load, (bodies_at, page_at): (BodiesPlace, PagePlace)) -> Vec<Load> {
-        let Some(chunk) = self.current(page) else { return Vec::new() };
+    pub fn written(&mut self, page: Load, places: (BodiesPlace, PagePlace)) -> Vec<Load> {
+        let (bodies_at, page_at) = places;
+        let Some(chunk) = self.current_chunk(page) else { return Vec::new() };
         let blocks = if chunk.summary.bodies_at.is_none() { chunk.loaded().blocks.len() } else { 0 };
         self.chunks.change(page.key, |chunk| {
-            (chunk.summary.bodies_at, chunk.summary.page_at) = (Some(bodies_at), Some(page_at));
+            chunk.summary.bodies_at = Some(bodies_at);
+            chunk.summary.page_at = Some(page_at);
         });
         self.plan_merge(page.key);
         (0..blocks).map(|number| page.with(Part::Block(number))).chain([page]).collect()
     }
 
-    /// The memory of a part that is both on disk and in memory.
+    /// The bytes of memory used by a part that is both on disk and in memory.
     pub fn cached_bytes(&self, load: Load) -> Option<usize> {
-        let Chunk { summary, resident, .. } = self.current(load)?;
+        let Chunk { summary, resident, .. } = self.current_chunk(load)?;
         match load.part {
             Part::Page => summary.page_at.and(Some(resident.as_ref()?.page_bytes())),
             Part::Block(number) => Some(resident.as_ref()?.block(number)?.bytes.capacity()),
@@ -170,25 +188,30 @@ impl Messages {
     }
 
     /// Evicts a part unless it was used since the last call or, with `keeps_awaited`, a reader is about to
-    /// use it. A page takes its blocks with it. Returns whether the part stays.
+    /// use it. Evicting a page also evicts its blocks. Returns whether the part is still cached.
     pub fn evict(&mut self, load: Load, keeps_awaited: bool) -> bool {
         if self.cached_bytes(load).is_none() {
             return false;
         }
         let is_awaited = |recency: &Cell<Recency>| keeps_awaited && recency.get() == Recency::Awaited;
-        let stays = |recency: &Cell<Recency>| is_awaited(recency) || recency.take() == Recency::Used;
-        let is_loading = self.pager.needs(load);
+        // Unless the part is awaited, this also resets its state for the next call.
+        let is_retained = |recency: &Cell<Recency>| is_awaited(recency) || recency.take() == Recency::Used;
+        let is_loading = self.pager.is_loading_chunk(load);
         self.chunks.change(load.key, |chunk| {
             let resident = chunk.resident.as_mut().expect("the part is in memory");
             if let Part::Block(number) = load.part {
-                if !resident.block(number).is_some_and(|block| stays(&block.recency)) {
+                if !resident.block(number).is_some_and(|block| is_retained(&block.recency)) {
                     resident.set_block(number, None);
                 }
                 return resident.block(number).is_some();
             }
             let is_needed =
                 is_loading || resident.blocks.iter().flatten().any(|block| is_awaited(&block.recency));
-            chunk.resident.take_if(|resident| !is_needed && !stays(&resident.recency)).is_none()
+            if is_needed || is_retained(&resident.recency) {
+                return true;
+            }
+            chunk.resident = None;
+            false
         })
     }
 }

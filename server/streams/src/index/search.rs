@@ -12,8 +12,9 @@ use std::task::{Poll, ready};
 /// Up to this many literal subjects are compared by number. Larger filters are compared by name.
 const NUMBERS_MAX: usize = 32;
 /// Rows compared by number per step.
-const ROWS_A_STEP: usize = 16;
+const ROWS_PER_STEP: usize = 16;
 
+/// How a scan compares the subjects of rows with a filter.
 #[derive(Clone, Copy)]
 pub(super) enum Matcher<'a> {
     All,
@@ -28,11 +29,11 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Removes `done`, and everything that comes before it, from `range`.
-    pub(super) fn pass(self, range: &mut Range<u64>, done: Range<u64>) {
+    /// Removes `covered`, and everything that precedes it in this direction, from `range`.
+    pub(super) fn advance_past(self, range: &mut Range<u64>, covered: Range<u64>) {
         match self {
-            Direction::Forward => range.start = done.end.min(range.end).max(range.start),
-            Direction::Backward => range.end = done.start.max(range.start).min(range.end),
+            Direction::Forward => range.start = covered.end.min(range.end).max(range.start),
+            Direction::Backward => range.end = covered.start.max(range.start).min(range.end),
         }
     }
 }
@@ -40,44 +41,55 @@ impl Direction {
 /// The position of [`Messages::next_last`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SubjectCursor {
+    /// An index into the filter's literals, or a subject number if the filter is not literal.
     subject: usize,
+    /// The end of the range that remains to be searched for this subject, once its search has begun.
     searched_to: Option<u64>,
 }
 
 impl Messages {
+    /// Calls `search` with the cheapest matcher for a filter.
     pub(super) fn with_matcher<R>(
         &self,
         filter: &Filter,
         budget: &mut Budget,
-        act: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
+        search: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
     ) -> R {
         if !filter.is_literal() || filter.literals.len() > NUMBERS_MAX {
-            return act(if filter.is_all() { Matcher::All } else { Matcher::Names(filter) }, budget);
+            return search(if filter.is_all() { Matcher::All } else { Matcher::Names(filter) }, budget);
         }
-        let (mut numbers, mut count) = ([0; NUMBERS_MAX], 0);
+        let mut numbers = [0; NUMBERS_MAX];
+        let mut count = 0;
         for number in filter.literals.iter().filter_map(|name| self.subjects.number(name)) {
-            (numbers[count], count) = (number, count + 1);
+            numbers[count] = number;
+            count += 1;
         }
-        let result = act(Matcher::Numbers(&numbers[..count]), budget);
+        let result = search(Matcher::Numbers(&numbers[..count]), budget);
         budget.charge(filter.literals.iter().map(|name| 2 + name.len() / 256).sum());
         result
     }
 
     /// Removes the part of `range` in which these subjects are known to have no message.
-    fn skip(&self, numbers: &[u32], direction: Direction, range: &mut Range<u64>) {
-        let all = numbers.iter().map(|&number| self.occurrences(number));
+    fn skip_to_next_occurrence(&self, numbers: &[u32], direction: Direction, range: &mut Range<u64>) {
+        let subjects = numbers.iter().map(|&number| self.occurrences(number));
         let next = match direction {
-            Direction::Forward => all.filter_map(|own| Some(own.at_least(range.start)?.range().start)).min(),
-            Direction::Backward => all.filter_map(|own| Some(own.before(range.end)?.range().end)).max(),
+            Direction::Forward => {
+                subjects.filter_map(|subject| Some(subject.at_least(range.start)?.range().start)).min()
+            }
+            Direction::Backward => {
+                subjects.filter_map(|subject| Some(subject.before(range.end)?.range().end)).max()
+            }
         };
-        direction.pass(range, next.map_or(0..u64::MAX, |next| next..next));
+        direction.advance_past(range, next.map_or(0..u64::MAX, |next| next..next));
     }
 
-    /// Takes matching messages off `range` and passes them to `visit`, until that returns a value.
+    /// Passes the page and row of each matching message in `range` to `visit`, until that returns a value.
+    /// The scanned sequences are removed from `range`.
     #[inline]
     pub(super) fn scan<R>(
         &self,
-        (matcher, direction): (Matcher<'_>, Direction),
+        matcher: Matcher<'_>,
+        direction: Direction,
         range: &mut Range<u64>,
         budget: &mut Budget,
         mut visit: impl FnMut(&Page, usize) -> Option<R>,
@@ -85,7 +97,7 @@ impl Messages {
         let is_forward = direction == Direction::Forward;
         loop {
             if let Matcher::Numbers(numbers) = matcher {
-                self.skip(numbers, direction, range);
+                self.skip_to_next_occurrence(numbers, direction, range);
             }
             let Range { start, end } = *range;
             let next = if is_forward {
@@ -95,7 +107,7 @@ impl Messages {
             };
             let Some((key, chunk)) = next.filter(|(key, chunk)| start.max(*key) < end.min(chunk.summary.end))
             else {
-                direction.pass(range, 0..u64::MAX);
+                direction.advance_past(range, 0..u64::MAX);
                 return Poll::Ready(None);
             };
             ready!(budget.take(1));
@@ -103,18 +115,20 @@ impl Messages {
                 && filter.excludes(numbers)
             {
                 budget.charge(numbers.len());
-                direction.pass(range, key..chunk.summary.end);
+                direction.advance_past(range, key..chunk.summary.end);
                 continue;
             }
-            let (summary, page) = (&chunk.summary, ready!(self.pager.page(key, chunk)));
-            let (mut rows, mut compared) = (page.rank(start)..page.rank(end), 0);
+            let summary = &chunk.summary;
+            let page = ready!(self.pager.page(key, chunk));
+            let mut rows = page.rank(start)..page.rank(end);
+            let mut compared = 0;
             while let Some(row) =
                 if is_forward { summary.live_from(rows.start) } else { summary.live_before(rows.end) }
                 && rows.contains(&row)
             {
                 rows = if is_forward { row + 1..rows.end } else { rows.start..row };
                 compared += 1;
-                budget.charge(usize::from(compared % ROWS_A_STEP == 0));
+                budget.charge(usize::from(compared % ROWS_PER_STEP == 0));
                 let matches = match matcher {
                     Matcher::All => true,
                     Matcher::Numbers(numbers) => numbers.contains(&page.subject(row)),
@@ -126,25 +140,25 @@ impl Messages {
                 };
                 let result = if matches { visit(page, row) } else { None };
                 if result.is_some() || budget.is_spent() {
-                    direction.pass(range, page.sequence(row)..page.sequence(row) + 1);
-                    return result.map_or(Poll::Pending, |result| Poll::Ready(Some(result)));
+                    direction.advance_past(range, page.sequence(row)..page.sequence(row) + 1);
+                    return if result.is_some() { Poll::Ready(result) } else { Poll::Pending };
                 }
             }
             if matches!(matcher, Matcher::Numbers(_)) {
                 self.pager.wants_filters.set(true);
             }
-            direction.pass(range, key..summary.end);
+            direction.advance_past(range, key..summary.end);
         }
     }
 
-    /// Takes the first matching message off `range`.
+    /// Returns the first matching message in `range`, and moves the start of `range` past it.
     pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
         self.with_matcher(filter, budget, |matcher, budget| {
-            self.scan((matcher, Direction::Forward), range, budget, |page, row| Some(page.entry(row)))
+            self.scan(matcher, Direction::Forward, range, budget, |page, row| Some(page.entry(row)))
         })
     }
 
-    /// Takes the last matching message off `range`, and returns its sequence.
+    /// Returns the sequence of the last matching message in `range`, and makes it the end of `range`.
     pub fn next_back(
         &self,
         filter: &Filter,
@@ -168,10 +182,10 @@ impl Messages {
             range.end = sequence;
             return Poll::Ready(Some(sequence));
         }
-        self.scan((matcher, Direction::Backward), range, budget, |page, row| Some(page.sequence(row)))
+        self.scan(matcher, Direction::Backward, range, budget, |page, row| Some(page.sequence(row)))
     }
 
-    /// The oldest message of a subject. The subject remembers how far the search came.
+    /// The oldest message of a subject. The search records its progress in the subject's occurrences.
     pub fn first_of(&self, subject: u32, budget: &mut Budget) -> Poll<Option<Entry>> {
         let occurrences = self.occurrences(subject);
         let mut range = match occurrences.at_least(0) {
@@ -179,14 +193,17 @@ impl Messages {
             Some(Hint::At(sequence)) => return self.get(sequence),
             Some(Hint::Within(range)) => range,
         };
-        let search = (Matcher::Numbers(&[subject]), Direction::Forward);
-        let found = budget
-            .overdraw(|budget| self.scan(search, &mut range, budget, |page, row| Some(page.entry(row))));
+        let matcher = Matcher::Numbers(&[subject]);
+        let found = budget.overdraw(|budget| {
+            self.scan(matcher, Direction::Forward, &mut range, budget, |page, row| Some(page.entry(row)))
+        });
+        // A finished scan has removed the message that it found from `range`.
         occurrences.narrow(range.start - u64::from(found.is_ready())..u64::MAX);
         found
     }
 
-    /// The sequence of a subject's newest message. The subject remembers how far the search came.
+    /// The sequence of a subject's newest message. The search records its progress in the subject's
+    /// occurrences.
     pub fn last_of(&self, name: &str, budget: &mut Budget) -> Poll<Option<u64>> {
         let Some(subject) = self.subjects.number(name) else { return Poll::Ready(None) };
         let mut range = 0..u64::MAX;
@@ -228,14 +245,17 @@ impl Messages {
         Poll::Ready(None)
     }
 
-    /// The first sequence that was stored at `time` or later, by binary search. It needs at most one page.
+    /// The first sequence that was stored at `time` or later, by binary search. Reads at most one page.
     pub fn since(&self, time: u64) -> Poll<Option<u64>> {
-        let (mut keys, mut earlier) = (0..self.span().end, None);
+        let mut keys = 0..self.span().end;
+        // The last chunk whose first live message is older than `time`.
+        let mut earlier = None;
         while !keys.is_empty() {
             let middle = keys.start.midpoint(keys.end);
             match self.chunks.at_least(middle) {
-                Some((key, chunk)) if chunk.summary.first.1 < time => {
-                    (keys.start, earlier) = (chunk.summary.end, Some((key, chunk)));
+                Some((key, chunk)) if chunk.summary.first_time() < time => {
+                    keys.start = chunk.summary.end;
+                    earlier = Some((key, chunk));
                 }
                 _ => keys.end = middle,
             }
@@ -246,6 +266,6 @@ impl Messages {
                 return Poll::Ready(Some(page.sequence(row)));
             }
         }
-        Poll::Ready(self.chunks.at_least(keys.start).map(|(_, chunk)| chunk.summary.first.0))
+        Poll::Ready(self.chunks.at_least(keys.start).map(|(_, chunk)| chunk.summary.first_sequence()))
     }
 }

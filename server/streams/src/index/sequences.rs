@@ -13,13 +13,15 @@ pub enum Sequences {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Words {
-    /// A bit for each of 64 sequences; none is zero.
+    /// A bitmap of 64 sequences, by sequence divided by 64. No word is zero.
     words: BTreeMap<u64, u64>,
+    /// The number of set bits.
     count: u64,
 }
 
-/// The first node of a map, and what each member takes in nodes that are half full.
+/// The memory of a B-tree's first node.
 const NODE_BYTES: usize = 192;
+/// The memory per word in B-tree nodes that are half full.
 const WORD_BYTES: usize = 36;
 
 impl Sequences {
@@ -55,7 +57,7 @@ impl Sequences {
         }
     }
 
-    /// Returns whether it was there.
+    /// Returns whether the sequence was in the set.
     pub fn remove(&mut self, sequence: u64) -> bool {
         match self {
             Sequences::One(only) if *only == sequence => *self = Sequences::None,
@@ -83,13 +85,13 @@ impl Sequences {
         self.at_least(sequence) == Some(sequence)
     }
 
-    /// The first from there on.
+    /// The first sequence at or after `from`.
     pub fn at_least(&self, from: u64) -> Option<u64> {
         match self {
             Sequences::None => None,
             Sequences::One(only) => (*only >= from).then_some(*only),
             Sequences::Many(many) => {
-                many.words.range(from / 64..).find_map(|(&place, &word)| first_bit(place, word, from))
+                many.words.range(from / 64..).find_map(|(&index, &word)| first_bit(index, word, from))
             }
         }
     }
@@ -99,20 +101,21 @@ impl Sequences {
     }
 }
 
+/// The mask of a number's bit in its word of a bitmap.
 pub fn bit(number: u64) -> u64 {
     1 << (number % 64)
 }
 
-/// The first number from `from` on that has its bit in the word at that place.
-pub fn first_bit(place: u64, word: u64, from: u64) -> Option<u64> {
-    let word = if place == from / 64 { word & u64::MAX << (from % 64) } else { word };
-    (word != 0).then(|| place * 64 + u64::from(word.trailing_zeros()))
+/// The first number at or after `from` whose bit is set in `word`, which is at `index` in its bitmap.
+pub fn first_bit(index: u64, word: u64, from: u64) -> Option<u64> {
+    let word = if index == from / 64 { word & u64::MAX << (from % 64) } else { word };
+    (word != 0).then(|| index * 64 + u64::from(word.trailing_zeros()))
 }
 
-/// Likewise, the last up to `to`.
-pub fn last_bit(place: u64, word: u64, to: u64) -> Option<u64> {
-    let word = if place == to / 64 { word & u64::MAX >> (63 - to % 64) } else { word };
-    word.checked_ilog2().map(|bit| place * 64 + u64::from(bit))
+/// The last number at or before `to` whose bit is set in `word`, which is at `index` in its bitmap.
+pub fn last_bit(index: u64, word: u64, to: u64) -> Option<u64> {
+    let word = if index == to / 64 { word & u64::MAX >> (63 - to % 64) } else { word };
+    word.checked_ilog2().map(|bit| index * 64 + u64::from(bit))
 }
 
 #[cfg(test)]
@@ -121,20 +124,23 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn it_is_an_ordered_set() {
-        for (span, apart) in [(3, 1), (3, 63), (200, 1), (40, 31)] {
-            let (mut own, mut plain, mut dice) = (Sequences::None, BTreeSet::new(), 1u64);
+    fn behaves_like_a_btree_set() {
+        for (span, stride) in [(3, 1), (3, 63), (200, 1), (40, 31)] {
+            let mut set = Sequences::None;
+            let mut model = BTreeSet::new();
+            let mut random = 1u64;
             for _ in 0..4000 {
-                dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let (sequence, asked) = ((dice >> 40) % span * apart, (dice >> 20) % (span * apart));
-                if dice >> 63 == 0 {
-                    own.insert(sequence);
-                    plain.insert(sequence);
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let sequence = (random >> 40) % span * stride;
+                let from = (random >> 20) % (span * stride);
+                if random >> 63 == 0 {
+                    set.insert(sequence);
+                    model.insert(sequence);
                 } else {
-                    assert_eq!(own.remove(sequence), plain.remove(&sequence));
+                    assert_eq!(set.remove(sequence), model.remove(&sequence));
                 }
-                assert_eq!(own.count(), plain.len() as u64);
-                assert_eq!(own.at_least(asked), plain.range(asked..).next().copied());
+                assert_eq!(set.count(), model.len() as u64);
+                assert_eq!(set.at_least(from), model.range(from..).next().copied());
             }
         }
     }

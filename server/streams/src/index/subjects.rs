@@ -1,4 +1,4 @@
-//! The subjects that have messages. Index pages refer to them by number.
+//! Interns the subjects that have messages in a stream. Index pages refer to subjects by number.
 
 use super::occurrences::Occurrences;
 use super::sequences::{bit, first_bit};
@@ -6,7 +6,8 @@ use super::table::{ENTRY_BYTES, Table};
 use compact_str::CompactString;
 use twox_hash::XxHash3_64;
 
-pub const GROUP: usize = 1024;
+/// The number of subjects per allocation.
+pub const GROUP_LENGTH: usize = 1024;
 
 #[derive(Debug, Default)]
 pub struct Subject {
@@ -22,14 +23,19 @@ impl Subject {
 
 #[derive(Debug, Default)]
 pub struct Subjects {
+    /// The key of the hash of names.
     seed: u64,
-    /// By number, in groups so that growing moves little.
+    /// The subjects by number, in groups so that growing copies little.
     groups: Vec<Vec<Subject>>,
+    /// All subject numbers are below this.
     numbers: u32,
-    /// The subject that was last added to.
+    /// The number that [`Subjects::intern`] returned last.
     last: u32,
+    /// Unused numbers below `numbers`.
     free: Vec<u32>,
+    /// Subject numbers by the hash of the name.
     table: Table,
+    /// The memory that the subjects own outside `groups`.
     heap_bytes: usize,
     /// A bit per number that changed since a checkpoint saved it.
     unsaved: Vec<u64>,
@@ -51,6 +57,7 @@ impl Subjects {
         self.numbers
     }
 
+    /// The approximate memory used.
     pub fn bytes(&self) -> usize {
         self.numbers as usize * size_of::<Subject>()
             + self.count() * ENTRY_BYTES
@@ -59,7 +66,7 @@ impl Subjects {
     }
 
     pub fn at(&self, number: u32) -> &Subject {
-        &self.groups[number as usize / GROUP][number as usize % GROUP]
+        &self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH]
     }
 
     fn hash(&self, name: &str) -> u32 {
@@ -70,8 +77,9 @@ impl Subjects {
         self.table.find(self.hash(name), |number| self.at(number).name == name)
     }
 
+    /// Changes a subject, and marks it as unsaved.
     pub fn change<R>(&mut self, number: u32, change: impl FnOnce(&mut Subject) -> R) -> R {
-        let subject = &mut self.groups[number as usize / GROUP][number as usize % GROUP];
+        let subject = &mut self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH];
         self.unsaved[number as usize / 64] |= bit(number.into());
         self.heap_bytes -= subject.heap_bytes();
         let result = change(subject);
@@ -81,7 +89,9 @@ impl Subjects {
 
     /// Returns the number of a subject, which is created if necessary.
     pub fn intern(&mut self, name: &str) -> u32 {
-        if self.last >= self.numbers || self.at(self.last).name != name || name.is_empty() {
+        // An unused number has an empty name, so an empty name is always looked up.
+        let is_cached = self.last < self.numbers && self.at(self.last).name == name && !name.is_empty();
+        if !is_cached {
             self.last = self.number(name).unwrap_or_else(|| {
                 let number = self.free.pop().unwrap_or(self.numbers);
                 self.set(number, Subject { name: name.into(), occurrences: Occurrences::None });
@@ -96,8 +106,8 @@ impl Subjects {
     pub fn set(&mut self, number: u32, subject: Subject) {
         for new in self.numbers as usize..=number as usize {
             // Only the first group grows gradually: most streams have few subjects.
-            self.groups.resize_with(new / GROUP + 1, || Vec::with_capacity(GROUP.min(new)));
-            self.groups[new / GROUP].push(Subject::default());
+            self.groups.resize_with(new / GROUP_LENGTH + 1, || Vec::with_capacity(GROUP_LENGTH.min(new)));
+            self.groups[new / GROUP_LENGTH].push(Subject::default());
             self.unsaved.resize(new / 64 + 1, 0);
             self.numbers += 1;
         }
@@ -106,7 +116,9 @@ impl Subjects {
 
     /// Rebuilds the lookup by name during recovery.
     pub fn reindex(&mut self, seed: u64) {
-        (self.seed, self.table, self.free) = (seed, Table::default(), Vec::new());
+        self.seed = seed;
+        self.table = Table::default();
+        self.free = Vec::new();
         for number in (0..self.numbers).rev() {
             if self.at(number).occurrences.count() > 0 {
                 self.table.insert(self.hash(&self.at(number).name), number);
@@ -118,6 +130,7 @@ impl Subjects {
         self.unsaved.fill(0);
     }
 
+    /// Removes a message from its subject. The subject's number is freed with its last message.
     pub fn remove(&mut self, number: u32, sequence: u64) {
         self.change(number, |subject| subject.occurrences.remove(sequence));
         if self.at(number).occurrences.count() == 0 {
@@ -139,7 +152,7 @@ impl Subjects {
         self.unsaved.fill(u64::MAX);
     }
 
-    /// Marks the first unsaved number from `from` on as saved, and returns it.
+    /// Marks the first unsaved number at or after `from` as saved, and returns it.
     pub fn pop_unsaved(&mut self, from: u32) -> Option<u32> {
         let mut words = u64::from(from / 64)..self.unsaved.len() as u64;
         let number = words.find_map(|word| first_bit(word, self.unsaved[word as usize], from.into()))?;

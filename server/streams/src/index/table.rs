@@ -1,19 +1,27 @@
-//! Numbers by the hash of what they stand for. It grows by linear hashing, one part at a time, so that no
-//! insertion moves more than a few thousand.
+//! A hash table of numbers, whose keys the caller stores. The table grows by linear hashing, one part at a
+//! time, so that no insertion moves more than a few thousand entries.
 
 use hashbrown::HashTable;
 
+/// A part is split when the parts have this many entries on average.
 const PART_ENTRIES: usize = 2048;
 
-/// What an entry takes in a part that is half full.
+/// The memory per entry in a part that is half full.
 pub const ENTRY_BYTES: usize = 18;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Entry {
+    hash: u32,
+    number: u32,
+}
 
 #[derive(Debug, Default)]
 pub struct Table {
-    parts: Vec<HashTable<(u32, u32)>>,
+    parts: Vec<HashTable<Entry>>,
     count: usize,
 }
 
+/// Mixes a hash for use within a part, where all hashes have the same low bits.
 fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(24)
 }
@@ -29,35 +37,38 @@ impl Table {
         if part < self.parts.len() { part } else { part - span / 2 }
     }
 
-    pub fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<u32> {
+    /// Returns a number with this hash for which `has_key` is true.
+    pub fn find(&self, hash: u32, has_key: impl Fn(u32) -> bool) -> Option<u32> {
         let part = self.parts.get(self.part_of(hash))?;
-        part.find(spread(hash), |&(own, number)| own == hash && is_it(number)).map(|&(_, number)| number)
+        part.find(spread(hash), |entry| entry.hash == hash && has_key(entry.number)).map(|entry| entry.number)
     }
 
     pub fn insert(&mut self, hash: u32, number: u32) {
         if self.count >= self.parts.len() * PART_ENTRIES {
             let split = self.part_of(self.parts.len() as u32);
             self.parts.push(HashTable::new());
-            std::mem::take(&mut self.parts[split]).into_iter().for_each(|entry| self.put(entry));
+            for entry in std::mem::take(&mut self.parts[split]) {
+                self.put(entry);
+            }
         }
-        self.put((hash, number));
+        self.put(Entry { hash, number });
         self.count += 1;
     }
 
-    fn put(&mut self, entry: (u32, u32)) {
-        let part = self.part_of(entry.0);
-        self.parts[part].insert_unique(spread(entry.0), entry, |&(hash, _)| spread(hash));
+    fn put(&mut self, entry: Entry) {
+        let part = self.part_of(entry.hash);
+        self.parts[part].insert_unique(spread(entry.hash), entry, |entry| spread(entry.hash));
     }
 
     pub fn remove(&mut self, hash: u32, number: u32) {
         let part = self.part_of(hash);
         if let Some(part) = self.parts.get_mut(part)
-            && let Ok(entry) = part.find_entry(spread(hash), |&entry| entry == (hash, number))
+            && let Ok(entry) = part.find_entry(spread(hash), |&entry| entry == Entry { hash, number })
         {
             entry.remove();
             self.count -= 1;
             if part.len() < part.capacity() / 8 {
-                part.shrink_to(2 * part.len() + 1, |&(hash, _)| spread(hash));
+                part.shrink_to(2 * part.len() + 1, |entry| spread(entry.hash));
             }
         }
     }

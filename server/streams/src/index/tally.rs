@@ -1,4 +1,4 @@
-//! Counts the messages that match a filter from some sequence on.
+//! Counts the messages that match a filter at or after a given sequence, incrementally.
 
 use super::messages::Messages;
 use super::page::Entry;
@@ -8,10 +8,13 @@ use crate::base::filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::task::{Poll, ready};
 
+/// A count of matching messages.
+///
 /// The count stays exact, even while it is incomplete, if its owner adjusts it for each matching message that
 /// is stored or removed and that the tally [includes](Tally::includes).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Tally {
+    /// The first sequence that is counted.
     pub from: u64,
     pub count: u64,
     /// While counting by subject: the first subject number that is not counted yet.
@@ -25,16 +28,18 @@ impl Tally {
         Tally { from, count, next_subject: None }
     }
 
+    /// Whether the count is complete and starts at `from`.
     pub fn is_at(&self, from: u64) -> bool {
         self.from == from && self.next_subject.is_none()
     }
 
+    /// Whether a message, if it matches the filter, is part of the count so far.
     pub fn includes(&self, entry: Entry) -> bool {
         entry.sequence >= self.from && self.next_subject.is_none_or(|next| entry.subject < next)
     }
 
-    /// Counts from `target` on. It starts from the current count, from zero at the end of the stream or from
-    /// the totals of the subjects, whichever leaves the fewest messages to scan.
+    /// Moves the start of the count to `target`. Begins with the current count, with zero at the end of the
+    /// stream or with the totals of the subjects, whichever leaves the fewest messages to scan.
     pub fn move_to(
         &mut self,
         target: u64,
@@ -50,12 +55,13 @@ impl Tally {
             return Poll::Ready(());
         }
         messages.with_matcher(filter, budget, |matcher, budget| {
+            // The count over the whole stream, and the number of steps needed to complete it.
             let (cost, totals) = match matcher {
                 Matcher::All => (1, Tally::at(0, messages.count)),
-                Matcher::Numbers(numbers) => (
-                    1,
-                    Tally::at(0, numbers.iter().map(|&number| messages.occurrences(number).count()).sum()),
-                ),
+                Matcher::Numbers(numbers) => {
+                    let count = numbers.iter().map(|&number| messages.occurrences(number).count()).sum();
+                    (1, Tally::at(0, count))
+                }
                 Matcher::Names(_) => (
                     messages.subjects.numbers().max(1).into(),
                     Tally { next_subject: Some(0), ..Tally::at(0, 0) },
@@ -76,17 +82,23 @@ impl Tally {
         })
     }
 
+    /// Continues adding up the totals of the matching subjects.
     fn count_subjects(&mut self, filter: &Filter, messages: &Messages, budget: &mut Budget) -> Poll<()> {
-        while let Some(number) = self.next_subject.filter(|&number| number < messages.subjects.numbers()) {
+        while let Some(number) = self.next_subject
+            && number < messages.subjects.numbers()
+        {
             let subject = messages.subjects.at(number);
             ready!(budget.take(filter.steps(&subject.name)));
-            self.count += if filter.matches(&subject.name) { subject.occurrences.count() } else { 0 };
+            if filter.matches(&subject.name) {
+                self.count += subject.occurrences.count();
+            }
             self.next_subject = Some(number + 1);
         }
         self.next_subject = None;
         Poll::Ready(())
     }
 
+    /// Moves `from` towards `target`, and adjusts the count for the matching messages in between.
     fn scan_towards(
         &mut self,
         target: u64,
@@ -102,9 +114,10 @@ impl Tally {
         let mut found = 0;
         // Without a filter, go chunk by chunk: a whole chunk is counted without its page.
         if let (Matcher::All, Some((key, chunk))) = (matcher, chunk) {
-            let (summary, mut rest) = (&chunk.summary, range.clone());
-            direction.pass(&mut rest, key..summary.end);
-            if range.start <= summary.first.0 && summary.end <= range.end {
+            let summary = &chunk.summary;
+            let mut rest = range.clone();
+            direction.advance_past(&mut rest, key..summary.end);
+            if range.start <= summary.first_sequence() && summary.end <= range.end {
                 ready!(budget.take(2));
                 self.advance(direction, rest, summary.live_rows.into());
                 return Poll::Ready(());
@@ -112,7 +125,7 @@ impl Tally {
             range =
                 if direction == Direction::Forward { range.start..rest.start } else { rest.end..range.end };
         }
-        let scanned = messages.scan((matcher, direction), &mut range, budget, |_, _| {
+        let scanned = messages.scan(matcher, direction, &mut range, budget, |_, _| {
             found += 1;
             None::<()>
         });
@@ -120,10 +133,17 @@ impl Tally {
         scanned.map(drop)
     }
 
+    /// Records a scan that has passed `found` matching messages and has left the sequences `rest`.
     fn advance(&mut self, direction: Direction, rest: std::ops::Range<u64>, found: u64) {
-        (self.from, self.count) = match direction {
-            Direction::Forward => (rest.start, self.count.saturating_sub(found)),
-            Direction::Backward => (rest.end, self.count + found),
-        };
+        match direction {
+            Direction::Forward => {
+                self.from = rest.start;
+                self.count = self.count.saturating_sub(found);
+            }
+            Direction::Backward => {
+                self.from = rest.end;
+                self.count += found;
+            }
+        }
     }
 }
