@@ -5,22 +5,24 @@ use super::records::Records;
 use super::{entries, s2, tar};
 use crate::base::budget::Budget;
 
-/// Fits the largest message.
+/// Large enough for an entry with the largest message.
 const ENTRY_BYTES_MAX: usize = 33 << 20;
 
-/// Bytes that are appended at one end and taken from the other.
+/// A byte queue: bytes are appended at one end and taken from the other.
 #[derive(Debug, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
+    /// How many bytes at the start of `bytes` have been taken.
     taken: usize,
 }
 
 impl Buffer {
+    /// The bytes that have not been taken.
     pub fn rest(&self) -> &[u8] {
         &self.bytes[self.taken..]
     }
 
-    /// The vector to append to.
+    /// The vector to append to. The taken bytes are dropped first if they make up at least half of it.
     pub fn tail(&mut self) -> &mut Vec<u8> {
         if self.taken >= self.rest().len() {
             self.bytes.drain(..std::mem::take(&mut self.taken));
@@ -38,7 +40,7 @@ impl Buffer {
         self.bytes.capacity()
     }
 
-    /// Takes what `read` has read, if it succeeds.
+    /// Parses the start of the buffer with `read`. The bytes are taken only if `read` succeeds.
     fn read<T>(&mut self, read: impl FnOnce(&mut Input<'_>) -> Parsed<T>) -> Parsed<T> {
         let mut input = Input(&self.bytes[self.taken..]);
         let value = read(&mut input)?;
@@ -49,16 +51,21 @@ impl Buffer {
 
 #[derive(Debug)]
 enum Stage {
+    /// The S2 magic bytes come next.
     Compression,
+    /// The first decompressed bytes, which identify the format, come next.
     Format,
     Entries(entries::Reader),
     Tar(Box<tar::Reader>),
+    /// Only zero padding may follow.
     Ended,
 }
 
 #[derive(Debug)]
 pub struct Decoder {
+    /// Compressed bytes, as they were received.
     pub input: Buffer,
+    /// Decompressed bytes that are not parsed yet.
     plain: Buffer,
     stage: Stage,
     pub records: Records,
@@ -69,12 +76,14 @@ impl Decoder {
         Decoder { input: Buffer::default(), plain: Buffer::default(), stage: Stage::Compression, records }
     }
 
+    /// The approximate memory used.
     pub fn bytes(&self) -> usize {
         let index = if let Stage::Tar(reader) = &self.stage { reader.bytes() } else { 0 };
         self.input.capacity() + self.plain.capacity() + self.records.bytes() + index
     }
 
-    /// Returns false if it needs more input or, once the input `is_complete`, has yielded all records.
+    /// Decodes one frame or entry. Returns false if more input is needed or, once the input `is_complete`, if
+    /// all records have been produced.
     pub fn step(&mut self, is_complete: bool, budget: &mut Budget) -> Result<bool, String> {
         let before = self.plain.rest().len() + self.records.out.len();
         let result = match self.read_plain() {
@@ -94,6 +103,7 @@ impl Decoder {
         result
     }
 
+    /// Decompresses one frame.
     fn decompress(&mut self) -> Parsed<()> {
         if matches!(self.stage, Stage::Compression) {
             let magic = Input(self.input.rest()).bytes(s2::MAGIC.len() as u64)?;
@@ -104,11 +114,13 @@ impl Decoder {
         self.input.read(|input| s2::read_frame(input, self.plain.tail()))
     }
 
+    /// Parses the next item of the decompressed bytes.
     fn read_plain(&mut self) -> Parsed<()> {
         self.plain.read(|input| {
             let has_ended = match &mut self.stage {
                 Stage::Compression | Stage::Format => {
-                    let is_tar = { *input }.bytes(entries::MAGIC.len() as u64)? != entries::MAGIC;
+                    let mut lookahead = *input;
+                    let is_tar = lookahead.bytes(entries::MAGIC.len() as u64)? != entries::MAGIC;
                     input.0 = input.0.strip_prefix(entries::MAGIC).unwrap_or(input.0);
                     self.stage =
                         if is_tar { Stage::Tar(Box::default()) } else { Stage::Entries(Default::default()) };

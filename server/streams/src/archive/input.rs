@@ -2,25 +2,35 @@
 
 use serde::de::DeserializeOwned;
 
-/// Why a reader cannot go on.
+/// Why parsing cannot continue.
 #[derive(Debug)]
 pub enum Stop {
-    /// It must be called again with the same bytes and more.
+    /// The input is incomplete. The parser must be called again with the same bytes and more.
     Short,
+    /// The input is malformed, for this reason.
     Invalid(String),
+}
+
+impl Stop {
+    pub fn invalid(message: &str) -> Stop {
+        Stop::Invalid(message.to_owned())
+    }
 }
 
 pub type Parsed<T> = Result<T, Stop>;
 
-pub fn require(holds: bool, otherwise: &str) -> Parsed<()> {
-    if holds { Ok(()) } else { Err(Stop::Invalid(otherwise.to_owned())) }
+/// Fails with `message` unless `condition` is true.
+pub fn require(condition: bool, message: &str) -> Parsed<()> {
+    if condition { Ok(()) } else { Err(Stop::invalid(message)) }
 }
 
+/// Parses JSON. `what` names the value in the error message.
 pub fn json<T: DeserializeOwned>(text: &[u8], what: &str) -> Parsed<T> {
     serde_json::from_slice(text)
         .map_err(|why| Stop::Invalid(format!("{what} is malformed: {:.200}", why.to_string())))
 }
 
+/// The bytes that have not been read yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a>(pub &'a [u8]);
 
@@ -36,11 +46,11 @@ impl<'a> Input<'a> {
 
     /// An integer, or a tuple or array of them. Go's varints are the same as postcard's.
     pub fn varints<T: DeserializeOwned>(&mut self) -> Parsed<T> {
-        let value;
-        (value, self.0) = postcard::take_from_bytes(self.0).map_err(|error| match error {
+        let (value, rest) = postcard::take_from_bytes(self.0).map_err(|error| match error {
             postcard::Error::DeserializeUnexpectedEnd => Stop::Short,
-            _ => Stop::Invalid("a number is malformed".to_owned()),
+            _ => Stop::invalid("a number is malformed"),
         })?;
+        self.0 = rest;
         Ok(value)
     }
 }

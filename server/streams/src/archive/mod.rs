@@ -1,4 +1,4 @@
-//! The formats of `STREAM.SNAPSHOT` and `STREAM.RESTORE`, which are nats-server's. See
+//! Reads and writes nats-server's snapshot formats, which `STREAM.SNAPSHOT` and `STREAM.RESTORE` use. See
 //! `docs/reference/backup-format.md`.
 
 pub mod consumers;

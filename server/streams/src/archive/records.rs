@@ -18,7 +18,7 @@ use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The part of a stream's state that its messages do not show.
+/// The part of a stream's state that cannot be derived from its messages.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct State {
@@ -32,7 +32,9 @@ pub struct State {
 /// Lets mirrors and sources recognise a restored origin, and continue exactly. nats-server ignores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Lineage {
+    /// When the stream was created, in Unix nanoseconds.
     pub created: u64,
+    /// How far the stream has copied each origin, by the origin's key.
     pub positions: BTreeMap<String, Position>,
 }
 
@@ -40,50 +42,56 @@ pub struct Lineage {
 pub struct Records {
     config: StreamConfig,
     birth: Birth,
+    /// The time of the restore, in Unix nanoseconds.
     unix: u64,
     pub(super) state: State,
+    /// The positions that the restore request has supplied.
     pub supplied: Positions,
     counters: Counters,
-    /// An import wants the consumers last, so they wait here.
+    /// An import needs the consumers last, so they are queued here.
     consumers: VecDeque<Saved>,
+    /// The estimated memory of the consumers that were queued.
     consumer_bytes: usize,
-    /// The imported messages. A consumer must not wait for others.
+    /// The sequences of the imported messages. A consumer must not wait for acknowledgements of any others.
     pub(super) present: Sequences,
-    has_state: bool,
-    is_defined: bool,
+    /// The [`Record::State`] has been appended.
+    is_state_written: bool,
+    /// The [`Record::Consumer`] of the first queued consumer has been appended.
+    is_definition_written: bool,
     /// The encoded records.
     pub out: Vec<u8>,
 }
 
 impl Records {
-    /// `state` counts unless the snapshot has its own.
+    /// `state` is used unless the snapshot has its own.
     pub fn new(config: StreamConfig, birth: Birth, state: State, unix: u64) -> Records {
-        let (counters, consumers, present, out) = Default::default();
         Records {
             config,
             birth,
             unix,
             state,
             supplied: Positions::default(),
-            counters,
-            consumers,
+            counters: Counters::default(),
+            consumers: VecDeque::new(),
             consumer_bytes: 0,
-            present,
-            has_state: false,
-            is_defined: false,
-            out,
+            present: Sequences::default(),
+            is_state_written: false,
+            is_definition_written: false,
+            out: Vec::new(),
         }
     }
 
+    /// The approximate memory used.
     pub(super) fn bytes(&self) -> usize {
         self.out.len() + self.consumer_bytes + self.present.heap_bytes()
     }
 
+    /// Sets the stream's state from the snapshot, and restores its lineage if ringbolt wrote the snapshot.
     pub(super) fn begin(&mut self, mut state: State) {
         if let Some(Lineage { created, mut positions }) = state.ringbolt.take() {
             let birth = Birth { created, ..self.birth.clone() };
             frame::append(&Record::Begin { name: &self.config.name, birth }, &mut self.out);
-            // Nothing would ever remove other keys.
+            // Keep only the positions of configured origins, because nothing would ever remove the others.
             let keys = self.config.origins().map(|origin| origin.key());
             self.counters.positions = keys.filter_map(|key| positions.remove_entry(&key)).collect();
             if self.config.allow_msg_schedules {
@@ -95,7 +103,7 @@ impl Records {
         self.state = state;
     }
 
-    pub(super) fn consumer(&mut self, name: &str, mut saved: Saved) -> Parsed<()> {
+    pub(super) fn add_consumer(&mut self, name: &str, mut saved: Saved) -> Parsed<()> {
         require(crate::config::shared::is_name(name), "a consumer's name is invalid")?;
         saved.config.insert("name".to_owned(), name.into());
         self.consumer_bytes += 8 * serde_json::json!(saved.config).to_string().len()
@@ -104,16 +112,19 @@ impl Records {
         Ok(())
     }
 
-    pub(super) fn message(
+    pub(super) fn add_message(
         &mut self,
-        (sequence, time): (u64, u64),
-        [subject, headers, payload]: [&[u8]; 3],
+        sequence: u64,
+        time: u64,
+        subject: &[u8],
+        headers: &[u8],
+        payload: &[u8],
     ) -> Parsed<()> {
         require((self.counters.last + 1..NUMBER_MAX).contains(&sequence), "messages are out of order")?;
         let subject = str::from_utf8(subject)
             .map_err(|_| Stop::Invalid(format!("the subject of message {sequence} is not UTF-8")))?;
-        let ((flags, ttl_seconds), message) =
-            (flags_and_ttl(headers, &self.config), Message { subject, headers, payload });
+        let (flags, ttl_seconds) = flags_and_ttl(headers, &self.config);
+        let message = Message { subject, headers, payload };
         let id = headers::find(headers, "Nats-Msg-Id").unwrap_or_default();
         if !id.is_empty() && self.unix.saturating_sub(time) < self.config.duplicate_window as u64 {
             let [low, high] = Duplicates::new(self.birth.seed).hash(id);
@@ -121,34 +132,42 @@ impl Records {
             frame::append(&Record::Ids(record.as_flattened().into()), &mut self.out);
         }
         frame::append(&Record::Message { sequence, time, flags, ttl_seconds, message }, &mut self.out);
-        (self.counters.last, self.counters.last_time, self.counters.last_id) = (sequence, time, id.to_vec());
+        self.counters.last = sequence;
+        self.counters.last_time = time;
+        self.counters.last_id = id.to_vec();
         self.present.insert(sequence);
-        if !self.config.sources.is_empty() {
-            self.note_source(headers);
+        if !self.config.sources.is_empty()
+            && let Some((key, origin_sequence)) = self.source_of(headers)
+        {
+            self.set_source_sequence(key, origin_sequence);
         }
         Ok(())
     }
 
-    /// The header has the origin's name, the sequence there and, since 2.10, the filters and destinations.
-    fn note_source(&mut self, block: &[u8]) -> Option<()> {
-        let mut words = str::from_utf8(headers::find(block, "Nats-Stream-Source")?).ok()?.split(' ');
-        let (name, sequence) = (words.next()?, words.next()?.parse().ok()?);
-        let wanted: Vec<&str> = [name].into_iter().chain(words.take(2)).collect();
+    /// The key of the source that a message was copied from, and the message's sequence in the origin. The
+    /// `Nats-Stream-Source` header has the origin's name, that sequence and, since nats-server 2.10, the
+    /// filters and destinations.
+    fn source_of(&self, block: &[u8]) -> Option<(String, u64)> {
+        let mut fields = str::from_utf8(headers::find(block, "Nats-Stream-Source")?).ok()?.split(' ');
+        let name = fields.next()?;
+        let sequence = fields.next()?.parse().ok()?;
+        let wanted: Vec<&str> = [name].into_iter().chain(fields.take(2)).collect();
         let sources = self.config.sources.iter().filter(|source| name.starts_with(&source.name));
         let key = sources
             .map(|source| source.key())
-            .find(|key| key.split(' ').zip(&wanted).all(|(own, other)| own == *other))?;
-        self.advance(key, sequence);
-        Some(())
+            .find(|key| key.split(' ').zip(&wanted).all(|(part, wanted)| part == *wanted))?;
+        Some((key, sequence))
     }
 
-    fn advance(&mut self, origin: String, sequence: u64) {
+    /// Sets how far an origin was copied, unless the lineage has supplied the exact position.
+    fn set_source_sequence(&mut self, origin: String, sequence: u64) {
         let position = self.counters.positions.entry(origin).or_default();
         if position.created == 0 {
             position.sequence = sequence;
         }
     }
 
+    /// Removes a message if it was imported.
     pub(super) fn remove(&mut self, sequence: u64) {
         if self.present.remove(sequence) {
             frame::append(&Record::Remove(sequence), &mut self.out);
@@ -157,12 +176,15 @@ impl Records {
 
     /// Appends the next of the records that follow the messages. Returns false if none is left.
     pub(super) fn finish(&mut self) -> bool {
-        if !std::mem::replace(&mut self.has_state, true) {
-            self.put_state();
+        if !self.is_state_written {
+            self.is_state_written = true;
+            self.append_state();
             return true;
         }
-        let (Some(saved), last) = (self.consumers.front_mut(), self.counters.last) else { return false };
-        let (mut delivered, mut floor) = (saved.state.delivered, saved.state.ack_floor);
+        let Some(saved) = self.consumers.front_mut() else { return false };
+        let last = self.counters.last;
+        let mut delivered = saved.state.delivered;
+        let mut floor = saved.state.ack_floor;
         // A consumer may be saved later than its stream, and must not skip the sequences in between.
         let start = saved.number("opt_start_seq");
         delivered.stream_seq = match delivered.consumer_seq {
@@ -173,35 +195,41 @@ impl Records {
             _ => delivered.stream_seq.min(last),
         };
         floor.stream_seq = floor.stream_seq.min(delivered.stream_seq);
-        if !std::mem::replace(&mut self.is_defined, true) {
-            let (config, start) =
-                (serde_json::json!(saved.config).to_string(), delivered.stream_seq.saturating_add(1));
-            // Without a known end, `last_per_subject` skips older messages only if it has not begun.
-            let guess = if delivered.consumer_seq == 0 { u64::MAX } else { 1 };
+        if !self.is_definition_written {
+            self.is_definition_written = true;
+            let config = serde_json::json!(saved.config).to_string();
+            let start = delivered.stream_seq.saturating_add(1);
+            // Without a known end, `last_per_subject` skips older messages only if delivery has not begun.
+            let default_end = if delivered.consumer_seq == 0 { u64::MAX } else { 1 };
             let end = saved.config["name"].as_str().and_then(|name| self.supplied.consumers.get(name));
-            let end = end.copied().unwrap_or(guess).clamp(1, last.saturating_add(1));
+            let end = end.copied().unwrap_or(default_end).clamp(1, last.saturating_add(1));
             frame::append(
                 &Record::Consumer(Definition { config, created: self.unix, start, end }),
                 &mut self.out,
             );
             return true;
         }
-        let is_open = |&(at, _): &(u64, _)| at <= delivered.stream_seq && self.present.contains(at);
-        let standings: Vec<_> =
-            std::iter::from_fn(|| saved.pop_standing(self.unix)).filter(is_open).take(ITEMS_MAX).collect();
-        self.is_defined = standings.len() == ITEMS_MAX;
+        let is_restorable =
+            |&(sequence, _): &(u64, _)| sequence <= delivered.stream_seq && self.present.contains(sequence);
+        let standings: Vec<_> = std::iter::from_fn(|| saved.pop_standing(self.unix))
+            .filter(is_restorable)
+            .take(ITEMS_MAX)
+            .collect();
+        let may_have_more = standings.len() == ITEMS_MAX;
         let name = saved.config["name"].as_str().unwrap_or_default();
         frame::append(&Record::Progress(name, Update { delivered, floor, standings }), &mut self.out);
-        if !self.is_defined {
+        if !may_have_more {
+            self.is_definition_written = false;
             self.consumers.pop_front();
         }
         true
     }
 
-    fn put_state(&mut self) {
+    fn append_state(&mut self) {
         let last = self.state.last_seq.max(self.state.first_seq.saturating_sub(1));
         if last > self.counters.last {
-            (self.counters.last, self.counters.last_id) = (last, Vec::new());
+            self.counters.last = last;
+            self.counters.last_id = Vec::new();
             self.counters.last_time = self.state.last_ts.0.max(self.counters.last_time);
         }
         for (source, &sequence) in self.config.sources.iter().zip(&self.supplied.sources) {
@@ -210,8 +238,10 @@ impl Records {
                 position.sequence = position.sequence.max(sequence);
             }
         }
-        if let Some(mirror) = self.config.mirror.as_ref().filter(|_| self.counters.last > 0) {
-            self.advance(mirror.key(), self.counters.last);
+        if let Some(mirror) = self.config.mirror.as_ref()
+            && self.counters.last > 0
+        {
+            self.set_source_sequence(mirror.key(), self.counters.last);
         }
         if self.config.allow_msg_schedules {
             // nats-server does not save how far schedules have fired, but each firing stored a message.
@@ -219,7 +249,8 @@ impl Records {
             let fired_to = Position { created: sequence.saturating_add(1), sequence, time };
             self.counters.positions.entry(SCHEDULES.to_owned()).or_insert(fired_to);
         }
-        let (counters, messages) = (self.counters.clone(), self.present.count());
+        let counters = self.counters.clone();
+        let messages = self.present.count();
         frame::append(&Record::State { config: "", counters, messages, ids: usize::MAX }, &mut self.out);
     }
 }
