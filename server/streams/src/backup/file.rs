@@ -1,4 +1,5 @@
-//! The backup file: a header, checksummed frames of records, and an empty frame.
+//! Writes, reads and verifies backup files. A file has a header, checksummed frames of records, and an empty
+//! frame.
 
 use super::session::label;
 use crate::base::frame::{self, HEAD_BYTES};
@@ -13,6 +14,7 @@ const MAGIC: &[u8; 16] = b"ringbolt backup\n";
 const VERSION: u32 = 1;
 const HEADER_BYTES: u64 = 20;
 
+/// The checksum seed of the frame at a byte offset.
 fn seed(offset: u64) -> u64 {
     frame::seed(VERSION.into(), 0, offset)
 }
@@ -24,21 +26,25 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
+    /// Writes the file header.
     pub fn new(file: W) -> Result<Writer<W>, String> {
         let mut writer = Writer { file, offset: 0 };
-        writer.put(&[&MAGIC[..], &VERSION.to_le_bytes()].concat()).map(|()| writer)
+        writer.write_bytes(&[&MAGIC[..], &VERSION.to_le_bytes()].concat())?;
+        Ok(writer)
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.offset += bytes.len() as u64;
         self.file.write_all(bytes).map_err(|error| format!("cannot write the backup: {error}"))
     }
 
+    /// Writes encoded records as one frame.
     pub fn frame(&mut self, records: &[u8]) -> Result<(), String> {
-        self.put(&frame::head(seed(self.offset), records))?;
-        self.put(records)
+        self.write_bytes(&frame::head(seed(self.offset), records))?;
+        self.write_bytes(records)
     }
 
+    /// Writes the empty frame that ends the file.
     pub fn finish(mut self) -> Result<(), String> {
         self.frame(&[])
     }
@@ -49,14 +55,17 @@ type ReadAt<'a> = dyn Fn(&mut [u8], u64) -> Result<(), String> + 'a;
 
 pub struct Reader<'a> {
     read_at: Box<ReadAt<'a>>,
+    /// The length of the file in bytes.
     length: u64,
+    /// The byte offset of the next frame.
     pub(super) offset: u64,
 }
 
 impl<'a> Reader<'a> {
+    /// Reads and checks the header of a file of `length` bytes.
     pub fn new(length: u64, read_at: Box<ReadAt<'a>>) -> Result<Reader<'a>, String> {
         let mut reader = Reader { read_at, length, offset: 0 };
-        let header = reader.take(length.min(HEADER_BYTES) as usize)?;
+        let header = reader.read_bytes(length.min(HEADER_BYTES) as usize)?;
         match header.strip_prefix(MAGIC).and_then(|rest| rest.try_into().ok()).map(u32::from_le_bytes) {
             Some(VERSION) => Ok(reader),
             Some(other) => {
@@ -66,7 +75,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn take(&mut self, length: usize) -> Result<Vec<u8>, String> {
+    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, String> {
         if self.offset + length as u64 > self.length {
             return Err(format!("the backup is truncated or damaged after byte {}", self.offset));
         }
@@ -78,14 +87,16 @@ impl<'a> Reader<'a> {
 
     /// The records of the next frame. The last frame has none.
     pub fn frame(&mut self) -> Result<Vec<u8>, String> {
-        let (offset, head) = (self.offset, self.take(HEAD_BYTES)?);
+        let offset = self.offset;
+        let head = self.read_bytes(HEAD_BYTES)?;
         let damaged = || format!("the backup is damaged in the frame at byte {offset}");
         let length = frame::length(seed(offset), &head).filter(|&length| length <= BATCH_BYTES_MAX);
-        let records = self.take(length.ok_or_else(damaged)? - HEAD_BYTES)?;
+        let records = self.read_bytes(length.ok_or_else(damaged)? - HEAD_BYTES)?;
         if head == frame::head(seed(offset), &records) { Ok(records) } else { Err(damaged()) }
     }
 }
 
+/// How far the records of a stream have been read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Stage {
     #[default]
@@ -93,6 +104,7 @@ pub(super) enum Stage {
     Messages,
     Consumers,
     Complete,
+    /// The stream was skipped, and its earlier records are to be ignored.
     Deleted,
 }
 
@@ -101,19 +113,22 @@ pub(super) enum Stage {
 pub struct Section {
     pub account: String,
     pub name: String,
-    /// As the stream counted them, so with those that are `unreadable`.
+    /// The stream's own count of its messages, which includes the `unreadable` ones.
     pub messages: u64,
     pub consumers: u64,
-    /// Messages that the backup could not read, and those that the stream already reported as lost.
+    /// The number of messages that the backup could not read.
     pub unreadable: u64,
+    /// The number of sequences that the stream had already reported as lost.
     pub lost: u64,
-    /// The number of replicas in the backup. A restore may change that of `config`.
+    /// The number of replicas in the backup. A restore may change the number in `config`.
     pub saved_replicas: i64,
-    /// Message records, including those that later records remove.
+    /// The number of message records, including those that later records remove.
     pub(super) copied: u64,
     pub(super) config: StreamConfig,
+    /// The stream's creation time, and its last sequence with the time of that message.
     pub(super) last: Position,
     pub(super) stage: Stage,
+    /// The byte range of the stream's frames in the file.
     pub(super) bytes: Range<u64>,
 }
 
@@ -131,11 +146,14 @@ impl Section {
         while !records.is_empty() {
             match (self.stage, Record::take(&mut records).map_err(|error| error.description)?) {
                 (Stage::Empty, Record::Begin { name, birth }) => {
-                    (self.account, self.name) = (birth.account, name.to_owned());
-                    (self.last.created, self.stage) = (birth.created, Stage::Messages);
+                    self.account = birth.account;
+                    self.name = name.to_owned();
+                    self.last.created = birth.created;
+                    self.stage = Stage::Messages;
                 }
                 (Stage::Messages, Record::Message { sequence, .. }) if sequence > self.last.sequence => {
-                    (self.last.sequence, self.copied) = (sequence, self.copied + 1);
+                    self.last.sequence = sequence;
+                    self.copied += 1;
                 }
                 (Stage::Messages, Record::Unreadable(_)) => self.unreadable += 1,
                 (Stage::Messages, Record::Remove(_) | Record::Trim(_) | Record::Ids(_)) => {}
@@ -143,10 +161,14 @@ impl Section {
                     self.config = serde_json::from_str(config)
                         .map_err(|_| "invalid backup: a stream's configuration is malformed")?;
                     self.saved_replicas = self.config.num_replicas;
-                    (self.last.sequence, self.last.time) = (counters.last, counters.last_time);
-                    self.lost =
-                        counters.lost.iter().fold(0, |sum, own| sum.saturating_add(own.end - own.start));
-                    (self.messages, self.stage) = (messages, Stage::Consumers);
+                    self.last.sequence = counters.last;
+                    self.last.time = counters.last_time;
+                    self.lost = counters
+                        .lost
+                        .iter()
+                        .fold(0, |sum, range| sum.saturating_add(range.end - range.start));
+                    self.messages = messages;
+                    self.stage = Stage::Consumers;
                 }
                 (Stage::Consumers, Record::Consumer(_)) => self.consumers += 1,
                 (Stage::Consumers, Record::Progress(..)) => {}
@@ -163,7 +185,9 @@ impl Section {
 
 /// Checks a whole file and returns its streams. `progress` is given the number of bytes read.
 pub fn verify(reader: &mut Reader<'_>, mut progress: impl FnMut(u64)) -> Result<Vec<Section>, String> {
-    let (mut sections, mut names, mut section) = (Vec::new(), BTreeSet::new(), Section::default());
+    let mut sections = Vec::new();
+    let mut labels = BTreeSet::new();
+    let mut section = Section::default();
     loop {
         if section.stage == Stage::Empty {
             section.bytes.start = reader.offset;
@@ -172,16 +196,20 @@ pub fn verify(reader: &mut Reader<'_>, mut progress: impl FnMut(u64)) -> Result<
         progress(reader.offset);
         if records.is_empty() {
             let is_end = section.stage == Stage::Empty && reader.offset == reader.length;
-            let error = || format!("the backup is damaged: misplaced end at byte {}", reader.offset);
-            return is_end.then_some(sections).ok_or_else(error);
+            if !is_end {
+                return Err(format!("the backup is damaged: misplaced end at byte {}", reader.offset));
+            }
+            return Ok(sections);
         }
         section.add(&records)?;
         section.bytes.end = reader.offset;
         match section.stage {
-            Stage::Complete if !names.insert(section.label()) => {
-                return Err(format!("invalid backup: {} is repeated", section.label()));
+            Stage::Complete => {
+                if !labels.insert(section.label()) {
+                    return Err(format!("invalid backup: {} is repeated", section.label()));
+                }
+                sections.push(std::mem::take(&mut section));
             }
-            Stage::Complete => sections.push(std::mem::take(&mut section)),
             Stage::Deleted => section = Section::default(),
             _ => {}
         }

@@ -2,7 +2,7 @@
 //! An interest stream therefore knows its mirrors and consumers before it releases a message.
 
 use super::file::{Reader, Section};
-use super::session::{Observer, Selection, Server, call, explain};
+use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
 use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{NO_STREAM, REPLICATED};
 use crate::base::frame;
@@ -21,10 +21,12 @@ const NO_PEERS: &str = "no suitable peers";
 
 #[derive(Debug, Default)]
 pub struct RestoreOptions {
+    /// Skips streams that already exist, instead of failing.
     pub skips_existing: bool,
-    /// By default a cluster keeps each stream's saved number, and a standalone server uses one.
+    /// The number of replicas of every stream. By default a cluster keeps each stream's saved number, and a
+    /// standalone server uses one.
     pub replicas: Option<u8>,
-    /// Replaces each stream's whole placement.
+    /// Placement tags that replace each stream's whole placement.
     pub tags: Option<Vec<String>>,
 }
 
@@ -44,39 +46,65 @@ impl RestoreOptions {
     }
 }
 
-/// `all` is the result of [`super::verify`]. Returns the streams that were restored.
+/// Restores the selected streams. `backup` is the file's reader with the result of [`super::verify`]. Returns
+/// the streams that were restored.
 pub fn restore(
     server: &mut dyn Server,
-    (reader, all): (&mut Reader<'_>, &[Section]),
+    backup: (&mut Reader<'_>, &[Section]),
     selection: &Selection,
     options: &RestoreOptions,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
-    let chosen = selection.pick(all, |section| [&section.account, &section.name])?;
-    let mut sections = missing(server, chosen, options.skips_existing, observer)?;
+    let (reader, all) = backup;
+    let selected = selection.select(all, stream_key)?;
+    let mut sections = missing_streams(server, selected, options.skips_existing, observer)?;
     check_copiers(server, all, &sections)?;
-    let created = sections.iter_mut().try_for_each(|section| place(server, section, options));
-    let filled = created.and_then(|()| {
-        sections.iter().try_for_each(|section| {
-            fill(server, reader, (section, &sections), observer)
-                .map_err(|why| format!("{}: {why}", section.label()))
-        })
-    });
-    if let Err(why) = filled {
+    if let Err(why) = create_and_fill(server, reader, &mut sections, options, observer) {
         return Err(match sections.iter().try_for_each(|section| discard(server, section)) {
             Ok(()) => format!("{why}; no stream was restored"),
             Err(_) => format!("{why}; run the restore again to finish it"),
         });
     }
     for section in &sections {
-        api(server, FINISH, section, &section.config.to_json())
+        api_request(server, FINISH, section, &section.config.to_json())
             .map_err(|why| format!("{why}; run the restore again to finish it"))?;
     }
     Ok(sections)
 }
 
-/// The info of a stream that does not exist is null.
-fn api(server: &mut dyn Server, prefix: &str, section: &Section, body: &Value) -> Result<Value, String> {
+fn stream_key(section: &Section) -> StreamKey<'_> {
+    StreamKey { account: &section.account, name: &section.name }
+}
+
+fn find_section<'a>(sections: &'a [Section], account: &str, name: &str) -> Option<&'a Section> {
+    sections.iter().find(|section| section.account == account && section.name == name)
+}
+
+/// Creates all streams before it fills the first.
+fn create_and_fill(
+    server: &mut dyn Server,
+    reader: &mut Reader<'_>,
+    sections: &mut [Section],
+    options: &RestoreOptions,
+    observer: &mut dyn Observer,
+) -> Result<(), String> {
+    for section in sections.iter_mut() {
+        create_with_options(server, section, options)?;
+    }
+    for section in sections.iter() {
+        fill(server, reader, section, sections, observer)
+            .map_err(|why| format!("{}: {why}", section.label()))?;
+    }
+    Ok(())
+}
+
+/// Sends a JSON API request for a stream. An info request for a stream that does not exist returns null.
+fn api_request(
+    server: &mut dyn Server,
+    prefix: &str,
+    section: &Section,
+    body: &Value,
+) -> Result<Value, String> {
     let subject = format!("{prefix}{}", section.name);
     let answer = server.request(&section.account, &subject, body.to_string().as_bytes())?;
     let answer: Value = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
@@ -87,44 +115,54 @@ fn api(server: &mut dyn Server, prefix: &str, section: &Section, body: &Value) -
     }
 }
 
-fn is_marked(info: &Value) -> bool {
+/// Whether a stream's info has the marker of an unfinished restore.
+fn is_restoring(info: &Value) -> bool {
     !info["config"]["metadata"][RESTORING_KEY].is_null()
 }
 
-/// The chosen streams that the server does not have complete.
-fn missing(
+/// The selected streams that do not exist on the server, or whose restore is unfinished.
+fn missing_streams(
     server: &mut dyn Server,
-    chosen: Vec<Section>,
+    selected: Vec<Section>,
     skips_existing: bool,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
-    let (mut missing, mut existing, mut resumes) = (Vec::new(), Vec::new(), false);
-    for section in chosen {
-        let info = api(server, INFO, &section, &json!({}))?;
-        resumes |= is_marked(&info);
-        if info.is_null() || is_marked(&info) {
+    let mut missing = Vec::new();
+    let mut existing = Vec::new();
+    let mut resumes = false;
+    for section in selected {
+        let info = api_request(server, INFO, &section, &json!({}))?;
+        resumes |= is_restoring(&info);
+        if info.is_null() || is_restoring(&info) {
             missing.push(section);
         } else {
-            existing.push((section.label(), info["created"] == json!(Time(section.last.created))));
+            let is_same_stream = info["created"] == json!(Time(section.last.created));
+            existing.push((section.label(), is_same_stream));
         }
     }
-    // An interrupted restore may have finished some of its streams.
-    if let Some((label, _)) = existing.iter().find(|(_, is_same)| !(skips_existing || resumes && *is_same)) {
-        return Err(format!("{label} already exists: delete it, or use --skip-existing or --stream"));
+    for (label, is_same_stream) in &existing {
+        // An interrupted restore may have finished some of its streams.
+        let is_already_restored = resumes && *is_same_stream;
+        if !skips_existing && !is_already_restored {
+            return Err(format!("{label} already exists: delete it, or use --skip-existing or --stream"));
+        }
     }
-    existing.iter().for_each(|(label, _)| observer.skipped(label, "it already exists"));
+    for (label, _) in &existing {
+        observer.skipped(label, "it already exists");
+    }
     Ok(missing)
 }
 
-/// An interest stream would drop the messages that it kept for a stream which is left out.
+/// Fails if an interest stream would be restored without a stream that copies it. The interest stream would
+/// drop the messages that it kept for that copier.
 fn check_copiers(server: &mut dyn Server, all: &[Section], sections: &[Section]) -> Result<(), String> {
     for copier in all {
-        let find = |name: &str| sections.iter().find(|own| own.account == copier.account && own.name == name);
+        let find = |name: &str| find_section(sections, &copier.account, name);
         let mut origins = copier.config.origins().filter_map(|origin| find(&origin.name));
         if let Some(origin) =
-            origins.find(|own| own.config.retention == Retention::Interest && own.messages > 0)
+            origins.find(|origin| origin.config.retention == Retention::Interest && origin.messages > 0)
             && find(&copier.name).is_none()
-            && api(server, INFO, copier, &json!({}))?.is_null()
+            && api_request(server, INFO, copier, &json!({}))?.is_null()
         {
             return Err(format!("{} keeps messages for {}: restore both", origin.label(), copier.label()));
         }
@@ -132,15 +170,20 @@ fn check_copiers(server: &mut dyn Server, all: &[Section], sections: &[Section])
     Ok(())
 }
 
+/// Deletes a stream if its restore is unfinished.
 fn discard(server: &mut dyn Server, section: &Section) -> Result<(), String> {
-    if is_marked(&api(server, INFO, section, &json!({}))?) {
-        api(server, DELETE, section, &json!({}))?;
+    if is_restoring(&api_request(server, INFO, section, &json!({}))?) {
+        api_request(server, DELETE, section, &json!({}))?;
     }
     Ok(())
 }
 
 /// Creates a stream with the replicas and the placement that suit the options and the server.
-fn place(server: &mut dyn Server, section: &mut Section, options: &RestoreOptions) -> Result<(), String> {
+fn create_with_options(
+    server: &mut dyn Server,
+    section: &mut Section,
+    options: &RestoreOptions,
+) -> Result<(), String> {
     options.apply(section);
     match create(server, section) {
         Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICATED.description) => {
@@ -154,23 +197,30 @@ fn place(server: &mut dyn Server, section: &mut Section, options: &RestoreOption
     }
 }
 
+/// Creates an empty stream with the marker, in place of any unfinished restore.
 fn create(server: &mut dyn Server, section: &Section) -> Result<(), String> {
     discard(server, section)?;
     // Updates can give these settings values with which the stream could not be created or filled.
     let mut config = section.config.clone();
-    (config.sealed, config.mirror_direct, config.first_seq, config.max_msg_size) = (false, false, 0, -1);
+    config.sealed = false;
+    config.mirror_direct = false;
+    config.first_seq = 0;
+    config.max_msg_size = -1;
     let mut config = config.to_json();
     config["metadata"][RESTORING_KEY] = "true".into();
-    api(server, CREATE, section, &config).map(drop)
+    api_request(server, CREATE, section, &config).map(drop)
 }
 
+/// Imports the records of `section` in batches. `sections` are all streams that are being restored.
 fn fill(
     server: &mut dyn Server,
     reader: &mut Reader<'_>,
-    (section, sections): (&Section, &[Section]),
+    section: &Section,
+    sections: &[Section],
     observer: &mut dyn Observer,
 ) -> Result<(), String> {
-    let (mut batch, mut done) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut done = 0;
     reader.offset = section.bytes.start;
     while reader.offset < section.bytes.end {
         let mut rest = &reader.frame()?[..];
@@ -178,7 +228,9 @@ fn fill(
             let mut record = Record::take(&mut rest).map_err(|error| error.description)?;
             done += u64::from(matches!(record, Record::Message { .. }));
             if let Record::State { counters, .. } = &mut record {
-                counters.positions.iter_mut().for_each(|(key, own)| rewind(own, key, section, sections));
+                for (key, position) in &mut counters.positions {
+                    rewind(position, key, section, sections);
+                }
             }
             frame::append(&record, &mut batch);
             if batch.len() >= BATCH_BYTES || rest.is_empty() {
@@ -190,10 +242,11 @@ fn fill(
     Ok(())
 }
 
-/// If streams source each other, one was saved after its origin. It continues at the restored origin's end.
+/// Moves a source's position back to the end of its restored origin. If streams source each other, one of
+/// them was saved after its origin, and can be ahead of it.
 fn rewind(position: &mut Position, key: &str, section: &Section, sections: &[Section]) {
     let name = key.split(' ').next().unwrap_or_default();
-    if let Some(origin) = sections.iter().find(|own| own.account == section.account && own.name == name)
+    if let Some(origin) = find_section(sections, &section.account, name)
         && section.config.mirror.is_none()
         && position.created == origin.last.created
         && position.sequence > origin.last.sequence
@@ -202,13 +255,13 @@ fn rewind(position: &mut Position, key: &str, section: &Section, sections: &[Sec
     }
 }
 
+/// Sends a batch of records, and retries while the stream is busy.
 fn import(server: &mut dyn Server, section: &Section, batch: &[u8]) -> Result<(), String> {
     loop {
-        match call(server, (&section.account, &section.name), Request::Import(batch.into()), &mut Vec::new())?
-        {
+        match call(server, stream_key(section), Request::Import(batch.into()), &mut Vec::new())? {
             Ok(Answer::Done) => return Ok(()),
             Ok(Answer::Busy) => server.back_off(),
-            other => return Err(explain(other)),
+            other => return Err(error_message(other)),
         }
     }
 }

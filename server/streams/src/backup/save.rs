@@ -1,10 +1,11 @@
 //! Writes the streams of a running server to a backup.
 //!
-//! Mirrors and sourcing streams are saved before their origins, which meanwhile retain what is copied. So no
-//! copy is ahead of its origin, and no message moves out of a later snapshot into a stream already saved.
+//! Mirrors and sourcing streams (copiers) are saved before their origins, which meanwhile retain the messages
+//! that are copied. So no copy is ahead of its origin, and no message moves out of a later snapshot into a
+//! stream that is already saved.
 
 use super::file::{Section, Stage, Writer};
-use super::session::{Observer, Selection, Server, call, explain, label};
+use super::session::{Observer, Selection, Server, StreamKey, call, error_message, label};
 use crate::api::backup::{Answer, Listed, Request};
 use crate::base::error::{NO_STREAM, RESTORING};
 use crate::base::frame;
@@ -13,75 +14,87 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
+/// How often the requests to retain messages are renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// An account and a stream's name.
-type Key<'a> = (&'a str, &'a str);
-
 impl Listed {
-    fn key(&self) -> Key<'_> {
-        (&self.account, &self.name)
+    fn key(&self) -> StreamKey<'_> {
+        StreamKey { account: &self.account, name: &self.name }
     }
 
-    fn origin_keys(&self) -> impl Iterator<Item = Key<'_>> {
-        self.origins.iter().map(|origin| (self.account.as_str(), origin.as_str()))
+    fn origin_keys(&self) -> impl Iterator<Item = StreamKey<'_>> {
+        self.origins.iter().map(|origin| StreamKey { account: &self.account, name: origin })
     }
 }
 
+/// Returns the selected streams of the server.
 pub fn list(server: &mut dyn Server, selection: &Selection) -> Result<Vec<Listed>, String> {
     let mut all = Vec::new();
     loop {
-        let (account, name) = all.last().map_or(("", ""), Listed::key);
-        match call(server, ("", ""), Request::List(account, name), &mut Vec::new())? {
+        let after = all.last().map(Listed::key).unwrap_or_default();
+        let request = Request::List(after.account, after.name);
+        match call(server, StreamKey::default(), request, &mut Vec::new())? {
             Ok(Answer::Streams(more)) if more.is_empty() => break,
             Ok(Answer::Streams(more)) => all.extend(more),
-            other => return Err(explain(other)),
+            other => return Err(error_message(other)),
         }
     }
-    selection.pick(&all, |stream| [&stream.account, &stream.name])
+    selection.select(&all, Listed::key)
 }
 
-/// Whether all volumes are intact. A damaged one may hold messages and streams that the server does not show.
+/// Whether all volumes are intact. A damaged one may hold messages and streams that the server does not list.
 pub fn is_healthy(server: &mut dyn Server) -> Result<bool, String> {
-    Ok(call(server, ("", ""), Request::Health, &mut Vec::new())?.is_ok())
+    Ok(call(server, StreamKey::default(), Request::Health, &mut Vec::new())?.is_ok())
 }
 
-/// Keeps the order of `streams`, except that each is preceded by those that copy it.
+/// Keeps the order of `streams`, except that each stream is preceded by the streams that copy it.
 fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
-    let mut copiers = BTreeMap::<Key<'_>, Vec<&Listed>>::new();
+    let mut copiers = BTreeMap::<StreamKey<'_>, Vec<&Listed>>::new();
     for stream in streams {
-        stream.origin_keys().for_each(|origin| copiers.entry(origin).or_default().push(stream));
+        for origin in stream.origin_keys() {
+            copiers.entry(origin).or_default().push(stream);
+        }
     }
-    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
+    // A depth-first search. A stream is expanded once its copiers have been pushed above it.
     let mut stack: Vec<_> = streams.iter().rev().map(|stream| (stream, false)).collect();
     while let Some((stream, is_expanded)) = stack.pop() {
         if is_expanded {
             ordered.push(stream);
         } else if seen.insert(stream.key()) {
             stack.push((stream, true));
-            stack.extend(copiers.remove(&stream.key()).into_iter().flatten().map(|own| (own, false)));
+            stack.extend(copiers.remove(&stream.key()).into_iter().flatten().map(|copier| (copier, false)));
         }
     }
     ordered
 }
 
+/// Writes a backup of `streams` to `file`. Returns the streams that were saved.
 pub fn save(
     server: &mut dyn Server,
     streams: &[Listed],
     file: impl Write,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
-    let (writer, renewed) = (Writer::new(file)?, server.elapsed());
-    let mut saver = Saver { server, writer, retaining: BTreeSet::new(), renewed };
-    let mut untouched: BTreeSet<Key<'_>> = streams.iter().map(Listed::key).collect();
+    let writer = Writer::new(file)?;
+    let renewed_at = server.elapsed();
+    let mut saver = Saver { server, writer, retaining: BTreeSet::new(), renewed_at };
+    let mut unvisited: BTreeSet<StreamKey<'_>> = streams.iter().map(Listed::key).collect();
     let mut sections = Vec::new();
     for stream in copiers_first(streams) {
-        untouched.remove(&stream.key());
-        for origin in stream.origin_keys().filter(|origin| untouched.remove(origin)) {
-            saver.retain(origin, true)?;
+        unvisited.remove(&stream.key());
+        for origin in stream.origin_keys() {
+            if unvisited.remove(&origin) {
+                saver.retain(origin, true)?;
+            }
         }
         let label = label(&stream.account, &stream.name);
-        sections.extend(saver.export(stream, &label, observer).map_err(|why| format!("{label}: {why}"))?);
+        if let Some(section) =
+            saver.export(stream, &label, observer).map_err(|why| format!("{label}: {why}"))?
+        {
+            sections.push(section);
+        }
         saver.retaining.remove(&stream.key());
     }
     saver.writer.finish()?;
@@ -91,33 +104,40 @@ pub fn save(
 struct Saver<'a, W> {
     server: &'a mut dyn Server,
     writer: Writer<W>,
-    retaining: BTreeSet<Key<'a>>,
-    renewed: Duration,
+    /// The origins that retain messages until they are exported.
+    retaining: BTreeSet<StreamKey<'a>>,
+    /// When `retaining` was last renewed, by [`Server::elapsed`].
+    renewed_at: Duration,
 }
 
 impl<'a, W: Write> Saver<'a, W> {
-    fn retain(&mut self, origin: Key<'a>, is_first: bool) -> Result<(), String> {
+    /// Asks an origin to retain the messages that are copied from it. Without `is_first`, renews the request.
+    fn retain(&mut self, origin: StreamKey<'a>, is_first: bool) -> Result<(), String> {
         match call(self.server, origin, Request::Retain { is_first }, &mut Vec::new())? {
-            Ok(Answer::Done) => _ = self.retaining.insert(origin),
+            Ok(Answer::Done) => {
+                self.retaining.insert(origin);
+            }
             Err(error) if error == NO_STREAM => {}
-            other => return Err(explain(other)),
+            other => return Err(error_message(other)),
         }
         Ok(())
     }
 
+    /// Writes one stream to the file. Returns `None` if the stream was deleted or its restore is unfinished.
     fn export(
         &mut self,
         stream: &Listed,
         label: &str,
         observer: &mut dyn Observer,
     ) -> Result<Option<Section>, String> {
-        let (mut section, mut buffer) = (Section::default(), Vec::new());
+        let mut section = Section::default();
+        let mut buffer = Vec::new();
         while section.stage != Stage::Complete {
-            if self.server.elapsed() > self.renewed + RENEWAL_INTERVAL {
-                std::mem::take(&mut self.retaining)
-                    .into_iter()
-                    .try_for_each(|own| self.retain(own, false))?;
-                self.renewed = self.server.elapsed();
+            if self.server.elapsed() > self.renewed_at + RENEWAL_INTERVAL {
+                for origin in std::mem::take(&mut self.retaining) {
+                    self.retain(origin, false)?;
+                }
+                self.renewed_at = self.server.elapsed();
             }
             let request = Request::Export { is_first: section.stage == Stage::Empty };
             match call(self.server, stream.key(), request, &mut buffer)? {
@@ -132,7 +152,7 @@ impl<'a, W: Write> Saver<'a, W> {
                     observer.skipped(label, why);
                     return Ok(None);
                 }
-                other => return Err(explain(other)),
+                other => return Err(error_message(other)),
             }
         }
         Ok(Some(section))

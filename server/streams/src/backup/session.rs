@@ -1,4 +1,5 @@
-//! What backup and restore need from their caller.
+//! The connection, the progress observer and the stream selection that the caller of a backup or restore
+//! supplies.
 
 use crate::api::backup::{Answer, CALL, Request};
 use crate::base::frame;
@@ -16,14 +17,16 @@ pub trait Server {
     fn elapsed(&self) -> Duration;
 }
 
+/// Receives progress reports. Streams are named by their [`label`].
 pub trait Observer {
-    /// `done` of about `total` messages of a stream are copied.
+    /// Reports that `done` of about `total` messages of a stream have been copied.
     fn progress(&mut self, stream: &str, done: u64, total: u64);
 
+    /// Reports that a stream is left out, with the reason.
     fn skipped(&mut self, stream: &str, why: &str);
 }
 
-/// Streams by account and name. An empty list matches everything.
+/// Selects streams by account and name. An empty list matches everything.
 #[derive(Debug, Default)]
 pub struct Selection {
     pub accounts: Vec<String>,
@@ -31,41 +34,57 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Fails if one of the names selects nothing.
-    pub(super) fn pick<T: Clone>(&self, all: &[T], key: fn(&T) -> [&String; 2]) -> Result<Vec<T>, String> {
-        let lists = [&self.accounts, &self.streams];
-        let matches =
-            |item: &&T| lists.iter().zip(key(item)).all(|(list, own)| list.is_empty() || list.contains(own));
-        let picked: Vec<T> = all.iter().filter(matches).cloned().collect();
-        for (part, words) in [(0, "in account"), (1, "named")] {
-            if let Some(name) =
-                lists[part].iter().find(|&name| picked.iter().all(|own| key(own)[part] != name))
-            {
-                return Err(format!("found no matching stream {words} {name:?}"));
+    /// Returns the selected items. `key` returns an item's account and stream name. Fails if one of the
+    /// listed accounts or streams selects nothing.
+    pub(super) fn select<T: Clone>(&self, all: &[T], key: fn(&T) -> StreamKey<'_>) -> Result<Vec<T>, String> {
+        let selected: Vec<T> = all.iter().filter(|item| self.matches(key(item))).cloned().collect();
+        for account in &self.accounts {
+            if !selected.iter().any(|item| key(item).account == account) {
+                return Err(format!("found no matching stream in account {account:?}"));
             }
         }
-        Ok(picked)
+        for name in &self.streams {
+            if !selected.iter().any(|item| key(item).name == name) {
+                return Err(format!("found no matching stream named {name:?}"));
+            }
+        }
+        Ok(selected)
+    }
+
+    fn matches(&self, stream: StreamKey<'_>) -> bool {
+        let allows =
+            |list: &[String], value: &str| list.is_empty() || list.iter().any(|listed| listed == value);
+        allows(&self.accounts, stream.account) && allows(&self.streams, stream.name)
     }
 }
 
-/// Names a stream for the terminal.
+/// Identifies a stream. The default, with both parts empty, addresses the server as a whole.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct StreamKey<'a> {
+    pub account: &'a str,
+    pub name: &'a str,
+}
+
+/// Formats a stream's account and name for the terminal, with control characters escaped.
 pub fn label(account: &str, name: &str) -> String {
     format!("{}/{}", account.escape_debug(), name.escape_debug())
 }
 
-/// The outer error is the connection's, and the inner one is the stream's.
+/// Sends a backup request and decodes the answer, which borrows from `buffer`. The outer error is the
+/// connection's, and the inner one is the stream's.
 pub(super) fn call<'a>(
     server: &mut dyn Server,
-    (account, name): (&str, &str),
+    stream: StreamKey<'_>,
     request: Request<'_>,
     buffer: &'a mut Vec<u8>,
 ) -> Result<crate::base::error::Result<Answer<'a>>, String> {
-    *buffer = server.request(account, &format!("{CALL}{name}"), &frame::encode(&request))?;
-    postcard::from_bytes(buffer).map_err(|_| explain(Ok(Answer::Done)))
+    let subject = format!("{CALL}{}", stream.name);
+    *buffer = server.request(stream.account, &subject, &frame::encode(&request))?;
+    postcard::from_bytes(buffer).map_err(|_| error_message(Ok(Answer::Done)))
 }
 
 /// The error message for an answer other than the expected one.
-pub(super) fn explain(answer: crate::base::error::Result<Answer<'_>>) -> String {
+pub(super) fn error_message(answer: crate::base::error::Result<Answer<'_>>) -> String {
     match answer {
         Ok(_) => "unexpected answer: use the same version of ringbolt-server as the server".to_owned(),
         Err(error) => error.description.into_owned(),
