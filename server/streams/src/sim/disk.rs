@@ -1,49 +1,58 @@
-//! An in-memory disk. A power loss keeps synced data and a random part of the other sectors and file names.
+//! A simulated in-memory disk with fault injection. A power loss keeps synced data, and a random part of the
+//! unsynced sectors and directory changes.
 
 use super::dice::Dice;
 use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The number of bytes that are written atomically.
 pub const SECTOR: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub struct File {
+    /// The contents that reads return.
     pub seen: Vec<u8>,
+    /// The contents that survive a power loss.
     durable: Vec<u8>,
+    /// The offset and bytes of each write since the last sync.
     unsynced: Vec<(usize, Vec<u8>)>,
-    /// Where it takes no room.
+    /// The length of each punched hole, by offset. Holes use no disk space.
     holes: BTreeMap<u64, u64>,
 }
 
-fn put(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+fn write_at(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     file.resize(file.len().max(offset + bytes.len()), 0);
     file[offset..][..bytes.len()].copy_from_slice(bytes);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
+    /// The operation fails with an I/O error and has no effect.
     Write,
-    /// Half of it is written.
+    /// Half of the bytes are written, then the write fails.
     Short,
-    /// What was written stays readable, and no later sync makes it durable.
+    /// The sync fails. The unsynced data stays readable, and no later sync makes it durable.
     Sync,
+    /// The write or file creation fails with [`Failure::Full`].
     Full,
+    /// The operation fails with [`Failure::Busy`].
     Busy,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     pub files: BTreeMap<FileName, File>,
-    /// Since the directory was synced: what each name that has changed stood for before.
+    /// For each name that has changed since the directory was synced: the file that it had then, if any.
     before: BTreeMap<FileName, Option<File>>,
+    /// The size of the disk in bytes. `None` is unlimited.
     pub capacity: Option<usize>,
-    /// It meets the operation that changes something after so many others.
+    /// A fault to inject, after this many more modifying operations.
     pub fault: Option<(usize, Fault)>,
-    /// The process ends after so many of those.
+    /// Simulates a crash of the process after this many more modifying operations. All later ones fail.
     pub fuse: Option<usize>,
-    /// Sabotage: syncs of such files, or with `None` of the directory, do nothing.
+    /// The kinds of files whose syncs succeed but have no effect. `None` stands for the directory.
     pub lies: BTreeSet<Option<FileKind>>,
-    /// This many reads fail.
+    /// The number of upcoming reads that fail.
     pub read_errors: usize,
     pub written_bytes: BTreeMap<FileKind, usize>,
     pub syncs: u64,
@@ -51,70 +60,80 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The bytes in use, without holes.
     pub fn used(&self) -> usize {
         self.files.values().map(|file| file.seen.len() - file.holes.values().sum::<u64>() as usize).sum()
     }
 
+    /// The names of all files of a kind.
     pub fn of(&self, kind: FileKind) -> Vec<FileName> {
         self.files.keys().copied().filter(|name| name.kind == kind).collect()
     }
 
-    /// Where the bytes are first found in such files.
+    /// The file and offset of the first occurrence of `text` in files of a kind. Panics if there is none.
     pub fn find(&self, kind: FileKind, text: &str) -> (FileName, usize) {
-        let within = |name: FileName| {
-            Some((
-                name,
-                self.files[&name].seen.windows(text.len()).position(|bytes| bytes == text.as_bytes())?,
-            ))
+        let find_in = |name: FileName| {
+            let mut windows = self.files[&name].seen.windows(text.len());
+            let offset = windows.position(|bytes| bytes == text.as_bytes())?;
+            Some((name, offset))
         };
-        self.of(kind).into_iter().find_map(within).expect("they were written")
+        self.of(kind).into_iter().find_map(find_in).expect("they were written")
     }
 
-    pub fn spoil(&mut self, name: FileName, spoil: impl FnOnce(&mut Vec<u8>)) {
+    /// Changes a file's contents durably, to simulate corruption. Creates the file if necessary.
+    pub fn spoil(&mut self, name: FileName, corrupt: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = self.files.remove(&name).unwrap_or_default().seen;
-        spoil(&mut bytes);
+        corrupt(&mut bytes);
         self.files.insert(name, File { seen: bytes.clone(), durable: bytes, ..File::default() });
     }
 
-    pub fn flip(&mut self, (name, offset): (FileName, usize)) {
+    /// Flips one bit of the byte at a file and offset, such as [`Disk::find`] returns.
+    pub fn flip(&mut self, location: (FileName, usize)) {
+        let (name, offset) = location;
         self.spoil(name, |bytes| bytes[offset] ^= 1 << (offset % 8));
     }
 
+    /// Simulates a power loss, which undoes some unsynced directory changes and drops some unsynced sectors.
     pub fn lose_power(&mut self, dice: &mut Dice) {
-        for (name, before) in std::mem::take(&mut self.before).into_iter().filter(|_| dice.one_in(2)) {
-            self.files.remove(&name);
-            self.files.extend(before.map(|file| (name, file)));
+        for (name, before) in std::mem::take(&mut self.before) {
+            if dice.one_in(2) {
+                match before {
+                    Some(file) => self.files.insert(name, file),
+                    None => self.files.remove(&name),
+                };
+            }
         }
         let eighths = dice.pick(&[0, 4, 7]);
         self.keep_sectors(|_, _| dice.below(8) < eighths);
     }
 
-    /// `stays`: by the number of a file's unsynced write, and of the sector in it.
-    pub fn keep_sectors(&mut self, mut stays: impl FnMut(usize, usize) -> bool) {
+    /// Keeps only the unsynced sectors for which `survives` returns true. Its arguments are the index of the
+    /// write among the file's unsynced writes, and the index of the sector in that write.
+    pub fn keep_sectors(&mut self, mut survives: impl FnMut(usize, usize) -> bool) {
         for file in self.files.values_mut() {
             for (write, (offset, bytes)) in file.unsynced.drain(..).enumerate() {
-                for (sector, bytes) in
-                    bytes.chunks(SECTOR).enumerate().filter(|&(sector, _)| stays(write, sector))
-                {
-                    put(&mut file.durable, offset + sector * SECTOR, bytes);
+                for (sector, bytes) in bytes.chunks(SECTOR).enumerate() {
+                    if survives(write, sector) {
+                        write_at(&mut file.durable, offset + sector * SECTOR, bytes);
+                    }
                 }
             }
             file.seen.clone_from(&file.durable);
         }
     }
 
-    fn change(&mut self, name: FileName, action: Action, fault: Option<Fault>) -> Result<(), Failure> {
-        let room = self.capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.used()));
-        let file = self.files.get_mut(&name).ok_or_else(broken)?;
+    /// Performs a write, a hole punch or a sync.
+    fn change_file(&mut self, name: FileName, action: Action, fault: Option<Fault>) -> Result<(), Failure> {
+        let free_bytes = self.capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.used()));
+        let file = self.files.get_mut(&name).ok_or_else(io_error)?;
         let (offset, mut bytes, sync) = match action {
             Action::Write { offset, bytes, sync } => {
                 assert!(
                     (offset as usize | bytes.len()).is_multiple_of(BLOCK_BYTES),
                     "writes are of whole blocks"
                 );
-                if fault == Some(Fault::Full)
-                    || (offset as usize + bytes.len()).saturating_sub(file.seen.len()) > room
-                {
+                let growth = (offset as usize + bytes.len()).saturating_sub(file.seen.len());
+                if fault == Some(Fault::Full) || growth > free_bytes {
                     return Err(Failure::Full);
                 }
                 *self.written_bytes.entry(name.kind).or_default() += bytes.len();
@@ -126,17 +145,21 @@ impl Disk {
             }
             _ => (0, Vec::new(), true),
         };
-        bytes.truncate(if fault == Some(Fault::Short) { bytes.len() / 2 } else { bytes.len() });
-        put(&mut file.seen, offset, &bytes);
+        if fault == Some(Fault::Short) {
+            bytes.truncate(bytes.len() / 2);
+        }
+        write_at(&mut file.seen, offset, &bytes);
         file.unsynced.push((offset, bytes));
         match fault {
-            Some(Fault::Short) => return Err(broken()),
+            Some(Fault::Short) => return Err(io_error()),
             Some(Fault::Sync) if sync => {
                 file.unsynced.clear();
-                return Err(broken());
+                return Err(io_error());
             }
             _ if sync && !self.lies.contains(&Some(name.kind)) => {
-                file.unsynced.drain(..).for_each(|(offset, bytes)| put(&mut file.durable, offset, &bytes));
+                for (offset, bytes) in file.unsynced.drain(..) {
+                    write_at(&mut file.durable, offset, &bytes);
+                }
             }
             _ => {}
         }
@@ -144,15 +167,15 @@ impl Disk {
         Ok(())
     }
 
-    /// What becomes of an operation whose process ends: its write may land, its sync does not.
+    /// Performs an operation that a crash interrupts: a write may take effect, but is not synced.
     pub fn cut_off(&mut self, name: FileName, action: Action) {
         if let Action::Write { offset, bytes, .. } = action {
-            let _or_not = self.change(name, Action::Write { offset, bytes, sync: false }, None);
+            let _result = self.change_file(name, Action::Write { offset, bytes, sync: false }, None);
         }
     }
 }
 
-fn broken() -> Failure {
+fn io_error() -> Failure {
     Failure::Broken("input/output error".to_owned())
 }
 
@@ -166,31 +189,37 @@ impl Files for Disk {
             self.segment_reads += u64::from(name.kind == FileKind::Segment);
             if self.read_errors > 0 {
                 self.read_errors -= 1;
-                return Err(broken());
+                return Err(io_error());
             }
             let rest =
-                self.files.get(&name).ok_or_else(broken)?.seen.get(offset as usize..).unwrap_or_default();
+                self.files.get(&name).ok_or_else(io_error)?.seen.get(offset as usize..).unwrap_or_default();
             return Ok(rest[..bytes.min(rest.len())].to_vec());
         }
         if self.fuse == Some(0) {
             self.cut_off(name, action);
-            return Err(broken());
+            return Err(io_error());
         }
-        let fault = self.fault.take_if(|(after, _)| *after == 0).map(|(_, fault)| fault);
-        (self.fuse, self.fault) =
-            (self.fuse.map(|left| left - 1), self.fault.map(|(after, fault)| (after - 1, fault)));
+        let fault = self.fault.take_if(|(remaining, _)| *remaining == 0).map(|(_, fault)| fault);
+        self.fuse = self.fuse.map(|remaining| remaining - 1);
+        self.fault = self.fault.map(|(remaining, fault)| (remaining - 1, fault));
         match (action, fault) {
-            (_, Some(Fault::Write)) => return Err(broken()),
+            (_, Some(Fault::Write)) => return Err(io_error()),
             (_, Some(Fault::Busy)) => return Err(Failure::Busy),
             (Action::Create, Some(Fault::Full)) => return Err(Failure::Full),
             (Action::Create, _) => {
-                self.before.entry(name).or_insert(self.files.insert(name, File::default()));
+                let previous = self.files.insert(name, File::default());
+                self.before.entry(name).or_insert(previous);
             }
             (Action::Remove, _) => {
-                self.before.entry(name).or_insert(self.files.remove(&name));
+                let previous = self.files.remove(&name);
+                self.before.entry(name).or_insert(previous);
             }
-            (Action::SyncDirectory, _) => self.before.retain(|_, _| self.lies.contains(&None)),
-            (action, fault) => self.change(name, action, fault)?,
+            (Action::SyncDirectory, _) => {
+                if !self.lies.contains(&None) {
+                    self.before.clear();
+                }
+            }
+            (action, fault) => self.change_file(name, action, fault)?,
         }
         Ok(Vec::new())
     }

@@ -5,7 +5,7 @@ use crate::base::disk::{Action, FileKind, FileName, Operation};
 use crate::base::frame;
 use crate::context::host::StreamId;
 use crate::engine::Streams;
-use crate::index::chunk::PagePlace;
+use crate::index::chunk::{Chunk, PagePlace};
 use crate::index::page::{Entry, Page};
 use crate::index::pager::Location;
 use crate::machine::state::Counters;
@@ -15,15 +15,14 @@ use crate::store::{bodies, pages};
 use crate::stream::state::Stream;
 use twox_hash::XxHash3_64;
 
+/// The checksum seed of the flush at an offset of a write-ahead log file.
 fn seed(root: &Root, file: FileName, offset: u64) -> u64 {
     frame::seed(root.salt(FileKind::Wal), file.number, offset)
 }
 
-/// The records that an operation adds to the log.
-pub fn records<'a>(
-    streams: &Streams,
-    Operation { file, action, .. }: &'a Operation,
-) -> Vec<(u64, Record<'a>)> {
+/// The records that an operation adds to the write-ahead log, each with the number of its stream.
+pub fn records<'a>(streams: &Streams, operation: &'a Operation) -> Vec<(u64, Record<'a>)> {
+    let Operation { file, action, .. } = operation;
     let Action::Write { offset, bytes, .. } = action else { return Vec::new() };
     let flush = flush::read(seed(&streams.engine.volumes[&file.volume].root, *file, *offset), bytes);
     flush.and_then(|(_, content, _)| flush::records(content)).unwrap_or_default()
@@ -42,13 +41,11 @@ pub fn reseal_flush(disk: &mut Disk, root: &Root, file: FileName, offset: usize)
 pub fn log_bounds(streams: &Streams, id: StreamId) -> Option<(u64, super::HardState, Vec<u64>)> {
     let (stream, _) = streams.engine.streams.get(&id)?;
     let replica = stream.log.replica(flush::Mark::default()).unwrap_or_default();
-    Some((
-        stream.machine.counters.index,
-        replica.hard_state,
-        replica.tail.iter().map(|entry| entry.0).collect(),
-    ))
+    let terms = replica.tail.iter().map(|&(term, _)| term).collect();
+    Some((stream.machine.counters.index, replica.hard_state, terms))
 }
 
+/// Returns the first intact one of a page's two copies.
 fn read_page(root: &Root, place: PagePlace, disk: &Disk) -> Option<Page> {
     (0..2).find_map(|copy| {
         let (file, offset, _) = pages::extent(root.volume, Location::Page(place), copy);
@@ -56,12 +53,24 @@ fn read_page(root: &Root, place: PagePlace, disk: &Disk) -> Option<Page> {
     })
 }
 
+/// All bodies of a chunk: from disk if they were written, otherwise from memory.
+fn read_bodies(root: &Root, id: StreamId, chunk: &Chunk, page: &Page, disk: &Disk) -> Vec<u8> {
+    let Some(place) = chunk.summary.bodies_at else {
+        let blocks = chunk.loaded().blocks.iter().flatten();
+        return blocks.map(|block| &block.bytes[..]).collect::<Vec<_>>().concat();
+    };
+    let segment = &disk.files[&FileKind::Segment.named(id.volume, place.segment)];
+    let rest = &segment.seen[place.offset as usize..];
+    let stored = rest[..rest.len().min(chunk.summary.stored_bytes() as usize)].to_vec();
+    bodies::decode(root, (place, page, 0..chunk.summary.bytes as usize), stored)
+}
+
 fn entries(streams: &Streams, stream: &Stream, disk: &Disk) -> Vec<Entry> {
     let root = &streams.engine.volumes[&stream.id.volume].root;
     stream.machine.messages.entries(|place| read_page(root, place, disk)).expect("every page is readable")
 }
 
-/// Like [`Streams::check`], and includes the pages that are only on disk.
+/// Runs [`Streams::check`], then checks each stream's index including the pages that are only on disk.
 pub fn check(streams: &Streams, disk: &Disk) {
     streams.check();
     for (stream, _) in streams.engine.streams.values() {
@@ -74,8 +83,9 @@ pub fn check(streams: &Streams, disk: &Disk) {
 /// All of a stream's state that its log determines, a line per item.
 pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
     let Some((stream, _)) = streams.engine.streams.get(&id) else { return Vec::new() };
-    let (machine, messages) = (&stream.machine, &stream.machine.messages);
-    // A replica counts its local entries too.
+    let machine = &stream.machine;
+    let messages = &machine.messages;
+    // Local indexes differ between replicas, because they count local entries too. Use the Raft index.
     let index =
         machine.replication.base.map_or(machine.counters.index, |base| base.to_raft(machine.counters.index));
     let counters = Counters { index, ..machine.counters.clone() };
@@ -84,39 +94,23 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
         let root = &streams.engine.volumes[&id.volume].root;
         let page = chunk.summary.page_at.and_then(|place| read_page(root, place, disk));
         let page = page.as_ref().unwrap_or_else(|| &chunk.loaded().page);
-        let bodies: &[u8] = match chunk.summary.bodies_at {
-            Some(at) => {
-                let file =
-                    &disk.files[&FileKind::Segment.named(id.volume, at.segment)].seen[at.offset as usize..];
-                let stored = file[..file.len().min(chunk.summary.stored_bytes() as usize)].to_vec();
-                &bodies::decode(root, (at, page, 0..chunk.summary.bytes as usize), stored)
-            }
-            None => &chunk
-                .loaded()
-                .blocks
-                .iter()
-                .flatten()
-                .map(|block| &block.bytes[..])
-                .collect::<Vec<_>>()
-                .concat(),
-        };
+        let bodies = read_bodies(root, id, chunk, page, disk);
         lines.extend(chunk.summary.live().map(|row| {
-            let (entry, hash) = (page.entry(row), XxHash3_64::oneshot(&bodies[page.span(row)]));
+            let entry = page.entry(row);
+            let hash = XxHash3_64::oneshot(&bodies[page.span(row)]);
             format!("{} {:?} {hash}", messages.subject(entry), Entry { subject: 0, ..entry })
         }));
     }
     lines.extend(machine.handover.held.iter().map(|sequence| format!("held {sequence}")));
     lines.extend(machine.duplicates.records().map(|id| format!("{id:?}")));
     let consumers = machine.consumers.names.values().map(|&key| &machine.consumers.all[key]);
-    lines.extend(
-        consumers
-            .filter(|own| own.is_logged)
-            .map(|own| format!("{:?} {:?}", own.definition, own.committed().save())),
-    );
+    for consumer in consumers.filter(|consumer| consumer.is_logged) {
+        lines.push(format!("{:?} {:?}", consumer.definition, consumer.committed().save()));
+    }
     lines
 }
 
-/// The part of [`Streams::check`] that is quick enough to follow every event.
+/// The part of [`Streams::check`] that is fast enough to run after every event.
 pub fn check_replication(streams: &Streams) {
     streams.check_replication();
 }

@@ -36,8 +36,10 @@ pub fn feed_record(streams: &mut Streams, id: StreamId, record: Record<'_>) -> b
 fn append(log: &mut Log, record: Record<'_>) -> bool {
     let last = log.last_index();
     let commit = log.hard_state().commit.max(log.applied_index());
+    if !log.is_replicated() {
+        return false;
+    }
     match record {
-        _ if !log.is_replicated() => return false,
         Record::HardState(new)
             if new.term >= log.hard_state().term && (commit..=last).contains(&new.commit) =>
         {

@@ -1,4 +1,5 @@
-//! Storage for simulators and benchmarks. This module is not part of the supported API.
+//! A simulated disk and state inspection, for simulators and benchmarks. This module is not part of the
+//! supported API.
 
 mod dice;
 mod disk;
@@ -28,8 +29,14 @@ pub fn start(disk: &mut Disk, settings: &Settings, shards: u16, seed: u64) -> Re
         roots.map(|root| recover(disk, root, settings.sizes, Mode::Serve)).collect::<Result<_, _>>()?;
     let listings: Vec<_> = volumes.iter().flat_map(Recovered::listings).collect();
     let engine = |shard: u16| {
-        let own = volumes.extract_if(.., |volume| volume.volume() % shards == shard).collect();
-        Streams::new(settings.clone(), (shard, shards), seed ^ u64::from(shard), own, listings.clone())
+        let shard_volumes = volumes.extract_if(.., |volume| volume.volume() % shards == shard).collect();
+        Streams::new(
+            settings.clone(),
+            (shard, shards),
+            seed ^ u64::from(shard),
+            shard_volumes,
+            listings.clone(),
+        )
     };
     Ok((0..shards).map(engine).collect())
 }

@@ -1,4 +1,5 @@
-//! The values that nodes send each other keep their encoding, so that versions can share a cluster.
+//! Tests that the values which nodes send each other keep their encoding, so that different versions can
+//! share a cluster.
 //!
 //! A line of the fixture has a kind, the release's bytes in hexadecimal, and the value as JSON. A renamed
 //! field or variant needs a `#[serde(alias)]`, which postcard ignores.
@@ -28,7 +29,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
 }
 
-fn unhex(text: &str) -> Vec<u8> {
+fn from_hexadecimal(text: &str) -> Vec<u8> {
     let byte = |start| u8::from_str_radix(&text[start..start + 2], 16).expect("hexadecimal");
     (0..text.len()).step_by(2).map(byte).collect()
 }
@@ -41,10 +42,11 @@ fn difference<'a, T: Debug + Serialize + Deserialize<'a>>(
     let value: T = serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"));
     let encoded = frame::encode(&value);
     // The release ignores bytes after a heartbeat, so later versions may put optional fields there.
-    let is_readable = encoded == released || json.starts_with(r#"{"Beat""#) && encoded.starts_with(released);
-    let is_read =
+    let is_heartbeat = json.starts_with(r#"{"Beat""#);
+    let release_can_read = encoded == released || is_heartbeat && encoded.starts_with(released);
+    let can_read_release =
         postcard::from_bytes::<T>(released).is_ok_and(|read| format!("{read:?}") == format!("{value:?}"));
-    (!is_readable || !is_read).then(|| hexadecimal(&encoded))
+    (!release_can_read || !can_read_release).then(|| hexadecimal(&encoded))
 }
 
 #[test]
@@ -53,7 +55,7 @@ fn released_values_keep_their_encoding() {
     for line in FRAMES.lines() {
         let (kind, rest) = line.split_once(' ').expect("a kind");
         let (bytes, json) = rest.split_once(' ').expect("bytes");
-        let bytes = &unhex(bytes);
+        let bytes = &from_hexadecimal(bytes);
         let current = match kind {
             "message" => difference::<Message<'_>>(json, bytes),
             "advertisement" => difference::<Advertisement>(json, bytes),
@@ -67,7 +69,9 @@ fn released_values_keep_their_encoding() {
             "gossip-member" => difference::<foca::Member<(NodeId, u64)>>(json, bytes),
             _ => panic!("unknown kind {kind}"),
         };
-        changed.extend(current.map(|current| format!("{kind} {current} {json}")));
+        if let Some(current) = current {
+            changed.push(format!("{kind} {current} {json}"));
+        }
     }
     assert!(FRAMES.lines().count() > 100);
     assert!(changed.is_empty(), "these values are now encoded as follows:\n{}\n", changed.join("\n"));
@@ -130,7 +134,8 @@ impl Host for Frames {
 #[test]
 fn released_frame_keeps_its_head_and_items() {
     const GROUP: u64 = (1 << 63) + 5;
-    let released = unhex(concat!("01", "0201000000000000", "0500000000000080", "03000000", "070304"));
+    let released =
+        from_hexadecimal(concat!("01", "0201000000000000", "0500000000000080", "03000000", "070304"));
     let message = Message::Leads { term: 3, tenure: 4 };
     let mut network = Network::default();
     let mut frames = Frames::default();

@@ -1,4 +1,4 @@
-//! Lets tests look at replicas and at the frames between them.
+//! Lets tests inspect replicas and the frames between nodes.
 
 use crate::base::node::NodeId;
 use crate::cluster::wire::Message;
@@ -6,28 +6,34 @@ use crate::context::host::StreamId;
 use crate::context::network::{ITEM_HEAD_BYTES, OUTPUT, open_frame, take_item};
 use crate::engine::Streams;
 
-/// Indexes are Raft's.
+/// The state of one replica. All indexes are Raft indexes, not local ones.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaView {
     pub group: u64,
     pub replica: u64,
-    /// As synced.
+    /// The term that is synced to disk.
     pub term: u64,
+    /// The vote that is synced to disk.
     pub vote: u64,
     pub applied: u64,
     pub commit: u64,
+    /// The index of the last log entry.
     pub last: u64,
+    /// The replica leads, and its term is synced to disk.
     pub is_leader: bool,
-    /// Its state is not that of `applied`: it is being caught up, or was damaged.
+    /// The state does not correspond to `applied`, because the replica is catching up or was damaged.
     pub is_partial: bool,
     pub is_applying: bool,
     pub is_quiesced: bool,
     pub voters: Vec<NodeId>,
 }
 
+/// Returns `None` if the stream does not exist here or has no Raft group.
 pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
     let (stream, _) = streams.engine.streams.get(&id)?;
-    let (group, machine, synced) = (stream.group()?, &stream.machine, stream.log.written_hard_state());
+    let group = stream.group()?;
+    let machine = &stream.machine;
+    let synced = stream.log.written_hard_state();
     Some(ReplicaView {
         group: group.id,
         replica: group.base.replica,
@@ -46,14 +52,14 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
     })
 }
 
-/// Makes a node advertise nothing, like one of version 0.2.0.
+/// Makes a node advertise no release, like a node of version 0.2.0.
 pub fn hide_release(streams: &mut Streams) {
     streams.common.network.release = None;
 }
 
-/// A line per item.
+/// Describes a frame between nodes, with a line per item.
 pub fn describe_frame(frame: &[u8]) -> String {
-    let mut items = open_frame(frame).unwrap_or_default().1;
+    let (_cluster, mut items) = open_frame(frame).unwrap_or_default();
     let describe = |(group, item): (u64, &[u8])| match Message::decode(&item[ITEM_HEAD_BYTES..]) {
         Some((message, _)) if group != OUTPUT => format!("{group:x} {message:?}\n"),
         _ => format!("{group:x} {} bytes\n", item.len()),
