@@ -1,4 +1,4 @@
-//! Writes a file in operations small enough not to delay a flush for long.
+//! Background file writes, split into operations that are small enough not to delay a flush for long.
 
 use super::encryption::{Encryptor, TRAILER_BYTES};
 use crate::base::disk::{Action, BLOCK_BYTES, FileName};
@@ -13,11 +13,12 @@ const ZEROS_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug)]
 struct Piece {
     bytes: Arc<Vec<u8>>,
-    /// Set until the bytes are encrypted, with the seed of their place.
+    /// The encryptor and the seed of the piece's position. Set until the bytes are encrypted.
     encryption: Option<(Arc<Encryptor>, u64)>,
 }
 
 impl Piece {
+    /// The bytes as they are written to disk. The first call encrypts them, if necessary.
     fn stored(&mut self) -> &[u8] {
         if let Some((encryptor, seed)) = self.encryption.take() {
             let mut copy = Vec::with_capacity(self.bytes.len() + TRAILER_BYTES);
@@ -34,11 +35,13 @@ impl Piece {
 pub struct Appender {
     pub file: FileName,
     pieces: VecDeque<Piece>,
-    /// The length of the file with all pieces. Zeros fill what they leave of it.
+    /// The length of the file once all pieces are written. Bytes that no piece covers are zeros.
     pub length: u64,
+    /// The offset of the next write.
     written: u64,
-    /// How much of the first piece is written.
-    taken: usize,
+    /// How many bytes of the first piece are written.
+    piece_offset: usize,
+    /// The operation that creates the file has been issued.
     pub has_created: bool,
 }
 
@@ -50,7 +53,7 @@ impl Appender {
             pieces: VecDeque::new(),
             length: offset,
             written: offset,
-            taken: 0,
+            piece_offset: 0,
             has_created: false,
         }
     }
@@ -75,27 +78,31 @@ impl Appender {
         self.length.saturating_sub(self.written) > 2 * WRITE_BYTES_MAX
     }
 
-    /// The next operation. The last write also syncs the file, so it waits for `is_complete`.
+    /// The next operation. `is_complete` means that no more pieces will be pushed. The last write also syncs
+    /// the file, so it is held back until then.
     pub fn next(&mut self, is_complete: bool) -> Option<(FileName, Action)> {
         let left = self.length.saturating_sub(self.written);
-        if left <= if is_complete { 0 } else { WRITE_BYTES_MAX } {
+        let held_back = if is_complete { 0 } else { WRITE_BYTES_MAX };
+        if left <= held_back {
             return None;
         }
-        if self.written == 0 && !std::mem::replace(&mut self.has_created, true) {
+        if self.written == 0 && !self.has_created {
+            self.has_created = true;
             return Some((self.file, Action::Create));
         }
         let bytes_max = if self.pieces.is_empty() { ZEROS_BYTES_MAX } else { WRITE_BYTES_MAX };
         let length = (left.min(bytes_max) as usize).next_multiple_of(BLOCK_BYTES);
-        let (offset, mut bytes) = (self.written, Vec::with_capacity(length));
+        let offset = self.written;
+        let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length
             && let Some(piece) = self.pieces.front_mut().map(Piece::stored)
         {
-            let end = piece.len().min(self.taken + length - bytes.len());
-            bytes.extend_from_slice(&piece[self.taken..end]);
-            self.taken = end;
+            let end = piece.len().min(self.piece_offset + length - bytes.len());
+            bytes.extend_from_slice(&piece[self.piece_offset..end]);
+            self.piece_offset = end;
             if end == piece.len() {
                 self.pieces.pop_front();
-                self.taken = 0;
+                self.piece_offset = 0;
             }
         }
         bytes.resize(length, 0);
@@ -122,10 +129,14 @@ impl<const N: usize> FileSet<N> {
 
     /// The next operation. `None` with `is_complete` means that everything is durable.
     pub fn next(&mut self, is_complete: bool) -> Option<(FileName, Action)> {
-        self.files.iter_mut().find_map(|appender| appender.next(is_complete)).or_else(|| {
-            let file = self.created().next().filter(|_| is_complete && !self.is_directory_synced)?;
-            self.is_directory_synced = true;
-            Some((file, Action::SyncDirectory))
-        })
+        if let Some(operation) = self.files.iter_mut().find_map(|appender| appender.next(is_complete)) {
+            return Some(operation);
+        }
+        if !is_complete || self.is_directory_synced {
+            return None;
+        }
+        let file = self.created().next()?;
+        self.is_directory_synced = true;
+        Some((file, Action::SyncDirectory))
     }
 }

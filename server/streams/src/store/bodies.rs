@@ -20,7 +20,8 @@ fn seed(root: &Root, segment: u64, offset: u64) -> u64 {
     frame::seed(root.salt(FileKind::Segment), segment, offset)
 }
 
-/// A block that does not shrink stays as it is, which its length shows.
+/// Compresses each block of a chunk. A block that does not shrink is stored unchanged, which [`decode`]
+/// detects from its length.
 pub fn compress(chunk: &Chunk, budget: &mut Budget) -> Blocks {
     budget.charge_bytes(8 * chunk.summary.bytes as usize);
     let mut encoder = minlz::Encoder::new();
@@ -35,25 +36,31 @@ pub fn compress(chunk: &Chunk, budget: &mut Budget) -> Blocks {
 /// Appends the bodies to a segment, and records in the chunk's page where its blocks end.
 pub fn write(root: &Root, chunk: &mut Chunk, compressed: Option<Blocks>, file: &mut Appender) -> BodiesPlace {
     debug_assert!(chunk.has_all_bodies(), "unwritten bodies were evicted");
-    let (segment, offset, mut ends, mut plain_end) = (file.file.number, file.length, Vec::new(), 0);
+    let segment = file.file.number;
+    let offset = file.length;
+    // For each block: where it ends before and after encoding, relative to the chunk's first block.
+    let mut ends = Vec::new();
+    let mut plain_end = 0;
     let encryptor = root.file_encryptor(segment);
     let is_encoded = compressed.is_some() || encryptor.is_some();
     for (number, plain) in blocks(chunk).enumerate() {
-        let stored = compressed.as_ref().map_or(plain, |all| &all[number]);
+        let stored = compressed.as_ref().map_or(plain, |blocks| &blocks[number]);
         match encryptor {
             Some(encryptor) => file.push_encrypted(stored, encryptor, seed(root, segment, file.length)),
             None => file.push(stored),
         }
         plain_end += plain.len() as u32;
-        ends.extend(is_encoded.then_some([plain_end, (file.length - offset) as u32]));
+        if is_encoded {
+            ends.push([plain_end, (file.length - offset) as u32]);
+        }
     }
     let encoding = ends.last().map_or(Encoding::Plain, |&[_, bytes]| Encoding::Blocks { bytes });
     chunk.resident.as_mut().expect("the page is in memory").page.block_ends = ends.into();
     BodiesPlace { segment, offset, encoding }
 }
 
-/// Turns the bytes read for a span of bodies into those bodies. A damaged block becomes zeros, which fail the
-/// checksums of its messages.
+/// Decrypts and decompresses the bytes that were read for a span of bodies. A damaged block becomes zeros,
+/// which fail the checksums of its messages.
 pub fn decode(
     root: &Root,
     (place, page, span): (BodiesPlace, &Page, Range<usize>),
@@ -62,7 +69,8 @@ pub fn decode(
     if place.encoding == Encoding::Plain {
         return read;
     }
-    let (mut bodies, mut rest) = (Vec::with_capacity(span.len()), &read[..]);
+    let mut bodies = Vec::with_capacity(span.len());
+    let mut rest = &read[..];
     for [plain, stored] in page.blocks_of(span.clone()) {
         let Some(bytes) = rest.split_off(..stored.len()) else { break };
         let wanted = span.start.saturating_sub(plain.start)..span.end.min(plain.end) - plain.start;

@@ -1,7 +1,9 @@
-//! Saves what changed in each stream of a volume since the last checkpoint, over as many turns as that takes.
+//! Writes a checkpoint: the changes of each stream of a volume since the last checkpoint, over as many turns
+//! as that takes.
 //!
-//! A stream is saved in two passes. The first writes the bulk at the pace of the disk while the stream keeps
-//! changing. The second runs between two entries, with applying paused, and writes what changed meanwhile.
+//! A stream is saved in two passes. The first writes most of the data, as fast as the disk allows, while the
+//! stream keeps changing. The second runs between two entries, with applying paused, and writes the changes
+//! made meanwhile.
 
 use super::background_io::{Appender, FileSet};
 use super::bodies::{self, Blocks};
@@ -24,18 +26,23 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 pub const STATE_KINDS: [FileKind; 2] = [FileKind::State, FileKind::StateCopy];
+/// A frame of the state is ended once it has this length.
 const FRAME_BYTES: usize = 32 << 10;
 
-/// How far one stream is saved.
+/// A checkpoint's progress through one stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
-    /// The checkpoint must include the entries up to this index.
+    /// The checkpoint must include the entries up to this local index.
     pub index: u64,
     pub has_begun: bool,
     is_second_pass: bool,
+    /// The number of the next subject to save.
     subject: u32,
+    /// The key of the next chunk to list in a full checkpoint.
     chunk: u64,
+    /// The key of the next chunk to compress.
     compressed: u64,
+    /// The slot of the next consumer to save.
     consumer: usize,
 }
 
@@ -57,18 +64,21 @@ pub struct Written {
 pub struct Checkpoint {
     /// The volume's root, with this checkpoint's numbers.
     root: Root,
-    /// It starts new state files instead of appending to them.
+    /// A full checkpoint starts new state files instead of appending to the current ones.
     pub is_full: bool,
     /// The state, its copy, the segment and the index.
     files: FileSet<4>,
+    /// The state frame being filled.
     frame: Vec<u8>,
+    /// The stream of the last item.
     stream: Option<u64>,
+    /// The name in the last subject item. The next name is prefix-compressed against it.
     subject: String,
     is_complete: bool,
     pub written: Vec<Written>,
     /// The chunks that first passes have compressed, by stream.
     compressed: BTreeMap<(u64, Load), Blocks>,
-    /// For a scrub: what this checkpoint needs of each segment.
+    /// Only for a scrub: the byte ranges of each segment that this checkpoint needs.
     pub needed: Option<BTreeMap<u64, Extents>>,
 }
 
@@ -76,9 +86,11 @@ impl Checkpoint {
     /// The checkpoint includes every flush up to `mark`.
     pub fn new(root: &Root, mark: Mark, is_full: bool) -> Checkpoint {
         let mut root = root.clone();
-        (root.checkpoint, root.checkpointed) = (root.checkpoint + 1, mark);
+        root.checkpoint += 1;
+        root.checkpointed = mark;
         if is_full {
-            (root.state, root.state_bytes) = (root.checkpoint, 0);
+            root.state = root.checkpoint;
+            root.state_bytes = 0;
         }
         let [state, copy] =
             STATE_KINDS.map(|kind| Appender::new(kind.named(root.volume, root.state), root.state_bytes));
@@ -99,7 +111,14 @@ impl Checkpoint {
 
     /// Whether first passes have to wait for the disk.
     pub fn is_backlogged(&self) -> bool {
-        self.files.files[..2].iter().any(Appender::is_backlogged)
+        let [state, copy, ..] = &self.files.files;
+        state.is_backlogged() || copy.is_backlogged()
+    }
+
+    /// The length of the state files, without the frame being filled.
+    fn state_length(&self) -> u64 {
+        let [state, ..] = &self.files.files;
+        state.length
     }
 
     fn put(&mut self, stream: u64, item: &Item<'_>, budget: &mut Budget) {
@@ -114,27 +133,33 @@ impl Checkpoint {
             frame::append(&Item::Stream(stream), &mut self.frame);
         }
         frame::append(item, &mut self.frame);
-        budget.charge((self.frame.len() - before) / if matches!(item, Item::Ids(_)) { 128 } else { 16 });
+        let bytes_per_step = if matches!(item, Item::Ids(_)) { 128 } else { 16 };
+        budget.charge((self.frame.len() - before) / bytes_per_step);
         if self.frame.len() >= FRAME_BYTES {
             self.end_frame();
         }
     }
 
     fn end_frame(&mut self) {
-        let seed = frame::seed(self.root.salt(FileKind::State), self.root.state, self.files.files[0].length);
+        let seed = frame::seed(self.root.salt(FileKind::State), self.root.state, self.state_length());
         self.root.seal(self.root.state, &mut self.frame, seed);
         let frame = Arc::new(std::mem::replace(&mut self.frame, vec![0; HEAD_BYTES]));
-        self.files.files[..2].iter_mut().for_each(|file| file.push(&frame));
+        let [state, copy, ..] = &mut self.files.files;
+        state.push(&frame);
+        copy.push(&frame);
     }
 
     pub fn put_deletion(&mut self, stream: u64) {
         self.put(stream, &Item::Deleted, &mut Budget::unbounded());
     }
 
-    fn pace(&self, cursor: &Cursor, budget: &mut Budget) -> Poll<()> {
+    /// Takes one step of the budget. A first pass also yields while the disk is behind.
+    fn throttle(&self, cursor: &Cursor, budget: &mut Budget) -> Poll<()> {
         if !cursor.is_second_pass && self.is_backlogged() { Poll::Pending } else { budget.take(1) }
     }
 
+    /// Saves subjects and message ids, compresses sealed chunks and, in a full checkpoint, lists the chunks
+    /// that are already on disk. Commands may be applied between calls.
     pub fn first_pass(
         &mut self,
         stream: u64,
@@ -159,7 +184,7 @@ impl Checkpoint {
             } else {
                 chunks.change(key, |chunk| chunk.is_unsaved = true);
             }
-            ready!(self.pace(cursor, budget));
+            ready!(self.throttle(cursor, budget));
         }
         cursor.chunk = u64::MAX;
         while machine.config.is_compressed()
@@ -167,7 +192,7 @@ impl Checkpoint {
         {
             cursor.compressed = key + 1;
             if let Some(chunk) =
-                chunks.all().get(&key).filter(|own| own.is_sealed && own.summary.bodies_at.is_none())
+                chunks.all().get(&key).filter(|chunk| chunk.is_sealed && chunk.summary.bodies_at.is_none())
             {
                 self.compressed
                     .insert((stream, Load::new(key, chunk, Part::Bodies)), bodies::compress(chunk, budget));
@@ -176,11 +201,13 @@ impl Checkpoint {
         }
         cursor.compressed = u64::MAX;
         ready!(self.put_tables(stream, machine, cursor, budget));
-        (cursor.is_second_pass, cursor.subject) = (true, 0);
+        cursor.is_second_pass = true;
+        cursor.subject = 0;
         Poll::Ready(())
     }
 
-    /// No command may be applied from the first call until this is ready and the header is put.
+    /// Saves the remaining subjects and message ids, the consumers and the unsaved chunks. No command may be
+    /// applied from the first call until this is ready and [`Checkpoint::put_header`] has been called.
     pub fn second_pass(
         &mut self,
         stream: u64,
@@ -195,7 +222,8 @@ impl Checkpoint {
             if let Some(consumer) = consumer.filter(|consumer| consumer.is_logged)
                 && (std::mem::take(&mut consumer.is_unsaved) || self.is_full)
             {
-                let (definition, progress) = (consumer.definition.clone(), consumer.committed().save());
+                let definition = consumer.definition.clone();
+                let progress = consumer.committed().save();
                 self.put(stream, &Item::Consumer(&consumer.config.name, definition, progress), budget);
                 ready!(budget.take(1));
             }
@@ -207,6 +235,7 @@ impl Checkpoint {
         Poll::Ready(())
     }
 
+    /// Saves the changed subjects and the new message ids.
     fn put_tables(
         &mut self,
         stream: u64,
@@ -219,55 +248,63 @@ impl Checkpoint {
             self.put(stream, &Item::ClearSubjects, budget);
         }
         while let Some(number) = subjects.pop_unsaved(cursor.subject) {
-            let (name, occurrences) =
-                (&subjects.at(number).name, Cow::Borrowed(&subjects.at(number).occurrences));
-            let shared = name.bytes().zip(self.subject.bytes()).take_while(|(own, last)| own == last).count();
+            let subject = subjects.at(number);
+            let name = &subject.name;
+            let occurrences = Cow::Borrowed(&subject.occurrences);
+            let shared = name
+                .bytes()
+                .zip(self.subject.bytes())
+                .take_while(|(byte, previous)| byte == previous)
+                .count();
             let shared = name.floor_char_boundary(shared);
             self.put(stream, &Item::Subject { number, shared, suffix: &name[shared..], occurrences }, budget);
             name.as_str().clone_into(&mut self.subject);
             cursor.subject = number + 1;
-            ready!(self.pace(cursor, budget));
+            ready!(self.throttle(cursor, budget));
         }
         cursor.subject = u32::MAX;
         while let Some(records) = machine.duplicates.pop_unsaved() {
             self.put(stream, &Item::Ids(records.into()), budget);
             if machine.duplicates.unsaved > 0 {
-                ready!(self.pace(cursor, budget));
+                ready!(self.throttle(cursor, budget));
             }
         }
         Poll::Ready(())
     }
 
     fn put_chunk(&mut self, stream: u64, key: u64, machine: &mut Machine, budget: &mut Budget) {
-        let (messages, compresses) = (&mut machine.messages, machine.config.is_compressed());
+        let compresses = machine.config.is_compressed();
+        let messages = &mut machine.messages;
         let summary = match messages.chunks.all().get(&key).map(|chunk| &chunk.summary) {
-            // The rewritten chunk and the old key are both unsaved again.
+            // Rewriting marks both the new chunk and the old key as unsaved, so they are saved later.
             Some(summary) if summary.bodies_at.is_none() && summary.is_sparse() => {
-                return messages.rewrite(key, None, budget);
+                messages.rewrite(key, None, budget);
+                return;
             }
             Some(summary) if !summary.is_written() => Some(
-                messages
-                    .chunks
-                    .change(key, |chunk| self.write_chunk((stream, key), chunk, compresses, budget)),
+                messages.chunks.change(key, |chunk| self.write_chunk(stream, key, chunk, compresses, budget)),
             ),
             summary => summary.cloned(),
         };
         self.put(stream, &Item::Chunk(key, summary), budget);
     }
 
-    /// The chunk itself learns its places only once the checkpoint is durable.
+    /// Appends a chunk's page, and its bodies unless they are on disk, and returns a summary with their
+    /// locations. The chunk's own summary is updated only once the checkpoint is durable.
     fn write_chunk(
         &mut self,
-        (stream, key): (u64, u64),
+        stream: u64,
+        key: u64,
         chunk: &mut Chunk,
         compresses: bool,
         budget: &mut Budget,
     ) -> Summary {
         chunk.seal();
-        let ([_, _, file, index], segment) = (&mut self.files.files, self.root.checkpoint);
+        let [_, _, file, index] = &mut self.files.files;
+        let segment = self.root.checkpoint;
         let bodies_at = chunk.summary.bodies_at.unwrap_or_else(|| {
-            let early = self.compressed.remove(&(stream, Load::new(key, chunk, Part::Bodies)));
-            let compressed = early.or_else(|| compresses.then(|| bodies::compress(chunk, budget)));
+            let precompressed = self.compressed.remove(&(stream, Load::new(key, chunk, Part::Bodies)));
+            let compressed = precompressed.or_else(|| compresses.then(|| bodies::compress(chunk, budget)));
             bodies::write(&self.root, chunk, compressed, file)
         });
         let page = Arc::new(pages::encode(&self.root, &chunk.loaded().page, segment, index.length));
@@ -282,10 +319,12 @@ impl Checkpoint {
             places: (bodies_at, page_at),
         });
         let mut summary = chunk.summary.clone();
-        (summary.bodies_at, summary.page_at) = (Some(bodies_at), Some(page_at));
+        summary.bodies_at = Some(bodies_at);
+        summary.page_at = Some(page_at);
         summary
     }
 
+    /// Ends the items of a stream.
     pub fn put_header(
         &mut self,
         stream: u64,
@@ -317,20 +356,25 @@ impl Checkpoint {
 
     /// The number and length of the new segment, if there is one.
     pub fn segment(&self) -> Option<(u64, u64)> {
-        Some((self.root.checkpoint, self.files.files[2].length)).filter(|&(_, bytes)| bytes > 0)
+        let [_, _, segment, _] = &self.files.files;
+        (segment.length > 0).then_some((self.root.checkpoint, segment.length))
     }
 
-    /// Call this once all streams are saved.
+    /// Writes the end item. Call this once all streams are saved; further calls do nothing.
     pub fn complete(&mut self, segments: &Segments) {
-        if !std::mem::replace(&mut self.is_complete, true) {
-            let old = segments
-                .0
-                .iter()
-                .take_while(|_| self.is_full)
-                .map(|(&number, segment)| (number, segment.bytes));
-            frame::append(&Item::End(old.chain(self.segment()).collect()), &mut self.frame);
-            self.end_frame();
+        if self.is_complete {
+            return;
         }
+        self.is_complete = true;
+        let mut listed = Vec::new();
+        if self.is_full {
+            listed.extend(segments.0.iter().map(|(&number, segment)| (number, segment.bytes)));
+        }
+        if let Some(new_segment) = self.segment() {
+            listed.push(new_segment);
+        }
+        frame::append(&Item::End(listed), &mut self.frame);
+        self.end_frame();
     }
 
     pub fn next_operation(&mut self) -> Option<(FileName, Action)> {
@@ -341,10 +385,11 @@ impl Checkpoint {
         self.files.created()
     }
 
-    /// Makes a root name this checkpoint.
+    /// Updates a root to refer to this checkpoint.
     pub fn enter_in(&self, root: &mut Root) {
-        (root.state, root.checkpoint, root.checkpointed) =
-            (self.root.state, self.root.checkpoint, self.root.checkpointed);
-        root.state_bytes = self.files.files[0].length.next_multiple_of(BLOCK_BYTES as u64);
+        root.state = self.root.state;
+        root.checkpoint = self.root.checkpoint;
+        root.checkpointed = self.root.checkpointed;
+        root.state_bytes = self.state_length().next_multiple_of(BLOCK_BYTES as u64);
     }
 }

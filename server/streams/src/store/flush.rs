@@ -1,19 +1,21 @@
-//! What one write adds to a log: a frame of a header and records, padded to whole blocks.
+//! The encoding of a flush, which is one write to the log: a frame with a header and records, padded to whole
+//! blocks.
 
 use super::encryption::Encryptor;
 use crate::base::disk::BLOCK_BYTES;
 use crate::base::frame::{self, HEAD_BYTES};
 use serde::{Deserialize, Serialize};
 
-/// Of a frame's head with a header, and of an entry without its commands but with a trailer, at most.
+/// An upper bound both for a frame head plus a flush header, and for an entry without its commands plus the
+/// encryption trailer.
 pub const OVERHEAD_BYTES: usize = 96;
 
-/// A flush among all that were ever written.
+/// Identifies a flush among all that the volume has ever written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Mark {
-    /// Counted without gaps. Numbers behind the end that a start found come again, in a later epoch.
+    /// Consecutive. Numbers beyond the end of the log that recovery found are used again, in a later epoch.
     pub number: u64,
-    /// Starts of the volume so far.
+    /// How often the volume had been started.
     pub epoch: u64,
 }
 
@@ -26,8 +28,9 @@ impl Mark {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Header {
     pub mark: Mark,
+    /// The epoch of the preceding flush. Recovery uses it to reject flushes that an earlier start discarded.
     pub previous_epoch: u64,
-    /// All up to this number had been synced when it was written.
+    /// All flushes up to this number had been synced when this flush was written.
     pub durable: u64,
 }
 
@@ -39,8 +42,7 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// What a flush says about one stream, whose number precedes the record. The order of variants is part of
-/// the format.
+/// One record of a flush. The number of its stream precedes it. The order of variants is part of the format.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Record<'a> {
     /// Commands that become durable together. With term 0 the stream is not replicated, and the entry is
@@ -68,7 +70,8 @@ pub fn begin(header: Header) -> Vec<u8> {
     bytes
 }
 
-/// The header is authenticated and not encrypted, because its epoch tells whether the records are.
+/// Encrypts, checksums and pads a flush. The header is authenticated but not encrypted, because its epoch
+/// determines whether the records are encrypted.
 pub fn seal(bytes: &mut Vec<u8>, seed: u64, encryptor: Option<&Encryptor>) {
     if let Some(encryptor) = encryptor {
         let header: Header = postcard::from_bytes(&bytes[HEAD_BYTES..]).expect("a flush has a header");
@@ -79,21 +82,22 @@ pub fn seal(bytes: &mut Vec<u8>, seed: u64, encryptor: Option<&Encryptor>) {
     bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES), 0);
 }
 
-/// The header and the records of the flush that the bytes begin with, and its length, if it is whole.
+/// Parses the flush at the start of `bytes`. Returns its header, its encoded records and its padded length,
+/// or `None` if it is damaged or incomplete.
 pub fn read(seed: u64, bytes: &[u8]) -> Option<(Header, &[u8], usize)> {
     let content = frame::read(seed, bytes)?;
-    let (header, entries) = postcard::take_from_bytes(content).ok()?;
-    Some((header, entries, (HEAD_BYTES + content.len()).next_multiple_of(BLOCK_BYTES)))
-        .filter(|flush| flush.2 <= bytes.len())
+    let (header, records) = postcard::take_from_bytes(content).ok()?;
+    let length = (HEAD_BYTES + content.len()).next_multiple_of(BLOCK_BYTES);
+    (length <= bytes.len()).then_some((header, records, length))
 }
 
-/// Returns `None` if some record does not decode.
+/// Decodes the records of a flush, each with its stream's number. Returns `None` if any does not decode.
 pub fn records(mut bytes: &[u8]) -> Option<Vec<(u64, Record<'_>)>> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
-        let record;
-        (record, bytes) = postcard::take_from_bytes(bytes).ok()?;
+        let (record, rest) = postcard::take_from_bytes(bytes).ok()?;
         records.push(record);
+        bytes = rest;
     }
     Some(records)
 }

@@ -1,7 +1,8 @@
-//! The files of a store. A *volume* is one write-ahead log with its checkpoints, shared by many streams.
+//! The on-disk store. A *volume* is one write-ahead log with its checkpoints, shared by many streams.
 //!
 //! The log holds the commands since the last checkpoint. A checkpoint writes new messages to a segment and
-//! appends all other changes to the state. The root names both. See `docs/reference/storage-format.md`.
+//! appends all other changes to the state files. The root lists the log files and the last checkpoint. See
+//! `docs/reference/storage-format.md`.
 
 pub mod background_io;
 pub mod bodies;

@@ -1,4 +1,4 @@
-//! How index pages and bodies are found in segment and index files.
+//! Encodes, locates and reads index pages. Each page is stored twice: in the segment and in the index file.
 
 use super::root::Root;
 use crate::base::disk::{Action, FileKind, FileName, Files};
@@ -7,6 +7,7 @@ use crate::index::chunk::PagePlace;
 use crate::index::page::Page;
 use crate::index::pager::Location;
 
+/// The checksum seed of a page. Both copies use the offset in the index file, so they are identical.
 pub fn seed(root: &Root, segment: u64, index_offset: u64) -> u64 {
     frame::seed(root.salt(FileKind::Index), segment, index_offset)
 }
@@ -21,6 +22,7 @@ pub fn encode(root: &Root, page: &Page, segment: u64, index_offset: u64) -> Vec<
     bytes
 }
 
+/// Returns `None` if the page is damaged.
 pub fn decode(root: &Root, place: PagePlace, bytes: &[u8]) -> Option<Page> {
     let seed = seed(root, place.segment, place.index_offset);
     let content = root.decrypt(place.segment, seed, frame::read(seed, bytes)?)?;
@@ -34,19 +36,22 @@ pub fn decode(root: &Root, place: PagePlace, bytes: &[u8]) -> Option<Page> {
 /// The file, offset and length to read. Successive attempts at a page alternate between its two copies.
 pub fn extent(volume: u16, location: Location, attempt: u32) -> (FileName, u64, usize) {
     let (kind, segment, offset, bytes) = match location {
-        Location::Page(at) if attempt.is_multiple_of(2) => {
-            (FileKind::Index, at.segment, at.index_offset, at.bytes as usize)
+        Location::Page(page) if attempt.is_multiple_of(2) => {
+            (FileKind::Index, page.segment, page.index_offset, page.bytes as usize)
         }
-        Location::Page(at) => (FileKind::Segment, at.segment, at.offset, at.bytes as usize),
+        Location::Page(page) => (FileKind::Segment, page.segment, page.offset, page.bytes as usize),
         Location::Bodies { segment, offset, bytes } => (FileKind::Segment, segment, offset, bytes),
     };
     (kind.named(volume, segment), offset, bytes)
 }
 
-/// Reads a page with blocking calls. Also returns whether its first copy was unreadable.
+/// Reads a page with blocking calls, trying each copy twice. Also returns whether the copy in the index file
+/// was unreadable.
 pub fn read(files: &mut dyn Files, root: &Root, place: PagePlace) -> Option<(Page, bool)> {
     (0..4).find_map(|attempt| {
         let (file, offset, bytes) = extent(root.volume, Location::Page(place), attempt);
-        Some((decode(root, place, &files.run(file, Action::Read { offset, bytes }).ok()?)?, attempt % 2 == 1))
+        let read = files.run(file, Action::Read { offset, bytes }).ok()?;
+        let is_degraded = attempt % 2 == 1;
+        Some((decode(root, place, &read)?, is_degraded))
     })
 }

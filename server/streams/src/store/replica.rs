@@ -1,4 +1,4 @@
-//! What a replicated stream stores beside its state machine.
+//! The Raft state that a checkpoint stores for a replicated stream, in addition to its state machine.
 
 use super::flush::{HardState, Mark};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,8 @@ pub struct Replica {
     pub hard_state: HardState,
     /// The term of the last applied entry.
     pub applied_term: u64,
-    /// The terms and commands of the entries after it. Checkpoints copy them, so that no stream pins the log.
+    /// The term and commands of each entry that is not applied yet. Checkpoints copy these entries, so that
+    /// no stream prevents the reuse of log files.
     pub tail: VecDeque<(u64, ByteBuf)>,
     /// The last flush whose records the tail and the hard state reflect.
     pub reflects: Mark,

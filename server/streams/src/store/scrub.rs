@@ -1,7 +1,7 @@
 //! Overwrites the dead bytes in a volume's files, after a secure erase or when encryption is turned on.
 //!
 //! A message can have copies in the log, the state and any segment that once held its chunk. A scrub does not
-//! track them. It takes a full checkpoint, and then fills with zeros whatever that checkpoint does not need.
+//! track them. It takes a full checkpoint, and then zeroes all bytes that this checkpoint does not need.
 
 use super::segments::Segments;
 use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
@@ -9,17 +9,19 @@ use crate::base::time::SECOND;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+/// The most bytes that one step reads and overwrites.
 const STEP_BYTES: u64 = 512 << 10;
 /// Erasures within this time share one scrub.
 const DELAY_NANOS: u64 = SECOND;
-/// How long a stopping server continues. The next start does the rest.
+/// How long a scrub continues while the server is stopping. The next start does the rest.
 const STOP_NANOS: u64 = 3 * SECOND;
 
-/// What a checkpoint needs of one segment.
+/// The byte ranges of one segment that a checkpoint needs.
 #[derive(Debug, Default)]
 pub struct Extents {
-    /// By their starts.
+    /// The end offset of each range, by its start offset.
     ends: BTreeMap<u64, u64>,
+    /// The total length of the ranges.
     bytes: u64,
 }
 
@@ -31,40 +33,51 @@ impl Extents {
     }
 }
 
+/// A file, or a part of a log file, to overwrite.
 #[derive(Debug)]
 struct Target {
     file: FileName,
-    left: Range<u64>,
-    /// The ranges to keep. Without them, the file is removed afterwards.
+    /// The bytes that have not been processed yet.
+    remaining: Range<u64>,
+    /// The live ranges: their end offsets by their start offsets. `None` means that the whole file is
+    /// overwritten and then removed.
     kept: Option<BTreeMap<u64, u64>>,
 }
 
 impl Target {
-    /// The next bytes to overwrite.
+    /// Skips live ranges, and returns the next range to overwrite.
     fn gap(&mut self) -> Range<u64> {
-        while let Some(end) = self.kept.as_mut().and_then(|kept| kept.remove(&self.left.start)) {
-            self.left.start = end;
+        while let Some(end) = self.kept.as_mut().and_then(|kept| kept.remove(&self.remaining.start)) {
+            self.remaining.start = end;
         }
         let next = self.kept.as_ref().and_then(|kept| kept.keys().next().copied());
-        self.left.start..next.unwrap_or(self.left.end).min(self.left.start + STEP_BYTES)
+        self.remaining.start..next.unwrap_or(self.remaining.end).min(self.remaining.start + STEP_BYTES)
     }
 }
 
+/// All times are monotonic, in nanoseconds.
 #[derive(Debug, Default)]
 pub struct Scrub {
+    /// The time of the oldest request that no scrub has started on.
     requested_at: Option<u64>,
-    began_at: Option<u64>,
-    rests_until: u64,
+    started_at: Option<u64>,
+    /// The next scrub does not start before this time, unless the server is stopping.
+    cooldown_until: u64,
+    /// Set once the server is stopping: when the scrub is suspended.
     stops_at: Option<u64>,
     is_suspended: bool,
+    /// The scrub's full checkpoint is not durable yet.
     awaits_checkpoint: bool,
     /// A file could not be read, so the next start scrubs again.
     is_incomplete: bool,
     /// The parts of the log that were not written since the checkpoint began.
     log: VecDeque<Target>,
+    /// Segments with dead bytes, and discarded files.
     files: VecDeque<Target>,
-    /// The bytes being overwritten, and the blocks around them once those are ready to be written.
+    /// The file and the range being overwritten. A step reads the blocks that contain the range, zeroes the
+    /// range in them, and writes them back.
     step: Option<(FileName, Range<u64>)>,
+    /// The step's blocks, once they are ready to be written.
     blocks: Option<Vec<u8>>,
     is_writing: bool,
 }
@@ -78,16 +91,16 @@ impl Scrub {
         self.requested_at.get_or_insert(now);
     }
 
-    /// Whether files that the volume gives up now may hold erased data.
+    /// Whether files that the volume discards now may hold erased data.
     pub fn is_requested(&self) -> bool {
         self.requested_at.is_some() || self.awaits_checkpoint
     }
 
     pub fn is_active(&self) -> bool {
-        self.requested_at.is_some() || self.began_at.is_some() || !self.files.is_empty()
+        self.requested_at.is_some() || self.started_at.is_some() || !self.files.is_empty()
     }
 
-    /// Whether a start would have to scrub.
+    /// Whether the next start would have to scrub if the server stopped now.
     pub fn is_owed(&self) -> bool {
         self.is_active() || self.is_incomplete
     }
@@ -100,31 +113,40 @@ impl Scrub {
         self.is_active() && !self.is_suspended
     }
 
+    /// Called repeatedly while the server is stopping. Suspends the scrub after [`STOP_NANOS`].
     pub fn stop(&mut self, now: u64) {
         self.is_suspended = now >= *self.stops_at.get_or_insert(now + STOP_NANOS);
     }
 
     /// When the checkpoint of the next scrub should begin.
     pub fn due(&self) -> Option<u64> {
-        let requested_at = self.requested_at.filter(|_| self.began_at.is_none() && !self.is_suspended)?;
-        Some(if self.stops_at.is_some() { 0 } else { self.rests_until.max(requested_at + DELAY_NANOS) })
+        let requested_at = self.requested_at.filter(|_| self.started_at.is_none() && !self.is_suspended)?;
+        Some(if self.stops_at.is_some() { 0 } else { self.cooldown_until.max(requested_at + DELAY_NANOS) })
     }
 
+    /// Starts a scrub together with its checkpoint. `log` lists the ranges of the log to overwrite.
     pub fn begin(&mut self, log: Vec<(FileName, Range<u64>)>, now: u64) {
-        (self.requested_at, self.began_at, self.awaits_checkpoint) = (None, Some(now), true);
-        let target = |(file, left)| Target { file, left, kept: Some(BTreeMap::new()) };
+        self.requested_at = None;
+        self.started_at = Some(now);
+        self.awaits_checkpoint = true;
+        let target = |(file, remaining)| Target { file, remaining, kept: Some(BTreeMap::new()) };
         self.log = log.into_iter().map(target).collect();
     }
 
     pub fn checkpoint_failed(&mut self) {
         if std::mem::take(&mut self.awaits_checkpoint) {
-            self.requested_at = self.began_at.take();
+            self.requested_at = self.started_at.take();
             self.log.clear();
         }
     }
 
-    /// The scrub's checkpoint is durable. A segment that has lost no chunk since the last scrub is skipped.
-    pub fn checkpointed(&mut self, volume: u16, needed: BTreeMap<u64, Extents>, segments: &mut Segments) {
+    /// Queues the segments to overwrite. A segment that has lost no chunk since the last scrub is skipped.
+    pub fn on_checkpoint_durable(
+        &mut self,
+        volume: u16,
+        needed: BTreeMap<u64, Extents>,
+        segments: &mut Segments,
+    ) {
         self.awaits_checkpoint = false;
         for (number, Extents { ends, bytes }) in needed {
             if let Some(segment) = segments.0.get_mut(&number)
@@ -132,7 +154,7 @@ impl Scrub {
             {
                 segment.scrubbed = segment.bytes - bytes;
                 let file = FileKind::Segment.named(volume, number);
-                self.files.push_back(Target { file, left: 0..segment.bytes, kept: Some(ends) });
+                self.files.push_back(Target { file, remaining: 0..segment.bytes, kept: Some(ends) });
             }
         }
     }
@@ -144,14 +166,15 @@ impl Scrub {
 
     /// Overwrites and removes a file whose name is never used again.
     pub fn shred(&mut self, file: FileName) {
-        self.files.push_back(Target { file, left: 0..u64::MAX, kept: None });
+        self.files.push_back(Target { file, remaining: 0..u64::MAX, kept: None });
     }
 
-    /// A flush takes these bytes. The log fills a file in order, so they never split a target.
+    /// Excludes the bytes that a flush writes from the scrub. The log fills a file in order, so they never
+    /// split a target.
     pub fn log_written(&mut self, file: FileName, bytes: Range<u64>) {
         for target in self.log.iter_mut().filter(|target| target.file == file) {
-            if bytes.contains(&target.left.start) {
-                target.left.start = bytes.end;
+            if bytes.contains(&target.remaining.start) {
+                target.remaining.start = bytes.end;
             }
         }
     }
@@ -162,7 +185,7 @@ impl Scrub {
             && self.step.as_ref().is_some_and(|(file, _)| file.kind == FileKind::Wal)
     }
 
-    /// The write that follows a read.
+    /// The write that follows a step's read. A write to a log file waits until no flush is in flight.
     pub fn next_write(&mut self, is_log_idle: bool) -> Option<(FileName, Action)> {
         let (file, gap) = self.step.as_ref().filter(|_| is_log_idle || !self.holds_log())?;
         let write = Action::Write { offset: block_start(gap.start), bytes: self.blocks.take()?, sync: true };
@@ -170,23 +193,29 @@ impl Scrub {
         Some((*file, write))
     }
 
-    /// On a full disk, files are removed at once, because overwriting may need space.
+    /// Removes a discarded file that has been overwritten. On a full disk, files are removed at once, because
+    /// overwriting may need space.
     pub fn next_removal(&mut self, is_full: bool) -> Option<(FileName, Action)> {
-        let is_due = |own: &Target| own.kept.is_none() && (is_full || own.left.is_empty());
+        if self.step.is_some() {
+            return None;
+        }
+        let is_due = |target: &&Target| target.kept.is_none() && (is_full || target.remaining.is_empty());
         let mut candidates = self.files.iter().take(if is_full { usize::MAX } else { 1 });
-        let file = candidates.find(|own| is_due(own)).filter(|_| self.step.is_none())?.file;
+        let file = candidates.find(is_due)?.file;
         self.files.retain(|target| target.file != file);
         Some((file, Action::Remove))
     }
 
-    /// Reading first preserves the live bytes that share a block, and spares the blocks that are zero.
+    /// Starts a step. Reading first preserves live bytes that share a block with dead ones, and avoids
+    /// writing ranges that are already zero.
     pub fn next_read(&mut self) -> Option<(FileName, Action)> {
         if self.step.is_some() || self.is_suspended {
             return None;
         }
         let target = self.log.front_mut().filter(|_| !self.awaits_checkpoint).or(self.files.front_mut())?;
         let (file, gap) = self.step.insert((target.file, target.gap()));
-        let (offset, end) = (block_start(gap.start), gap.end.next_multiple_of(BLOCK_BYTES as u64));
+        let offset = block_start(gap.start);
+        let end = gap.end.next_multiple_of(BLOCK_BYTES as u64);
         Some((*file, Action::Read { offset, bytes: (end - offset) as usize }))
     }
 
@@ -196,44 +225,57 @@ impl Scrub {
         (queue.front_mut().expect("a step belongs to the first target"), gap)
     }
 
+    /// Handles the completion of a step's read or write.
     pub fn step_done(&mut self, mut read: Vec<u8>) {
-        let (was_writing, (target, gap)) = (std::mem::take(&mut self.is_writing), self.take_step());
+        let was_writing = std::mem::take(&mut self.is_writing);
+        let (target, gap) = self.take_step();
         let start = gap.start as usize % BLOCK_BYTES;
         let dead = start..read.len().min(start + (gap.end - gap.start) as usize);
-        if target.left.start != gap.start {
-            // A flush has come in between.
+        if target.remaining.start != gap.start {
+            // A flush has overwritten the start of the range meanwhile, so the step is dropped.
         } else if !was_writing && dead.is_empty() {
-            (target.left.end, target.kept) = (0, target.kept.take().map(|_| BTreeMap::new()));
+            // The file ends here, or is unreadable.
+            target.remaining.end = 0;
+            if let Some(kept) = &mut target.kept {
+                kept.clear();
+            }
         } else if was_writing || read[dead.clone()] == vec![0; dead.len()] {
-            target.left.start = gap.end;
+            target.remaining.start = gap.end;
         } else {
             read[dead].fill(0);
             read.resize(read.len().next_multiple_of(BLOCK_BYTES), 0);
-            (self.step, self.blocks) = (Some((target.file, gap)), Some(read));
+            self.step = Some((target.file, gap));
+            self.blocks = Some(read);
         }
     }
 
-    /// The step is repeated later, except that an unreadable file is given up. Returns whether it was.
-    pub fn step_failed(&mut self, is_lasting: bool) -> bool {
-        let gives_up = !std::mem::take(&mut self.is_writing) && is_lasting;
-        if gives_up {
+    /// A failed step is retried later, but a file whose read has failed permanently is skipped. Returns
+    /// whether the file was skipped.
+    pub fn step_failed(&mut self, is_permanent: bool) -> bool {
+        let was_writing = std::mem::take(&mut self.is_writing);
+        let skips_file = !was_writing && is_permanent;
+        if skips_file {
             self.step_done(Vec::new());
+            self.is_incomplete = true;
         }
-        (self.step, self.is_incomplete) = (None, self.is_incomplete || gives_up);
-        gives_up
+        self.step = None;
+        skips_file
     }
 
     /// Drops finished targets. Call this before asking for the next operation.
     pub fn advance(&mut self, now: u64) {
-        for queue in [&mut self.log, &mut self.files].into_iter().filter(|_| self.step.is_none()) {
-            while queue.front_mut().is_some_and(|own| own.kept.is_some() && own.gap().is_empty()) {
-                queue.pop_front();
+        if self.step.is_none() {
+            let is_finished = |target: &mut Target| target.kept.is_some() && target.gap().is_empty();
+            for queue in [&mut self.log, &mut self.files] {
+                while queue.front_mut().is_some_and(is_finished) {
+                    queue.pop_front();
+                }
             }
         }
         let is_done = !self.awaits_checkpoint && self.log.is_empty() && self.files.is_empty();
-        if let Some(began_at) = self.began_at.take_if(|_| is_done) {
-            // Frequent erasures leave most of the disk's time to the streams.
-            self.rests_until = now + (4 * (now - began_at)).min(60 * SECOND);
+        if let Some(started_at) = self.started_at.take_if(|_| is_done) {
+            // The cooldown leaves most of the disk's time to the streams, even if erasures are frequent.
+            self.cooldown_until = now + (4 * (now - started_at)).min(60 * SECOND);
         }
     }
 }

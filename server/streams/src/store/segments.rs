@@ -1,4 +1,4 @@
-//! How much of each segment is live, and which segments to compact.
+//! Tracks the live bytes of each segment, and chooses the segments to compact.
 
 use crate::base::disk::FileKind;
 use crate::index::chunks::UsageChanges;
@@ -10,13 +10,15 @@ const SMALL_SEGMENTS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Segment {
+    /// The length of the segment file.
     pub bytes: u64,
-    /// As of the time each stream was last saved.
+    /// The bytes in use, as of the time each stream was last saved.
     live: u64,
-    /// The dead bytes that scrubs have overwritten since the start.
+    /// The dead bytes that scrubs have overwritten since the server started.
     pub scrubbed: u64,
 }
 
+/// A volume's segments, by number.
 #[derive(Debug, Default)]
 pub struct Segments(pub BTreeMap<u64, Segment>);
 
@@ -32,30 +34,40 @@ impl Segments {
         }
     }
 
+    /// Forgets the segments without live bytes, and returns their numbers.
     pub fn remove_unused(&mut self) -> Vec<u64> {
         self.0.extract_if(.., |_, segment| segment.live == 0).map(|(number, _)| number).collect()
     }
 
-    /// Mostly dead or small segments, the emptiest first, with up to about `bytes_max` live bytes.
-    /// Segments up to the number `plain` are chosen too, so that their chunks get encrypted.
-    pub fn to_compact(&self, bytes_max: u64, plain: u64) -> BTreeSet<u64> {
+    /// Chooses mostly dead or small segments, the emptiest first, with up to about `bytes_max` live bytes.
+    /// Segments up to the number `plain_checkpoint` are candidates too, so that their chunks get encrypted.
+    pub fn to_compact(&self, bytes_max: u64, plain_checkpoint: u64) -> BTreeSet<u64> {
         let is_small = |segment: &Segment| segment.bytes < bytes_max / 32;
-        let merges = self.0.values().filter(|segment| is_small(segment)).count() > SMALL_SEGMENTS_MAX;
+        let should_merge = self.0.values().filter(|segment| is_small(segment)).count() > SMALL_SEGMENTS_MAX;
         // While little is wasted, waiting is cheaper: the oldest segment of a stream at its limit empties
         // itself.
-        let (bytes, live) =
-            self.0.values().fold((0, 0), |sum, segment| (sum.0 + segment.bytes, sum.1 + segment.live));
-        let reclaims = 4 * bytes > 5 * live;
-        let is_candidate =
-            |segment: &Segment| reclaims && 2 * segment.live < segment.bytes || merges && is_small(segment);
-        let mut candidates: Vec<_> =
-            self.0.iter().filter(|&(&number, segment)| number <= plain || is_candidate(segment)).collect();
-        candidates.sort_by_key(|(_, segment)| segment.live * 1024 / segment.bytes.max(1));
-        let mut total = 0;
-        let fits = |(_, segment): &(&u64, &Segment)| {
-            total += segment.live;
-            total - segment.live < bytes_max
+        let bytes: u64 = self.0.values().map(|segment| segment.bytes).sum();
+        let live: u64 = self.0.values().map(|segment| segment.live).sum();
+        let should_reclaim = 4 * bytes > 5 * live;
+        let is_candidate = |segment: &Segment| {
+            let is_mostly_dead = 2 * segment.live < segment.bytes;
+            (should_reclaim && is_mostly_dead) || (should_merge && is_small(segment))
         };
-        candidates.into_iter().take_while(fits).map(|(&number, _)| number).collect()
+        let mut candidates: Vec<_> = self
+            .0
+            .iter()
+            .filter(|&(&number, segment)| number <= plain_checkpoint || is_candidate(segment))
+            .collect();
+        candidates.sort_by_key(|(_, segment)| segment.live * 1024 / segment.bytes.max(1));
+        let mut chosen = BTreeSet::new();
+        let mut chosen_bytes = 0;
+        for (&number, segment) in candidates {
+            if chosen_bytes >= bytes_max {
+                break;
+            }
+            chosen.insert(number);
+            chosen_bytes += segment.live;
+        }
+        chosen
     }
 }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// A frame holds several items. An item replaces earlier ones with the same key. The order of variants is
-/// part of the format.
+/// One item of a state file. A frame holds several items, and an item replaces earlier ones with the same
+/// key. The order of variants is part of the format.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Item<'a> {
     /// The following items belong to this stream.
@@ -28,13 +28,15 @@ pub enum Item<'a> {
         suffix: &'a str,
         occurrences: Cow<'a, Occurrences>,
     },
+    /// A chunk's key and summary. `None` removes the chunk.
     Chunk(u64, Option<Summary>),
     /// Records of message ids, newer than all earlier ones.
     Ids(&'a serde_bytes::Bytes),
     Consumer(&'a str, Definition, Saved),
     /// The last item of a stream in a checkpoint.
     Header(Box<Header>),
-    /// The numbers and lengths of segments. The next checkpoint starts at the next block.
+    /// Ends a checkpoint, with the number and length of each segment that it adds (of all segments, if it is
+    /// a full one). The next checkpoint starts at the next block.
     End(Vec<(u64, u64)>),
     /// Precedes the header of a stream in a cluster.
     Replication(Cow<'a, Replication>),
@@ -42,6 +44,7 @@ pub enum Item<'a> {
     Erasing(Cow<'a, BTreeSet<u64>>),
 }
 
+/// A stream's configuration and totals.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Header {
     pub birth: Birth,
@@ -50,7 +53,7 @@ pub struct Header {
     pub handover: Handover,
     /// The size of all messages, as limits count it.
     pub bytes: u64,
-    /// How many of the newest message ids are remembered.
+    /// How many of the newest message ids are kept for duplicate detection.
     pub ids: usize,
     /// The consumers that exist. Their tallies save a scan at startup.
     pub consumers: Vec<(String, Tally)>,

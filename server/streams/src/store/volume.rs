@@ -1,5 +1,5 @@
-//! A volume at work: its log grows, checkpoints are written, roots name them, and old files go. One such
-//! operation is in flight at a time, beside the log's own.
+//! A running volume and its background I/O: growing the log, writing checkpoints and roots, scrubbing, and
+//! removing old files. One such operation is in flight at a time, in addition to the log's flush.
 
 use super::background_io::{Appender, FileSet};
 use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
@@ -16,65 +16,83 @@ use crate::base::time::SECOND;
 use crate::index::chunks::{Chunks, Retired, UsageChanges};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What has changed is in a checkpoint after so long, however little it is.
+/// A checkpoint begins at most this long after a change, however small the change is.
 const CHECKPOINT_NANOS: u64 = 30 * SECOND;
-/// What has failed is tried again after so long.
+/// The delay before a failed operation is retried.
 const RETRY_NANOS: u64 = SECOND / 2;
 
+/// The purpose of a background operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Job {
+    /// Fills a new log file with zeros.
     Growth,
     Checkpoint,
     Root,
-    Tidying,
+    Cleanup,
     Scrub,
 }
 
+/// A root whose two copies are being written.
+#[derive(Debug)]
+struct PendingRoot {
+    root: Root,
+    /// The copy to write next: 0, then 1.
+    copy: u64,
+}
+
+/// All times are monotonic, in nanoseconds.
 #[derive(Debug, Default)]
 pub struct Volume {
-    /// As both copies have it.
+    /// The root that is synced in both copies.
     pub root: Root,
     pub wal: Wal,
     pub segments: Segments,
     /// The length of the last full checkpoint. With 0, the next checkpoint must be a full one.
     pub full_state_bytes: u64,
-    /// Nothing is written any more.
+    /// The disk has failed or the volume is damaged. The volume is read-only until a restart.
     pub has_failed: bool,
-    /// Messages are refused until a checkpoint has found room.
+    /// The disk is full. Messages are refused until a checkpoint succeeds.
     pub is_full: bool,
-    /// The room of removed messages is to be given back without waiting for a checkpoint.
+    /// The space of removed messages should be freed by punching holes, without waiting for a checkpoint.
     pub wants_room: bool,
+    /// After a failure: when to retry.
     pub retry_at: Option<u64>,
-    /// Since when something is not in a checkpoint.
+    /// The time of the oldest change that no checkpoint covers. `Some(0)` requests a checkpoint soon.
     pub changed_since: Option<u64>,
+    /// For metrics: the number of completed checkpoints.
     pub checkpoints: u64,
     /// Streams that have records for the next flush.
     pub waiting: VecDeque<u64>,
+    /// Witness records for the next flushes, with their streams' numbers.
     pub witnesses: VecDeque<(u64, Record<'static>)>,
-    /// The checkpoint under way, the streams that it has yet to save, and those that wait for its writes.
+    /// The checkpoint in progress.
     pub checkpoint: Option<Checkpoint>,
+    /// The streams that the checkpoint has yet to save.
     pub unsaved: BTreeMap<u64, Cursor>,
+    /// The streams that wait for the checkpoint's writes to catch up.
     pub throttled: BTreeSet<u64>,
     /// Streams whose deletion the next checkpoint records.
     pub deleted: Vec<(u64, UsageChanges)>,
-    /// The segments being compacted, and for each stream the key of the next chunk to look at.
+    /// The segments being compacted.
     pub compacting: BTreeSet<u64>,
+    /// For each stream that is moving its chunks out of those segments: the key of the next chunk to check.
     pub relocating: BTreeMap<u64, u64>,
     /// By segment: dead bodies with their streams, which can be punched out if the disk fills up.
     pub retired: BTreeMap<u64, Vec<(u64, Retired)>>,
-    /// How many of their bytes were added since the last checkpoint began.
+    /// The bytes added to `retired` since the last checkpoint began.
     retired_bytes: u64,
-    /// Nothing depends on these.
+    /// Queued cleanup operations, such as removing files and punching holes. No other work depends on their
+    /// success.
     pub tidying: VecDeque<(FileName, Action)>,
     pub scrub: Scrub,
-    /// Scrubs and checkpoints take turns.
+    /// Makes scrub reads alternate with other background operations.
     has_just_scrubbed: bool,
-    /// Encryption was turned on, and the operator has not been told yet that all older data is encrypted.
+    /// Encryption was turned on, and the server has not logged yet that all older data is encrypted.
     pub is_converting: bool,
+    /// The log file being added.
     growth: Option<FileSet<1>>,
-    /// The next root, and which copy is next.
-    rooting: Option<(Root, u64)>,
-    flight: Option<(Job, FileName)>,
+    pending_root: Option<PendingRoot>,
+    in_flight: Option<(Job, FileName)>,
 }
 
 impl Volume {
@@ -89,15 +107,20 @@ impl Volume {
     /// Whether an encrypted volume has a state or segments from before encryption was turned on.
     pub fn has_plain_files(&self) -> bool {
         let plain = 1..=self.root.plain_checkpoint();
-        !plain.is_empty()
-            && self.segments.0.keys().take(1).chain([&self.root.state]).any(|own| plain.contains(own))
+        if plain.is_empty() {
+            return false;
+        }
+        let oldest_segment = self.segments.0.keys().next();
+        oldest_segment.is_some_and(|number| plain.contains(number)) || plain.contains(&self.root.state)
     }
 
     fn checkpoint_due(&self) -> Option<u64> {
-        let delay = match (self.scrub.is_stopping(), self.is_converting) {
-            (true, _) => 0,
-            (false, true) => SECOND,
-            (false, false) => CHECKPOINT_NANOS,
+        let delay = if self.scrub.is_stopping() {
+            0
+        } else if self.is_converting {
+            SECOND
+        } else {
+            CHECKPOINT_NANOS
         };
         earliest([self.changed_since.map(|since| since + delay), self.scrub.due()])
     }
@@ -112,19 +135,20 @@ impl Volume {
         }
     }
 
+    /// Returns the error for publishers if the volume refuses messages.
     pub fn takes_messages(&self) -> Result<()> {
         READ_ONLY.when(self.has_failed)?;
         DISK_FULL.when(self.is_full)
     }
 
-    /// Whether what is left of the log is for purges and deletes alone.
+    /// Whether the disk is full and the rest of the log is reserved for purges and deletes.
     pub fn is_cramped(&self, sizes: Sizes) -> bool {
         self.is_full
             && self.wal.room(&self.root, sizes, true) == 0
             && self.wal.room(&self.root, sizes, false) <= sizes.wal_bytes / 4
     }
 
-    /// Whether all is in a checkpoint, or will not come to be.
+    /// Whether the server may stop: everything is in a checkpoint, or a failure prevents that.
     pub fn is_at_rest(&self) -> bool {
         let is_saved = self.changed_since.is_none()
             && self.checkpoint.is_none()
@@ -132,33 +156,38 @@ impl Volume {
             && !self.scrub.delays_stop()
             && self.wal.is_idle()
             && self.wal.unsynced_since.is_none();
-        self.flight.is_none() && (is_saved || self.has_failed || self.retry_at.is_some())
+        self.in_flight.is_none() && (is_saved || self.has_failed || self.retry_at.is_some())
     }
 
+    /// When the unsynced flushes must be synced. On a full disk that is at once.
     pub fn sync_due(&self, policy: SyncPolicy) -> Option<u64> {
-        Some(self.wal.unsynced_since? + if self.is_full { 0 } else { policy.patience()? })
+        let since = self.wal.unsynced_since?;
+        let delay = if self.is_full { 0 } else { policy.patience()? };
+        Some(since + delay)
     }
 
+    /// When the volume next has timed work.
     pub fn due(&self, policy: SyncPolicy) -> Option<u64> {
-        let of_log = earliest([self.wal.vouch_due, self.sync_due(policy)])
+        let log_due = earliest([self.wal.vouch_due, self.sync_due(policy)])
             .filter(|_| self.wal.is_idle() && !self.scrub.holds_log());
-        let of_checkpoint = self.checkpoint_due().filter(|_| self.checkpoint.is_none());
-        earliest([of_log, self.retry_at.or(of_checkpoint), self.shrink_due()]).filter(|_| !self.has_failed)
+        let checkpoint_due = self.checkpoint_due().filter(|_| self.checkpoint.is_none());
+        earliest([log_due, self.retry_at.or(checkpoint_due), self.shrink_due()]).filter(|_| !self.has_failed)
     }
 
     fn shrink_due(&self) -> Option<u64> {
-        let is_idle = self.changed_since.is_none() && self.checkpoint.is_none() && self.flight.is_none();
+        let is_idle = self.changed_since.is_none() && self.checkpoint.is_none() && self.in_flight.is_none();
         self.wal.shrink_due().filter(|_| is_idle && self.retry_at.is_none() && !self.scrub.is_active())
     }
 
-    /// Gives up a file of an idle log, after a checkpoint if that is needed.
+    /// Removes the last file of an idle log. Requests a checkpoint first if some flush is not in one yet.
     pub fn shrink_log(&mut self, now: u64) {
-        let is_busy = self.rooting.is_some() || self.growth.is_some() || !self.tidying.is_empty();
+        let is_busy = self.pending_root.is_some() || self.growth.is_some() || !self.tidying.is_empty();
         if is_busy || self.shrink_due().is_none_or(|due| due > now) {
             return;
         }
         if self.wal.written.number > self.root.checkpointed.number {
-            return self.changed_since = Some(0);
+            self.changed_since = Some(0);
+            return;
         }
         let mut root = self.root.clone();
         root.wal.pop();
@@ -166,6 +195,7 @@ impl Volume {
         self.begin_root(root);
     }
 
+    /// Takes over a stream's list of dead bodies.
     pub fn take_retired(&mut self, stream: u64, chunks: &mut Chunks) {
         for retired in std::mem::take(&mut chunks.retired) {
             self.retired_bytes += retired.bytes;
@@ -173,11 +203,13 @@ impl Volume {
         }
     }
 
+    /// Whether a checkpoint should begin now.
     pub fn wants_checkpoint(&self, sizes: Sizes, is_urgent: bool, now: u64) -> bool {
         let is_large = self.wal.bytes.max(self.retired_bytes) >= sizes.checkpoint_bytes;
-        let is_due = self.changed_since.is_some() && (is_urgent || is_large)
+        let is_due = (self.changed_since.is_some() && (is_urgent || is_large))
             || self.checkpoint_due().is_some_and(|due| due <= now);
-        let frees_log = self.wal.starving.is_some() && self.wal.wanted(&self.root, sizes).is_none();
+        // A flush waits for a file and the log may not grow, so only a checkpoint can free one.
+        let frees_log = self.wal.starving.is_some() && self.wal.next_file_bytes(&self.root, sizes).is_none();
         self.checkpoint.is_none() && self.retry_at.is_none() && (is_due || frees_log || self.is_full)
     }
 
@@ -191,13 +223,14 @@ impl Volume {
     ) {
         let bytes_max = 2 * self.full_state_bytes.min(live_bytes) + sizes.wal_bytes / 2;
         // On a full disk, the smallest checkpoint has the best chance to free space.
-        let scrubs = !self.is_full && self.scrub.due().is_some_and(|due| due <= now);
-        let is_full = self.full_state_bytes == 0
-            || scrubs
+        let starts_scrub = !self.is_full && self.scrub.due().is_some_and(|due| due <= now);
+        let is_full_checkpoint = self.full_state_bytes == 0
+            || starts_scrub
             || self.root.state <= self.root.plain_checkpoint()
             || self.root.state_bytes > bytes_max;
-        let checkpoint = self.checkpoint.insert(Checkpoint::new(&self.root, self.wal.written, is_full));
-        if scrubs {
+        let checkpoint =
+            self.checkpoint.insert(Checkpoint::new(&self.root, self.wal.written, is_full_checkpoint));
+        if starts_scrub {
             checkpoint.needed = Some(BTreeMap::new());
             self.scrub.begin(self.wal.extents(&self.root), now);
         }
@@ -205,22 +238,25 @@ impl Volume {
             checkpoint.put_deletion(stream);
             self.segments.apply(changes);
         }
-        (self.unsaved, self.changed_since, self.wal.bytes, self.retired_bytes) = (streams, None, 0, 0);
+        self.unsaved = streams;
+        self.changed_since = None;
+        self.wal.bytes = 0;
+        self.retired_bytes = 0;
     }
 
-    /// The next operation in the background, if none is in flight.
+    /// Starts the next background operation. Returns `None` if one is in flight or there is nothing to do.
     pub fn next(&mut self, sizes: Sizes, now: u64) -> Option<Operation> {
-        if self.flight.is_some() {
+        if self.in_flight.is_some() {
             return None;
         }
-        // Before all else: what is removed may have the name of what is made next.
+        // Cleanup comes first, because a file to remove may have the same name as the next file to create.
         let (job, (file, action)) = match self.tidying.pop_front() {
-            Some(step) => (Job::Tidying, step),
+            Some(step) => (Job::Cleanup, step),
             None if self.scrub.is_active() => self.next_while_scrubbing(sizes, now)?,
             None if self.retry_at.is_some() => return None,
             None => self.next_step(sizes)?,
         };
-        self.flight = Some((job, file));
+        self.in_flight = Some((job, file));
         Some(Operation { tag: Tag::Upkeep(self.root.volume), file, action })
     }
 
@@ -231,11 +267,11 @@ impl Volume {
         self.scrub.advance(now);
         let removal = self.scrub.next_removal(self.is_full);
         if !self.scrub.is_active() {
-            // The next root records that.
+            // Request a checkpoint, whose root records that the scrub has finished.
             self.changed_since.get_or_insert(now);
         }
         if removal.is_some() || self.retry_at.is_some() {
-            return Some((Job::Tidying, removal?));
+            return Some((Job::Cleanup, removal?));
         }
         if (std::mem::take(&mut self.has_just_scrubbed) || self.is_full)
             && let Some(step) = self.next_step(sizes)
@@ -247,14 +283,15 @@ impl Volume {
         read.map(|read| (Job::Scrub, read)).or_else(|| self.next_step(sizes))
     }
 
+    /// The next operation for a pending root, a new log file or the checkpoint, in that order of priority.
     fn next_step(&mut self, sizes: Sizes) -> Option<(Job, (FileName, Action))> {
-        if let Some((root, copy)) = &self.rooting {
+        if let Some(PendingRoot { root, copy }) = &self.pending_root {
             return Some((Job::Root, root.write(*copy)));
         }
         // On a full disk a checkpoint comes first: it frees files of the log.
         if self.growth.is_none()
             && !self.is_full
-            && let Some(bytes) = self.wal.wanted(&self.root, sizes)
+            && let Some(bytes) = self.wal.next_file_bytes(&self.root, sizes)
         {
             let file = FileKind::Wal.named(self.root.volume, self.root.wal.len() as u64);
             self.growth = Some(FileSet::new([Appender::zeros(file, bytes)]));
@@ -283,29 +320,31 @@ impl Volume {
     }
 
     fn begin_root(&mut self, mut root: Root) {
-        (root.generation, root.durable) = (root.generation + 1, self.wal.durable);
+        root.generation += 1;
+        root.durable = self.wal.durable;
         root.needs_scrub = self.scrub.is_owed();
-        self.rooting = Some((root, 0));
+        self.pending_root = Some(PendingRoot { root, copy: 0 });
     }
 
-    /// Returns the chunks of a checkpoint that counts from now on. The error is for the operator.
+    /// Handles the result of a background operation. If that made a checkpoint durable, returns the chunks
+    /// that the checkpoint wrote. The error is a message for the operator.
     pub fn on_write_complete(
         &mut self,
         result: std::result::Result<Vec<u8>, Failure>,
         sizes: Sizes,
         now: u64,
     ) -> std::result::Result<Option<Vec<Written>>, String> {
-        let (job, file) = self.flight.take().expect("it was in flight");
+        let (job, file) = self.in_flight.take().expect("it was in flight");
         let failure = match result {
             Ok(read) if job == Job::Scrub => {
                 self.scrub.step_done(read);
                 return Ok(None);
             }
-            Ok(_) => return Ok(if job == Job::Root { self.rooted(sizes) } else { None }),
+            Ok(_) => return Ok(if job == Job::Root { self.on_root_written(sizes) } else { None }),
             Err(failure) => failure,
         };
         match job {
-            Job::Tidying => return Err(format!("{file}: {failure}")),
+            Job::Cleanup => return Err(format!("{file}: {failure}")),
             Job::Root => {}
             Job::Scrub => {
                 if self.scrub.step_failed(matches!(failure, Failure::Broken(_))) {
@@ -320,40 +359,49 @@ impl Volume {
                 let checkpoint = self.checkpoint.take().expect("it was being written");
                 self.tidying.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
                 self.scrub.checkpoint_failed();
-                // The streams have forgotten which of their changes were in it.
-                (self.full_state_bytes, self.unsaved) = (0, BTreeMap::new());
-                (self.changed_since, self.wal.bytes) = (Some(now), sizes.checkpoint_bytes);
+                // The streams have already marked their changes as saved, so the next checkpoint must be a
+                // full one.
+                self.full_state_bytes = 0;
+                self.unsaved = BTreeMap::new();
+                self.changed_since = Some(now);
+                self.wal.bytes = sizes.checkpoint_bytes;
             }
         }
         Err(format!("{file}: {}", self.record_failure(&failure, now)))
     }
 
-    /// Returns what that means.
+    /// Records a disk failure and schedules a retry. Returns the failure and its consequence, for the
+    /// operator.
     pub fn record_failure(&mut self, failure: &Failure, now: u64) -> String {
         self.retry_at = Some(now + RETRY_NANOS);
         match failure {
             Failure::Broken(_) => self.has_failed = true,
-            Failure::Full => (self.is_full, self.wants_room) = (true, true),
+            Failure::Full => {
+                self.is_full = true;
+                self.wants_room = true;
+            }
             Failure::Busy => return format!("{failure}; the store will retry"),
         }
-        let until = if self.has_failed {
+        let consequence = if self.has_failed {
             "are read-only until a restart"
         } else {
             "refuse messages until disk space is freed"
         };
-        format!("{failure}; the streams of volume {} {until}", self.root.volume)
+        format!("{failure}; the streams of volume {} {consequence}", self.root.volume)
     }
 
-    fn rooted(&mut self, sizes: Sizes) -> Option<Vec<Written>> {
-        let (root, copy) = self.rooting.take().expect("it was being written");
+    /// Once both copies are written, the pending root takes effect. If it completes a checkpoint, this
+    /// returns the chunks that the checkpoint wrote.
+    fn on_root_written(&mut self, sizes: Sizes) -> Option<Vec<Written>> {
+        let PendingRoot { root, copy } = self.pending_root.take().expect("it was being written");
         if copy == 0 {
-            self.rooting = Some((root, 1));
+            self.pending_root = Some(PendingRoot { root, copy: 1 });
             return None;
         }
         let before = std::mem::replace(&mut self.root, root);
         self.wal.starving = None;
         if self.growth.take().is_some() {
-            self.wal.lasts.push(0);
+            self.wal.last_flushes.push(0);
             return None;
         }
         if self.root.wal.len() < before.wal.len() {
@@ -364,25 +412,34 @@ impl Volume {
         let mut checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");
         for number in self.segments.remove_unused() {
             self.retired.remove(&number);
-            SEGMENT_KINDS.into_iter().for_each(|kind| self.discard(kind.named(before.volume, number)));
+            for kind in SEGMENT_KINDS {
+                self.discard(kind.named(before.volume, number));
+            }
         }
         if checkpoint.is_full {
             self.full_state_bytes = self.root.state_bytes;
-            for kind in STATE_KINDS.into_iter().filter(|_| before.state > 0) {
-                self.discard(kind.named(before.volume, before.state));
+            if before.state > 0 {
+                for kind in STATE_KINDS {
+                    self.discard(kind.named(before.volume, before.state));
+                }
             }
         }
         if let Some(mut needed) = checkpoint.needed.take() {
             // A stream that is being deleted may keep a segment of which nothing is needed.
-            self.segments.0.keys().for_each(|&number| _ = needed.entry(number).or_default());
-            self.scrub.checkpointed(before.volume, needed, &mut self.segments);
+            for &number in self.segments.0.keys() {
+                needed.entry(number).or_default();
+            }
+            self.scrub.on_checkpoint_durable(before.volume, needed, &mut self.segments);
         }
         if self.relocating.is_empty() {
             self.compacting = self.segments.to_compact(sizes.checkpoint_bytes, self.root.plain_checkpoint());
         }
         // The streams report their use of the new segment to the next checkpoint.
-        checkpoint.segment().into_iter().for_each(|(number, bytes)| self.segments.add(number, bytes));
-        (self.is_full, self.checkpoints) = (false, self.checkpoints + 1);
+        if let Some((number, bytes)) = checkpoint.segment() {
+            self.segments.add(number, bytes);
+        }
+        self.is_full = false;
+        self.checkpoints += 1;
         Some(checkpoint.written)
     }
 }

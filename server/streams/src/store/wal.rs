@@ -1,4 +1,5 @@
-//! The writer of a log: files that were filled with zeros and are used again and again, one flush in flight.
+//! The write-ahead log writer. Log files are filled with zeros in advance and reused, and one flush is in
+//! flight at a time.
 
 use super::flush::{self, Header, Mark};
 use super::root::Root;
@@ -8,122 +9,153 @@ use crate::base::settings::Sizes;
 use crate::base::time::{MILLISECOND, SECOND};
 use std::ops::Range;
 
-/// So long after its last sync an idle log says so in an empty flush: damage to the last real one is then not
-/// taken for a torn write.
-const VOUCH_NANOS: u64 = 50 * MILLISECOND;
-/// A log that is idle for this long gives up all but its first files.
+/// This long after its last sync, an idle log writes a *sync marker*: an empty flush whose header records
+/// that sync. Recovery can then distinguish damage to the last real flush from a torn write.
+const SYNC_MARKER_NANOS: u64 = 50 * MILLISECOND;
+/// A log that is idle for this long shrinks to [`FILES_MIN`] files.
 const IDLE_NANOS: u64 = 60 * SECOND;
 const FILES_MIN: usize = 2;
+/// Each new file is twice as long as the previous one, up to this many times.
 const DOUBLINGS_MAX: usize = 4;
 
+/// The write or sync that the disk has not completed yet.
 #[derive(Debug)]
-struct Flight {
+struct InFlight {
     operation: Operation,
-    /// Whose entries it has.
+    /// The streams that have records in the flush.
     streams: Vec<u64>,
-    began: u64,
+    started_at: u64,
 }
 
+/// A byte offset in one of the log's files.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    pub file: usize,
+    pub offset: u64,
+}
+
+/// All times are monotonic, in nanoseconds.
 #[derive(Debug, Default)]
 pub struct Wal {
-    /// By file: the number of its last flush.
-    pub lasts: Vec<u64>,
-    /// The file that is written, and where.
-    pub at: Option<(usize, u64)>,
-    /// The last flush that was written, and the last that is synced.
+    /// The number of the last flush in each file.
+    pub last_flushes: Vec<u64>,
+    /// Where the next flush is written. `None` until a file has been chosen.
+    pub position: Option<Position>,
+    /// The last flush that was written.
     pub written: Mark,
+    /// The number of the last flush that is synced.
     pub durable: u64,
-    /// Bytes since the last checkpoint began.
+    /// Bytes written since the last checkpoint began.
     pub bytes: u64,
-    /// Since when some entries are not synced.
+    /// When the oldest record that is not synced yet was written.
     pub unsynced_since: Option<u64>,
+    /// When the next sync marker is due. See [`SYNC_MARKER_NANOS`].
     pub vouch_due: Option<u64>,
-    /// A flush of so many bytes waits for a file.
+    /// Set while a flush waits for a free file: the bytes that the file must have.
     pub starving: Option<u64>,
-    flight: Option<Flight>,
-    /// The write in flight found no room, and is to be repeated.
+    in_flight: Option<InFlight>,
+    /// The operation in flight failed because the disk was full or busy, and must be repeated.
     pub is_stuck: bool,
+    /// When the last operation completed.
     last_used: u64,
+    /// For metrics: the number of completed operations, and their total duration.
     pub flushes: u64,
     pub flush_nanos: u64,
 }
 
 impl Wal {
     pub fn is_idle(&self) -> bool {
-        self.flight.is_none()
+        self.in_flight.is_none()
     }
 
-    /// The largest file that holds nothing but what the checkpoint has too.
-    fn spare(&self, root: &Root) -> Option<usize> {
+    /// The largest file that can be reused, because the last checkpoint includes all its flushes.
+    fn spare_file(&self, root: &Root) -> Option<usize> {
         let is_free = |&file: &usize| {
-            self.lasts[file] <= root.checkpointed.number && self.at.is_none_or(|(own, _)| own != file)
+            self.last_flushes[file] <= root.checkpointed.number
+                && self.position.is_none_or(|position| position.file != file)
         };
-        (0..self.lasts.len()).filter(is_free).max_by_key(|&file| root.wal[file])
+        (0..self.last_flushes.len()).filter(is_free).max_by_key(|&file| root.wal[file])
     }
 
-    /// Bytes that the next flush may have. Messages leave the end of the last file to what frees room.
+    /// The bytes available to the next flush. If there is no spare file, the end of the current file is
+    /// reserved for commands that free space, so a flush with messages gets less.
     pub fn room(&self, root: &Root, sizes: Sizes, has_messages: bool) -> u64 {
-        let kept = if has_messages && self.spare(root).is_none() { sizes.wal_bytes / 2 } else { 0 };
-        self.at.map_or(0, |(file, offset)| (root.wal[file] - offset).saturating_sub(kept))
+        let reserved = if has_messages && self.spare_file(root).is_none() { sizes.wal_bytes / 2 } else { 0 };
+        self.position
+            .map_or(0, |Position { file, offset }| (root.wal[file] - offset).saturating_sub(reserved))
     }
 
-    /// Goes on in a file with room for so many bytes, if there is one. The present one is synced first: that
-    /// is returned, and this is to be called again.
+    /// Switches to a spare file with room for `bytes`, or records that one is needed. If the current file has
+    /// to be synced first, this returns the sync, and the caller calls again once that has completed.
     pub fn move_on(&mut self, root: &Root, sizes: Sizes, bytes: u64, now: u64) -> Option<Operation> {
         let bytes = bytes + sizes.wal_bytes / 2;
-        match self.spare(root).filter(|&file| root.wal[file] >= bytes) {
+        match self.spare_file(root).filter(|&file| root.wal[file] >= bytes) {
             Some(_) if self.durable < self.written.number => return Some(self.sync(root, now)),
-            Some(file) => self.at = Some((file, 0)),
+            Some(file) => self.position = Some(Position { file, offset: 0 }),
             None => self.starving = Some(bytes),
         }
         None
     }
 
-    /// The length of a further file, if one is wanted.
-    pub fn wanted(&self, root: &Root, sizes: Sizes) -> Option<u64> {
-        let is_half_full = self.at.is_some_and(|(file, offset)| 2 * offset >= root.wal[file]);
-        let needed = self.starving.or((is_half_full && self.spare(root).is_none()).then_some(0))?;
+    /// The length of the file to add to the log, if the log needs another file and may grow.
+    pub fn next_file_bytes(&self, root: &Root, sizes: Sizes) -> Option<u64> {
+        let is_half_full =
+            self.position.is_some_and(|Position { file, offset }| 2 * offset >= root.wal[file]);
+        let needs_spare = is_half_full && self.spare_file(root).is_none();
+        let needed = self.starving.or(needs_spare.then_some(0))?;
         let may_grow = root.wal.iter().sum::<u64>() < 8 * sizes.checkpoint_bytes
             || root.wal.iter().filter(|&&bytes| bytes >= needed).count() < 2;
-        may_grow
-            .then(|| (sizes.wal_bytes << root.wal.len().min(DOUBLINGS_MAX)).max(needed.next_power_of_two()))
+        if !may_grow {
+            return None;
+        }
+        let doubled = sizes.wal_bytes << root.wal.len().min(DOUBLINGS_MAX);
+        Some(doubled.max(needed.next_power_of_two()))
     }
 
-    /// When the last file may be given up.
+    /// When the last file may be removed, if the log stays idle.
     pub fn shrink_due(&self) -> Option<u64> {
-        (self.lasts.len() > FILES_MIN && self.is_idle() && self.starving.is_none())
-            .then_some(self.last_used + IDLE_NANOS)
+        let can_shrink = self.last_flushes.len() > FILES_MIN && self.is_idle() && self.starving.is_none();
+        can_shrink.then_some(self.last_used + IDLE_NANOS)
     }
 
     /// Stops using the last file. A checkpoint must include every flush.
     pub fn shrink(&mut self) {
-        self.lasts.pop();
-        if self.at.take_if(|(file, _)| *file == self.lasts.len()).is_some() {
-            (self.durable, self.unsynced_since, self.vouch_due) = (self.written.number, None, None);
+        self.last_flushes.pop();
+        if self.position.take_if(|position| position.file == self.last_flushes.len()).is_some() {
+            self.durable = self.written.number;
+            self.unsynced_since = None;
+            self.vouch_due = None;
         }
     }
 
-    /// The bytes that the flush in flight writes.
+    /// The file and the byte range that the flush in flight writes.
     pub fn in_flight(&self) -> Option<(FileName, Range<u64>)> {
-        let Operation { file, action, .. } = &self.flight.as_ref()?.operation;
+        let Operation { file, action, .. } = &self.in_flight.as_ref()?.operation;
         let Action::Write { offset, bytes, .. } = action else { return None };
         Some((*file, *offset..offset + bytes.len() as u64))
     }
 
-    /// All of the log except the flush in flight, divided where the next flush goes.
+    /// The byte ranges of the whole log except the flush in flight. The current file is split at the write
+    /// position.
     pub fn extents(&self, root: &Root) -> Vec<(FileName, Range<u64>)> {
         let parts = |number: usize| {
             let file = FileKind::Wal.named(root.volume, number as u64);
-            let next = self.at.filter(|at| at.0 == number).map_or(0, |at| at.1);
-            let end = self.in_flight().filter(|own| own.0 == file).map_or(next, |own| own.1.start);
+            let next = match self.position {
+                Some(position) if position.file == number => position.offset,
+                _ => 0,
+            };
+            let end = match self.in_flight() {
+                Some((written_file, range)) if written_file == file => range.start,
+                _ => next,
+            };
             [(file, 0..end), (file, next..root.wal[number])]
         };
-        (0..self.lasts.len()).flat_map(parts).collect()
+        (0..self.last_flushes.len()).flat_map(parts).collect()
     }
 
     /// The last flush that was started.
     pub fn started(&self, root: &Root) -> Mark {
-        match &self.flight {
+        match &self.in_flight {
             Some(flight) if flight.operation.action != Action::Sync => {
                 Mark { number: self.written.number + 1, epoch: root.epoch }
             }
@@ -131,11 +163,14 @@ impl Wal {
         }
     }
 
+    /// Returns a buffer with the header of the next flush. The caller appends the records.
     pub fn begin(&self, root: &Root) -> Vec<u8> {
         let mark = Mark { number: self.written.number + 1, epoch: root.epoch };
         flush::begin(Header { mark, previous_epoch: self.written.epoch, durable: self.durable })
     }
 
+    /// Seals a buffer from [`Wal::begin`] and returns the operation that writes it. `streams` are the streams
+    /// that have records in it.
     pub fn write(
         &mut self,
         root: &Root,
@@ -143,42 +178,54 @@ impl Wal {
         (streams, sync): (Vec<u64>, bool),
         now: u64,
     ) -> Operation {
-        let (file, offset) = self.at.expect("there is room");
+        let Position { file, offset } = self.position.expect("there is room");
         flush::seal(
             &mut bytes,
             frame::seed(root.salt(FileKind::Wal), file as u64, offset),
             root.log_encryptor(root.epoch),
         );
         assert!(offset + bytes.len() as u64 <= root.wal[file], "a flush is in one file");
-        (self.at, self.lasts[file]) = (Some((file, offset + bytes.len() as u64)), self.written.number + 1);
-        (self.bytes, self.vouch_due) = (self.bytes + bytes.len() as u64, None);
-        self.launch(root, Action::Write { offset, bytes, sync }, streams, now)
+        self.position = Some(Position { file, offset: offset + bytes.len() as u64 });
+        self.last_flushes[file] = self.written.number + 1;
+        self.bytes += bytes.len() as u64;
+        self.vouch_due = None;
+        self.start_operation(root, Action::Write { offset, bytes, sync }, streams, now)
     }
 
     pub fn sync(&mut self, root: &Root, now: u64) -> Operation {
-        self.launch(root, Action::Sync, Vec::new(), now)
+        self.start_operation(root, Action::Sync, Vec::new(), now)
     }
 
-    fn launch(&mut self, root: &Root, action: Action, streams: Vec<u64>, began: u64) -> Operation {
+    fn start_operation(
+        &mut self,
+        root: &Root,
+        action: Action,
+        streams: Vec<u64>,
+        started_at: u64,
+    ) -> Operation {
         assert!(self.is_idle(), "one flush is in flight");
-        let file = FileKind::Wal.named(root.volume, self.at.expect("something was written").0 as u64);
+        let position = self.position.expect("something was written");
+        let file = FileKind::Wal.named(root.volume, position.file as u64);
         let operation = Operation { tag: Tag::Flush(root.volume), file, action };
-        self.flight.insert(Flight { operation, streams, began }).operation.clone()
+        self.in_flight.insert(InFlight { operation, streams, started_at }).operation.clone()
     }
 
+    /// Schedules a sync marker.
     pub fn vouch_later(&mut self, now: u64) {
-        self.vouch_due = Some(now + VOUCH_NANOS);
+        self.vouch_due = Some(now + SYNC_MARKER_NANOS);
     }
 
-    /// The same bytes at the same place again.
+    /// Returns the operation in flight again if it has to be repeated: the same bytes at the same offset.
     pub fn repeat(&mut self) -> Option<Operation> {
-        self.flight
-            .as_ref()
-            .filter(|_| std::mem::take(&mut self.is_stuck))
-            .map(|flight| flight.operation.clone())
+        let flight = self.in_flight.as_ref()?;
+        if !self.is_stuck {
+            return None;
+        }
+        self.is_stuck = false;
+        Some(flight.operation.clone())
     }
 
-    /// Returns the streams whose entries are committed.
+    /// Returns the streams whose records were written. After a failure the operation stays in flight.
     pub fn on_write_complete(
         &mut self,
         root: &Root,
@@ -187,14 +234,17 @@ impl Wal {
     ) -> Result<Vec<u64>, Failure> {
         self.is_stuck = matches!(result, Err(Failure::Full | Failure::Busy));
         result?;
-        let Flight { operation, streams, began } = self.flight.take().expect("it was in flight");
-        (self.flushes, self.flush_nanos) = (self.flushes + 1, self.flush_nanos + (now - began));
+        let InFlight { operation, streams, started_at } = self.in_flight.take().expect("it was in flight");
+        self.flushes += 1;
+        self.flush_nanos += now - started_at;
         self.last_used = now;
         if operation.action != Action::Sync {
             self.written = Mark { number: self.written.number + 1, epoch: root.epoch };
         }
-        if !matches!(operation.action, Action::Write { sync: false, .. }) {
-            (self.durable, self.unsynced_since) = (self.written.number, None);
+        let has_synced = !matches!(operation.action, Action::Write { sync: false, .. });
+        if has_synced {
+            self.durable = self.written.number;
+            self.unsynced_since = None;
             self.vouch_later(now);
         } else if !streams.is_empty() {
             self.unsynced_since.get_or_insert(now);

@@ -1,4 +1,4 @@
-//! What the steps of a recovery share, and its result.
+//! The state that the steps of recovery share, and the result of recovery.
 
 use super::format1;
 use crate::base::disk::{Action, FileKind, FileName, Files};
@@ -15,22 +15,25 @@ use std::collections::{BTreeMap, VecDeque};
 
 const READ_ATTEMPTS: usize = 3;
 
+/// The purpose of a recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// What is believed is made durable. A damaged volume is not touched, and is read-only.
+    /// A normal start, which makes the recovered data durable. A damaged volume is left unchanged, and is
+    /// read-only.
     Serve,
-    /// Nothing is written, and the bodies are read too.
+    /// Writes nothing, and also verifies all pages and bodies.
     Check,
-    /// What is damaged is given up and recorded as lost.
+    /// Discards damaged data and records it as lost.
     Repair,
 }
 
+/// A volume and its streams after recovery.
 #[derive(Debug)]
 pub struct Recovered {
     pub(crate) store: Volume,
     pub(crate) machines: BTreeMap<u64, Machine>,
     pub(crate) replicas: BTreeMap<u64, Replica>,
-    /// What is wrong, for the operator.
+    /// The problems that were found, as messages for the operator.
     pub findings: Vec<String>,
 }
 
@@ -63,18 +66,20 @@ impl Recovered {
 
 pub struct Recovery<'a> {
     pub files: &'a mut dyn Files,
+    /// The length of each of the volume's files when recovery began.
     pub lengths: BTreeMap<FileName, u64>,
     pub sizes: Sizes,
     pub mode: Mode,
+    /// The root as it was when recovery began.
     pub root: Root,
-    pub made: Recovered,
+    pub recovered: Recovered,
     pub format1: format1::Leftovers,
     /// The pages that were loaded for the replay, with their streams, oldest first.
     pub pages: VecDeque<(u64, Load)>,
 }
 
 /// The error for data that has a valid checksum and does not decode.
-pub fn unintelligible(file: FileName, offset: u64) -> String {
+pub fn undecodable(file: FileName, offset: u64) -> String {
     format!(
         "{file} has a record at byte {offset} that this version of ringbolt does not understand; \
          the volume was not changed"
@@ -90,25 +95,31 @@ impl Recovery<'_> {
         self.lengths.get(&file).copied().unwrap_or(0)
     }
 
-    /// Returns nothing if the disk keeps failing, which callers treat as damage.
+    /// Reads up to `bytes`. Returns no bytes if the disk keeps failing, which callers treat as damage.
     pub fn read(&mut self, file: FileName, offset: u64, bytes: usize) -> Vec<u8> {
         let bytes = bytes.min(self.length(file).saturating_sub(offset) as usize);
-        let mut attempts = (0..READ_ATTEMPTS).filter(|_| bytes > 0);
-        attempts.find_map(|_| self.files.run(file, Action::Read { offset, bytes }).ok()).unwrap_or_default()
+        if bytes == 0 {
+            return Vec::new();
+        }
+        (0..READ_ATTEMPTS)
+            .find_map(|_| self.files.run(file, Action::Read { offset, bytes }).ok())
+            .unwrap_or_default()
     }
 
     pub fn messages(&mut self, stream: u64) -> &mut Messages {
-        &mut self.made.machines.get_mut(&stream).expect("the stream exists").messages
+        &mut self.recovered.machines.get_mut(&stream).expect("the stream exists").messages
     }
 
-    pub fn find(&mut self, words: String) {
-        if self.made.findings.last() != Some(&words) {
-            self.made.findings.push(words);
+    /// Adds a finding, unless it repeats the previous one.
+    pub fn report(&mut self, finding: String) {
+        if self.recovered.findings.last() != Some(&finding) {
+            self.recovered.findings.push(finding);
         }
     }
 
-    pub fn damage(&mut self, words: String) {
-        self.made.store.has_failed = true;
-        self.find(words);
+    /// Adds a finding and marks the volume as damaged.
+    pub fn report_damage(&mut self, finding: String) {
+        self.recovered.store.has_failed = true;
+        self.report(finding);
     }
 }

@@ -9,18 +9,19 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The only command whose encoding has changed.
+/// The variant number of `Command::Progress`, the only command whose encoding has changed.
 const PROGRESS: u32 = 11;
 
+/// The content of a state frame.
 #[derive(Deserialize)]
 pub enum Part {
-    Stream(Box<Picture>),
+    Stream(Box<StreamState>),
     /// The length and the live bytes of each segment.
     End(BTreeMap<u64, (u64, u64)>),
 }
 
 #[derive(Deserialize)]
-pub struct Picture {
+pub struct StreamState {
     pub stream: u64,
     pub birth: Birth,
     pub config: String,
@@ -43,6 +44,7 @@ pub struct Counters {
     pub releasing: Sequences,
 }
 
+/// A chunk and its location on disk.
 #[derive(Deserialize)]
 pub struct Extent {
     _stream_and_key: (u64, u64),
@@ -52,10 +54,11 @@ pub struct Extent {
     pub bytes: u64,
     pub index_offset: u64,
     pub index_bytes: usize,
+    /// A bitmap of the removed rows.
     pub removed: [u64; 8],
 }
 
-/// Sequence, time and subject are relative to the previous row.
+/// The index row of one message. Sequence, time and subject are relative to the previous row.
 #[derive(Deserialize)]
 pub struct Row<'a> {
     pub sequence: u64,
@@ -67,6 +70,7 @@ pub struct Row<'a> {
     pub suffix: &'a str,
 }
 
+/// A change of a consumer's progress.
 #[derive(Deserialize)]
 pub struct Update {
     pub version: u64,
@@ -87,13 +91,12 @@ impl From<Update> for progress::Update {
     fn from(Update { delivered, floor, standings, exhausted, .. }: Update) -> progress::Update {
         let convert = |standing| match standing {
             Standing::Pending { consumer_seq, deliveries, death } => {
-                let (not_before, next) = (0, Next::Unknown);
                 progress::Standing::Pending(progress::Pending {
                     consumer_seq,
                     deliveries,
                     death,
-                    not_before,
-                    next,
+                    not_before: 0,
+                    next: Next::Unknown,
                 })
             }
             Standing::Exhausted => progress::Standing::Exhausted,
@@ -106,7 +109,8 @@ impl From<Update> for progress::Update {
     }
 }
 
-/// A format 1 checkpoint holds consumer progress that is ahead of the log.
+/// State for the replay of format 1 flushes. A format 1 checkpoint holds consumer progress that is ahead of
+/// the log.
 #[derive(Default)]
 pub struct Leftovers {
     /// By stream and consumer: the last update that the checkpoint includes.
@@ -124,7 +128,9 @@ impl Leftovers {
             Command::Progress(name, _) if versions.get(name) >= Some(&version) => {
                 command = Command::Release(Vec::new());
             }
-            Command::Dismiss(name) => _ = versions.remove(name),
+            Command::Dismiss(name) => {
+                versions.remove(name);
+            }
             Command::Delete => {
                 versions.clear();
                 self.releasing.remove(&stream);
@@ -135,7 +141,7 @@ impl Leftovers {
     }
 }
 
-/// Also returns the version of a progress update.
+/// Decodes a format 1 command. Also returns its version if it is a progress update, and otherwise 0.
 fn read_command(bytes: &[u8]) -> Option<(Decoded<'_>, u64)> {
     let ((time, number), fields) = postcard::take_from_bytes::<(u64, u32)>(bytes).ok()?;
     if number != PROGRESS {
@@ -154,11 +160,13 @@ pub fn records(mut bytes: &[u8]) -> Option<Vec<(u64, Record<'_>)>> {
             postcard::take_from_bytes::<(u64, u64, u64, &[u8])>(bytes).ok()?;
         let mut unchecked = commands;
         while !unchecked.is_empty() {
-            ((_, unchecked), _) = read_command(unchecked)?;
+            let ((_command, following), _version) = read_command(unchecked)?;
+            unchecked = following;
         }
         records.push((stream, Record::Witness { index: index.checked_sub(1)?, last }));
-        records
-            .extend((!commands.is_empty()).then_some((stream, Record::Entry { term: 0, index, commands })));
+        if !commands.is_empty() {
+            records.push((stream, Record::Entry { term: 0, index, commands }));
+        }
         bytes = rest;
     }
     Some(records)

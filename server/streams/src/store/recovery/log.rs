@@ -1,47 +1,52 @@
 //! Finds the chain of flushes after the checkpoint, and passes their records to the replay.
 
-use super::context::{Mode, Recovery, unintelligible};
+use super::context::{Mode, Recovery, undecodable};
 use super::format1;
 use crate::base::disk::{BLOCK_BYTES, FileKind, FileName};
 use crate::base::frame;
 use crate::machine::command;
 use crate::store::flush::{self, Header, Mark, Record};
+use crate::store::wal::Position;
 use std::collections::BTreeMap;
 
 /// An intact flush that the checkpoint does not include.
 #[derive(Clone, Copy)]
-pub struct Found {
+pub struct FoundFlush {
     header: Header,
     pub file: FileName,
     pub offset: u64,
+    /// The length, including the padding.
     bytes: usize,
 }
 
 pub struct Log {
     /// The highest flush number that was ever used, as far as the files show.
-    pub highest: u64,
+    pub highest_number: u64,
     /// The replayed flushes that are not known to be synced.
-    pub unsynced: Vec<Found>,
+    pub unsynced: Vec<FoundFlush>,
 }
 
 impl Recovery<'_> {
+    /// Replays the log.
     pub(super) fn read_log(&mut self) -> Result<Log, String> {
         let (found, durable) = self.scan()?;
-        let mut chain = self.follow(&found, durable);
+        let mut chain = self.follow_chain(&found, durable);
         // A witness may come several flushes after the entry that needs it.
         let mut witnesses = BTreeMap::new();
-        for flush in if self.mode == Mode::Repair { &chain[..] } else { &[] } {
-            self.each_record(flush, |_, stream, record| {
-                if let Record::Witness { index, last } = record {
-                    witnesses.insert((stream, index), last);
-                }
-            })?;
+        if self.mode == Mode::Repair {
+            for flush in &chain {
+                self.visit_records(flush, |_, stream, record| {
+                    if let Record::Witness { index, last } = record {
+                        witnesses.insert((stream, index), last);
+                    }
+                })?;
+            }
         }
         for flush in &chain {
             if flush.header.mark.epoch > self.root.format1_epoch {
                 self.leave_format1();
             }
-            self.each_record(flush, |recovery, stream, record| {
+            self.visit_records(flush, |recovery, stream, record| {
                 if let Record::Entry { index, .. } = record
                     && let Some((&(_, index), &last)) =
                         witnesses.range((stream, 0)..(stream, index)).next_back()
@@ -53,15 +58,16 @@ impl Recovery<'_> {
         }
         self.leave_format1();
         chain.retain(|flush| flush.header.mark.number > durable);
-        let highest = found.keys().next_back().unwrap_or(&self.root.checkpointed).number.max(durable);
-        Ok(Log { highest, unsynced: chain })
+        let highest_number = found.keys().next_back().unwrap_or(&self.root.checkpointed).number.max(durable);
+        Ok(Log { highest_number, unsynced: chain })
     }
 
-    fn seed(&self, flush: &Found) -> u64 {
+    fn seed(&self, flush: &FoundFlush) -> u64 {
         frame::seed(self.root.salt(FileKind::Wal), flush.file.number, flush.offset)
     }
 
-    pub(super) fn reread(&mut self, flush: &Found) -> Result<Vec<u8>, String> {
+    /// Reads a flush again and verifies its checksum.
+    pub(super) fn reread(&mut self, flush: &FoundFlush) -> Result<Vec<u8>, String> {
         let bytes = self.read(flush.file, flush.offset, flush.bytes);
         flush::read(self.seed(flush), &bytes)
             .ok_or_else(|| format!("{} changed during recovery", flush.file))?;
@@ -69,9 +75,9 @@ impl Recovery<'_> {
     }
 
     /// Visits the records of a flush, if all of them and their commands decode.
-    fn each_record(
+    fn visit_records(
         &mut self,
-        flush: &Found,
+        flush: &FoundFlush,
         mut visit: impl FnMut(&mut Self, u64, Record<'_>),
     ) -> Result<(), String> {
         let bytes = self.reread(flush)?;
@@ -91,35 +97,43 @@ impl Recovery<'_> {
         } else {
             flush::records(content).filter(|records| records.iter().all(is_valid))
         };
-        let records = records.ok_or_else(|| unintelligible(flush.file, flush.offset))?;
-        records.into_iter().for_each(|(stream, record)| visit(self, stream, record));
+        let records = records.ok_or_else(|| undecodable(flush.file, flush.offset))?;
+        for (stream, record) in records {
+            visit(self, stream, record);
+        }
         Ok(())
     }
 
-    /// Looks at every block of the log. Returns its flushes, and up to which it is known to have been synced.
-    fn scan(&mut self) -> Result<(BTreeMap<Mark, Found>, u64), String> {
-        let (mut found, mut durable, salt) =
-            (BTreeMap::new(), self.root.durable, self.root.salt(FileKind::Wal));
-        // With one that was being made.
+    /// Scans every block of the log. Returns the flushes after the checkpoint, and the number up to which
+    /// flushes are known to have been synced.
+    fn scan(&mut self) -> Result<(BTreeMap<Mark, FoundFlush>, u64), String> {
+        let mut found = BTreeMap::new();
+        let mut durable = self.root.durable;
+        let salt = self.root.salt(FileKind::Wal);
+        // This includes one file beyond those that the root lists, which may have been partly created.
         for file in 0..=self.root.wal.len() {
-            let (name, length) = (self.name(FileKind::Wal, file as u64), self.root.wal.get(file).copied());
+            let name = self.name(FileKind::Wal, file as u64);
+            let length = self.root.wal.get(file).copied();
             let content = self.read(name, 0, length.map_or(usize::MAX, |length| length as usize));
             if let Some(length) = length.filter(|&length| length != content.len() as u64) {
-                self.damage(format!("{name} has {length} bytes, of which {} can be read", content.len()));
+                self.report_damage(format!(
+                    "{name} has {length} bytes, of which {} can be read",
+                    content.len()
+                ));
             }
             let mut offset = 0;
             while let Some(rest) = content.get(offset as usize..) {
                 let flush = flush::read(frame::seed(salt, file as u64, offset), rest);
                 if let Some((header, _, bytes)) =
                     flush.filter(|(header, ..)| header.mark.number > self.root.checkpointed.number)
-                    // A file that the log has given up may hold flushes that an earlier start discarded.
+                    // A file that the root no longer lists may hold flushes that an earlier start discarded.
                     && (length.is_some() || header.mark.epoch >= self.root.epoch)
                 {
                     if length.is_none() || header.mark.epoch > self.root.epoch {
                         return Err(format!("{name} is newer than both roots of its volume"));
                     }
                     durable = durable.max(header.durable);
-                    found.insert(header.mark, Found { header, file: name, offset, bytes });
+                    found.insert(header.mark, FoundFlush { header, file: name, offset, bytes });
                 }
                 offset += flush.map_or(BLOCK_BYTES, |(.., bytes)| bytes) as u64;
             }
@@ -129,36 +143,45 @@ impl Recovery<'_> {
 
     /// Follows the flushes from the checkpoint on. If the chain ends before `durable`, a flush is damaged.
     /// Otherwise the next flush was torn, whatever lies beyond it.
-    fn follow(&mut self, found: &BTreeMap<Mark, Found>, durable: u64) -> Vec<Found> {
-        let (mut last, mut chain) = (self.root.checkpointed, Vec::new());
-        self.made.store.wal.lasts = vec![0; self.root.wal.len()];
-        let numbered = |number| {
+    fn follow_chain(&mut self, found: &BTreeMap<Mark, FoundFlush>, durable: u64) -> Vec<FoundFlush> {
+        let mut last = self.root.checkpointed;
+        let mut chain = Vec::new();
+        self.recovered.store.wal.last_flushes = vec![0; self.root.wal.len()];
+        // The flushes with one number, the latest epoch first.
+        let with_number = |number| {
             found
                 .range(Mark { number, epoch: 0 }..Mark { number: number + 1, epoch: 0 })
                 .rev()
                 .map(|(_, flush)| flush)
         };
         loop {
-            let mut next = numbered(last.number + 1).find(|flush| flush.header.previous_epoch == last.epoch);
+            let mut next =
+                with_number(last.number + 1).find(|flush| flush.header.previous_epoch == last.epoch);
             if next.is_none() && last.number < durable {
-                let (volume, number) = (self.root.volume, last.number + 1);
-                self.damage(format!(
+                let volume = self.root.volume;
+                let number = last.number + 1;
+                self.report_damage(format!(
                     "flush {number} of volume {volume} is damaged: its log was synced up to {durable}"
                 ));
-                let mut later = found.keys().filter(|mark| {
-                    mark.number > last.number && mark.epoch >= last.epoch && self.mode == Mode::Repair
-                });
-                next = later.next().and_then(|mark| numbered(mark.number).next());
+                // Only a repair continues after the gap.
+                if self.mode == Mode::Repair {
+                    let later =
+                        found.keys().find(|mark| mark.number > last.number && mark.epoch >= last.epoch);
+                    next = later.and_then(|mark| with_number(mark.number).next());
+                }
             }
             let Some(&flush) = next else { break };
-            let (wal, file, bytes) =
-                (&mut self.made.store.wal, flush.file.number as usize, flush.bytes as u64);
+            let wal = &mut self.recovered.store.wal;
+            let file = flush.file.number as usize;
+            let bytes = flush.bytes as u64;
             last = flush.header.mark;
-            (wal.lasts[file], wal.at, wal.bytes) =
-                (last.number, Some((file, flush.offset + bytes)), wal.bytes + bytes);
+            wal.last_flushes[file] = last.number;
+            wal.position = Some(Position { file, offset: flush.offset + bytes });
+            wal.bytes += bytes;
             chain.push(flush);
         }
-        (self.made.store.wal.written, self.made.store.wal.durable) = (last, last.number);
+        self.recovered.store.wal.written = last;
+        self.recovered.store.wal.durable = last.number;
         chain
     }
 }

@@ -1,5 +1,5 @@
-//! Rebuilds the streams of a volume from its state and its log. Only the index pages that the log's commands
-//! need are read.
+//! Recovery at startup: rebuilds the streams of a volume from its state files and its log. A normal start
+//! reads only the index pages that the log's commands need.
 
 mod context;
 mod format1;
@@ -20,35 +20,54 @@ use crate::store::flush::Mark;
 use crate::store::root::{Root, list, run};
 use crate::store::volume::Volume;
 use context::Recovery;
+use std::collections::{BTreeMap, VecDeque};
 
-/// The error says why the volume cannot be served at all.
+/// Recovers one volume. The error is the reason why the volume cannot be served at all.
 pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) -> Result<Recovered, String> {
     let lengths = list(files)?.into_iter().filter(|(name, _)| name.volume == root.volume).collect();
     let findings = std::mem::take(&mut root.findings);
-    let (machines, replicas, format1, pages) = Default::default();
-    let made = Recovered { store: Volume::new(root.clone()), machines, replicas, findings };
-    let mut recovery = Recovery { files, lengths, sizes, mode, root, made, format1, pages };
+    let recovered = Recovered {
+        store: Volume::new(root.clone()),
+        machines: BTreeMap::new(),
+        replicas: BTreeMap::new(),
+        findings,
+    };
+    let mut recovery = Recovery {
+        files,
+        lengths,
+        sizes,
+        mode,
+        root,
+        recovered,
+        format1: format1::Leftovers::default(),
+        pages: VecDeque::new(),
+    };
     recovery.read_state()?;
     recovery.verify_pages();
     let log = recovery.read_log()?;
     recovery.finish_replicas();
     recovery.verify_bodies();
     recovery.evict_pages(0);
-    recovery.made.machines.values_mut().for_each(|machine| machine.consumers.change_all(Consumer::resume));
-    if mode == Mode::Repair && recovery.made.machines.values().any(|machine| machine.is_broken) {
+    for machine in recovery.recovered.machines.values_mut() {
+        machine.consumers.change_all(Consumer::resume);
+    }
+    if mode == Mode::Repair && recovery.recovered.machines.values().any(|machine| machine.is_broken) {
         return Err(
             "an index page became unreadable during the repair: check the disk and try again".to_owned()
         );
     }
-    match (mode, recovery.made.is_damaged()) {
+    match (mode, recovery.recovered.is_damaged()) {
         (Mode::Check, _) | (Mode::Serve, true) => {}
-        (Mode::Repair, _) if !recovery.made.findings.is_empty() => recovery.begin_anew(log.highest)?,
+        (Mode::Repair, _) if !recovery.recovered.findings.is_empty() => {
+            recovery.write_repaired(log.highest_number)?
+        }
         (Mode::Serve | Mode::Repair, _) => recovery.resume(&log.unsynced)?,
     }
-    Ok(recovery.made)
+    Ok(recovery.recovered)
 }
 
-/// Zeroes a file of an interrupted checkpoint. A scrub would be too late: the next checkpoint takes its name.
+/// Zeroes a file of an interrupted checkpoint. A scrub would be too late, because the next checkpoint reuses
+/// the file's name.
 fn overwrite(files: &mut dyn Files, file: FileName, length: u64) -> Result<(), String> {
     const STEP_BYTES: usize = 1 << 20;
     for offset in (0..length).step_by(STEP_BYTES) {
@@ -59,15 +78,19 @@ fn overwrite(files: &mut dyn Files, file: FileName, length: u64) -> Result<(), S
 }
 
 impl Recovery<'_> {
+    /// Applies the committed entries that are still in the replicas' tails.
     fn finish_replicas(&mut self) {
-        for stream in self.made.replicas.keys().copied().collect::<Vec<u64>>() {
+        for stream in self.recovered.replicas.keys().copied().collect::<Vec<u64>>() {
             self.apply_committed(stream, Mark { number: 0, epoch: u64::MAX });
         }
     }
 
-    /// Flushes that a killed process left in the page cache become visible now, so they must be durable. They
-    /// are written again, because the kernel may consider them clean after a failed sync.
-    fn resume(&mut self, unsynced: &[log::Found]) -> Result<(), String> {
+    /// Prepares the volume for serving, in a new epoch.
+    ///
+    /// Flushes that a killed process left in the page cache become visible to clients now, so they must be
+    /// durable. They are written again, because the kernel may consider their pages clean after a failed
+    /// sync.
+    fn resume(&mut self, unsynced: &[log::FoundFlush]) -> Result<(), String> {
         for flushes in unsynced.chunk_by(|one, next| one.file == next.file) {
             for flush in flushes {
                 let bytes = self.reread(flush)?;
@@ -75,19 +98,28 @@ impl Recovery<'_> {
             }
             run(self.files, flushes[0].file, Action::Sync)?;
         }
-        let store = &mut self.made.store;
-        (store.root.epoch, store.root.durable) = (store.root.epoch + 1, store.wal.durable);
+        let store = &mut self.recovered.store;
+        store.root.epoch += 1;
+        store.root.durable = store.wal.durable;
         store.root.commit(self.files)?;
         store
             .compacting
             .extend(store.segments.to_compact(self.sizes.checkpoint_bytes, store.root.plain_checkpoint()));
-        store.is_converting = store.has_plain_files()
-            || self.root.needs_scrub
-                && self.root.log_encryptor(self.root.epoch).is_none()
-                && store.root.log_encryptor(store.root.epoch).is_some();
+        let is_newly_encrypted = self.root.needs_scrub
+            && self.root.log_encryptor(self.root.epoch).is_none()
+            && store.root.log_encryptor(store.root.epoch).is_some();
+        store.is_converting = store.has_plain_files() || is_newly_encrypted;
+        self.remove_unreferenced_files();
+        Ok(())
+    }
+
+    /// Queues the removal of obsolete and unfinished files.
+    fn remove_unreferenced_files(&mut self) {
+        let store = &mut self.recovered.store;
         for (&file, &length) in &self.lengths {
-            // One beyond the last may have been begun. Any further one is not ours to judge.
-            let (is_named, next) = match file.kind {
+            // A file with the number `next` may have been left unfinished. This store cannot have created one
+            // with a higher number, so that is left alone.
+            let (is_referenced, next) = match file.kind {
                 FileKind::Root => (file.number < 2, 0),
                 FileKind::Wal => (file.number < store.root.wal.len() as u64, store.root.wal.len() as u64),
                 FileKind::State | FileKind::StateCopy => {
@@ -97,41 +129,42 @@ impl Recovery<'_> {
                     (store.segments.0.contains_key(&file.number), store.root.checkpoint + 1)
                 }
             };
-            match (is_named, file.number <= next) {
-                (true, _) => {}
-                (false, true) if file.kind != FileKind::Wal && file.number < next => store.discard(file),
-                (false, true) => {
-                    if (store.is_converting || self.root.needs_scrub)
-                        && let Err(why) = overwrite(self.files, file, length)
-                    {
-                        self.made
-                            .findings
-                            .push(format!("{file} is removed without being overwritten: {why}"));
-                    }
-                    store.tidying.push_back((file, Action::Remove));
+            if is_referenced {
+                continue;
+            }
+            if file.number > next {
+                self.recovered.findings.push(format!("{file} is not part of the store and is ignored"));
+            } else if file.kind != FileKind::Wal && file.number < next {
+                store.discard(file);
+            } else {
+                if (store.is_converting || self.root.needs_scrub)
+                    && let Err(error) = overwrite(self.files, file, length)
+                {
+                    let finding = format!("{file} is removed without being overwritten: {error}");
+                    self.recovered.findings.push(finding);
                 }
-                (false, false) => {
-                    self.made.findings.push(format!("{file} is not part of the store and is ignored"));
-                }
+                store.tidying.push_back((file, Action::Remove));
             }
         }
-        Ok(())
     }
 
-    /// Writes what could be recovered as a full checkpoint that is later than every flush, and drops the log.
-    fn begin_anew(&mut self, last_flush: u64) -> Result<(), String> {
-        let (Recovered { store, machines, replicas, .. }, budget) =
-            (&mut self.made, &mut Budget::unbounded());
+    /// Completes a repair: writes the recovered streams as a full checkpoint that is later than every flush,
+    /// and removes the log.
+    fn write_repaired(&mut self, last_flush: u64) -> Result<(), String> {
+        let Recovered { store, machines, replicas, .. } = &mut self.recovered;
+        let budget = &mut Budget::unbounded();
         let mark = Mark { number: last_flush + 1, epoch: store.root.epoch + 1 };
         let mut checkpoint = Checkpoint::new(&store.root, mark, true);
-        let mut write = |checkpoint: &mut Checkpoint| {
-            let mut operations = std::iter::from_fn(|| checkpoint.next_operation());
-            operations.try_for_each(|(file, action)| run(self.files, file, action).map(drop))
+        let mut write = |checkpoint: &mut Checkpoint| -> Result<(), String> {
+            while let Some((file, action)) = checkpoint.next_operation() {
+                run(self.files, file, action)?;
+            }
+            Ok(())
         };
         for (&stream, machine) in machines {
             let has_peers = machine.replication.members.voters.len() > 1;
             machine.replication.is_lossy |=
-                store.has_failed || has_peers && machine.messages.unreadable.count() > 0;
+                store.has_failed || (has_peers && machine.messages.unreadable.count() > 0);
             let cursor = &mut Cursor::default();
             while checkpoint.first_pass(stream, machine, cursor, budget).is_pending()
                 || checkpoint.second_pass(stream, machine, cursor, budget).is_pending()
@@ -144,11 +177,13 @@ impl Recovery<'_> {
         write(&mut checkpoint)?;
         checkpoint.enter_in(&mut store.root);
         store.root.needs_scrub = store.scrub.is_owed();
-        (store.root.epoch, store.root.wal) = (mark.epoch, Vec::new());
+        store.root.epoch = mark.epoch;
+        store.root.wal = Vec::new();
         store.root.commit(self.files)?;
         store.has_failed = false;
-        let mut log = self.lengths.keys().rev().filter(|file| file.kind == FileKind::Wal);
-        log.try_for_each(|&file| run(self.files, file, Action::Remove).map(drop))?;
+        for &file in self.lengths.keys().rev().filter(|file| file.kind == FileKind::Wal) {
+            run(self.files, file, Action::Remove)?;
+        }
         run(self.files, FileKind::Root.named(self.root.volume, 0), Action::SyncDirectory).map(drop)
     }
 }

@@ -7,29 +7,32 @@ use crate::machine::state::Machine;
 use crate::store::flush::{Mark, Record};
 
 impl Recovery<'_> {
+    /// Replays one record of the flush `mark`.
     pub(super) fn replay(&mut self, stream: u64, record: Record<'_>, mark: Mark) {
         if let Record::Entry { index: 1, commands, .. } = record
             && let Some(((_, Command::Create(birth, config)), _)) = command::try_read(commands)
         {
-            self.made
+            self.recovered
                 .machines
                 .entry(stream)
                 .or_insert_with(|| Machine::new(birth, config, self.sizes.chunk_bytes).on_disk());
         }
         // An unknown stream was deleted before the checkpoint saved it.
-        let Some(machine) = self.made.machines.get(&stream).filter(|machine| !machine.is_broken) else {
+        let Some(machine) = self.recovered.machines.get(&stream).filter(|machine| !machine.is_broken) else {
             return;
         };
-        let applied = (machine.counters.index, machine.counters.last);
+        let applied_index = machine.counters.index;
+        let last_sequence = machine.counters.last;
         match record {
             Record::Witness { index, last } => {
-                if index >= applied.0 && (index, last) != applied {
+                if index > applied_index || (index == applied_index && last != last_sequence) {
                     self.skip_lost_entries(stream, index, last);
                 }
             }
-            Record::Entry { term: 0, index, commands } if !self.made.replicas.contains_key(&stream) => {
-                if index == applied.0 + 1
-                    || index > applied.0 && self.skip_lost_entries(stream, index - 1, applied.1)
+            Record::Entry { term: 0, index, commands } if !self.recovered.replicas.contains_key(&stream) => {
+                let is_next = index == applied_index + 1;
+                if is_next
+                    || (index > applied_index && self.skip_lost_entries(stream, index - 1, last_sequence))
                 {
                     self.apply_entry(stream, commands, mark);
                 }
@@ -38,36 +41,47 @@ impl Recovery<'_> {
         }
     }
 
-    /// Reports missing entries. A repair continues after them; the result says whether this is one.
+    /// Reports that the entries up to `index` are missing, after which the last sequence should be
+    /// `expected`. Only a repair skips them and continues. Returns whether they were skipped.
     fn skip_lost_entries(&mut self, stream: u64, index: u64, expected: u64) -> bool {
-        let (is_repair, is_reported) = (self.mode == Mode::Repair, self.made.is_damaged());
+        let is_repair = self.mode == Mode::Repair;
+        let is_reported = self.recovered.is_damaged();
         let Machine { config, counters, .. } =
-            self.made.machines.get_mut(&stream).expect("the stream exists");
-        let (name, last) = (&config.name, counters.last);
+            self.recovered.machines.get_mut(&stream).expect("the stream exists");
+        let name = &config.name;
+        let last = counters.last;
         let finding =
             format!("stream {name:?} has lost writes: its last sequence is {last}, expected {expected}");
         if is_repair {
-            counters.lost.extend((last < expected).then_some(last + 1..expected + 1));
-            (counters.index, counters.last) = (index, last.max(expected));
+            if last < expected {
+                counters.lost.push(last + 1..expected + 1);
+            }
+            counters.index = index;
+            counters.last = last.max(expected);
         }
         if is_repair || !is_reported {
-            self.damage(finding);
+            self.report_damage(finding);
         }
         is_repair
     }
 
     fn replay_replicated(&mut self, stream: u64, record: Record<'_>, mark: Mark) {
-        let (machine, replica) =
-            (&self.made.machines[&stream], self.made.replicas.entry(stream).or_default());
-        self.made.store.changed_since = Some(0);
+        let machine = &self.recovered.machines[&stream];
+        let replica = self.recovered.replicas.entry(stream).or_default();
+        self.recovered.store.changed_since = Some(0);
+        if !mark.is_after(replica.reflects) {
+            return;
+        }
         match record {
-            _ if !mark.is_after(replica.reflects) => return,
             Record::HardState(hard_state) => replica.hard_state = hard_state,
             Record::Entry { term, index, commands } if index > machine.counters.index => {
                 let position = (index - machine.counters.index - 1) as usize;
                 if position > replica.tail.len() {
-                    return self
-                        .damage(format!("the replica of stream {:?} has lost entries", machine.config.name));
+                    self.report_damage(format!(
+                        "the replica of stream {:?} has lost entries",
+                        machine.config.name
+                    ));
+                    return;
                 }
                 replica.tail.truncate(position);
                 replica.tail.push_back((term, commands.to_vec().into()));
@@ -77,11 +91,12 @@ impl Recovery<'_> {
         self.apply_committed(stream, mark);
     }
 
-    /// A local entry, which has term 0, commits itself and all entries before it.
+    /// Applies the committed entries of a replica's tail. A local entry, which has term 0, commits itself and
+    /// all entries before it.
     pub(super) fn apply_committed(&mut self, stream: u64, mark: Mark) {
-        while let Some(replica) = self.made.replicas.get_mut(&stream)
-            && (self.made.machines[&stream].counters.index < replica.hard_state.commit
-                || replica.tail.iter().any(|entry| entry.0 == 0))
+        while let Some(replica) = self.recovered.replicas.get_mut(&stream)
+            && (self.recovered.machines[&stream].counters.index < replica.hard_state.commit
+                || replica.tail.iter().any(|&(term, _)| term == 0))
             && let Some((term, commands)) = replica.tail.pop_front()
         {
             replica.applied_term = term;
@@ -99,9 +114,10 @@ impl Recovery<'_> {
             self.apply(stream, time, &command);
             commands = rest;
         }
-        let Recovered { store, machines, replicas, .. } = &mut self.made;
+        let Recovered { store, machines, replicas, .. } = &mut self.recovered;
         let machine = machines.get_mut(&stream).expect("the stream exists");
-        (machine.counters.index, store.changed_since) = (machine.counters.index + 1, Some(0));
+        machine.counters.index += 1;
+        store.changed_since = Some(0);
         if machine.is_deleted {
             if !machine.messages.erasing.is_empty() {
                 store.scrub.request(0);
@@ -115,8 +131,10 @@ impl Recovery<'_> {
         }
     }
 
+    /// Applies one command to completion, loading the pages that it needs.
     pub(super) fn apply(&mut self, stream: u64, time: u64, command: &Command<'_>) {
-        while let Some(machine) = self.made.machines.get_mut(&stream).filter(|machine| !machine.is_broken)
+        while let Some(machine) =
+            self.recovered.machines.get_mut(&stream).filter(|machine| !machine.is_broken)
             && machine.apply(time, command, &mut Budget::unbounded()).is_pending()
         {
             for page in machine.messages.pager.take_requests() {

@@ -4,8 +4,8 @@
 //! where they are. Until that checkpoint is durable every start converts again, so an upgrade can be
 //! interrupted anywhere and needs no free space to start.
 
-use super::context::{Recovery, unintelligible};
-use super::format1::{Counters, Extent, Part, Picture, Row};
+use super::context::{Recovery, undecodable};
+use super::format1::{Counters, Extent, Part, Row, StreamState};
 use crate::base::frame;
 use crate::config::stream::Retention;
 use crate::index::chunk::{BodiesPlace, Chunk, Encoding};
@@ -17,18 +17,22 @@ use crate::machine::state::{self, Machine};
 use crate::store::pages;
 use crate::store::segments::SEGMENT_KINDS;
 
+/// Adds a chunk from its format 1 index. Returns `None` if the index does not decode or has no live row.
 fn convert_chunk(extent: &Extent, mut index: &[u8], messages: &mut Messages) -> Option<()> {
-    let (mut chunk, mut entry, mut subject) =
-        (Box::<Chunk>::default(), page::Entry::default(), String::new());
+    let mut chunk = Box::<Chunk>::default();
+    let mut entry = page::Entry::default();
+    let mut subject = String::new();
     while !index.is_empty() {
         let (Row { sequence, time, flags, bytes, ttl_seconds, shared, suffix }, rest) =
             postcard::take_from_bytes(index).ok()?;
         subject.truncate(subject.get(..shared)?.len());
         subject.push_str(suffix);
-        let (sequence, time, row) =
-            (entry.sequence + sequence, entry.time.wrapping_add(time), chunk.summary.rows);
+        let sequence = entry.sequence + sequence;
+        let time = entry.time.wrapping_add(time);
+        let row = chunk.summary.rows;
         entry = page::Entry { sequence, time, subject: 0, flags, bytes, ttl_seconds };
-        if extent.removed.get(row as usize / 64)? & bit(row.into()) == 0 {
+        let is_live = extent.removed.get(row as usize / 64)? & bit(row.into()) == 0;
+        if is_live {
             entry.subject = messages.subjects.intern(&subject);
             messages.count_in(entry);
             chunk.push_row(entry);
@@ -41,45 +45,53 @@ fn convert_chunk(extent: &Extent, mut index: &[u8], messages: &mut Messages) -> 
     chunk.summary.bodies_at =
         Some(BodiesPlace { segment: extent.segment, offset: extent.offset, encoding: Encoding::Plain });
     chunk.seal();
-    (chunk.summary.live_rows > 0).then(|| messages.insert_chunk(extent.sequences.start, chunk))
+    if chunk.summary.live_rows == 0 {
+        return None;
+    }
+    messages.insert_chunk(extent.sequences.start, chunk);
+    Some(())
 }
 
 impl Recovery<'_> {
     pub(super) fn read_format1_state(&mut self) -> Result<(), String> {
-        let (mut offset, [file, _]) = (0, self.state_files());
-        // Asks for the checkpoint that completes the upgrade.
-        (self.made.store.changed_since, self.made.store.wal.bytes) = (Some(0), self.sizes.checkpoint_bytes);
+        let [file, _] = self.state_files();
+        let mut offset = 0;
+        // Request the checkpoint that completes the upgrade.
+        self.recovered.store.changed_since = Some(0);
+        self.recovered.store.wal.bytes = self.sizes.checkpoint_bytes;
         loop {
-            let (start, content) = (offset, self.read_state_frame(&mut offset)?);
-            match postcard::from_bytes(&content).map_err(|_| unintelligible(file, start))? {
-                Part::Stream(picture) => {
+            let start = offset;
+            let content = self.read_state_frame(&mut offset)?;
+            match postcard::from_bytes(&content).map_err(|_| undecodable(file, start))? {
+                Part::Stream(saved) => {
                     let mut machine =
-                        Machine::new(picture.birth.clone(), &picture.config, self.sizes.chunk_bytes);
-                    for _ in 0..picture.id_frames {
+                        Machine::new(saved.birth.clone(), &saved.config, self.sizes.chunk_bytes);
+                    for _ in 0..saved.id_frames {
                         machine.duplicates.restore(&self.read_state_frame(&mut offset)?);
                     }
-                    self.convert(*picture, machine).ok_or_else(|| unintelligible(file, start))?;
+                    self.convert(*saved, machine).ok_or_else(|| undecodable(file, start))?;
                 }
                 Part::End(segments) => {
-                    segments
-                        .into_iter()
-                        .for_each(|(number, (bytes, _))| self.made.store.segments.add(number, bytes));
+                    for (number, (bytes, _live)) in segments {
+                        self.recovered.store.segments.add(number, bytes);
+                    }
                     return Ok(());
                 }
             }
         }
     }
 
-    fn convert(&mut self, picture: Picture, mut machine: Machine) -> Option<()> {
+    /// Converts one stream. Returns `None` if one of its indexes is invalid.
+    fn convert(&mut self, saved: StreamState, mut machine: Machine) -> Option<()> {
         let Counters { index, last, last_time, last_id, stepped, positions, mut lost, releasing } =
-            picture.counters;
-        for extent in picture.chunks {
+            saved.counters;
+        for extent in saved.chunks {
             match self.read_format1_index(&extent, &machine.config.name) {
                 Some(rows) => convert_chunk(&extent, &rows, &mut machine.messages)?,
                 None => lost.push(extent.sequences),
             }
         }
-        let (stream, copied) = (picture.stream, Vec::new());
+        let stream = saved.stream;
         machine.set_counters(state::Counters {
             index,
             last,
@@ -88,14 +100,14 @@ impl Recovery<'_> {
             stepped,
             positions,
             lost,
-            copied,
+            copied: Vec::new(),
         });
-        // An interest stream finds such messages itself after each start.
+        // An interest stream finds its acknowledged messages itself after each start.
         if machine.config.retention == Retention::WorkQueue {
             self.format1.releasing.insert(stream, releasing);
         }
-        self.made.machines.insert(stream, machine);
-        for (definition, update) in picture.consumers {
+        self.recovered.machines.insert(stream, machine);
+        for (definition, update) in saved.consumers {
             let name = definition.config().name;
             self.format1.versions.entry(stream).or_default().insert(name.clone(), update.version);
             self.apply(stream, last_time, &Command::Define(definition));
@@ -104,6 +116,8 @@ impl Recovery<'_> {
         Some(())
     }
 
+    /// Reads a chunk's index from the index file, or else from the segment. Returns `None` if both are
+    /// damaged.
     fn read_format1_index(&mut self, extent: &Extent, stream: &str) -> Option<Vec<u8>> {
         let [segment, index] = SEGMENT_KINDS.map(|kind| self.name(kind, extent.segment));
         let seed = pages::seed(&self.root, extent.segment, extent.index_offset);
@@ -115,18 +129,19 @@ impl Recovery<'_> {
         }
         let copy = read(segment, extent.offset + extent.bytes);
         match copy {
-            Some(_) => self.find(format!("{index} is damaged: the copy in {segment} is used")),
-            None => self.damage(format!(
+            Some(_) => self.report(format!("{index} is damaged: the copy in {segment} is used")),
+            None => self.report_damage(format!(
                 "stream {stream:?} has lost messages: neither {index} nor its segment can be read"
             )),
         }
         copy
     }
 
-    /// Call this after the last format 1 flush.
+    /// Removes the acknowledged messages that work queues still hold. Call this after the last format 1
+    /// flush.
     pub(super) fn leave_format1(&mut self) {
         for (stream, sequences) in std::mem::take(&mut self.format1.releasing) {
-            let time = self.made.machines[&stream].counters.last_time;
+            let time = self.recovered.machines[&stream].counters.last_time;
             self.apply(stream, time, &Command::Release(sequences.iter().collect()));
         }
     }
