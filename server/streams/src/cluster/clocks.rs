@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 /// A node's clock, as epochs of its monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClockReport {
+    /// The epoch of the node's system clock.
     pub system: i64,
-    /// The time on which a majority has agreed.
+    /// The epoch on which a majority has agreed.
     pub agreed: Option<i64>,
 }
 
@@ -23,14 +24,16 @@ impl ClockReport {
     }
 }
 
-/// `others` are the current reports of other nodes, and `nodes` counts all nodes that have a say.
+/// Returns the majority's time, or `None` if it is not known yet. `local_epoch` is the epoch of this node's
+/// system clock, `others` are the current reports of other nodes, and `nodes` counts all nodes whose clocks
+/// take part.
 pub fn agree(
     previous: Option<Agreement>,
-    own: i64,
+    local_epoch: i64,
     others: &[ClockReport],
     nodes: usize,
 ) -> Option<Agreement> {
-    let mut epochs: Vec<i64> = others.iter().map(|report| report.system).chain([own]).collect();
+    let mut epochs: Vec<i64> = others.iter().map(|report| report.system).chain([local_epoch]).collect();
     epochs.sort_unstable();
     let settled = previous.filter(|previous| !previous.is_disputed);
     let adopted = others.iter().filter_map(|report| report.agreed);
@@ -42,14 +45,15 @@ pub fn agree(
 
     let majority = nodes / 2 + 1;
     let Some(lowest) = epochs.len().checked_sub(majority) else { return known.next().or(previous) };
-    let (earliest, latest) = (epochs[lowest], epochs[majority - 1]);
+    let earliest = epochs[lowest];
+    let latest = epochs[majority - 1];
     let is_within = |epoch: i64, margin: u64| {
         (earliest.saturating_sub_unsigned(margin)..=latest.saturating_add_unsigned(margin)).contains(&epoch)
     };
     let previous = previous.map(|previous| previous.epoch);
     if latest.abs_diff(earliest) <= CLOCK_TOLERANCE {
         let epoch = previous.filter(|&epoch| is_within(epoch, EPOCH_NOISE)).unwrap_or(earliest);
-        return Some(Agreement { epoch, is_disputed: false, checked_epoch: Some(own) });
+        return Some(Agreement { epoch, is_disputed: false, checked_epoch: Some(local_epoch) });
     }
     known.find(|known| is_within(known.epoch, CLOCK_TOLERANCE)).or_else(|| {
         let epoch = previous.filter(|epoch| epoch.abs_diff(earliest) <= EPOCH_NOISE).unwrap_or(earliest);
@@ -64,7 +68,7 @@ mod tests {
     const HOUR: i64 = 3600 * crate::base::time::SECOND as i64;
 
     /// The agreed hour and whether it is disputed. The first clock is this node's.
-    fn result(previous: Option<i64>, hours: &[i64], nodes: usize) -> Option<(i64, bool)> {
+    fn agreed_hour(previous: Option<i64>, hours: &[i64], nodes: usize) -> Option<(i64, bool)> {
         let previous =
             previous.map(|hour| Agreement { epoch: hour * HOUR, is_disputed: false, checked_epoch: None });
         let others: Vec<_> =
@@ -75,21 +79,21 @@ mod tests {
 
     #[test]
     fn a_majority_decides() {
-        assert_eq!(result(None, &[9, 5, 5], 3), Some((5, false)));
-        assert_eq!(result(Some(9), &[1, 1, 5, 5, 5], 5), Some((5, false)));
-        assert_eq!(result(None, &[5, 5, 5, 9], 4), Some((5, false)));
+        assert_eq!(agreed_hour(None, &[9, 5, 5], 3), Some((5, false)));
+        assert_eq!(agreed_hour(Some(9), &[1, 1, 5, 5, 5], 5), Some((5, false)));
+        assert_eq!(agreed_hour(None, &[5, 5, 5, 9], 4), Some((5, false)));
     }
 
     #[test]
     fn without_a_majority_an_earlier_agreement_stays() {
-        assert_eq!(result(None, &[9], 3), None);
-        assert_eq!(result(Some(5), &[9], 3), Some((5, false)));
-        assert_eq!(result(Some(5), &[5, 1], 3), Some((5, false)));
+        assert_eq!(agreed_hour(None, &[9], 3), None);
+        assert_eq!(agreed_hour(Some(5), &[9], 3), Some((5, false)));
+        assert_eq!(agreed_hour(Some(5), &[5, 1], 3), Some((5, false)));
     }
 
     #[test]
     fn a_dispute_takes_the_time_that_cannot_be_ahead() {
-        assert_eq!(result(None, &[9, 5], 3), Some((5, true)));
-        assert_eq!(result(None, &[1, 1, 5, 5], 5), Some((1, true)));
+        assert_eq!(agreed_hour(None, &[9, 5], 3), Some((5, true)));
+        assert_eq!(agreed_hour(None, &[1, 1, 5, 5], 5), Some((1, true)));
     }
 }

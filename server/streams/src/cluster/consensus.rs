@@ -1,4 +1,5 @@
-//! Adapts the `raft` crate: seeded timeouts, our wire format, and messages that wait for the disk.
+//! Raft consensus for one replica. Adapts the `raft` crate: election timeouts are seeded, messages use
+//! ringbolt's wire format, and a message is held back until the state that it depends on is synced.
 
 use super::tail::Tail;
 use super::wire::{Health, RaftMessage};
@@ -12,7 +13,7 @@ use raft::eraftpb::{
 use raft::{RaftState, RawNode, StateRole};
 use std::collections::VecDeque;
 
-/// By [`RaftMessage::kind`].
+/// The message types, indexed by [`RaftMessage::kind`].
 const KINDS: [MessageType; 9] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -26,11 +27,11 @@ const KINDS: [MessageType; 9] = [
 ];
 /// The election timeout doubles with each term that finds no leader, as happens when syncs are slow.
 const DOUBLINGS_MAX: u64 = 4;
-/// A replica with this many unsynced steps ignores messages.
+/// A replica with this many [`Unsynced`] steps ignores incoming messages.
 const UNSYNCED_MAX: usize = 1024;
 const TAIL_ENTRIES_MAX: usize = 10_000;
 
-/// Where a replica makes Raft's state durable. Indexes are Raft's.
+/// The log in which a replica makes Raft's state durable. All indexes are Raft indexes.
 pub trait Journal {
     fn append(&mut self, point: Point, commands: &[u8]);
     fn set_hard_state(&mut self, state: HardState);
@@ -39,12 +40,18 @@ pub trait Journal {
     fn has_synced(&self, index: u64) -> bool;
 }
 
+/// One step of Raft (a `Ready`) whose state is not synced yet.
 #[derive(Debug)]
 struct Unsynced {
+    /// The number of the `Ready`.
     number: u64,
+    /// The term and vote that must be synced.
     vote: (u64, u64),
+    /// The Raft index up to which entries must be synced.
     index: u64,
+    /// The monotonic time at which the step was taken.
     since: u64,
+    /// The messages to send after the sync.
     messages: Vec<Message>,
 }
 
@@ -52,10 +59,10 @@ pub struct Consensus {
     node: RawNode<Tail>,
     pub members: Members,
     unsynced: VecDeque<Unsynced>,
-    /// An order to take over, which waits until this replica may campaign.
+    /// The leader's request to take over (`MsgTimeoutNow`), held until this replica may campaign.
     takeover: Option<Message>,
     /// The last term with a known leader.
-    led_term: u64,
+    last_led_term: u64,
     ticks: u64,
     /// The last round of reads that a quorum has confirmed.
     pub confirmed_round: u64,
@@ -128,7 +135,8 @@ fn from_wire(message: &RaftMessage<'_>) -> Option<Message> {
 }
 
 impl Consensus {
-    /// `entries` follow `applied`. With `is_eager`, followers learn of each commit at once.
+    /// `entries` are the terms and commands of the entries after `applied`. With `is_eager`, followers learn
+    /// of each commit at once.
     pub fn new<'a>(
         (id, is_eager): (ReplicaId, bool),
         members: Members,
@@ -144,9 +152,9 @@ impl Consensus {
             conf_state: ConfState { voters, voters_outgoing, learners, ..ConfState::default() },
         };
         let mut tail = Tail::new(initial, applied);
-        entries
-            .zip(applied.index + 1..)
-            .for_each(|((term, commands), index)| tail.append(entry(index, term, commands)));
+        for ((term, commands), index) in entries.zip(applied.index + 1..) {
+            tail.append(entry(index, term, commands));
+        }
         let config = raft::Config {
             id,
             applied: applied.index,
@@ -167,7 +175,7 @@ impl Consensus {
             members,
             unsynced: VecDeque::new(),
             takeover: None,
-            led_term: term,
+            last_led_term: term,
             ticks: 0,
             confirmed_round: 0,
         }
@@ -189,7 +197,7 @@ impl Consensus {
         self.node.raft.raft_log.committed
     }
 
-    /// The term is 0 if the entry is not in the tail.
+    /// The term and index of an entry. The term is 0 if the entry is not in the tail.
     pub fn point(&self, index: u64) -> Point {
         Point { term: self.node.raft.raft_log.term(index).unwrap_or(0), index }
     }
@@ -206,6 +214,7 @@ impl Consensus {
         self.node.raft.state == StateRole::Leader
     }
 
+    /// Whether this replica is the leader and is not transferring its leadership.
     pub fn takes_proposals(&self) -> bool {
         self.is_leader() && self.node.raft.lead_transferee.is_none()
     }
@@ -215,6 +224,7 @@ impl Consensus {
         self.node.raft.prs().get(replica).map_or(0, |progress| progress.matched)
     }
 
+    /// On the leader: whether a member needs entries that have been dropped from the tail.
     pub fn is_behind_tail(&self, replica: ReplicaId) -> bool {
         self.node
             .raft
@@ -231,25 +241,27 @@ impl Consensus {
         self.unsynced.front().map(|step| step.since)
     }
 
-    /// Commits up to an entry that is known to be committed. Returns whether this log has it.
+    /// Commits up to an entry that is known to be committed. Returns whether this log has that entry.
     pub fn learn_commit(&mut self, point: Point) -> bool {
-        let has_it = point.index <= self.commit() || point.term > 0 && self.point(point.index) == point;
-        if has_it {
+        let has_entry = point.index <= self.commit() || (point.term > 0 && self.point(point.index) == point);
+        if has_entry {
             self.node.raft.raft_log.commit_to(point.index);
         }
-        has_it
+        has_entry
     }
 
-    /// Notes a message from the leader of this term or a later one.
+    /// Becomes a follower in `term`, which is the current term or a later one. `leader` is 0 if unknown.
     pub fn follow(&mut self, term: u64, leader: ReplicaId) {
         self.node.raft.become_follower(term, leader);
     }
 
-    /// Counts the time in which a quiesced follower has not heard from its leader's node.
+    /// Advances the election timer of a quiesced follower, to account for the time in which it has received
+    /// nothing from its leader's node.
     pub fn suspect_leader(&mut self) {
         self.node.raft.election_elapsed = ELECTION_TICKS - 2;
     }
 
+    /// Passes a received message to Raft.
     pub fn step(&mut self, message: &RaftMessage<'_>) {
         let Some(message) = from_wire(message).filter(|_| self.unsynced.len() < UNSYNCED_MAX) else { return };
         match message.msg_type {
@@ -265,9 +277,10 @@ impl Consensus {
         }
     }
 
-    /// Notes that a catch-up has given a member all entries up to `index`.
+    /// Records that a catch-up has given a member all entries up to `index`.
     pub fn acknowledge(&mut self, from: ReplicaId, index: u64) {
-        let (msg_type, term) = (MessageType::MsgAppendResponse, self.term());
+        let msg_type = MessageType::MsgAppendResponse;
+        let term = self.term();
         _ = self.node.step(Message { msg_type, from, term, index, ..Message::default() });
     }
 
@@ -283,17 +296,18 @@ impl Consensus {
         if self.is_leader() || !self.may_campaign() {
             return;
         }
-        if let Some(order) = self.takeover.take() {
-            _ = self.node.step(order);
+        if let Some(request) = self.takeover.take() {
+            _ = self.node.step(request);
         } else if self.members.has_quorum(|replica| replica == self.id()) {
             _ = self.node.campaign();
         }
     }
 
+    /// Advances Raft's timers by one tick. The replica campaigns only if `is_eligible`.
     pub fn tick(&mut self, is_eligible: bool, random: u64) {
         self.ticks += 1;
         if self.leader().is_some() {
-            self.led_term = self.term();
+            self.last_led_term = self.term();
         }
         let may_campaign = is_eligible && self.may_campaign();
         let raft = &mut self.node.raft;
@@ -301,13 +315,15 @@ impl Consensus {
             // A leader waits twice as long as its followers before it steps down.
             raft.election_elapsed = raft.election_elapsed.saturating_sub((self.ticks % 2) as usize);
         } else if !may_campaign {
-            return raft.election_elapsed = (raft.election_elapsed + 1).min(ELECTION_TICKS);
+            raft.election_elapsed = (raft.election_elapsed + 1).min(ELECTION_TICKS);
+            return;
         }
         // The library would draw the timeout from an unseeded generator. Drawing at each tick from the values
         // that have not passed yet gives the same uniform distribution.
-        let least = ELECTION_TICKS << (raft.term - self.led_term).saturating_sub(1).min(DOUBLINGS_MAX);
-        let from = (raft.election_elapsed + 1).clamp(least, 2 * least - 1);
-        raft.set_randomized_election_timeout(from + random as usize % (2 * least - from));
+        let timeout_min =
+            ELECTION_TICKS << (raft.term - self.last_led_term).saturating_sub(1).min(DOUBLINGS_MAX);
+        let from = (raft.election_elapsed + 1).clamp(timeout_min, 2 * timeout_min - 1);
+        raft.set_randomized_election_timeout(from + random as usize % (2 * timeout_min - from));
         self.node.tick();
     }
 
@@ -315,6 +331,7 @@ impl Consensus {
         self.node.propose(Vec::new(), commands.to_vec()).expect("this leader takes proposals");
     }
 
+    /// Starts a round of Raft's ReadIndex. `confirmed_round` is set to `round` once a quorum has responded.
     pub fn confirm_leadership(&mut self, round: u64) {
         self.node.read_index(round.to_le_bytes().into());
     }
@@ -336,7 +353,8 @@ impl Consensus {
         if !members.is_joint() {
             self.leave_joint();
         }
-        // An outgoing voter can be elected and then commit its own removal. The library lets it lead on.
+        // An outgoing voter can be elected and then commit its own removal. The library would keep it
+        // as the leader.
         if self.is_leader() && !self.node.raft.promotable() {
             self.follow(self.term(), 0);
         }
@@ -344,16 +362,18 @@ impl Consensus {
 
     fn enter_joint(&mut self, next: &Members) {
         let change = |(node_id, _)| {
-            let change_type = match (next.voters.contains_key(&node_id), next.learners.contains_key(&node_id))
-            {
-                (true, _) => ConfChangeType::AddNode,
-                (_, true) => ConfChangeType::AddLearnerNode,
-                _ => ConfChangeType::RemoveNode,
+            let change_type = if next.voters.contains_key(&node_id) {
+                ConfChangeType::AddNode
+            } else if next.learners.contains_key(&node_id) {
+                ConfChangeType::AddLearnerNode
+            } else {
+                ConfChangeType::RemoveNode
             };
             ConfChangeSingle { change_type, node_id, ..ConfChangeSingle::default() }
         };
         let all: std::collections::BTreeMap<_, _> = self.members.all().chain(next.all()).collect();
-        let (transition, changes) = (ConfChangeTransition::Explicit, all.into_iter().map(change).collect());
+        let transition = ConfChangeTransition::Explicit;
+        let changes = all.into_iter().map(change).collect();
         self.node
             .apply_conf_change(&ConfChangeV2 { transition, changes, ..ConfChangeV2::default() })
             .expect("the members are valid");
@@ -384,41 +404,44 @@ impl Consensus {
             } else {
                 return;
             };
-            messages.iter().filter_map(to_wire).for_each(|message| send(&self.members, message));
+            for message in messages.iter().filter_map(to_wire) {
+                send(&self.members, message);
+            }
         }
     }
 
-    /// Returns the messages that need not wait for the disk.
+    /// Passes Raft's next `Ready` to the journal. Returns the messages that need not wait for the disk.
     fn take_ready(&mut self, journal: &mut impl Journal, now: u64) -> Vec<Message> {
-        let (mut ready, state, index) = (self.node.ready(), self.hard_state(), self.last().index);
+        let mut ready = self.node.ready();
+        let state = self.hard_state();
+        let index = self.last().index;
         for entry in ready.take_entries() {
             journal.append(Point { term: entry.term, index: entry.index }, &entry.data);
             self.node.mut_store().append(entry);
         }
         journal.set_hard_state(state);
-        self.unsynced
-            .iter_mut()
-            .rev()
-            .take_while(|step| step.index > index)
-            .for_each(|step| step.index = index);
+        // If the log was truncated, earlier steps must not wait for entries that no longer exist.
+        for step in self.unsynced.iter_mut().rev().take_while(|step| step.index > index) {
+            step.index = index;
+        }
         if let Some(round) = ready.read_states().last().and_then(|read| read.request_ctx.first_chunk()) {
             self.confirmed_round = u64::from_le_bytes(*round);
         }
-        // A heartbeat's response promises nothing about the log, so a slow disk does not depose the leader.
-        let (vote, is_leader) = ((state.term, state.vote), self.is_leader());
-        let is_free = |message: &mut Message| {
+        let vote = (state.term, state.vote);
+        let is_leader = self.is_leader();
+        // A heartbeat response does not depend on the log, so a slow disk does not depose the leader.
+        let can_send_now = |message: &mut Message| {
             journal.synced_vote() == vote
                 && (is_leader || message.msg_type == MessageType::MsgHeartbeatResponse)
         };
         let mut messages = if is_leader { ready.take_messages() } else { ready.take_persisted_messages() };
-        let free = messages.extract_if(.., is_free).collect();
-        match self
-            .unsynced
-            .back_mut()
-            .filter(|last| (last.vote, last.index) == (vote, index) && messages.is_empty())
-        {
-            Some(last) => last.number = ready.number(),
-            None => self.unsynced.push_back(Unsynced {
+        let sendable = messages.extract_if(.., can_send_now).collect();
+        // A step that adds nothing to wait for is merged into the previous one.
+        match self.unsynced.back_mut() {
+            Some(last) if last.vote == vote && last.index == index && messages.is_empty() => {
+                last.number = ready.number()
+            }
+            _ => self.unsynced.push_back(Unsynced {
                 number: ready.number(),
                 vote,
                 index,
@@ -427,7 +450,7 @@ impl Consensus {
             }),
         }
         self.node.advance_append_async(ready);
-        free
+        sendable
     }
 
     pub fn set_applied(&mut self, index: u64) {
@@ -438,10 +461,8 @@ impl Consensus {
     pub fn compact(&mut self, unneeded: u64, pinned: u64, bytes_max: usize) {
         let last = pinned.min(self.node.raft.raft_log.applied);
         self.node.mut_store().drop_while(|tail| {
-            tail.start.index < last
-                && (tail.start.index < unneeded
-                    || tail.bytes > bytes_max
-                    || tail.entries.len() > TAIL_ENTRIES_MAX)
+            let is_too_long = tail.bytes > bytes_max || tail.entries.len() > TAIL_ENTRIES_MAX;
+            tail.start.index < last && (tail.start.index < unneeded || is_too_long)
         });
     }
 }
@@ -454,8 +475,8 @@ mod tests {
     /// Replica 1, with entry 1 applied and entry 2 not known to be committed.
     fn replica(voters: &[u64]) -> Consensus {
         let voters = voters.iter().map(|&id| (id, NodeId(id))).collect();
-        let (members, state) =
-            (Members { voters, ..Members::default() }, HardState { term: 1, vote: 0, commit: 1 });
+        let members = Members { voters, ..Members::default() };
+        let state = HardState { term: 1, vote: 0, commit: 1 };
         Consensus::new((1, false), members, state, Point { term: 1, index: 1 }, [(1, &[][..])].into_iter())
     }
 
@@ -471,7 +492,9 @@ mod tests {
     #[test]
     fn a_candidate_that_learns_of_an_unapplied_commit_ends_its_campaign() {
         let mut consensus = replica(&[1, 2, 3]);
-        (0..ELECTION_TICKS).for_each(|_| consensus.tick(true, 0));
+        for _ in 0..ELECTION_TICKS {
+            consensus.tick(true, 0);
+        }
         assert_eq!(consensus.node.raft.state, StateRole::PreCandidate);
         let msg_type = MessageType::MsgRequestPreVoteResponse;
         let refusal = Message {

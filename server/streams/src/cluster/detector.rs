@@ -1,4 +1,5 @@
-//! Failure detection with `foca`. Its indirect probes tell a dead node from a broken link.
+//! Failure detection with the SWIM protocol of the `foca` crate. Its indirect probes distinguish a dead node
+//! from a broken link.
 
 use super::wire::Message;
 use crate::base::members::METADATA;
@@ -15,7 +16,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Identity {
     node: NodeId,
-    /// Starts at the wall clock's time, and rises when the node learns that it was declared down.
+    /// Starts at the Unix time in nanoseconds, and increases when the node learns that it was declared down.
     generation: u64,
 }
 
@@ -35,23 +36,29 @@ impl foca::Identity for Identity {
     }
 }
 
+/// Pending timers with their monotonic deadlines, the earliest first.
 type Timers = BinaryHeap<Reverse<(u64, Timer<Identity>)>>;
 
-struct Runtime<'a, 't>(&'a mut Timers, &'a mut Turn<'t>);
+/// Sends packets and sets timers for `foca`.
+struct Runtime<'a, 't> {
+    timers: &'a mut Timers,
+    turn: &'a mut Turn<'t>,
+}
 
 impl foca::Runtime<Identity> for Runtime<'_, '_> {
     fn notify(&mut self, _: Notification<'_, Identity>) {}
 
     fn send_to(&mut self, to: Identity, data: &[u8]) {
-        Message::Gossip(data.into()).send(to.node, METADATA, self.1);
+        Message::Gossip(data.into()).send(to.node, METADATA, self.turn);
     }
 
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
-        self.0.push(Reverse((self.1.clock.now + after.as_nanos() as u64, timer)));
+        self.timers.push(Reverse((self.turn.clock.now + after.as_nanos() as u64, timer)));
     }
 }
 
-/// Its methods ignore `foca`'s errors, which only report stale timers and stale or malformed packets.
+/// The failure detector. Its methods ignore `foca`'s errors, which only report stale timers and stale or
+/// malformed packets.
 pub struct Detector {
     foca: Foca<Identity, PostcardCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     timers: Timers,
@@ -81,18 +88,18 @@ impl Detector {
     }
 
     pub fn announce(&mut self, node: NodeId, turn: &mut Turn<'_>) {
-        _ = self.foca.announce(Identity { node, generation: 0 }, Runtime(&mut self.timers, turn));
+        _ = self.foca.announce(Identity { node, generation: 0 }, Runtime { timers: &mut self.timers, turn });
     }
 
     pub fn receive(&mut self, packet: &[u8], turn: &mut Turn<'_>) {
-        _ = self.foca.handle_data(packet, Runtime(&mut self.timers, turn));
+        _ = self.foca.handle_data(packet, Runtime { timers: &mut self.timers, turn });
     }
 
     pub fn run_timers(&mut self, turn: &mut Turn<'_>) {
         while self.timers.peek().is_some_and(|Reverse((due, _))| *due <= turn.clock.now)
             && let Some(Reverse((_, timer))) = self.timers.pop()
         {
-            _ = self.foca.handle_timer(timer, Runtime(&mut self.timers, turn));
+            _ = self.foca.handle_timer(timer, Runtime { timers: &mut self.timers, turn });
         }
     }
 }

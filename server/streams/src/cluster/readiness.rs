@@ -1,14 +1,14 @@
-//! Which of the replicas that a node should have are current.
+//! Readiness of a node: tracks which of the replicas assigned to it are up to date.
 
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
 use crate::config::metadata_records::{Phase, StreamRecord};
 use std::collections::BTreeSet;
 
-/// Shard 0 keeps it.
+/// Only shard 0 maintains this state.
 #[derive(Debug, Default)]
 pub struct Readiness {
-    /// The earlier stores that had this node's name.
+    /// The ids of earlier stores that had this node's name.
     pub predecessors: BTreeSet<NodeId>,
     /// The groups whose replica on this node is current.
     pub current: BTreeSet<GroupId>,
@@ -17,13 +17,14 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    /// Recomputes whether a stream is missing. `node` is this node's id.
     pub fn update(&mut self, group: GroupId, record: Option<&StreamRecord>, node: NodeId) {
         let is_missing = record.filter(|record| record.phase == Phase::Active).is_some_and(|record| {
             let targets = &record.assignment.targets;
             // The only replica of a stream is lost with its store, and waiting does not bring it back.
             let is_inherited =
                 targets.voters.len() > 1 && targets.all().any(|node| self.predecessors.contains(&node));
-            is_inherited || targets.contains(node) && !self.current.contains(&group)
+            is_inherited || (targets.contains(node) && !self.current.contains(&group))
         });
         if is_missing {
             self.missing.insert(group);
@@ -32,7 +33,7 @@ impl Readiness {
         }
     }
 
-    /// The node has deleted its copy of the metadata.
+    /// Call this when the node has deleted its copy of the metadata.
     pub fn forget_records(&mut self) {
         self.predecessors.clear();
         self.missing.clear();

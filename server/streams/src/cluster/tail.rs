@@ -8,9 +8,10 @@ use std::collections::VecDeque;
 #[derive(Debug)]
 pub struct Tail {
     initial: RaftState,
-    /// The entry before the first.
+    /// The term and index of the entry before the first one in `entries`.
     pub start: Point,
     pub entries: VecDeque<Entry>,
+    /// The memory that the entries use.
     pub bytes: usize,
 }
 
@@ -31,12 +32,13 @@ impl Tail {
         self.entries.push_back(entry);
     }
 
-    pub fn drop_while(&mut self, goes: impl Fn(&Tail) -> bool) {
-        while goes(self)
+    /// Drops the oldest entry for as long as `should_drop` returns true.
+    pub fn drop_while(&mut self, should_drop: impl Fn(&Tail) -> bool) {
+        while should_drop(self)
             && let Some(entry) = self.entries.pop_front()
         {
-            (self.start, self.bytes) =
-                (Point { term: entry.term, index: entry.index }, self.bytes - size(&entry));
+            self.start = Point { term: entry.term, index: entry.index };
+            self.bytes -= size(&entry);
         }
         if self.entries.is_empty() {
             self.entries.shrink_to(4);
@@ -60,7 +62,8 @@ impl raft::Storage for Tail {
         bytes_max: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let (bytes_max, mut bytes) = (bytes_max.into().unwrap_or(u64::MAX), 0);
+        let bytes_max = bytes_max.into().unwrap_or(u64::MAX);
+        let mut bytes = 0;
         let fits = |entry: &&Entry| {
             bytes += size(entry) as u64;
             entry.index == low || bytes <= bytes_max
@@ -83,7 +86,7 @@ impl raft::Storage for Tail {
         Ok(self.start.index + self.entries.len() as u64)
     }
 
-    /// The leader runs catch-ups outside of Raft.
+    /// Raft's snapshots are not used, because the leader runs catch-ups outside of Raft.
     fn snapshot(&self, _: u64, _: u64) -> raft::Result<Snapshot> {
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }

@@ -1,4 +1,6 @@
-//! What nodes send each other. Variants may be appended, and sent once a [feature](crate::base::features) allows it.
+//! The messages between the nodes of a cluster.
+//!
+//! Variants may be appended, and may be sent once a [feature](crate::base::features) allows it.
 
 use super::clocks::ClockReport;
 use crate::api::requests::Call;
@@ -20,28 +22,34 @@ use serde_bytes::Bytes;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Health {
     Fit,
-    /// Its disk or memory is full, so it drops entries that add messages.
+    /// The replica's disk or memory is full, so it drops entries that add messages.
     Full,
-    /// It should not lead: its disk is stalled, or its node is stopping.
+    /// The replica should not lead: its disk is stalled, or its node is stopping.
     Unfit,
-    /// Its log is sound, but it cannot read some message or is not on disk. It is copied again.
+    /// The replica's log is intact, but it cannot read some message or is not on disk. It will be copied
+    /// again.
     Damaged,
+    /// The replica's catch-up is unfinished.
     Partial,
-    /// It takes no part in Raft.
+    /// The replica has lost data or is read-only, and takes no part in Raft.
     Lossy,
+    /// The node does not have the replica.
     Missing,
 }
 
 /// The fields of a message of the `raft` crate that are in use.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RaftMessage<'a> {
+    /// The message type, as an index into the table in `consensus.rs`.
     pub kind: u8,
     pub from: ReplicaId,
     pub to: ReplicaId,
+    /// The sender's health.
     pub health: Health,
     pub term: u64,
     pub log: Point,
     pub commit: Point,
+    /// Set if the message is a rejection: Raft's `reject_hint`.
     pub rejection: Option<u64>,
     pub context: &'a Bytes,
     /// The terms and commands of the entries after `log`.
@@ -54,7 +62,7 @@ pub struct RaftMessage<'a> {
 pub struct CatchUp<'a> {
     pub term: u64,
     pub leader: ReplicaId,
-    /// Random at the first step, and one higher at each next.
+    /// Identifies the step. It is random for the first step, and increases by one with each further step.
     pub ticket: u64,
     /// A committed entry. The commands reflect no later one.
     pub point: Point,
@@ -65,13 +73,13 @@ pub struct CatchUp<'a> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum CatchUpStep<'a> {
-    /// With the configuration, in case the node has no replica yet.
+    /// Starts a catch-up. It carries the configuration, in case the node has no replica yet.
     Begin(Birth, &'a str),
     Commands {
         commands: &'a Bytes,
         is_last: bool,
     },
-    /// Outside of a session: the stream has no message below this sequence.
+    /// Sent outside of a catch-up session: the stream has no message below this sequence.
     Trim(u64),
 }
 
@@ -81,7 +89,8 @@ pub struct Receipt {
     pub ticket: u64,
     pub replica: ReplicaId,
     pub point: Point,
-    /// The first sequences whose message, and whose id, the replica lacks. `None`: it has all up to `point`.
+    /// The first sequence whose message the replica lacks, and the first whose message id it lacks. `None` if
+    /// the replica has everything up to `point`.
     pub lacks: Option<[u64; 2]>,
 }
 
@@ -89,25 +98,32 @@ pub struct Receipt {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Beat {
     pub profile: Profile,
+    /// Changes when the sender restarts.
     pub boot: u64,
-    /// The sender's clock, and the receiver's as of its last heartbeat, if that was recent.
+    /// The sender's monotonic clock, in nanoseconds.
     pub time: u64,
+    /// The `time` of the receiver's last heartbeat plus the time since it arrived, for measuring the round
+    /// trip. `None` if no heartbeat has arrived recently.
     pub echo: Option<u64>,
     /// The node that should form the cluster, once all of the sender's routes have answered.
     pub founder: Option<NodeId>,
-    /// The last sequence of the sender's metadata, and the last that all its shards know.
+    /// The last sequence of the sender's copy of the metadata.
     pub stored: u64,
+    /// The last sequence of the metadata that all of the sender's shards have applied.
     pub applied: u64,
     pub load: NodeLoad,
     pub has_disk_fault: bool,
     pub is_leaving: bool,
+    /// The sender's storage limits, indexed by storage type (memory, file).
     pub stored_bytes_max: [Option<u64>; 2],
+    /// How many streams the sender leads.
     pub leaders: u64,
+    /// How many replicas the sender has.
     pub replicas: u64,
 }
 
 /// Follows a [`Beat`] in its item. A decoder ignores the bytes after the value that it knows, so version
-/// 0.2.0 ignores this, and later versions can append to it.
+/// 0.2.0 ignores the advertisement, and later versions can append to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Advertisement {
     pub release: Release,
@@ -120,9 +136,10 @@ pub enum Request<'a> {
     Publish(#[serde(borrow)] Input<'a>),
     /// An ack, a pull, a direct get or a backup request.
     Direct(Input<'a>),
-    /// The call waits until the leader has this revision of its assignment.
+    /// An API call. It waits until the leader has this revision of its assignment.
     Call(Box<Call>, u64),
     Fetch(Box<Fetch>),
+    /// The result of a fetch, with the fetch's ticket.
     Fetched(u64, Result<Fetched>),
     /// A stream has all its replicas, or has checked an update. The result holds its configuration.
     Prepared {
@@ -139,49 +156,57 @@ pub enum Request<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ReplicaMessage<'a> {
     Raft(#[serde(borrow)] RaftMessage<'a>),
-    /// Answers a Raft message in place of a replica that cannot.
+    /// The response to a Raft message for a replica that is missing or takes no part in Raft.
     Unable(ReplicaId, Health),
     /// The leader stops its heartbeats. Its log ends with this committed entry of its term.
     Quiesce(Point),
     CatchUp(Box<CatchUp<'a>>),
     Receipt(Receipt),
-    /// The node cannot take this step of a catch-up now.
+    /// The node cannot accept the catch-up step with this ticket now.
     Refusal(u64),
-    /// A client has asked that the receiver lead.
+    /// A client has requested that the receiver become the leader.
     Chosen,
-    /// A replica that is no target asks whether it is still needed.
+    /// A replica whose node is not among the targets asks whether it is still needed.
     Stray(ReplicaId),
-    /// It was not, as of this index.
+    /// The response to `Stray`: the replica is not needed as of this Raft index.
     Unneeded(ReplicaId, u64),
     /// The leader of this term lets a damaged replica delete itself.
     Recopy(ReplicaId, u64),
-    /// Answers a catch-up of an earlier term. A former member gets no Raft message that it could reject.
+    /// The response to a catch-up from an earlier term. It is needed because a former member receives no Raft
+    /// message that it could reject.
     LaterTerm(u64),
-    /// A follower asks whether it is a voter that keeps up. Needs `Features::CURRENT_REPLICAS`.
+    /// A follower asks whether it is a voter and up to date. Needs `Features::CURRENT_REPLICAS`.
     AskCurrent(ReplicaId),
-    /// The leader of this term confirms that.
+    /// The response to `AskCurrent`: the leader of this term confirms that the replica is up to date.
     Current(ReplicaId, u64),
 }
 
-/// A *tenure* is a random number that names one period in which a node serves a stream.
+/// A message between nodes. A *tenure* is a random number that identifies one period in which a node serves a
+/// stream.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Message<'a> {
     Beat(Box<Beat>),
+    /// A packet of the failure detector.
     Gossip(&'a Bytes),
     /// The stored bytes of the sender's accounts that have limits.
     Usage(Vec<(String, StoredByTier)>),
     Survey(Box<Survey>),
+    /// Asks the receiver to transfer the streams that it leads to their preferred leaders.
     Balance,
     Replica(#[serde(borrow)] ReplicaMessage<'a>),
+    /// Asks which node serves the stream.
     Locate,
+    /// The sender serves the stream.
     Leads {
         term: u64,
         tenure: u64,
     },
+    /// A forwarded request, with the tenure that it is meant for.
     Request(u64, Request<'a>),
-    /// The request arrived after its tenure, and had no effect.
+    /// The request arrived after its tenure had ended, and had no effect.
     Returned(u64, Request<'a>),
-    /// Follows this many bytes of requests, and is answered when the stream can take more.
+    /// Flow control: follows this many bytes of requests. The leader responds with `Credit` when the stream
+    /// can accept more.
     Probe {
         tenure: u64,
         bytes: usize,
@@ -191,7 +216,7 @@ pub enum Message<'a> {
         bytes: usize,
         has_ended: bool,
     },
-    /// A stream cannot be adopted, and why.
+    /// The reason why a stream cannot be adopted.
     Conflict(&'a str),
 }
 
@@ -206,9 +231,10 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Returns the encoded length.
+    /// Queues the message for a node, and returns its encoded length. A message to this node is dropped.
     pub fn send(&self, node: NodeId, group: GroupId, turn: &mut Turn<'_>) -> usize {
         let lane = match self {
+            // Kind 0 is an append.
             Message::Replica(
                 ReplicaMessage::Raft(RaftMessage { kind: 0, .. }) | ReplicaMessage::CatchUp(_),
             ) => Lane::Data,
@@ -237,7 +263,8 @@ impl<'a> Message<'a> {
 impl Beat {
     pub fn send(self, advertisement: Option<&Advertisement>, node: NodeId, turn: &mut Turn<'_>) {
         let message = Message::Beat(Box::new(self));
-        let (network, to) = (&mut turn.common.network, (node, Lane::Control));
+        let network = &mut turn.common.network;
+        let to = (node, Lane::Control);
         let bytes = match advertisement {
             _ if node == network.node => 0,
             Some(advertisement) => network.push(to, METADATA, &(message, advertisement), turn.host),
@@ -253,7 +280,7 @@ impl Request<'_> {
         postcard::from_bytes(bytes).expect("this node has encoded the request")
     }
 
-    /// Has the engine take it to the leader of a group.
+    /// Passes the request to this shard's engine, which forwards it to the group's leader.
     pub fn submit(&self, group: GroupId, turn: &mut Turn<'_>) {
         ShardMessage::Cluster(ClusterMessage::Forward(group, frame::encode(self).into()))
             .send(turn.common.shard, turn);
