@@ -1,4 +1,5 @@
-//! A stream's part in an online backup or restore.
+//! The requests of an online backup or restore in ringbolt's format: exports a stream's records, and
+//! validates imported ones.
 
 use super::export_session::ExportSession;
 use crate::api::backup::{Answer, answer};
@@ -19,32 +20,46 @@ use crate::stream::conditions::Conditions;
 use crate::stream::consumers::{CONSUMERS_MAX, WILDCARD_BYTES_MAX};
 use crate::stream::state::Stream;
 
-/// How long a client may be silent, and how long while publishers wait for it.
-const SILENCE_NANOS: u64 = 20 * SECOND;
-const PAUSED_SILENCE_NANOS: u64 = 4 * SECOND;
+/// A backup ends if its client sends no request for this long.
+const IDLE_TIMEOUT_NANOS: u64 = 20 * SECOND;
+/// The same timeout while the export pauses the stream, so that publishers wait.
+const PAUSED_IDLE_TIMEOUT_NANOS: u64 = 4 * SECOND;
 const TIMED_OUT: &str = "the server ended the backup because the command stalled";
 
+/// The amounts that the consumer limits apply to, including the consumers imported so far.
+struct ConsumerTotals {
+    count: usize,
+    wildcard_bytes: usize,
+}
+
 impl Stream {
+    /// Keeps the messages that mirrors and sources copy during a backup. `is_first` begins the retention, and
+    /// later requests renew it.
     pub fn retain_copied(&mut self, is_first: bool, turn: &mut Turn<'_>) -> Result<()> {
-        refuse! { !is_first && self.releases.retained_until.is_none() => codes::BAD_REQUEST, "{TIMED_OUT}"; }
+        refuse! {
+            !is_first && self.releases.retained_until.is_none() => codes::BAD_REQUEST, "{TIMED_OUT}";
+        }
         if is_first {
             // The timeout of an earlier, abandoned export must not end this retention.
             self.end_export(turn);
         }
-        self.releases.retained_until = Some(turn.clock.now + SILENCE_NANOS);
+        self.releases.retained_until = Some(turn.clock.now + IDLE_TIMEOUT_NANOS);
         Ok(())
     }
 
+    /// Requests the next batch of the export. `is_first` begins a new export.
     pub fn request_export(&mut self, is_first: bool, reply: Reply) -> Result<()> {
         RESTORING.when(self.machine.is_restoring)?;
         let is_catching_up = self.group().is_some_and(|group| group.leading.catch_up.is_some());
-        refuse! { is_catching_up => codes::BAD_REQUEST, "a replica is catching up: try again when it is current"; }
+        refuse! {
+            is_catching_up => codes::BAD_REQUEST, "a replica is catching up: try again when it is current";
+        }
         refuse! { !is_first && self.export.is_none() => codes::BAD_REQUEST, "{TIMED_OUT}"; }
         if is_first {
-            let (exporter, batch) = (Exporter::new(&mut self.machine, 0), Vec::new());
+            let exporter = Exporter::new(&mut self.machine, 0);
             self.export = Some(Box::new(ExportSession {
                 exporter,
-                batch,
+                batch: Vec::new(),
                 reply: None,
                 answered_at: 0,
                 includes: None,
@@ -56,13 +71,14 @@ impl Stream {
         Ok(())
     }
 
+    /// Whether a backup or a replica's catch-up has paused the applying of entries.
     pub fn is_paused_by_export(&self) -> bool {
-        let of_catch_up = || self.group()?.leading.catch_up.as_ref()?.exporter.as_ref();
+        let catch_up_exporter = || self.group()?.leading.catch_up.as_ref()?.exporter.as_ref();
         self.export
             .as_ref()
-            .map(|own| &own.exporter)
-            .or_else(of_catch_up)
-            .is_some_and(|own| !self.is_applying && own.pauses(&self.machine))
+            .map(|session| &session.exporter)
+            .or_else(catch_up_exporter)
+            .is_some_and(|exporter| !self.is_applying && exporter.pauses(&self.machine))
     }
 
     pub fn end_export(&mut self, turn: &mut Turn<'_>) {
@@ -75,14 +91,18 @@ impl Stream {
         }
     }
 
-    /// Returns when there is more to do.
+    /// Builds and sends the requested batch, or times out an idle export. Returns when to run again.
     pub fn serve_export(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
-        let (now, was_paused) = (turn.clock.now, self.is_paused_by_export());
-        self.releases.retained_until.take_if(|until| *until <= now && self.export.is_none());
-        let (session, machine) = (self.export.as_deref_mut()?, &mut self.machine);
+        let now = turn.clock.now;
+        let was_paused = self.is_paused_by_export();
+        if self.export.is_none() && self.releases.retained_until.is_some_and(|until| until <= now) {
+            self.releases.retained_until = None;
+        }
+        let session = self.export.as_deref_mut()?;
+        let machine = &mut self.machine;
         if session.reply.is_none() {
             let deadline =
-                session.answered_at + if was_paused { PAUSED_SILENCE_NANOS } else { SILENCE_NANOS };
+                session.answered_at + if was_paused { PAUSED_IDLE_TIMEOUT_NANOS } else { IDLE_TIMEOUT_NANOS };
             if now < deadline && !session.exporter.is_done() && !turn.common.is_leaving {
                 return Some(deadline);
             }
@@ -102,7 +122,8 @@ impl Stream {
                 return (turn.budget.is_spent() || was_paused != self.is_paused_by_export()).then_some(0);
             }
         }
-        let (reply, batch) = (session.reply.take()?, std::mem::take(&mut session.batch));
+        let reply = session.reply.take()?;
+        let batch = std::mem::take(&mut session.batch);
         let records = Answer::Records(batch[..].into(), machine.messages.count);
         answer(reply.within(&machine.birth.account), Ok(records), turn);
         session.answered_at = now;
@@ -121,8 +142,12 @@ impl Stream {
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL.when(conditions.is_disk_full)?;
         SERVER_FULL.when(turn.common.is_tight)?;
-        let (mut rest, mut screened, mut bytes) = (records, Vec::with_capacity(records.len()), 0);
-        let mut totals = (self.machine.consumers.all.len(), self.machine.consumers.wildcard_bytes);
+        let mut rest = records;
+        let mut screened = Vec::with_capacity(records.len());
+        let mut bytes = 0;
+        let consumers = &self.machine.consumers;
+        let mut totals =
+            ConsumerTotals { count: consumers.all.len(), wildcard_bytes: consumers.wildcard_bytes };
         while !rest.is_empty() {
             if records.len() - rest.len() >= BATCH_BYTES || records.len() > BATCH_BYTES_MAX {
                 return Err(invalid("a batch is too long"));
@@ -133,7 +158,9 @@ impl Stream {
                     let length = headers.len() + payload.len();
                     bytes += self.machine.messages.size(subject, !headers.is_empty(), length);
                 }
-                Record::Consumer(own) => own.config = self.screen_consumer(&own.config, &mut totals, turn)?,
+                Record::Consumer(consumer) => {
+                    consumer.config = self.screen_consumer(&consumer.config, &mut totals, turn)?
+                }
                 _ => {}
             }
             frame::append(&record, &mut screened);
@@ -142,10 +169,11 @@ impl Stream {
         Ok((screened, bytes))
     }
 
+    /// Validates an imported consumer's configuration, and returns it normalised.
     fn screen_consumer(
         &self,
         text: &str,
-        (count, wildcard_bytes): &mut (usize, usize),
+        totals: &mut ConsumerTotals,
         turn: &mut Turn<'_>,
     ) -> Result<String> {
         turn.budget.charge(json::steps(text.len()));
@@ -157,12 +185,15 @@ impl Stream {
         // The stream may have been scaled down, or be restored with fewer replicas than it was saved with.
         config.num_replicas = config.num_replicas.min(lenient.num_replicas);
         config.normalise(&lenient, (&turn.common.settings, limits), false)?;
-        *count += 1;
-        *wildcard_bytes += Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();
-        let is_over =
-            [CONSUMERS_MAX, limits.max_consumers].iter().any(|most| (1..*count as i64).contains(most));
+        totals.count += 1;
+        totals.wildcard_bytes +=
+            Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();
+        let is_over = [CONSUMERS_MAX, limits.max_consumers]
+            .iter()
+            .any(|limit| (1..totals.count as i64).contains(limit));
         refuse! {
-            is_over || *wildcard_bytes > WILDCARD_BYTES_MAX => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
+            is_over || totals.wildcard_bytes > WILDCARD_BYTES_MAX
+                => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
         }
         Ok(config.to_json().to_string())
     }

@@ -1,4 +1,4 @@
-//! Takes the chunks of a `STREAM.RESTORE`, and decodes them at the pace of the stream's log.
+//! Receives the chunks of a `STREAM.RESTORE`, and decodes them as fast as the stream's log accepts them.
 
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::Call;
@@ -16,8 +16,8 @@ use crate::shard_message::ShardMessage;
 use serde_json::json;
 
 /// A restore without a chunk for this long is abandoned.
-const SILENCE_NANOS: u64 = 15 * SECOND;
-/// Bounds a client that sends chunks without waiting for their answers.
+const IDLE_TIMEOUT_NANOS: u64 = 15 * SECOND;
+/// Limits a client that sends chunks without waiting for their replies.
 const UNANSWERED_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
@@ -25,14 +25,17 @@ pub struct RestoreSession {
     marker: Marker,
     /// After a failure, chunks are dropped and the last one gets the error, as with nats-server.
     decoder: Result<Decoder, String>,
-    /// The senders of the chunks being decoded, and of the empty last one.
+    /// The reply addresses of the chunks being decoded.
     unanswered: Vec<Reply>,
+    /// The size of those chunks, plus 4 KiB for each.
     unanswered_bytes: usize,
+    /// The reply address of the empty chunk that ends the transfer.
     last: Option<Reply>,
-    /// The sender of the last chunk, once the end of the restore was requested from the catalogue.
+    /// `last` moves here once the end of the restore is requested from the catalogue.
     ended: Option<Reply>,
     received_bytes: usize,
     began: Time,
+    /// When the restore counts as stalled, in monotonic nanoseconds.
     pub deadline: u64,
 }
 
@@ -53,7 +56,7 @@ impl RestoreSession {
             ended: None,
             received_bytes: 0,
             began: Time(turn.clock.unix),
-            deadline: turn.clock.now + SILENCE_NANOS,
+            deadline: turn.clock.now + IDLE_TIMEOUT_NANOS,
         }))
     }
 
@@ -61,17 +64,18 @@ impl RestoreSession {
         self.decoder.as_ref().map_or(0, Decoder::bytes)
     }
 
-    pub fn fail(&mut self, why: &str) {
+    /// Marks the restore as failed. The first reason is kept.
+    pub fn fail(&mut self, reason: &str) {
         if self.decoder.is_ok() {
-            self.decoder = Err(why.to_owned());
+            self.decoder = Err(reason.to_owned());
         }
     }
 
-    pub fn take_chunk(&mut self, id: &str, input: Input<'_>, turn: &mut Turn<'_>) {
+    pub fn on_chunk(&mut self, id: &str, input: Input<'_>, turn: &mut Turn<'_>) {
         if id != self.marker.id || self.last.is_some() || self.ended.is_some() {
             return;
         }
-        self.deadline = turn.clock.now + SILENCE_NANOS;
+        self.deadline = turn.clock.now + IDLE_TIMEOUT_NANOS;
         self.received_bytes += input.payload.len();
         if self.unanswered_bytes > UNANSWERED_BYTES_MAX {
             self.fail("too many chunks were sent without waiting for their answers");
@@ -88,7 +92,8 @@ impl RestoreSession {
         }
     }
 
-    /// The next records to import, which are none if the turn is over. Returns `None` if all input is used.
+    /// Returns the next records to import, which may be empty if the budget is spent. Returns `None` if all
+    /// input is used or the restore has failed or ended.
     pub fn decode(&mut self, turn: &mut Turn<'_>) -> Option<Vec<u8>> {
         let decoder = self.decoder.as_mut().ok().filter(|_| self.ended.is_none())?;
         // A step may add two records, and each must begin within the batch size.
@@ -98,39 +103,43 @@ impl RestoreSession {
                 Ok(true) => {}
                 Ok(false) if decoder.records.out.is_empty() => return None,
                 Ok(false) => break,
-                Err(why) => {
-                    self.fail(&why);
+                Err(reason) => {
+                    self.fail(&reason);
                     return None;
                 }
             }
         }
-        self.deadline = turn.clock.now + SILENCE_NANOS;
+        self.deadline = turn.clock.now + IDLE_TIMEOUT_NANOS;
         Some(std::mem::take(&mut decoder.records.out))
     }
 
-    /// Call this when all input is used. It asks for more, or ends the restore once the log `is_applied`.
+    /// Call this when all input is used. It acknowledges the chunks, so that the client sends more. After the
+    /// last chunk it ends the restore, once the log `is_applied`.
     pub fn conclude(&mut self, machine: &Machine, is_applied: bool, turn: &mut Turn<'_>) {
-        let (account, name) = (&machine.birth.account, &machine.config.name);
+        let account = &machine.birth.account;
+        let name = &machine.config.name;
         if std::mem::take(&mut self.unanswered_bytes) > 0 || self.last.is_some() {
-            self.unanswered.drain(..).for_each(|reply| turn.confirm_ack(reply.within(account)));
-            self.deadline = turn.clock.now + SILENCE_NANOS;
+            for reply in self.unanswered.drain(..) {
+                turn.confirm_ack(reply.within(account));
+            }
+            self.deadline = turn.clock.now + IDLE_TIMEOUT_NANOS;
         }
         if turn.clock.now >= self.deadline {
             self.fail("the transfer has stalled");
         } else if self.last.is_none() || !is_applied {
             return;
         }
-        self.deadline = turn.clock.now + SILENCE_NANOS;
+        self.deadline = turn.clock.now + IDLE_TIMEOUT_NANOS;
         let (verb, kind, payload) = match &self.decoder {
             Ok(_) => (
                 Verb::Update,
                 FINISH_KIND.to_owned(),
                 self.marker.final_config(&machine.config).to_string().into(),
             ),
-            Err(why) => {
+            Err(reason) => {
                 turn.host
-                    .log(true, format_args!("stream {name:?} of account {account:?}: {ABORT_KIND}{why}"));
-                (Verb::Delete, format!("{ABORT_KIND}{why}"), Vec::new())
+                    .log(true, format_args!("stream {name:?} of account {account:?}: {ABORT_KIND}{reason}"));
+                (Verb::Delete, format!("{ABORT_KIND}{reason}"), Vec::new())
             }
         };
         if self.ended.is_none() {
@@ -144,7 +153,15 @@ impl RestoreSession {
         }
         // If the request is lost with the metadata leader, the deletion that follows answers the client.
         let reply = self.ended.get_or_insert(self.last.take().unwrap_or_default()).clone();
-        let [account, stream, rest] = [account, name, &self.marker.id].map(String::clone);
-        ShardMessage::Submit(Call { account, reply, verb, kind, stream, rest, payload }).send(0, turn);
+        let call = Call {
+            account: account.clone(),
+            reply,
+            verb,
+            kind,
+            stream: name.clone(),
+            rest: self.marker.id.clone(),
+            payload,
+        };
+        ShardMessage::Submit(call).send(0, turn);
     }
 }

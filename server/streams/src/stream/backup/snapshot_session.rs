@@ -19,16 +19,21 @@ use crate::stream::log::Log;
 use serde_json::json;
 use std::task::{Poll, ready};
 
+/// The uncompressed size of an S2 frame.
 const FRAME_BYTES: usize = 64 << 10;
-const INTEREST_NANOS: u64 = 2 * SECOND;
-const SILENCE_NANOS: u64 = 5 * SECOND;
+/// How long the first chunk waits for a subscriber.
+const INTEREST_TIMEOUT_NANOS: u64 = 2 * SECOND;
+/// How long a chunk waits for the client to acknowledge or read earlier ones.
+const FLOW_TIMEOUT_NANOS: u64 = 5 * SECOND;
+/// The retry interval of a session that waits.
 const POLL_NANOS: u64 = 2 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Phase {
-    /// The key of the next consumer.
+    /// Saves the consumers. Holds the key of the next one.
     Consumers(usize),
-    /// Waits for this command, so that the messages which the saved consumers have released are gone.
+    /// Waits until this command is applied, so that the messages which the saved consumers have released are
+    /// gone.
     State(u64),
     Messages,
     Done,
@@ -37,31 +42,42 @@ enum Phase {
 #[derive(Debug)]
 pub struct SnapshotSession {
     id: String,
+    /// The client's deliver subject.
     subject: String,
     chunk_bytes: usize,
-    /// In chunks, like the next two.
+    /// How many chunks may be unacknowledged.
     window: u64,
+    /// The number of chunks sent.
     sent: u64,
+    /// The number of chunks acknowledged.
     acknowledged: u64,
+    /// Since when the next chunk cannot be sent, in monotonic nanoseconds.
     blocked_since: Option<u64>,
     began: Time,
     phase: Phase,
-    /// Their number and their entries, which must follow the state.
-    consumers: (u64, Vec<u8>),
-    /// The sequences that are left of those in the saved state.
-    left: std::ops::Range<u64>,
-    /// How many messages of that state are not saved, and how many later ones may replace them.
+    consumer_count: u64,
+    /// The archive entries of the saved consumers. They are held back because they must follow the state.
+    consumer_entries: Vec<u8>,
+    /// The sequences of the saved state that remain to be written.
+    remaining: std::ops::Range<u64>,
+    /// How many messages of the saved state are not written.
     missing: u64,
+    /// How many more later messages may be written in place of overwritten ones.
     replacements: u64,
+    /// Archive bytes that are not yet compressed.
     plain: Buffer,
-    packed: Buffer,
+    /// Compressed bytes that are not yet sent.
+    compressed: Buffer,
 }
 
 impl SnapshotSession {
     pub fn new(request: Snapshot, turn: &mut Turn<'_>) -> SnapshotSession {
-        let size = |asked: i64, default, most| if asked == 0 { default } else { asked.clamp(1 << 10, most) };
-        let (chunk_bytes, mut packed) = (size(request.chunk_size, 128 << 10, 1 << 20), Buffer::default());
-        packed.tail().extend_from_slice(s2::MAGIC);
+        let size = |requested: i64, default, limit| {
+            if requested == 0 { default } else { requested.clamp(1 << 10, limit) }
+        };
+        let chunk_bytes = size(request.chunk_size, 128 << 10, 1 << 20);
+        let mut compressed = Buffer::default();
+        compressed.tail().extend_from_slice(s2::MAGIC);
         SnapshotSession {
             id: turn.random_name(22),
             subject: request.deliver_subject,
@@ -72,35 +88,39 @@ impl SnapshotSession {
             blocked_since: None,
             began: Time(turn.clock.unix),
             phase: Phase::Consumers(if request.no_consumers { usize::MAX } else { 0 }),
-            consumers: (0, Vec::new()),
-            left: 0..0,
+            consumer_count: 0,
+            consumer_entries: Vec::new(),
+            remaining: 0..0,
             missing: 0,
             replacements: 0,
             plain: Buffer::default(),
-            packed,
+            compressed,
         }
     }
 
     pub fn bytes(&self) -> usize {
-        self.consumers.1.capacity() + self.plain.capacity() + self.packed.capacity()
+        self.consumer_entries.capacity() + self.plain.capacity() + self.compressed.capacity()
     }
 
+    /// Counts a chunk's acknowledgement if `id` is this session's.
     pub fn acknowledge(&mut self, id: &str) {
         self.acknowledged = self.sent.min(self.acknowledged + u64::from(id == self.id));
     }
 
-    /// Returns when there is more to do, or `None` if the session has ended.
+    /// Writes, compresses and sends the archive. Returns when to run again, or `None` if the session has
+    /// ended.
     pub fn serve(&mut self, machine: &mut Machine, log: &Log, turn: &mut Turn<'_>) -> Option<u64> {
         let failure = loop {
-            let (plain, packed, is_done) =
-                (self.plain.rest().len(), self.packed.rest().len(), self.phase == Phase::Done);
+            let plain = self.plain.rest().len();
+            let compressed = self.compressed.rest().len();
+            let is_done = self.phase == Phase::Done;
             let progress = if turn.budget.is_spent() {
                 return Some(0);
-            } else if packed >= self.chunk_bytes || is_done && plain == 0 && packed > 0 {
+            } else if compressed >= self.chunk_bytes || is_done && plain == 0 && compressed > 0 {
                 self.send(machine, turn)
             } else if plain >= FRAME_BYTES || is_done && plain > 0 {
                 turn.budget.charge_bytes(8 * plain.min(FRAME_BYTES));
-                s2::write_frame(self.plain.take(FRAME_BYTES), self.packed.tail());
+                s2::write_frame(self.plain.take(FRAME_BYTES), self.compressed.tail());
                 continue;
             } else if is_done {
                 break None;
@@ -117,8 +137,10 @@ impl SnapshotSession {
         None
     }
 
+    /// Sends the empty last chunk or the failure, and the advisory.
     pub fn end(&self, failure: Option<Status>, machine: &Machine, turn: &mut Turn<'_>) {
-        let (account, name) = (&machine.birth.account, &machine.config.name);
+        let account = &machine.birth.account;
+        let name = &machine.config.name;
         match failure {
             Some(status) => turn.status(Destination::new(account, &self.subject), &status),
             None => turn.confirm_ack(Destination::new(account, &self.subject)),
@@ -130,11 +152,13 @@ impl SnapshotSession {
     }
 
     fn send(&mut self, machine: &Machine, turn: &mut Turn<'_>) -> Poll<Result<(), Status>> {
-        let (to, now) = (Destination::new(&machine.birth.account, &self.subject), turn.clock.now);
-        let (patience, why) = match turn.reach(to) {
+        let to = Destination::new(&machine.birth.account, &self.subject);
+        let now = turn.clock.now;
+        let (timeout, reason) = match turn.reach(to) {
             Reach::Ready if self.sent < self.acknowledged + self.window => {
-                (self.sent, self.blocked_since) = (self.sent + 1, None);
-                let whole = self.packed.take(self.chunk_bytes);
+                self.sent += 1;
+                self.blocked_since = None;
+                let whole = self.compressed.take(self.chunk_bytes);
                 let reply = format!(
                     "{SNAPSHOT_ACKS}{}.{}.{}.{}",
                     machine.config.name,
@@ -146,13 +170,13 @@ impl SnapshotSession {
                 turn.send(to, chunk, Content::Response(Response::default()));
                 return Poll::Ready(Ok(()));
             }
-            Reach::Nobody => (if self.sent == 0 { INTEREST_NANOS } else { 0 }, "No Interest"),
-            Reach::Ready | Reach::Full => (SILENCE_NANOS, "No Flow Response"),
+            Reach::Nobody => (if self.sent == 0 { INTEREST_TIMEOUT_NANOS } else { 0 }, "No Interest"),
+            Reach::Ready | Reach::Full => (FLOW_TIMEOUT_NANOS, "No Flow Response"),
         };
-        if now < *self.blocked_since.get_or_insert(now) + patience {
+        if now < *self.blocked_since.get_or_insert(now) + timeout {
             Poll::Pending
         } else {
-            Poll::Ready(Err(Status::new(408, why)))
+            Poll::Ready(Err(Status::new(408, reason)))
         }
     }
 
@@ -169,14 +193,14 @@ impl SnapshotSession {
                     .consumers
                     .all
                     .get(key)
-                    .filter(|own| own.is_logged || !own.config.durable_name.is_empty())
+                    .filter(|consumer| consumer.is_logged || !consumer.config.durable_name.is_empty())
                 {
                     let text = serde_json::to_vec(&Saved::of(consumer, turn.clock.unix))
                         .expect("keys are numbers or text");
                     turn.budget.charge(text.len() / 4);
                     let name = format!("{}{}", entries::CONSUMERS, consumer.config.name);
-                    entries::write_file(&name, self.began.0, &text, &mut self.consumers.1);
-                    self.consumers.0 += 1;
+                    entries::write_file(&name, self.began.0, &text, &mut self.consumer_entries);
+                    self.consumer_count += 1;
                 }
                 self.phase = Phase::Consumers(key + 1);
             }
@@ -195,25 +219,30 @@ impl SnapshotSession {
     }
 
     fn write_state(&mut self, machine: &Machine) {
-        let (mut state, (count, consumers), out) =
-            (machine.state(), std::mem::take(&mut self.consumers), self.plain.tail());
+        let mut state = machine.state();
+        let count = std::mem::take(&mut self.consumer_count);
+        let consumers = std::mem::take(&mut self.consumer_entries);
+        let out = self.plain.tail();
         let lineage =
             Lineage { created: machine.birth.created, positions: machine.counters.positions.clone() };
-        (state["consumer_count"], state["ringbolt"]) = (count.into(), json!(lineage));
+        state["consumer_count"] = count.into();
+        state["ringbolt"] = json!(lineage);
         out.extend_from_slice(entries::MAGIC);
         entries::write_file(entries::STATE, self.began.0, state.to_string().as_bytes(), out);
         out.extend_from_slice(&consumers);
-        (self.phase, self.left, self.missing) = (Phase::Messages, 0..machine.end(), machine.messages.count);
+        self.phase = Phase::Messages;
+        self.remaining = 0..machine.end();
+        self.missing = machine.messages.count;
         self.replacements = 4 * self.missing + (1 << 20);
     }
 
     fn write_message(&mut self, machine: &mut Machine) -> Poll<Result<(), Status>> {
         // If a key of a bucket was overwritten before it was saved, its new value must be saved instead.
-        let follows =
+        let follows_overwrites =
             self.missing > 0 && (machine.config.max_msgs_per_subject > 0 || machine.config.allow_rollup_hdrs);
-        let next = ready!(machine.messages.at_least(self.left.start)).map(|entry| entry.sequence);
-        let Some(sequence) = next.filter(|&next| next < self.left.end || follows) else {
-            if follows && machine.is_storing_batch() {
+        let next = ready!(machine.messages.at_least(self.remaining.start)).map(|entry| entry.sequence);
+        let Some(sequence) = next.filter(|&next| next < self.remaining.end || follows_overwrites) else {
+            if follows_overwrites && machine.is_storing_batch() {
                 return Poll::Pending;
             }
             entries::write_file("", 0, b"", self.plain.tail());
@@ -225,8 +254,8 @@ impl SnapshotSession {
             Err(Unread::Cold) => return Poll::Pending,
             Err(_) => Err(Status::owned(500, format!("message {sequence} cannot be read from disk")))?,
         }
-        self.left.start = sequence + 1;
-        let count = if sequence < self.left.end { &mut self.missing } else { &mut self.replacements };
+        self.remaining.start = sequence + 1;
+        let count = if sequence < self.remaining.end { &mut self.missing } else { &mut self.replacements };
         *count =
             count.checked_sub(1).ok_or(Status::new(500, "the stream changes faster than it can be sent"))?;
         Poll::Ready(Ok(()))

@@ -1,4 +1,4 @@
-//! The snapshots that a stream is sending, and the one that it is being restored from.
+//! Manages a stream's `STREAM.SNAPSHOT` and `STREAM.RESTORE` sessions.
 
 use super::restore_session::RestoreSession;
 use super::snapshot_session::SnapshotSession;
@@ -19,12 +19,15 @@ const SHARE_STEPS: i64 = 4096;
 
 impl Stream {
     pub fn begin_snapshot(&mut self, request: Snapshot, turn: &mut Turn<'_>) -> Result<()> {
-        let (subject, name) = (&request.deliver_subject, self.machine.config.name.clone());
+        let subject = &request.deliver_subject;
+        let name = self.machine.config.name.clone();
         refuse! {
             !filter::is_valid(subject) || !filter::is_literal(subject) => 10015, "deliver subject not valid";
             self.snapshots.len() >= if turn.common.is_tight { 1 } else { SNAPSHOTS_MAX }
-                => codes::SNAPSHOT_FAILED, "snapshot failed: too many snapshots of this stream are in progress";
-            request.jsck && self.machine.lost() > 0 => codes::SNAPSHOT_FAILED, "snapshot failed: the stream has lost messages";
+                => codes::SNAPSHOT_FAILED,
+                "snapshot failed: too many snapshots of this stream are in progress";
+            request.jsck && self.machine.lost() > 0
+                => codes::SNAPSHOT_FAILED, "snapshot failed: the stream has lost messages";
         }
         self.snapshots.push(SnapshotSession::new(request, turn));
         let state = self.machine.state();
@@ -34,13 +37,14 @@ impl Stream {
         Ok(())
     }
 
-    /// Returns when there is more to do.
+    /// Continues the snapshots, and drops the finished ones. Returns when to run again.
     pub fn serve_snapshots(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let mut due = None;
         self.snapshots.retain_mut(|session| {
-            let own = turn.share(SHARE_STEPS, |turn| session.serve(&mut self.machine, &self.log, turn));
-            due = earliest([due, own]);
-            own.is_some()
+            let session_due =
+                turn.share(SHARE_STEPS, |turn| session.serve(&mut self.machine, &self.log, turn));
+            due = earliest([due, session_due]);
+            session_due.is_some()
         });
         due
     }
@@ -57,6 +61,8 @@ impl Stream {
         }
     }
 
+    /// The restore session, which is created on first use. `None` unless this node serves a stream that
+    /// `STREAM.RESTORE` is restoring.
     pub fn restore_session(&mut self, turn: &Turn<'_>) -> Option<&mut RestoreSession> {
         if !self.machine.is_restoring || self.machine.is_deleted || !self.is_serving() {
             self.restore = None;
@@ -66,12 +72,15 @@ impl Stream {
         self.restore.as_deref_mut()
     }
 
-    /// Takes a chunk of a restore, or the acknowledgement of a snapshot's chunk.
+    /// Handles a chunk of a restore, or the acknowledgement of a snapshot's chunk.
     pub fn take_transfer(&mut self, rest: &str, input: Input<'_>, turn: &mut Turn<'_>) {
         if !input.subject.starts_with(CHUNKS) {
-            self.snapshots.iter_mut().for_each(|session| session.acknowledge(first(rest).0));
+            let (id, _) = first(rest);
+            for session in &mut self.snapshots {
+                session.acknowledge(id);
+            }
         } else if let Some(session) = self.restore_session(turn) {
-            session.take_chunk(rest, input, turn);
+            session.on_chunk(rest, input, turn);
         }
     }
 }
