@@ -28,39 +28,58 @@ use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
 const RETRY_NANOS: u64 = SECOND / 2;
-/// In a cluster, a fetch or its answer can be lost.
+/// In a cluster, a fetch is repeated after this time, because the fetch or its reply can be lost.
 const REPEAT_NANOS: u64 = 3 * SECOND;
+/// A copier that is fewer messages behind counts as current.
 const CAUGHT_UP_LAG: u64 = 10;
 /// The largest message that can be published, with room for the headers that copying adds.
 const MESSAGE_BYTES_MAX: usize = 33 << 20;
+/// The reply to a fetch takes no more messages once it has this size.
 const FETCHED_BYTES_MAX: usize = 64 << 10;
 
+/// The conditions for a copier's next fetch.
+#[derive(Clone, Copy, Debug, Default)]
+struct NextFetch {
+    /// The earliest time, in monotonic nanoseconds.
+    at: u64,
+    /// The number of the command that must be applied first.
+    after_command: u64,
+}
+
+/// This stream's mirror, or one of its sources.
 #[derive(Debug)]
 struct Copier {
     source: Source,
+    /// Identifies the source: the origin's name, a space and the subject mappings.
     key: String,
     transforms: Vec<Transform>,
-    /// Of its last fetch, and what that was to follow.
+    /// Identifies the last fetch or connection. Replies and refusals with another ticket are ignored.
     ticket: u64,
+    /// The last message of the origin that was stored or proposed.
     position: Position,
-    /// When it asks again, once that command is applied; `None`: it has asked.
-    next: Option<(u64, u64)>,
+    /// `None` while the copier waits for a reply that cannot be lost.
+    next: Option<NextFetch>,
+    /// How many messages the copier is behind its origin.
     lag: u64,
-    heard: Option<u64>,
+    /// When the origin last replied, in monotonic nanoseconds.
+    active_at: Option<u64>,
     error: Option<Error>,
     has_caught_up: bool,
+    /// Present if the copier receives its messages from a consumer.
     session: Option<Box<Session>>,
 }
 
 impl Copier {
+    /// Proposes the copy of the origin's message at position `at`.
     fn propose(
         &mut self,
         at: Position,
-        Message { subject, headers: block, payload }: Message<'_>,
+        original: Message<'_>,
         config: &StreamConfig,
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
+        let Message { subject, headers: block, payload } = original;
         Error::new(codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed")
             .when(block.len() + payload.len() > (config.max_msg_size as usize).min(MESSAGE_BYTES_MAX))?;
         turn.budget.charge(16 + self.transforms.len() + block.len() / 32);
@@ -83,85 +102,102 @@ impl Copier {
     }
 
     fn fail(&mut self, error: Error, now: u64) {
-        (self.error, self.next) =
-            (Some(error), Some((now + RETRY_NANOS, self.next.map_or(0, |next| next.1))));
-        self.session.iter_mut().for_each(|session| session.fail(now));
+        self.error = Some(error);
+        let after_command = self.next.map_or(0, |next| next.after_command);
+        self.next = Some(NextFetch { at: now + RETRY_NANOS, after_command });
+        if let Some(session) = &mut self.session {
+            session.fail(now);
+        }
     }
 
     fn set_lag(&mut self, lag: u64, now: u64) {
-        (self.lag, self.heard, self.error) = (lag, Some(now), None);
+        self.lag = lag;
+        self.active_at = Some(now);
+        self.error = None;
         self.has_caught_up |= lag < CAUGHT_UP_LAG;
     }
 
-    /// Returns when there is more to do.
-    fn tend_session(
+    /// Handles the session's timeout, reconnection and flow control. Returns when to run again.
+    fn serve_session(
         &mut self,
-        (id, tickets): (StreamId, &mut u64),
-        (machine, log): (&Machine, &Log),
+        id: StreamId,
+        last_ticket: &mut u64,
+        machine: &Machine,
+        log: &Log,
         has_room: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
-        let (session, now) = (self.session.as_mut()?, turn.clock.now);
+        let session = self.session.as_mut()?;
+        let now = turn.clock.now;
         let target = Target { id, source: &self.source, machine, position: self.position };
         if session.has_timed_out(now) {
             self.error = Some(target.error("the origin does not answer"));
             session.fail(now);
         }
         if session.is_ready(log, now) {
-            *tickets += 1;
+            *last_ticket += 1;
             let position = machine.counters.positions.get(&self.key).copied().unwrap_or_default();
-            (self.ticket, self.position) = (*tickets, position);
+            self.ticket = *last_ticket;
+            self.position = position;
             session.connect(Target { position, ..target }, turn);
         }
         session.acknowledge(&machine.birth.account, log, has_room, turn)
     }
 }
 
-/// A fetch of another stream, as far as it has come.
+/// A fetch that another stream has sent to this one, and its progress.
 #[derive(Debug)]
-struct Follower {
+struct IncomingFetch {
     fetch: Fetch,
     filter: Filter,
+    /// The reply that is being built.
     fetched: Fetched,
+    /// The size of the messages in `fetched`.
     bytes: usize,
+    /// When to reply even without messages, in monotonic nanoseconds.
     until: u64,
-    /// Its position was checked and its start was found.
-    is_placed: bool,
+    /// The copier's position was checked, and the first sequence to send was found.
+    has_start: bool,
 }
 
+/// Both sides of copying: this stream's mirror or sources, and the fetches of streams that copy this one.
 #[derive(Debug, Default)]
 pub struct Copies {
     copiers: Vec<Copier>,
-    tickets: u64,
+    /// The last ticket issued. Its upper half comes from the tenure, and its lower half counts up.
+    last_ticket: u64,
+    /// At least one copier has a session.
     pub has_sessions: bool,
-    /// The notes that end the sessions of former copiers.
+    /// The shard messages that close the sessions of former copiers, until they are sent.
     closings: Vec<ShardMessage>,
-    followers: VecDeque<Follower>,
-    /// Followers that have not been looked at since the stream last changed, and its end then.
+    incoming: VecDeque<IncomingFetch>,
+    /// How many fetches at the front of `incoming` were not examined since the stream last changed.
     unserved: usize,
+    /// The stream's end at that change.
     end: u64,
-    followers_due: Option<u64>,
+    /// When to examine all fetches again, in monotonic nanoseconds.
+    incoming_due: Option<u64>,
 }
 
 impl Copies {
-    /// Forgets all fetches. Answers to those of another tenure match no ticket.
+    /// Drops all copiers and fetches. Replies to the fetches of another tenure match no ticket.
     pub fn restart(&mut self, tenure: u64) {
         let mut closings = std::mem::take(&mut self.closings);
         closings.extend(self.copiers.iter_mut().filter_map(|copier| copier.session.as_mut()?.close(false)));
-        *self = Copies { tickets: tenure >> 33 << 32, closings, ..Copies::default() };
+        *self = Copies { last_ticket: tenure >> 33 << 32, closings, ..Copies::default() };
     }
 
-    /// Drops all copiers for good, and deletes the consumers that origins keep for them.
+    /// Drops all copiers permanently, and deletes the consumers that origins keep for them.
     pub fn end(&mut self) {
         self.closings.extend(self.copiers.drain(..).filter_map(|copier| copier.session?.close(true)));
     }
 
     /// Whether a mirror is known to be far behind, and has not been current since it started.
     pub fn is_catching_up(&self) -> bool {
-        self.copiers.iter().any(|copier| copier.heard.is_some() && !copier.has_caught_up)
+        self.copiers.iter().any(|copier| copier.active_at.is_some() && !copier.has_caught_up)
     }
 
-    /// Takes a message on the inbox of a session. `room`: what the limits say.
+    /// Handles a message on the inbox of a session. `room` is the result of checking the limits.
     pub fn on_message(
         &mut self,
         input: Input<'_>,
@@ -170,43 +206,49 @@ impl Copies {
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) {
-        let (Input { headers, payload, .. }, now) = (input, turn.clock.now);
+        let Input { headers, payload, .. } = input;
+        let now = turn.clock.now;
         turn.budget.charge(self.copiers.len() / 4);
         for copier in &mut self.copiers {
-            let Some(session) = copier.session.as_mut().filter(|own| own.listens(input.subject)) else {
+            let Some(session) = copier.session.as_mut().filter(|session| session.listens(input.subject))
+            else {
                 continue;
             };
             let target = Target { id, source: &copier.source, machine, position: copier.position };
-            let (heard, lag, needs_sync) =
-                (session.on_message(input, target, log, now), session.lag, session.needs_sync());
-            let copied = heard.and_then(|delivery| {
+            let received = session.on_message(input, target, log, now);
+            let lag = session.lag;
+            let needs_sync = session.needs_sync();
+            let result = received.and_then(|delivery| {
                 let Some((at, subject)) = delivery else { return Ok(()) };
                 room?;
                 copier.propose(at, Message { subject, headers, payload }, &machine.config, log, turn)?;
-                needs_sync.then(|| log.require_sync());
+                if needs_sync {
+                    log.require_sync();
+                }
                 Ok(())
             });
-            return match copied {
+            return match result {
                 Ok(()) => copier.set_lag(lag, now),
                 Err(error) => copier.fail(error, now),
             };
         }
     }
 
-    pub fn follow(&mut self, config: &StreamConfig) {
+    /// Replaces the copiers if the configured mirror or sources have changed.
+    pub fn configure(&mut self, config: &StreamConfig) {
         let copier = |source: &Source| Copier {
             key: source.key(),
             transforms: source
                 .mappings()
                 .iter()
-                .filter_map(|own| Transform::new(&own.src, &own.dest).ok())
+                .filter_map(|mapping| Transform::new(&mapping.src, &mapping.dest).ok())
                 .collect(),
             source: source.clone(),
             ticket: 0,
             position: Position::default(),
-            next: Some((0, 0)),
+            next: Some(NextFetch::default()),
             lag: 0,
-            heard: None,
+            active_at: None,
             error: None,
             has_caught_up: false,
             session: source.uses_consumer().then(Box::default),
@@ -219,14 +261,17 @@ impl Copies {
                 self.closings.extend(old.session.take().and_then(|mut session| session.close(false)));
             }
             self.end();
-            (self.copiers, self.has_sessions) = (copiers, config.origins().any(Source::uses_consumer));
+            self.copiers = copiers;
+            self.has_sessions = config.origins().any(Source::uses_consumer);
         }
     }
 
+    /// The `mirror` or `sources` items of a stream info.
     pub fn info(&self, is_mirror: bool, now: u64) -> Vec<Value> {
-        let info = |Copier { source, lag, heard, error, position, .. }: &Copier| {
+        let info = |Copier { source, lag, active_at, error, position, .. }: &Copier| {
+            let active = active_at.map_or(-1, |at| (now - at) as i64);
             let info = json!({
-                "name": source.name, "lag": lag, "active": heard.map_or(-1, |heard| (now - heard) as i64),
+                "name": source.name, "lag": lag, "active": active,
                 "error": error, "external": source.external, "filter_subject": source.filter_subject,
                 "subject_transforms": source.subject_transforms,
                 "seq": (!is_mirror).then_some(position.sequence),
@@ -236,32 +281,38 @@ impl Copies {
         self.copiers.iter().map(info).collect()
     }
 
-    /// Returns when there is more to do.
-    pub fn ask(
+    /// Sends the fetches that are due, and serves the sessions. Returns when to run again. `id` and `target`
+    /// are this stream's `id` and `key`. Without `has_room`, sessions send no flow control replies.
+    pub fn request(
         &mut self,
-        [id, target]: [StreamId; 2],
-        (machine, log): (&Machine, &Log),
+        id: StreamId,
+        target: StreamId,
+        machine: &Machine,
+        log: &Log,
         has_room: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
         let mut due = None;
         for copier in &mut self.copiers {
             if copier.session.is_some() {
-                let own = copier.tend_session((id, &mut self.tickets), (machine, log), has_room, turn);
-                due = earliest([due, own]);
+                let session_due =
+                    copier.serve_session(id, &mut self.last_ticket, machine, log, has_room, turn);
+                due = earliest([due, session_due]);
                 continue;
             }
-            let Some((at, _)) = copier.next.filter(|&(_, command)| log.has_applied(command)) else {
+            let Some(NextFetch { at, .. }) = copier.next.filter(|next| log.has_applied(next.after_command))
+            else {
                 continue;
             };
             if at > turn.clock.now {
                 due = earliest([due, Some(at)]);
                 continue;
             }
-            self.tickets += 1;
+            self.last_ticket += 1;
             let repeat_at = turn.common.network.is_enabled.then_some(turn.clock.now + REPEAT_NANOS);
-            (copier.ticket, copier.next, due) =
-                (self.tickets, repeat_at.map(|at| (at, 0)), earliest([due, repeat_at]));
+            copier.ticket = self.last_ticket;
+            copier.next = repeat_at.map(|at| NextFetch { at, after_command: 0 });
+            due = earliest([due, repeat_at]);
             copier.position = machine.counters.positions.get(&copier.key).copied().unwrap_or_default();
             let source = &copier.source;
             let fetch = Fetch {
@@ -281,12 +332,14 @@ impl Copies {
         due
     }
 
+    /// Records that a fetch or a copy was refused. The copier retries later.
     pub fn failed(&mut self, ticket: u64, error: Error, now: u64) {
         if let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) {
             copier.fail(error, now);
         }
     }
 
+    /// Proposes the messages in the reply to a fetch.
     pub fn take(
         &mut self,
         ticket: u64,
@@ -296,7 +349,8 @@ impl Copies {
         turn: &mut Turn<'_>,
     ) {
         let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) else { return };
-        let (mut lag, mut error) = (fetched.lag + fetched.messages.len() as u64, None);
+        let mut lag = fetched.lag + fetched.messages.len() as u64;
+        let mut error = None;
         for Copied { at, subject, header_bytes, whole } in fetched.messages {
             let (headers, payload) = whole.split_at(header_bytes);
             error =
@@ -309,34 +363,36 @@ impl Copies {
                 log.require_sync();
             }
         }
-        let next = if error.is_some() { turn.clock.now + RETRY_NANOS } else { 0 };
+        let at = if error.is_some() { turn.clock.now + RETRY_NANOS } else { 0 };
         copier.set_lag(lag, turn.clock.now);
-        (copier.error, copier.next) = (error, Some((next, log.proposed)));
+        copier.error = error;
+        copier.next = Some(NextFetch { at, after_command: log.proposed });
     }
 
-    /// Another stream asks this one.
+    /// Queues a fetch from another stream.
     pub fn admit(&mut self, fetch: Fetch, turn: &Turn<'_>) {
         let filter = Filter::new(fetch.patterns.iter().map(String::as_str));
-        // Both sides learn that the other is still there.
+        // A fetch is answered after this wait even without messages, so that each side knows that the other
+        // is alive. The first fetch of a tenure is answered at once.
         let wait = if turn.common.network.is_enabled { REPEAT_NANOS / 3 } else { 10 * SECOND };
         let until = turn.clock.now + if fetch.ticket as u32 == 1 { 0 } else { wait };
-        self.followers.push_front(Follower {
+        self.incoming.push_front(IncomingFetch {
             fetch,
             filter,
             fetched: Fetched::default(),
             bytes: 0,
             until,
-            is_placed: false,
+            has_start: false,
         });
         self.unserved += 1;
     }
 
     /// A read from disk has completed.
     pub fn resume_after_read(&mut self) {
-        self.unserved = self.followers.len();
+        self.unserved = self.incoming.len();
     }
 
-    /// Returns when there is more to do.
+    /// Replies to the incoming fetches that have messages or have timed out. Returns when to run again.
     pub fn serve(
         &mut self,
         machine: &mut Machine,
@@ -347,53 +403,53 @@ impl Copies {
         if machine.is_deleted {
             self.end();
         }
-        while let Some(note) = self.closings.pop() {
-            note.send_to_all_shards(turn);
+        while let Some(message) = self.closings.pop() {
+            message.send_to_all_shards(turn);
         }
-        if std::mem::replace(&mut self.end, machine.end()) != self.end
-            || self.followers_due.is_some_and(|due| due <= now)
-            || machine.is_deleted
-        {
-            (self.unserved, self.followers_due) = (self.followers.len(), None);
+        let has_new_end = std::mem::replace(&mut self.end, machine.end()) != self.end;
+        if has_new_end || self.incoming_due.is_some_and(|due| due <= now) || machine.is_deleted {
+            self.unserved = self.incoming.len();
+            self.incoming_due = None;
         }
         while self.unserved > 0
-            && let Some(mut follower) = self.followers.pop_front()
+            && let Some(mut incoming) = self.incoming.pop_front()
         {
             let gathered = if machine.is_deleted {
                 Poll::Ready(Err(crate::base::error::NO_STREAM))
             } else {
                 machine.messages.take_miss();
-                follower.gather(machine, releases, &mut turn.budget)
+                incoming.gather(machine, releases, &mut turn.budget)
             };
             self.unserved -= 1;
             let due = match gathered {
                 Poll::Ready(Err(error)) => {
-                    follower.fetch.answer(Err(error), turn);
+                    incoming.fetch.answer(Err(error), turn);
                     continue;
                 }
-                _ if follower.bytes > 0 || gathered.is_ready() && follower.until <= now => {
-                    follower.fetched.needs_sync = machine.config.retention != Retention::Limits;
-                    follower.fetched.lag = machine.end().saturating_sub(follower.fetch.from);
-                    follower.fetch.answer(Ok(follower.fetched), turn);
+                _ if incoming.bytes > 0 || gathered.is_ready() && incoming.until <= now => {
+                    incoming.fetched.needs_sync = machine.config.retention != Retention::Limits;
+                    incoming.fetched.lag = machine.end().saturating_sub(incoming.fetch.from);
+                    incoming.fetch.answer(Ok(incoming.fetched), turn);
                     continue;
                 }
-                Poll::Ready(Ok(())) => follower.until,
+                Poll::Ready(Ok(())) => incoming.until,
                 Poll::Pending if machine.messages.take_miss() => now + SECOND,
                 Poll::Pending => now,
             };
-            self.followers.push_back(follower);
-            self.followers_due = earliest([self.followers_due, Some(due)]);
+            self.incoming.push_back(incoming);
+            self.incoming_due = earliest([self.incoming_due, Some(due)]);
             if turn.budget.take(1).is_pending() {
                 return Some(now);
             }
         }
-        self.followers_due
+        self.incoming_due
     }
 }
 
 /// Whether the origin has lost a copied message and may have used its sequence again. That happens when it is
 /// restored from a backup, or loses power while it syncs lazily.
-fn has_diverged(Position { sequence, time, .. }: Position, machine: &Machine) -> Poll<bool> {
+fn has_diverged(position: Position, machine: &Machine) -> Poll<bool> {
+    let Position { sequence, time, .. } = position;
     let times_rise = machine.counters.stepped.0 == 0 && machine.config.mirror.is_none();
     Poll::Ready(match ready!(machine.messages.get(sequence)) {
         Some(entry) => entry.time != time,
@@ -402,42 +458,44 @@ fn has_diverged(Position { sequence, time, .. }: Position, machine: &Machine) ->
     })
 }
 
-impl Follower {
-    /// Checks the copier's position, finds where it continues, and reports what it no longer needs.
-    fn place(&mut self, machine: &Machine, releases: &mut Releases) -> Poll<Result<()>> {
+impl IncomingFetch {
+    /// Checks the copier's position, finds the sequence at which it continues, and reports that to retention.
+    fn find_start(&mut self, machine: &Machine, releases: &mut Releases) -> Poll<Result<()>> {
         let Position { created, sequence, time } = self.fetch.position;
         // A snapshot of nats-server has only the sequence.
         let is_restored = created == 0 && (1..machine.end()).contains(&sequence);
-        let (is_same, id) =
-            (is_restored || created == machine.birth.created, (self.fetch.target, self.fetch.source.clone()));
+        let is_same = is_restored || created == machine.birth.created;
+        let id = (self.fetch.target, self.fetch.source.clone());
         let has_diverged = is_same && !is_restored && ready!(has_diverged(self.fetch.position, machine));
-        if self.fetch.is_mirror && (sequence > 0 && !is_same || has_diverged || releases.is_detached(&id)) {
+        let was_recreated = sequence > 0 && !is_same;
+        if self.fetch.is_mirror && (was_recreated || has_diverged || releases.is_detached(&id)) {
             releases.detach(&id);
             return Poll::Ready(Err(Error::new(
                 codes::MIRROR_FAILED,
                 "the origin stream no longer has the copied messages",
             )));
         }
-        let starts = !is_same || has_diverged;
-        self.fetch.from = if starts {
+        let is_start = !is_same || has_diverged;
+        self.fetch.from = if is_start {
             let since = if has_diverged { time.saturating_add(1) } else { self.fetch.since };
             self.fetch.from.max(ready!(machine.messages.since(since)).unwrap_or(machine.end()))
         } else {
             sequence + 1
         };
-        self.is_placed = true;
-        releases.copied(&id, self.fetch.from, starts);
+        self.has_start = true;
+        releases.on_copier_position(&id, self.fetch.from, is_start);
         Poll::Ready(Ok(()))
     }
 
+    /// Adds matching messages to the reply.
     fn gather(
         &mut self,
         machine: &mut Machine,
         releases: &mut Releases,
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
-        if !self.is_placed {
-            ready!(self.place(machine, releases))?;
+        if !self.has_start {
+            ready!(self.find_start(machine, releases))?;
         }
         while self.bytes < FETCHED_BYTES_MAX {
             let mut range = self.fetch.from..machine.end();

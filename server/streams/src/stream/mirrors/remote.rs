@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use twox_hash::XxHash3_64;
 
 /// Five missed heartbeats.
-const SILENCE_NANOS: u64 = 5 * SECOND;
+const IDLE_TIMEOUT_NANOS: u64 = 5 * SECOND;
 const IDENTITY: &str = "Nats-Stream-Identity";
 /// Marks an identity that is eight characters, as in nats-server. ringbolt's is a hexadecimal time.
 const IS_TEXT: u64 = 1 << 63;
@@ -30,34 +30,66 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 enum Phase {
     #[default]
     Closed,
-    /// The position is final once this command is applied.
+    /// Waits until this command is applied, because only then is the copier's position final.
     Draining(u64),
+    /// The request to create or reset the consumer was sent.
     Requested,
+    /// The origin has confirmed the consumer.
     Active,
 }
 
+/// The sequences of a delivery.
+#[derive(Clone, Copy, Debug, Default)]
+struct Delivered {
+    consumer: u64,
+    stream: u64,
+}
+
+/// A flow control request that is not yet answered.
+#[derive(Debug)]
+struct FlowRequest {
+    subject: String,
+    /// The last delivery before the request.
+    delivered: Delivered,
+    /// The number of the command that stores that delivery.
+    command: u64,
+}
+
+/// The fields of a delivery's reply subject.
+struct DeliveryInfo<'a> {
+    sequence: u64,
+    consumer_sequence: u64,
+    /// The message's timestamp, in Unix nanoseconds.
+    time: u64,
+    /// How many messages the consumer has left to deliver.
+    pending: u64,
+    subject: &'a str,
+}
+
+/// A copier's connection to its consumer on the origin.
 #[derive(Debug, Default)]
 pub struct Session {
     phase: Phase,
-    /// When to connect again.
+    /// When to connect again or, once connected, when to time out, in monotonic nanoseconds.
     due: u64,
+    /// Consecutive failures, which lengthen the backoff.
     failures: u32,
-    /// The subjects of the API's answer and of the deliveries.
+    /// The subjects of the API's reply and of the deliveries.
     inboxes: Option<Inboxes>,
-    /// The consumer and stream sequences of the last delivery.
-    delivered: (u64, u64),
-    /// A flow control subject, the delivery that precedes it, and the command that stores that delivery.
-    flow: Option<(String, (u64, u64), u64)>,
-    /// The request that deletes the consumer, if the origin has made it durable.
+    /// The last delivery.
+    delivered: Delivered,
+    flow: Option<FlowRequest>,
+    /// The subject of the request that deletes the consumer, if the origin has made it durable.
     deletion: Option<String>,
-    /// The origin removes nothing because of this consumer.
+    /// The consumer takes no acks, so the origin removes no message because of it.
     is_ephemeral: bool,
     /// The origin is older than nats-server 2.14, and refuses `sourcing`.
     is_legacy: bool,
     /// The origin may have been recreated, so its sequences cannot be trusted.
     resumes_by_time: bool,
-    /// The identity that the origin last gave, or 0 if it gave none.
+    /// The identity that the origin last sent, or 0 if it sent none.
     identity: Option<u64>,
+    /// How many messages the consumer has left to deliver.
     pub lag: u64,
 }
 
@@ -80,15 +112,21 @@ impl Target<'_> {
     }
 }
 
-/// Splits `$JS.ACK.….SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING@SUBJECT` into those numbers and the subject.
-fn read_delivery(reply: &str) -> Option<([u64; 4], &str)> {
+/// Parses `$JS.ACK.….SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING@SUBJECT`.
+fn read_delivery(reply: &str) -> Option<DeliveryInfo<'_>> {
     let (ack, subject) = ringbolt_protocol::nats::link::split_delivery_reply(reply.as_bytes())?;
     let tokens = || ack.split(|&byte| byte == b'.');
     // The long form has a domain and an account before the stream.
     let mut numbers = tokens().skip(if tokens().count() == 9 { 5 } else { 7 });
     let mut next = || decimal::parse(numbers.next()?, 19).filter(|&number| number < NUMBER_MAX);
     let sequence = next().filter(|&sequence| sequence > 0)?;
-    Some(([sequence, next()?, next()?, next()?], Subject::relaxed(subject).ok()?.as_str()))
+    Some(DeliveryInfo {
+        sequence,
+        consumer_sequence: next()?,
+        time: next()?,
+        pending: next()?,
+        subject: Subject::relaxed(subject).ok()?.as_str(),
+    })
 }
 
 fn read_identity(text: &[u8]) -> Option<u64> {
@@ -109,15 +147,21 @@ fn expect_identity(identity: u64) -> String {
 impl Session {
     pub fn listens(&self, subject: &str) -> bool {
         matches!(self.phase, Phase::Requested | Phase::Active)
-            && self.inboxes.as_ref().is_some_and(|own| own.subjects.iter().any(|own| own == subject))
+            && self
+                .inboxes
+                .as_ref()
+                .is_some_and(|inboxes| inboxes.subjects.iter().any(|inbox| inbox == subject))
     }
 
+    /// Whether copies must be synced to disk, because the origin may remove what is acknowledged.
     pub fn needs_sync(&self) -> bool {
         !self.is_ephemeral
     }
 
     fn reconnect(&mut self, at: u64) {
-        (self.phase, self.due, self.flow) = (Phase::Closed, at, None);
+        self.phase = Phase::Closed;
+        self.due = at;
+        self.flow = None;
     }
 
     fn backoff(&self) -> u64 {
@@ -131,7 +175,7 @@ impl Session {
         }
     }
 
-    /// Returns the note that stops listening. `is_final`: it also deletes the consumer.
+    /// Returns the shard message that unsubscribes the inboxes. If `is_final`, it also deletes the consumer.
     pub fn close(&mut self, is_final: bool) -> Option<ShardMessage> {
         let request =
             self.deletion.take_if(|_| is_final).map(|subject| [subject, String::new(), String::new()]);
@@ -150,8 +194,11 @@ impl Session {
         matches!(self.phase, Phase::Draining(command) if log.has_applied(command) && self.due <= now)
     }
 
+    /// Subscribes to new inboxes, and sends the request that creates or resets the consumer.
     pub fn connect(&mut self, target: Target<'_>, turn: &mut Turn<'_>) {
-        self.close(false).inspect(|note| note.send_to_all_shards(turn));
+        if let Some(message) = self.close(false) {
+            message.send_to_all_shards(turn);
+        }
         let source = target.source;
         let (deliver, (subject, payload)) = if let Some(consumer) = &source.consumer {
             let subject = format!("{}.CONSUMER.RESET.{}.{}", source.api(), source.name, consumer.name);
@@ -159,7 +206,7 @@ impl Session {
         } else {
             let kind = if target.is_mirror() { "M" } else { "S" };
             let deliver = format!("{}.{kind}.{}", source.deliver_prefix(), turn.random_name(12));
-            let request = self.creation(target, &deliver, turn);
+            let request = self.create_request(target, &deliver, turn);
             (deliver, request)
         };
         let request =
@@ -172,15 +219,18 @@ impl Session {
             request: None,
         };
         ShardMessage::Inboxes(Inboxes { request: Some(request), ..inboxes.clone() }).send_to_all_shards(turn);
-        (self.phase, self.inboxes, self.delivered) = (Phase::Requested, Some(inboxes), (0, 0));
-        (self.due, self.is_ephemeral) = (turn.clock.now + self.backoff(), false);
+        self.phase = Phase::Requested;
+        self.inboxes = Some(inboxes);
+        self.delivered = Delivered::default();
+        self.due = turn.clock.now + self.backoff();
+        self.is_ephemeral = false;
     }
 
     /// The subject and payload of the request that creates the consumer.
-    fn creation(&self, target: Target<'_>, deliver: &str, turn: &mut Turn<'_>) -> (String, String) {
+    fn create_request(&self, target: Target<'_>, deliver: &str, turn: &mut Turn<'_>) -> (String, String) {
         let Target { source, machine: Machine { birth, config: stream, .. }, position, .. } = target;
-        let (role, domain) =
-            (if target.is_mirror() { "mirror" } else { "src" }, turn.common.settings.domain.clone());
+        let role = if target.is_mirror() { "mirror" } else { "src" };
+        let domain = turn.common.settings.domain.clone();
         let identity = format!("{domain} {} {} {}", birth.account, stream.name, source.key());
         let id = XxHash3_64::oneshot_with_seed(birth.seed, identity.as_bytes());
         let name =
@@ -200,20 +250,23 @@ impl Session {
         let mut config = json!({
             "name": name, "deliver_subject": deliver, "deliver_policy": policy, "opt_start_seq": sequence,
             "opt_start_time": time, "ack_policy": "none", "max_deliver": 1, "flow_control": true,
-            "idle_heartbeat": SECOND, "inactive_threshold": 2 * SILENCE_NANOS, "direct": true,
+            "idle_heartbeat": SECOND, "inactive_threshold": 2 * IDLE_TIMEOUT_NANOS, "direct": true,
             "sourcing": !self.is_legacy, "metadata": without_empty(metadata, ""),
         });
         let mut subject = format!("{}.CONSUMER.CREATE.{}", source.api(), source.name);
         match &source.mappings().into_iter().map(|mapping| mapping.src).collect::<Vec<String>>()[..] {
             all if all.iter().any(String::is_empty) => {}
-            [one] => (config["filter_subject"], subject) = (json!(one), format!("{subject}.{name}.{one}")),
+            [one] => {
+                config["filter_subject"] = json!(one);
+                subject = format!("{subject}.{name}.{one}");
+            }
             several => config["filter_subjects"] = json!(several),
         }
         turn.budget.charge(256);
         (subject, json!({ "stream_name": source.name, "config": without_empty(config, "") }).to_string())
     }
 
-    /// Answers flow control once all earlier deliveries are stored. Returns when to look again.
+    /// Replies to flow control once all earlier deliveries are stored. Returns when to run again.
     pub fn acknowledge(
         &mut self,
         account: &str,
@@ -221,12 +274,11 @@ impl Session {
         has_room: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
-        if let Some((subject, (consumer, stream), _)) =
-            self.flow.take_if(|own| has_room && log.has_applied(own.2))
-        {
+        if let Some(flow) = self.flow.take_if(|flow| has_room && log.has_applied(flow.command)) {
+            let Delivered { consumer, stream } = flow.delivered;
             let block =
                 format!("NATS/1.0\r\nNats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}\r\n\r\n");
-            turn.request(account, (&subject, ""), block.len(), block.as_bytes());
+            turn.request(account, (&flow.subject, ""), block.len(), block.as_bytes());
             self.failures = 0;
         }
         if self.flow.is_some() {
@@ -235,7 +287,7 @@ impl Session {
         Some(self.due).filter(|&due| due > turn.clock.now)
     }
 
-    /// Takes a message on one of the inboxes. Returns its position and subject if it is to be copied.
+    /// Handles a message on one of the inboxes. Returns its position and subject if it is to be copied.
     pub fn on_message<'a>(
         &mut self,
         input: Input<'a>,
@@ -243,22 +295,25 @@ impl Session {
         log: &Log,
         now: u64,
     ) -> Result<Option<(Position, &'a str)>> {
-        if self.inboxes.as_ref().is_some_and(|own| own.subjects[0] == input.subject) {
-            return self.answered(input, target, now).map(|()| None);
+        if self.inboxes.as_ref().is_some_and(|inboxes| inboxes.subjects[0] == input.subject) {
+            return self.on_api_response(input, target, now).map(|()| None);
         }
         if self.phase == Phase::Active {
-            self.due = now + SILENCE_NANOS;
+            self.due = now + IDLE_TIMEOUT_NANOS;
         }
-        let Some(([sequence, number, time, pending], subject)) = read_delivery(input.reply) else {
+        let Some(DeliveryInfo { sequence, consumer_sequence, time, pending, subject }) =
+            read_delivery(input.reply)
+        else {
             self.on_status(input, log, now);
             return Ok(None);
         };
-        // After a reset, the numbers start again.
-        if number != 1 && number != self.delivered.0 + 1 {
+        // After a reset, the consumer sequence starts again at 1.
+        if consumer_sequence != 1 && consumer_sequence != self.delivered.consumer + 1 {
             self.missed_delivery(now);
             return Ok(None);
         }
-        (self.delivered, self.lag) = ((number, sequence), pending);
+        self.delivered = Delivered { consumer: consumer_sequence, stream: sequence };
+        self.lag = pending;
         let last = target.position;
         // The leaders of one stream may disagree about the time.
         let skew = if last.created != 0 && self.identity == Some(last.created) { SECOND } else { 0 };
@@ -275,17 +330,19 @@ impl Session {
         Ok(is_new.then_some((Position { created: self.identity.unwrap_or(0), sequence, time }, subject)))
     }
 
-    /// Until the answer, a named consumer's deliveries may be from before its reset.
+    /// Reconnects after a gap. Gaps before the API's reply are ignored, because a named consumer's deliveries
+    /// may be from before its reset.
     fn missed_delivery(&mut self, now: u64) {
         if self.phase == Phase::Active {
             self.fail(now);
         }
     }
 
+    /// Handles a heartbeat or a flow control request.
     fn on_status(&mut self, input: Input<'_>, log: &Log, now: u64) {
         let header = |name| headers::find(input.headers, name);
         match header("Nats-Last-Consumer").and_then(|text| decimal::parse(text, 19)) {
-            Some(sent) if sent > self.delivered.0 => return self.missed_delivery(now),
+            Some(sent) if sent > self.delivered.consumer => return self.missed_delivery(now),
             Some(_) => self.failures = 0,
             None => {}
         }
@@ -293,13 +350,17 @@ impl Session {
         // The origin must not be able to make this server publish anywhere else.
         if let Some(subject) = stalled.or(Some(input.reply)).filter(|subject| subject.starts_with("$JS.FC."))
         {
-            self.flow = Some((subject.to_owned(), self.delivered, log.proposed));
+            self.flow = Some(FlowRequest {
+                subject: subject.to_owned(),
+                delivered: self.delivered,
+                command: log.proposed,
+            });
         }
     }
 
-    fn answered(&mut self, input: Input<'_>, target: Target<'_>, now: u64) -> Result<()> {
-        let (mut answer, source) =
-            (serde_json::from_slice(input.payload).map_or(json!({}), Value::Object), target.source);
+    fn on_api_response(&mut self, input: Input<'_>, target: Target<'_>, now: u64) -> Result<()> {
+        let mut answer = serde_json::from_slice(input.payload).map_or(json!({}), Value::Object);
+        let source = target.source;
         if let Ok(error) = serde_json::from_value::<Error>(answer["error"].take()) {
             if error.err_code == codes::STREAM_IDENTITY && self.identity.replace(0) != Some(0) {
                 // A restored origin has a new identity too, so the times of its messages decide.
@@ -308,7 +369,9 @@ impl Session {
                 return Ok(());
             }
             self.is_legacy = error.err_code == codes::INVALID_JSON && !self.is_legacy;
-            return error.when(!self.is_legacy).map(|()| self.reconnect(now));
+            error.when(!self.is_legacy)?;
+            self.reconnect(now);
+            return Ok(());
         }
         let name = answer["name"].as_str().filter(|name| crate::config::shared::is_name(name));
         let name = name.ok_or(target.error("the origin's JetStream API does not answer"))?;
@@ -320,13 +383,15 @@ impl Session {
         }
         self.deletion = (source.consumer.is_none() && !self.is_ephemeral)
             .then(|| format!("{}.CONSUMER.DELETE.{}.{name}", source.api(), source.name));
-        (self.phase, self.due, self.is_legacy) = (Phase::Active, now + SILENCE_NANOS, false);
-        if self.delivered.0 == 0 {
+        self.phase = Phase::Active;
+        self.due = now + IDLE_TIMEOUT_NANOS;
+        self.is_legacy = false;
+        if self.delivered.consumer == 0 {
             self.lag = answer["num_pending"].as_u64().unwrap_or(0);
         }
         // A durable consumer's start counts only if its stream was recreated.
         self.resumes_by_time |= !self.is_ephemeral;
-        let lacks_last_copy = target.position.time > 0 && (self.delivered.0, self.lag) == (0, 0);
+        let lacks_last_copy = target.position.time > 0 && self.delivered.consumer == 0 && self.lag == 0;
         if lacks_last_copy && !std::mem::replace(&mut self.resumes_by_time, true) {
             self.reconnect(now);
         }
