@@ -30,7 +30,8 @@ impl Stream {
             Ok(false) => turn.confirm_ack(self.reply_to(input).within(input.account)),
             Ok(true) => {
                 let batch = self.publishing().take_atomic(id).expect("the batch is open");
-                let (reply, id) = (self.reply_to(input), String::from_utf8_lossy(id).into_owned());
+                let reply = self.reply_to(input);
+                let id = String::from_utf8_lossy(id).into_owned();
                 let waiter = Waiter::Committer(Box::new(Committer { reply, id, count: batch.count }));
                 turn.budget.charge_bytes(batch.messages.len());
                 self.log.propose(turn.clock.unix, &Command::Batch(batch.messages[..].into()), waiter);
@@ -48,7 +49,7 @@ impl Stream {
         }
     }
 
-    /// Returns whether the batch is complete.
+    /// Adds a message to its batch. Returns whether the message commits the batch.
     fn stage(
         &mut self,
         id: &[u8],
@@ -63,46 +64,59 @@ impl Stream {
         let sequence = headers::find(input.headers, "Nats-Batch-Sequence")
             .and_then(|text| decimal::parse(text, 19))
             .ok_or(Error::new(codes::ATOMIC_SEQUENCE, "atomic publish sequence is missing"))?;
-        let (own, limits, shares) =
-            (self.publishing(), turn.common.batch_limits, &turn.common.atomic_batches);
-        let most = limits.messages_max;
-        if sequence == 1 && !own.atomic.contains_key(id) {
+        let publishing = self.publishing();
+        let limits = turn.common.batch_limits;
+        let shares = &turn.common.atomic_batches;
+        let messages_max = limits.messages_max;
+        if sequence == 1 && !publishing.atomic.contains_key(id) {
+            let is_stream_full = publishing.atomic.len() >= limits.per_stream_max;
             refuse! {
-                own.atomic.len() >= limits.per_stream_max || Arc::strong_count(shares) > limits.per_shard_max
+                is_stream_full || Arc::strong_count(shares) > limits.per_shard_max
                     => codes::ATOMIC_LIMIT, "atomic publish too many inflight";
             }
-            own.atomic
+            publishing
+                .atomic
                 .insert(id.into(), AtomicBatch { _share: Arc::clone(shares), ..AtomicBatch::default() });
         }
-        let Some(batch) = own.atomic.get_mut(id) else {
-            refuse! { sequence > most => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {most}"; }
+        let Some(batch) = publishing.atomic.get_mut(id) else {
+            refuse! {
+                sequence > messages_max
+                    => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {messages_max}";
+            }
             return Err(Error::new(codes::ATOMIC_INCOMPLETE, "atomic publish batch is incomplete"));
         };
         let commit = headers::find(input.headers, COMMIT);
-        let (is_end_marker, before) = (commit == Some(b"eob"), batch.messages.len());
+        let is_end_marker = commit == Some(b"eob");
+        let bytes_before = batch.messages.len();
         refuse! {
-            !matches!(commit, None | Some(b"1" | b"eob")) => codes::ATOMIC_COMMIT, "atomic publish batch commit is invalid";
+            !matches!(commit, None | Some(b"1" | b"eob"))
+                => codes::ATOMIC_COMMIT, "atomic publish batch commit is invalid";
             input.is_too_new() => codes::API_LEVEL, "JetStream minimum api level required";
             sequence != batch.count + 1 || is_end_marker && sequence == 1
                 => codes::ATOMIC_INCOMPLETE, "atomic publish batch is incomplete";
-            sequence - u64::from(is_end_marker) > most => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {most}";
-            before + input.bytes() > BATCH_BYTES_MAX
+            sequence - u64::from(is_end_marker) > messages_max
+                => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {messages_max}";
+            bytes_before + input.bytes() > BATCH_BYTES_MAX
                 => codes::ATOMIC_TOO_LARGE, "atomic publish batch is too large: {BATCH_BYTES_MAX} bytes";
         }
         let message = message?;
         if is_end_marker {
+            // The end marker is not stored. The previous message becomes the committing one.
             let last = batch.messages.split_off(batch.last_offset);
             let (last, _) = Message::take(&last).expect("the batch has a message");
             let headers = &with_header(last.headers, COMMIT, "1");
             frame::append(&Message { headers, ..last }, &mut batch.messages);
         } else {
             frame::append(&message, &mut batch.messages);
-            (batch.last_offset, batch.count, batch.heard_at) = (before, sequence, turn.clock.now);
+            batch.last_offset = bytes_before;
+            batch.count = sequence;
+            batch.active_at = turn.clock.now;
         }
-        own.staged_bytes = own.staged_bytes + batch.messages.len() - before;
+        publishing.staged_bytes = publishing.staged_bytes + batch.messages.len() - bytes_before;
         Ok(commit.is_some())
     }
 
+    /// Drops an uncommitted batch, and sends the advisory.
     pub(super) fn abandon_batch(&mut self, id: &[u8], reason: &str, turn: &mut Turn<'_>) {
         if self.publishing().take_atomic(id).is_some() {
             let stream = &self.machine.config.name;
@@ -115,6 +129,7 @@ impl Stream {
         }
     }
 
+    /// Sends the publish ack for a committed batch.
     pub fn confirm_batch(&self, committer: &Committer, outcome: Outcome, turn: &mut Turn<'_>) {
         let Committer { reply, id, count } = committer;
         let sequence = match outcome {

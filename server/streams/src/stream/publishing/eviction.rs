@@ -1,7 +1,7 @@
-//! Makes room in the dead-letter stream by removing unroutable messages, so that failed jobs are discarded
+//! Frees space in the dead-letter stream by removing unroutable messages, so that failed jobs are discarded
 //! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
 
-use super::state::Candidates;
+use super::state::EvictionCandidates;
 use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
@@ -19,7 +19,7 @@ const UNROUTABLE: &str = "$DLQ.unroutable.";
 const ALL_UNROUTABLE: &str = "$DLQ.unroutable.>";
 const CANDIDATES_MAX: usize = 16 << 10;
 
-impl Candidates {
+impl EvictionCandidates {
     fn search(&mut self, messages: &Messages, end: u64, turn: &mut Turn<'_>) -> Poll<()> {
         while self.oldest.front().is_some_and(|&(sequence, _)| is_gone(sequence, messages)) {
             ready!(turn.budget.take(1));
@@ -63,7 +63,7 @@ pub(super) fn evicts_unroutable(config: &StreamConfig) -> bool {
 }
 
 impl Stream {
-    /// Returns when to continue.
+    /// Searches ahead for eviction candidates. Returns when to run again.
     pub(super) fn find_unroutable(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         if !evicts_unroutable(&self.machine.config) || !self.is_serving() {
             return None;
@@ -75,15 +75,17 @@ impl Stream {
         Some(if turn.budget.is_spent() { 0 } else { turn.clock.now + SECOND })
     }
 
-    /// Call this directly before proposing `message`. An unroutable message that could displace a failed job
-    /// is refused.
+    /// Proposes the evictions that `message` needs. Call this directly before proposing it. An unroutable
+    /// message that could displace a failed job is refused.
     pub(super) fn make_room(&mut self, message: Message<'_>, turn: &mut Turn<'_>) -> Result<()> {
-        let (config, messages) = (&self.machine.config, &self.machine.messages);
+        let config = &self.machine.config;
+        let messages = &self.machine.messages;
         if !evicts_unroutable(config) {
             return Ok(());
         }
         let size = messages.size(message.subject, true, message.headers.len() + message.payload.len());
-        // The log's size is an upper bound of what it will add. A message that frees its own size fits.
+        // The log's size is an upper bound of the bytes that it will add. A message that frees its own size
+        // fits.
         let excess = (messages.bytes + self.log.bytes as u64 + size).saturating_sub(config.max_bytes as u64);
         let needed = excess.min(size);
         let candidates = &mut self.publishing.get_or_insert_default().unroutable;
@@ -93,12 +95,13 @@ impl Stream {
             candidates.oldest = taken.into();
             return Err(Error::new(codes::STORE_FAILED, "maximum bytes exceeded"));
         }
-        let knows_all =
+        let has_searched_all =
             candidates.searched >= self.machine.end() && self.log.has_applied(candidates.proposed);
-        if freed < needed && !knows_all {
+        if freed < needed && !has_searched_all {
             let purge = Purge { filter: ALL_UNROUTABLE.to_owned(), ..Purge::default() };
             self.log.propose(turn.clock.unix, &Command::Purge(purge), Waiter::Nobody);
-            *candidates = Candidates { searched: self.machine.end(), ..Candidates::default() };
+            *candidates =
+                EvictionCandidates { searched: self.machine.end(), ..EvictionCandidates::default() };
         } else if !taken.is_empty() {
             let sequences = taken.into_iter().map(|(sequence, _)| sequence).collect();
             self.log.propose(turn.clock.unix, &Command::Release(sequences), Waiter::Nobody);

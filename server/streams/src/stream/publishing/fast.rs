@@ -1,4 +1,4 @@
-//! Fast batches: messages are stored as they come, and one acknowledgement covers many of them.
+//! Fast batch publishing: messages are stored as they arrive, and one acknowledgement covers many of them.
 
 use super::state::{BATCH_ID_BYTES_MAX, FastBatch};
 use crate::base::codes;
@@ -17,6 +17,7 @@ use serde_json::json;
 use std::fmt::Arguments;
 use std::sync::Arc;
 
+// The operations in a reply subject.
 const START: u8 = 0;
 const APPEND: u8 = 1;
 const COMMIT: u8 = 2;
@@ -24,6 +25,7 @@ const COMMIT: u8 = 2;
 const END: u8 = 3;
 const PING: u8 = 4;
 
+/// Messages per acknowledgement if the publisher gives no valid number.
 const FLOW_DEFAULT: u64 = 10;
 /// The open batches of a stream share this many messages per acknowledgement.
 const FLOW_MAX: u64 = 500;
@@ -32,7 +34,7 @@ const PER_SHARD_MAX: usize = 50_000;
 
 /// A reply subject of the form `PREFIX.ID.FLOW.GAPS.SEQUENCE.OPERATION.$FI`.
 struct Control<'a> {
-    /// All before the sequence.
+    /// The part before the sequence.
     head: &'a str,
     id: &'a str,
     flow: &'a str,
@@ -54,8 +56,9 @@ impl Control<'_> {
         let (_, id) = last_token(rest)?;
         let operation = decimal::parse(operation.as_bytes(), 1)? as u8;
         let sequence = decimal::parse(sequence.as_bytes(), 19)?;
-        let fits = matches!((operation, sequence), (START, 1) | (APPEND | END, 2..) | (COMMIT | PING, 1..));
-        (fits && matches!(gaps, "ok" | "fail")).then_some(Control {
+        let is_valid =
+            matches!((operation, sequence), (START, 1) | (APPEND | END, 2..) | (COMMIT | PING, 1..));
+        (is_valid && matches!(gaps, "ok" | "fail")).then_some(Control {
             head,
             id,
             flow,
@@ -66,7 +69,7 @@ impl Control<'_> {
     }
 }
 
-/// Answers go to the reply subject of the message that caused them.
+/// The message that causes a reply. The reply goes to that message's reply subject.
 #[derive(Clone, Copy)]
 struct Cause<'a> {
     account: &'a str,
@@ -94,7 +97,8 @@ impl FastBatch {
         self.send(cause, "ack", format_args!(r#""seq":{},"msgs":{}"#, self.acknowledged, self.flow), turn);
     }
 
-    /// Returns whether an acknowledgement is due. The flow then moves towards this batch's share.
+    /// Returns whether an acknowledgement is due. If so, `flow` moves towards this batch's share of
+    /// `FLOW_MAX`.
     fn advance(&mut self, open_batches: usize) -> bool {
         if self.pending == 0 {
             self.applied = self.received;
@@ -108,23 +112,24 @@ impl FastBatch {
         is_due
     }
 
-    /// Checks a message's place in the batch. Returns whether it is to be stored.
+    /// Checks a message's sequence for a gap or a repeat. Returns whether to store the message.
     fn receive(&mut self, cause: Cause<'_>, turn: &mut Turn<'_>) -> bool {
         let Cause { sequence, operation, .. } = cause;
         // A ping repeats the last sequence that was sent.
-        let (expected, found) = (self.received + 1, sequence + u64::from(operation == PING));
+        let expected = self.received + 1;
+        let found = sequence + u64::from(operation == PING);
         let repeats = found < expected && operation != PING;
         if found > expected || repeats {
             self.send(cause, "gap", format_args!(r#""last_seq":{expected},"seq":{found}"#), turn);
         }
-        let breaks = found > expected && !self.allows_gaps || repeats;
-        if breaks || matches!(operation, COMMIT | END) {
+        let ends_batch = found > expected && !self.allows_gaps || repeats;
+        if ends_batch || matches!(operation, COMMIT | END) {
             self.end = Some((sequence, operation));
         }
-        if !breaks {
+        if !ends_batch {
             self.received = self.received.max(sequence - u64::from(operation == END));
         }
-        !breaks && operation <= COMMIT
+        !ends_batch && operation <= COMMIT
     }
 }
 
@@ -135,7 +140,7 @@ impl Stream {
         message: Result<Message<'_>>,
         turn: &mut Turn<'_>,
     ) {
-        let (token, Control { head, sequence, operation, .. }) = match self.find_fast(input, turn) {
+        let (token, Control { head, sequence, operation, .. }) = match self.find_or_open_fast(input, turn) {
             Ok(found) => found,
             Err(error) => return self.confirm(&self.reply_to(input), 0, &Err(error), turn),
         };
@@ -143,12 +148,12 @@ impl Stream {
         let cause = Cause { account: input.account, sequence, operation };
         let batch = self.publishing().fast.get_mut(&token).expect("the batch is open");
         batch.reply.client = input.client;
-        batch.heard_at = turn.clock.now;
+        batch.active_at = turn.clock.now;
         if *batch.reply.subject != *head {
             batch.reply.subject = head.into();
         }
         if batch.end.is_some() || !batch.receive(cause, turn) {
-            return self.answer_fast(token, sequence, operation, turn);
+            return self.send_due_fast_ack(token, sequence, operation, turn);
         }
         if operation == START {
             batch.acknowledge(cause, turn);
@@ -158,31 +163,37 @@ impl Stream {
             Ok(message) if batch.allows_gaps => Command::Publish(message),
             Ok(message) => Command::Append(token, message),
             Err(error) => {
-                return self.settle_fast((token, sequence, operation), Outcome::Refused(error), turn);
+                return self.on_fast_outcome(token, sequence, operation, Outcome::Refused(error), turn);
             }
         };
         self.log.propose(turn.clock.unix, &command, Waiter::Appender((token, sequence, operation)));
     }
 
-    /// Returns the token of the message's batch, which its first message opens.
-    fn find_fast<'a>(&mut self, input: &Input<'a>, turn: &mut Turn<'_>) -> Result<(u64, Control<'a>)> {
+    /// Returns the token of the message's batch and its parsed reply subject. The first message opens the
+    /// batch.
+    fn find_or_open_fast<'a>(
+        &mut self,
+        input: &Input<'a>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(u64, Control<'a>)> {
         refuse! { !self.machine.config.allow_batched => 10205, "batch publish is disabled"; }
         let control =
             Control::read(input.reply).ok_or(Error::new(10206, "batch publish pattern is invalid"))?;
-        let own = self.publishing();
+        let publishing = self.publishing();
         if !input.headers.is_empty() && input.is_too_new() {
-            if let Some(&token) = own.tokens.get(control.id) {
+            if let Some(&token) = publishing.tokens.get(control.id) {
                 self.close_fast(token);
             }
             return Err(Error::new(codes::API_LEVEL, "JetStream minimum api level required"));
         }
-        if let Some(&token) = own.tokens.get(control.id) {
+        if let Some(&token) = publishing.tokens.get(control.id) {
             return Ok((token, control));
         }
         refuse! {
             control.id.len() > BATCH_ID_BYTES_MAX => 10207, "batch publish ID is invalid";
             control.sequence != 1 || control.operation == PING => 10208, "batch publish ID unknown";
-            own.fast.len() >= PER_STREAM_MAX || Arc::strong_count(&turn.common.fast_batches) > PER_SHARD_MAX
+            publishing.fast.len() >= PER_STREAM_MAX
+                || Arc::strong_count(&turn.common.fast_batches) > PER_SHARD_MAX
                 => codes::FAST_BATCH_LIMIT, "batch publish too many inflight";
         }
         let flow_max = control.flow.parse().ok().filter(|&flow| flow > 0).unwrap_or(FLOW_DEFAULT);
@@ -190,31 +201,39 @@ impl Stream {
             id: control.id.into(),
             allows_gaps: control.allows_gaps,
             flow_max,
-            flow: if own.fast.is_empty() { flow_max.min(FLOW_MAX) } else { 1 },
+            flow: if publishing.fast.is_empty() { flow_max.min(FLOW_MAX) } else { 1 },
             _share: Arc::clone(&turn.common.fast_batches),
             ..FastBatch::default()
         };
         let token = turn.random();
-        own.tokens.insert(control.id.into(), token);
-        own.fast.insert(token, batch);
+        publishing.tokens.insert(control.id.into(), token);
+        publishing.fast.insert(token, batch);
         Ok((token, control))
     }
 
-    /// Takes the outcome of one message.
-    pub fn settle_fast(
+    /// Handles the outcome of one message of a fast batch.
+    pub fn on_fast_outcome(
         &mut self,
-        (token, sequence, operation): (u64, u64, u8),
+        token: u64,
+        sequence: u64,
+        operation: u8,
         outcome: Outcome,
         turn: &mut Turn<'_>,
     ) {
-        let Some(batch) = self.publishing.as_mut().and_then(|own| own.fast.get_mut(&token)) else { return };
-        (batch.pending, batch.heard_at) = (batch.pending - 1, turn.clock.now);
+        let Some(batch) = self.publishing.as_mut().and_then(|publishing| publishing.fast.get_mut(&token))
+        else {
+            return;
+        };
+        batch.pending -= 1;
+        batch.active_at = turn.clock.now;
         match outcome {
             Outcome::Stored(stored, _) | Outcome::Counted(stored, _) => {
-                (batch.applied, batch.stored) = (sequence, stored);
+                batch.applied = sequence;
+                batch.stored = stored;
             }
             Outcome::Duplicate(first) if operation == COMMIT => {
-                (batch.stored, batch.is_duplicate) = (first, true);
+                batch.stored = first;
+                batch.is_duplicate = true;
             }
             Outcome::Duplicate(_) => batch.applied = sequence,
             Outcome::Refused(error) if sequence == 1 && !batch.allows_gaps => {
@@ -225,20 +244,22 @@ impl Stream {
                 let cause = Cause { account: &self.machine.birth.account, sequence, operation };
                 batch.send(cause, "err", format_args!(r#""seq":{sequence},"error":{}"#, json!(error)), turn);
                 if !batch.allows_gaps || operation == COMMIT {
-                    (batch.received, batch.end) = (sequence - 1, Some((sequence, operation)));
+                    batch.received = sequence - 1;
+                    batch.end = Some((sequence, operation));
                 } else if batch.end.is_none() {
                     return;
                 }
             }
             _ => {}
         }
-        self.answer_fast(token, sequence, operation, turn);
+        self.send_due_fast_ack(token, sequence, operation, turn);
     }
 
     /// Sends the final acknowledgement or a flow acknowledgement, if one is due.
-    fn answer_fast(&mut self, token: u64, sequence: u64, operation: u8, turn: &mut Turn<'_>) {
+    fn send_due_fast_ack(&mut self, token: u64, sequence: u64, operation: u8, turn: &mut Turn<'_>) {
         let batches = &mut self.publishing.get_or_insert_default().fast;
-        let (open_batches, batch) = (batches.len(), batches.get_mut(&token).expect("the batch is open"));
+        let open_batches = batches.len();
+        let batch = batches.get_mut(&token).expect("the batch is open");
         if let Some((sequence, operation)) = batch.end.filter(|_| batch.pending == 0) {
             let batch = self.close_fast(token);
             let duplicate = if batch.is_duplicate { r#","duplicate": true"# } else { "" };
@@ -252,9 +273,9 @@ impl Stream {
     }
 
     fn close_fast(&mut self, token: u64) -> FastBatch {
-        let own = self.publishing();
-        let batch = own.fast.remove(&token).expect("the batch is open");
-        own.tokens.remove(&batch.id);
+        let publishing = self.publishing();
+        let batch = publishing.fast.remove(&token).expect("the batch is open");
+        publishing.tokens.remove(&batch.id);
         // A message that is still in the log may yet stop the batch.
         let may_stop = batch.pending > 0 || self.machine.has_stopped(token);
         if may_stop {

@@ -1,4 +1,5 @@
-//! Directs a message to the feature that it uses, and ends batches whose publishers have gone.
+//! Passes a published message to the feature that it uses (atomic batch, fast batch, schedule or dead-letter
+//! eviction), and times out idle batches.
 
 use super::eviction::evicts_unroutable;
 use super::state::Publishing;
@@ -19,25 +20,31 @@ use ringbolt_protocol::headers;
 use std::fmt::Arguments;
 
 impl Stream {
+    /// The publishing state, which is allocated on first use.
     pub fn publishing(&mut self) -> &mut Publishing {
         self.publishing.get_or_insert_default()
     }
 
     pub fn configure_publishing(&mut self) {
         let config = &self.machine.config;
-        let (atomic, counts) = (config.allow_atomic, config.allow_msg_counter);
-        self.log.needs_totals = counts;
-        if atomic || counts || config.allow_batched || config.allow_msg_schedules || evicts_unroutable(config)
-        {
+        let allows_atomic = config.allow_atomic;
+        self.log.needs_totals = config.allow_msg_counter;
+        let uses_features = allows_atomic
+            || config.allow_msg_counter
+            || config.allow_batched
+            || config.allow_msg_schedules
+            || evicts_unroutable(config);
+        if uses_features {
             self.publishing();
         }
-        if let Some(publishing) = self.publishing.as_mut().filter(|_| !atomic) {
+        if !allows_atomic && let Some(publishing) = &mut self.publishing {
             publishing.atomic.clear();
             publishing.staged_bytes = 0;
         }
     }
 
-    /// Takes a message that may use a feature. A refusal comes here too, because it affects a batch.
+    /// Handles a message that may use a feature. A refused message is passed here too, because the refusal
+    /// affects its batch.
     #[inline(never)]
     pub fn publish_with_features(
         &mut self,
@@ -50,8 +57,8 @@ impl Stream {
             rewritten = self.check_schedule(message, turn)?;
             Ok(message)
         });
-        let checked =
-            checked.map(|own| Message { headers: rewritten.as_deref().unwrap_or(own.headers), ..own });
+        let checked = checked
+            .map(|message| Message { headers: rewritten.as_deref().unwrap_or(message.headers), ..message });
         if input.is_fast_batch() {
             return self.publish_fast(input, checked, turn);
         }
@@ -67,7 +74,8 @@ impl Stream {
 
     /// Returns the headers to store, if the message is a schedule.
     fn check_schedule(&self, message: Message<'_>, turn: &mut Turn<'_>) -> Result<Option<Vec<u8>>> {
-        let (Message { subject, headers, .. }, config) = (message, &self.machine.config);
+        let Message { subject, headers, .. } = message;
+        let config = &self.machine.config;
         if !config.allow_msg_schedules {
             return Ok(None);
         }
@@ -75,7 +83,8 @@ impl Stream {
         let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
         refuse! {
             schedule_headers::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
-                => codes::SCHEDULE_ZONE, "message schedules time zone Local needs all servers of the cluster to be upgraded";
+                => codes::SCHEDULE_ZONE,
+                "message schedules time zone Local needs all servers of the cluster to be upgraded";
         }
         turn.budget.charge(schedule.steps() + config.subjects.len());
         schedule.admit(subject, headers, config, turn.clock.unix).map(Some)
@@ -96,9 +105,9 @@ impl Stream {
         });
     }
 
-    /// Returns when there is more to do.
+    /// Does the background work of the publishing features. Returns when to run again.
     #[inline(never)]
-    pub fn tend_publishing(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn serve_publishing(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         self.forget_closed_batches(conditions, turn);
         earliest([
             self.supply_totals(turn),
@@ -109,20 +118,22 @@ impl Stream {
     }
 
     fn time_out_batches(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (now, timeout, own) = (turn.clock.now, turn.common.batch_limits.timeout_nanos, self.publishing());
-        if own.atomic.is_empty() && own.fast.is_empty() {
+        let now = turn.clock.now;
+        let timeout = turn.common.batch_limits.timeout_nanos;
+        let publishing = self.publishing();
+        if publishing.atomic.is_empty() && publishing.fast.is_empty() {
             return None;
         }
-        if own.timeouts_due <= now {
-            turn.budget.charge(own.atomic.len() + own.fast.len());
-            own.timeouts_due = now + (timeout / 16).max(1);
-            let is_idle = |heard_at: u64| now.saturating_sub(heard_at) >= timeout;
+        if publishing.timeouts_due <= now {
+            turn.budget.charge(publishing.atomic.len() + publishing.fast.len());
+            publishing.timeouts_due = now + (timeout / 16).max(1);
+            let is_idle = |active_at: u64| now.saturating_sub(active_at) >= timeout;
             for (_, batch) in
-                own.fast.extract_if(.., |_, batch| batch.pending == 0 && is_idle(batch.heard_at))
+                publishing.fast.extract_if(.., |_, batch| batch.pending == 0 && is_idle(batch.active_at))
             {
-                own.tokens.remove(&batch.id);
+                publishing.tokens.remove(&batch.id);
             }
-            let idle = own.atomic.iter().filter(|(_, batch)| is_idle(batch.heard_at));
+            let idle = publishing.atomic.iter().filter(|(_, batch)| is_idle(batch.active_at));
             for id in idle.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
                 self.abandon_batch(&id, "timeout", turn);
             }

@@ -18,20 +18,22 @@ use std::task::Poll;
 
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
+/// Sends a publish ack with an error.
 pub fn refuse_publish(to: Destination<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
     let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
     let response =
         Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
     turn.compose(to, b"", Content::Response(response), |out| {
         let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
-        let (error, name) = (serde_json::to_string(&error).unwrap_or_default(), json!(stream));
+        let error = serde_json::to_string(&error).unwrap_or_default();
+        let name = json!(stream);
         put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
         headers.len()
     });
 }
 
 impl Stream {
-    /// `room`: what the limits of the server and of the account say.
+    /// Handles a published message. `room` is the result of checking the server's and the account's limits.
     pub fn publish(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
@@ -43,13 +45,13 @@ impl Stream {
             return self.publish_with_features(&input, Err(error), turn);
         }
         if input.has_stored_subject {
-            return self.take_back(&input, turn);
+            return self.publish_with_stored_subject(&input, turn);
         }
         let mapped = self.transform.as_ref().and_then(|transform| transform.apply(input.subject));
         let stripped = headers::find(input.headers, REQUEST_INFO)
             .map(|_| without_headers(input.headers, &[REQUEST_INFO]));
-        let (subject, headers) =
-            (mapped.as_deref().unwrap_or(input.subject), stripped.as_deref().unwrap_or(input.headers));
+        let subject = mapped.as_deref().unwrap_or(input.subject);
+        let headers = stripped.as_deref().unwrap_or(input.headers);
         let message = Message { subject, headers, payload: input.payload };
         if input.has_replay_bookmark() && self.replay(message, &input, turn) {
             return;
@@ -60,6 +62,7 @@ impl Stream {
         self.propose_message(message, self.reply_to(&input), turn);
     }
 
+    /// The address for the publish ack. Its subject is empty if the stream has `no_ack`.
     #[inline(always)]
     pub fn reply_to(&self, input: &Input<'_>) -> Reply {
         Reply {
@@ -70,8 +73,8 @@ impl Stream {
 
     #[inline(always)]
     pub fn propose_message(&mut self, message: Message<'_>, reply: Reply, turn: &mut Turn<'_>) {
-        // With nothing in flight the state is final: what it refuses need not wait for the disk.
-        // A Raft leader may have been deposed, so it refuses only through its log.
+        // With an empty log the state is final, so a refusal or a duplicate need not wait for the disk. A
+        // Raft leader may have been deposed, so it refuses only through its log.
         if self.log.is_empty()
             && !self.log.is_replicated()
             && let Poll::Ready(screened) = self.machine.precheck(turn.clock.unix, message)
@@ -82,9 +85,10 @@ impl Stream {
         self.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Publisher(reply));
     }
 
-    /// Tells a publisher what became of its message; some parsers want exactly these bytes.
+    /// Sends the publish ack. Some clients' parsers depend on exactly these bytes.
     pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Screened, turn: &mut Turn<'_>) {
-        let (stream, to) = (&self.machine.config.name, reply.within(self.account()));
+        let stream = &self.machine.config.name;
+        let to = reply.within(self.account());
         let (sequence, duplicate) = match screened {
             Ok(first) => (first.unwrap_or(sequence), first.is_some()),
             Err(error) => return refuse_publish(to, stream, error, turn),

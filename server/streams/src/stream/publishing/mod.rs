@@ -1,4 +1,5 @@
-//! The leader's part in atomic batches, fast batches, counters, message schedules and the dead-letter stream.
+//! The leader's handling of publishes: plain messages, atomic batches, fast batches, counters, message
+//! schedules and the dead-letter stream.
 
 mod atomic;
 mod eviction;

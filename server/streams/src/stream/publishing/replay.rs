@@ -46,9 +46,10 @@ fn bookmark(reply: &str) -> Option<(String, Position)> {
 }
 
 impl Stream {
-    /// Takes a consumer's message back under the subject that it was stored with.
+    /// Stores a consumer's dead-lettered message again under its stored subject, without the subject
+    /// transform.
     #[cold]
-    pub fn take_back(&mut self, input: &Input<'_>, turn: &mut Turn<'_>) {
+    pub fn publish_with_stored_subject(&mut self, input: &Input<'_>, turn: &mut Turn<'_>) {
         let Input { subject, headers, payload, .. } = *input;
         if self.machine.config.mirror.is_some() {
             let error = Error::new(codes::BAD_REQUEST, "a mirror stores only the messages of its origin");
@@ -60,7 +61,8 @@ impl Stream {
         }
     }
 
-    /// Returns false, and does nothing, unless a server has identified the message as a dead letter's.
+    /// Handles the replay of a dead letter. Returns false, and does nothing, unless a server has marked the
+    /// message as a replay.
     #[cold]
     pub fn replay(&mut self, message: Message<'_>, input: &Input<'_>, turn: &mut Turn<'_>) -> bool {
         let Some((key, at)) = bookmark(input.reply).filter(|_| turn.is_internal(input.client)) else {
@@ -70,7 +72,7 @@ impl Stream {
         if after == at {
             self.confirm_replay(&input.reply(), turn);
         } else if let Poll::Ready(Err(error)) = self.machine.precheck(turn.clock.unix, message)
-            // The command itself checks for room, after the commands that may free some.
+            // The command checks the limits when it is applied, after earlier commands that may free space.
             && error.err_code != FULL
         {
             self.confirm(&input.reply(), 0, &Err(error), turn);
@@ -81,7 +83,8 @@ impl Stream {
         true
     }
 
-    /// Answers a replay that stored nothing, because it or another dead letter had moved the bookmark.
+    /// Replies to a replay that stored nothing, because an earlier attempt or another dead letter had moved
+    /// the bookmark.
     #[cold]
     pub fn confirm_replay(&self, reply: &Reply, turn: &mut Turn<'_>) {
         let Some((key, at)) = bookmark(&reply.subject) else { return };

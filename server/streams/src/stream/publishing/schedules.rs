@@ -1,4 +1,5 @@
-//! Finds the schedules among a stream's messages, and proposes their output when they are due.
+//! Message schedules: finds the schedules among a stream's messages, and proposes their output when they are
+//! due.
 
 use super::state::{Scan, Timetable};
 use crate::base::filter::Filter;
@@ -16,11 +17,12 @@ use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use std::task::{Poll, ready};
 
-/// A due schedule's message, and the schedule's next time.
+/// The message that a due schedule produces.
 struct Output {
     target: String,
     headers: Vec<u8>,
     payload: Vec<u8>,
+    /// The schedule's next due time, in Unix nanoseconds.
     next: Option<u64>,
 }
 
@@ -32,13 +34,15 @@ fn read(messages: &mut Messages, sequence: u64) -> Poll<Option<Stored<'_>>> {
 }
 
 impl Timetable {
+    /// Examines the stored messages that the timetable does not cover yet.
     fn catch_up(&mut self, messages: &mut Messages, ages: Ages, turn: &mut Turn<'_>) -> Poll<()> {
         while let Scan::Subjects(cursor, found) = &mut self.scan {
             if found.is_none() {
                 let budget = &mut turn.budget;
                 *found = ready!(messages.next_last(&Filter::default(), 0..self.scanned, cursor, budget));
             }
-            let (cursor, Some(sequence)) = (*cursor, *found) else { break };
+            let Some(sequence) = *found else { break };
+            let cursor = *cursor;
             if let Some(entry) = ready!(messages.get(sequence)) {
                 ready!(self.examine(entry, messages, ages, turn));
             }
@@ -82,35 +86,43 @@ impl Timetable {
         Poll::Ready(())
     }
 
+    /// The earliest timer and its subject number, if the timer is due.
     fn first_due(&self, unix: u64) -> Option<((u64, u64), u32)> {
-        self.timers.first_key_value().map(|(&timer, &subject)| (timer, subject)).filter(|own| own.0.0 <= unix)
+        let (&(due, sequence), &subject) = self.timers.first_key_value()?;
+        (due <= unix).then_some(((due, sequence), subject))
     }
 }
 
 impl Stream {
-    /// Rebuilds the timetable, because a schedule's output did not reach the log.
+    /// Rebuilds the timetable, because a schedule's output was refused or the clock has stepped.
     pub fn restart_schedules(&mut self) {
         self.publishing().timetable = Timetable::default();
     }
 
-    /// Returns when there is more to do.
+    /// Updates the timetable and proposes the output of the due schedules. Returns when to run again.
     pub(super) fn fire_schedules(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
-        let (config, now, unix) = (&self.machine.config, turn.clock.now, turn.clock.unix);
+        let config = &self.machine.config;
+        let now = turn.clock.now;
+        let unix = turn.clock.unix;
         if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_leaving {
             return None;
         }
         if turn.common.wall_clock.is_unknown() {
             return None;
         }
-        let (table, ages) = (&mut self.publishing.get_or_insert_default().timetable, self.machine.ages());
+        let table = &mut self.publishing.get_or_insert_default().timetable;
+        let ages = self.machine.ages();
         // After a smaller step back, schedules wait for the clock instead of repeating their times.
         let has_stepped_back = |fired_to: Position| fired_to.time > unix + RETURN_NANOS_MAX;
         if matches!(table.scan, Scan::New) || has_stepped_back(table.fired_to) {
             *table = Timetable { scan: Scan::After(self.log.proposed), ..Timetable::default() };
         }
         if let Scan::After(command) = table.scan {
-            self.log.has_applied(command).then_some(())?;
-            (table.scanned, table.fired_to) = (self.machine.end(), self.machine.fired_to());
+            if !self.log.has_applied(command) {
+                return None;
+            }
+            table.scanned = self.machine.end();
+            table.fired_to = self.machine.fired_to();
             table.scan = Scan::Subjects(SubjectCursor::default(), None);
             if has_stepped_back(table.fired_to) {
                 table.fired_to.time = unix;
@@ -121,7 +133,7 @@ impl Stream {
         {
             return Some(if turn.budget.is_spent() { 0 } else { now + SECOND / 4 });
         }
-        // The wall clock may be set meanwhile.
+        // The wait is at most a minute, because the wall clock may be set in the meantime.
         let (&(due, _), _) = self.publishing().timetable.timers.first_key_value()?;
         Some(now + (due - unix).min(60 * SECOND))
     }
@@ -137,7 +149,7 @@ impl Stream {
             let table = &mut self.publishing().timetable;
             table.set(subject, output.as_ref().and_then(|output| Some((output.next?, schedule))));
             let Some(Output { target, headers, payload, .. }) = &output else { continue };
-            // The last of a round also covers the times that were missed while no leader ran.
+            // The last due schedule also covers the times that were missed while no leader ran.
             let reached = if table.first_due(unix).is_some() { timer } else { (unix, table.scanned) };
             let (time, sequence) = reached.max((table.fired_to.time, table.fired_to.sequence));
             let fired_to = Position { created: table.scanned, sequence, time };
@@ -149,30 +161,34 @@ impl Stream {
         Poll::Ready(())
     }
 
-    /// `None`: the schedule has ended.
+    /// Builds the output of the schedule stored at `sequence`. Returns `None` if the schedule has ended.
     fn output_of(&mut self, sequence: u64, turn: &mut Turn<'_>) -> Poll<Option<Output>> {
-        let (unix, local, budget) = (turn.clock.unix, turn.common.local_zone.as_ref(), &mut turn.budget);
+        let unix = turn.clock.unix;
+        let local = turn.common.local_zone.as_ref();
+        let budget = &mut turn.budget;
         let ages = self.machine.ages();
         let messages = &mut self.machine.messages;
-        let Some(own) = ready!(read(messages, sequence)) else { return Poll::Ready(None) };
-        let (subject, stored, header_bytes) = (own.subject.to_owned(), own.time, own.header_bytes);
-        let whole = own.whole.to_vec();
-        let mut parts = whole.split_at(header_bytes);
-        let Some(schedule) = Schedule::stored(parts.0, local) else { return Poll::Ready(None) };
+        let Some(message) = ready!(read(messages, sequence)) else { return Poll::Ready(None) };
+        let subject = message.subject.to_owned();
+        let stored_at = message.time;
+        let header_bytes = message.header_bytes;
+        let whole = message.whole.to_vec();
+        let (mut input_headers, mut payload) = whole.split_at(header_bytes);
+        let Some(schedule) = Schedule::stored(input_headers, local) else { return Poll::Ready(None) };
         if let Some(source) = schedule.source
             && let Some(last) = ready!(messages.last_of(source, budget))
             && let Some(sample) = ready!(read(messages, last))
         {
-            parts = sample.parts();
+            (input_headers, payload) = sample.parts();
         }
-        budget.charge(schedule.steps() + parts.0.len() / 8);
-        budget.charge_bytes(whole.len() + 2 * parts.1.len());
-        let next = schedule.next(ages.shifted(sequence, stored), unix).filter(|_| schedule.repeats());
-        let headers = schedule.produce(&subject, parts.0, next);
+        budget.charge(schedule.steps() + input_headers.len() / 8);
+        budget.charge_bytes(whole.len() + 2 * payload.len());
+        let next = schedule.next(ages.shifted(sequence, stored_at), unix).filter(|_| schedule.repeats());
+        let headers = schedule.produce(&subject, input_headers, next);
         Poll::Ready(Some(Output {
             target: schedule.target.to_owned(),
             headers,
-            payload: parts.1.to_vec(),
+            payload: payload.to_vec(),
             next,
         }))
     }
