@@ -1,10 +1,10 @@
 //! API calls to one stream. They run in order, each after all commands proposed before it.
 
 use super::conditions::Conditions;
-use super::details::Listed;
+use super::details::DetailsScan;
 use super::log::Waiter;
 use super::reads::Read;
-use super::state::{Step, Stream};
+use super::state::{QueuedCall, Step, Stream};
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
 use crate::api::subjects::Verb;
@@ -20,25 +20,28 @@ use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
 impl Stream {
+    /// Queues an API call.
     pub fn call(&mut self, call: Call) {
         self.calls_bytes += call.bytes();
-        self.calls.push_back((self.log.proposed, call));
+        self.calls.push_back(QueuedCall { after_command: self.log.proposed, call });
     }
 
+    /// The call in progress.
     pub fn first_call(&self) -> &Call {
-        &self.calls.front().expect("one is being carried out").1
+        &self.calls.front().expect("one is being carried out").call
     }
 
-    pub fn has_call_to_do(&self) -> bool {
+    /// Whether there is a first call, and it does not wait for the log.
+    pub fn has_runnable_call(&self) -> bool {
         !matches!(self.step, Step::Logged)
-            && self.calls.front().is_some_and(|&(after, _)| self.log.has_applied(after))
+            && self.calls.front().is_some_and(|queued| self.log.has_applied(queued.after_command))
     }
 
-    pub fn do_calls(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
-        while self.has_call_to_do() {
+    pub fn serve_calls(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
+        while self.has_runnable_call() {
             ready!(turn.budget.take(0));
             let mut step = std::mem::take(&mut self.step);
-            match self.advance(&mut step, conditions, turn) {
+            match self.advance_call(&mut step, conditions, turn) {
                 Poll::Pending => {
                     self.step = step;
                     return Poll::Pending;
@@ -51,36 +54,46 @@ impl Stream {
     }
 
     /// Answers the first call, or sets its next step.
-    fn advance(&mut self, step: &mut Step, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+    fn advance_call(
+        &mut self,
+        step: &mut Step,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Poll<Result<()>> {
         match step {
             Step::Logged => unreachable!("it waits for its outcome"),
-            Step::Waiting => self.begin(conditions, turn)?,
-            Step::Placing(define, range) => ready!(self.place(&define.config, range, conditions, turn))?,
+            Step::Waiting => self.begin_call(conditions, turn)?,
+            Step::FindingStart(define, range) => {
+                ready!(self.find_consumer_start(&define.config, range, conditions, turn))?
+            }
             Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, conditions, turn))?,
-            Step::Showing(key) => {
-                let info = ready!(self.show(*key, turn));
+            Step::ConsumerInfo(key) => {
+                let info = ready!(self.consumer_info(*key, turn));
                 self.answer(Ok(self.with_cluster(info, turn)), turn);
             }
             Step::Listing(page) => {
-                let list = ready!(self.list(page, turn));
+                let list = ready!(self.list_consumers(page, turn));
                 self.answer(Ok(list), turn);
             }
-            Step::Details(listed) => {
-                ready!(listed.gather(&self.machine, &mut turn.budget))?;
+            Step::Details(scan) => {
+                ready!(scan.gather(&self.machine, &mut turn.budget))?;
                 let mut info = self.info(true, turn);
                 info["cluster"]["leader"] = json!(turn.common.settings.server_name);
                 self.add_alternates(&mut info, turn);
-                let (members, call) = (listed.finish(&mut info), self.take_call());
+                let members = scan.finish(&mut info);
+                let call = self.take_call();
                 call.answer_with(Ok(info), (r#""state":{"#, &members), turn);
             }
         }
         Poll::Ready(Ok(()))
     }
 
-    fn begin(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
-        let (call, config) = (self.first_call(), &self.machine.config);
+    fn begin_call(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
+        let call = self.first_call();
+        let config = &self.machine.config;
         turn.budget.charge(json::steps(call.payload.len()));
-        let (request, consumer) = (call.read(turn.common)?, self.machine.consumers.find(&call.rest));
+        let request = call.read(turn.common)?;
+        let consumer = self.machine.consumers.find(&call.rest);
         NO_STREAM.when(self.machine.is_deleted)?;
         if call.kind == FINISH_KIND && call.verb == Verb::Update {
             NO_STREAM.when(!self.machine.is_restoring)?;
@@ -91,53 +104,57 @@ impl Stream {
         match request {
             Request::Create(_) if self.machine.counters.index == 0 => {
                 let text = self.machine.config_text.clone();
-                self.order(&Command::Create(self.machine.birth.clone(), &text), conditions, turn)?;
+                self.propose_for_call(&Command::Create(self.machine.birth.clone(), &text), conditions, turn)?;
             }
             Request::Create(wanted) => {
                 refuse! {
-                    *wanted != *config => codes::NAME_IN_USE, "stream name already in use with a different configuration";
+                    *wanted != *config
+                        => codes::NAME_IN_USE, "stream name already in use with a different configuration";
                 }
                 self.answer(Ok(self.info(true, turn)), turn);
             }
-            Request::Update(wanted) => self.update(*wanted, conditions, turn)?,
-            Request::Delete => self.order(&Command::Delete, conditions, turn)?,
-            // In a cluster, the answer to a create or an update.
+            Request::Update(wanted) => self.update_config(*wanted, conditions, turn)?,
+            Request::Delete => self.propose_for_call(&Command::Delete, conditions, turn)?,
+            // In a cluster, the reply to a create or an update is produced by an info request.
             Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
-            Request::Info(details) => self.step = Step::Details(Listed::new(details)),
+            Request::Info(details) => self.step = Step::Details(DetailsScan::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => codes::PURGE_FAILED, "stream purge not permitted"; }
-                self.order(&Command::Purge(purge), conditions, turn)?;
+                self.propose_for_call(&Command::Purge(purge), conditions, turn)?;
             }
             Request::Snapshot(request) => self.begin_snapshot(request, turn)?,
             Request::Remove(Removal { seq, no_erase }) => {
                 refuse! { config.deny_delete => codes::DELETE_FAILED, "message delete not permitted"; }
-                self.order(
-                    &if no_erase { Command::Remove(seq) } else { Command::Erase(seq) },
-                    conditions,
-                    turn,
-                )?;
+                let command = if no_erase { Command::Remove(seq) } else { Command::Erase(seq) };
+                self.propose_for_call(&command, conditions, turn)?;
             }
             Request::Get(get) => {
                 self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;
                 self.take_call();
             }
-            Request::Define(define) => self.define(define, conditions, turn)?,
+            Request::Define(define) => self.define_consumer(define, conditions, turn)?,
             Request::StepDown(request) => {
                 NO_CONSUMER.when(!call.rest.is_empty() && consumer.is_none())?;
                 self.step_down(request, turn)?;
                 self.answer(Ok(json!({ "success": true })), turn);
             }
             Request::Consumers(page) => self.step = Step::Listing(page),
-            Request::ConsumerInfo => self.step = Step::Showing(consumer.ok_or(NO_CONSUMER)?),
+            Request::ConsumerInfo => self.step = Step::ConsumerInfo(consumer.ok_or(NO_CONSUMER)?),
             Request::Control(control) => {
-                self.control(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?
+                self.control_consumer(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?
             }
-            Request::Dismiss => self.dismiss(consumer.ok_or(NO_CONSUMER)?, conditions, turn)?,
+            Request::Dismiss => self.delete_consumer(consumer.ok_or(NO_CONSUMER)?, conditions, turn)?,
         }
         Ok(())
     }
 
-    pub fn order(&mut self, command: &Command<'_>, conditions: Conditions, turn: &Turn<'_>) -> Result<()> {
+    /// Proposes the first call's command. The call continues in `on_call_outcome`.
+    pub fn propose_for_call(
+        &mut self,
+        command: &Command<'_>,
+        conditions: Conditions,
+        turn: &Turn<'_>,
+    ) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL
             .when(conditions.is_disk_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
@@ -146,38 +163,40 @@ impl Stream {
         Ok(())
     }
 
-    fn update(
+    fn update_config(
         &mut self,
         mut config: StreamConfig,
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         config.succeed(&self.machine.config)?;
-        let (limits, consumers, text) =
-            (config.consumer_limits, &self.machine.consumers, config.to_json().to_string());
+        let limits = config.consumer_limits;
+        let consumers = &self.machine.consumers;
+        let text = config.to_json().to_string();
         turn.budget.charge(consumers.all.len());
         let all = || consumers.names.values().map(|&key| &consumers.all[key]);
-        let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
-        let over = all().map(|consumer| &consumer.config).filter(|own| {
-            exceeds(own.inactive_threshold, limits.inactive_threshold)
-                || exceeds(own.max_ack_pending, limits.max_ack_pending)
+        let exceeds = |amount: i64, limit: i64| limit > 0 && amount > limit;
+        let over = all().map(|consumer| &consumer.config).filter(|consumer| {
+            exceeds(consumer.inactive_threshold, limits.inactive_threshold)
+                || exceeds(consumer.max_ack_pending, limits.max_ack_pending)
         });
-        let over = over.map(|own| own.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
+        let over = over.map(|consumer| consumer.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
         refuse! { !over.is_empty() => codes::UPDATE_FAILED, "change to limits violates consumers: {over}"; }
         SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;
         if self.cluster.is_some() {
-            // The metadata records the update, and then assigns it.
+            // The stream only validates the update. The metadata group records it and then assigns it.
             let mut checked = config.to_json();
             checked["stored_bytes"] = self.machine.messages.bytes.into();
             self.answer(Ok(checked), turn);
             return Ok(());
         }
         self.prepare_to_configure(&config, turn);
-        self.order(&Command::Configure(&text), conditions, turn)
+        self.propose_for_call(&Command::Configure(&text), conditions, turn)
     }
 
-    /// Logs what decides which messages a new configuration keeps: the clock, and possibly all consumers.
+    /// Logs the state that decides which messages a new configuration keeps: the clock and, unless the
+    /// retention is by limits, the consumers that are not yet logged.
     pub fn prepare_to_configure(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
         // The backup may have been taken while the clock was behind.
         if self.machine.is_restoring {
@@ -189,14 +208,14 @@ impl Stream {
         }
     }
 
-    /// The command of the first call was applied.
-    pub fn conclude(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
+    /// Continues the first call with the outcome of its command.
+    pub fn on_call_outcome(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
         let mut answer = json!({ "success": true });
         match (outcome, self.first_call().verb) {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
             (Outcome::Purged(count), _) => answer["purged"] = count.into(),
-            (Outcome::Defined(key), _) => return self.defined(key, turn),
-            (Outcome::Dismissed(mut consumer), _) => self.dismissed(&mut consumer, turn),
+            (Outcome::Defined(key), _) => return self.on_consumer_defined(key, turn),
+            (Outcome::Dismissed(mut consumer), _) => self.on_consumer_deleted(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {
                 self.configured();
                 self.first_call().advise_change(turn);
@@ -209,15 +228,19 @@ impl Stream {
         self.answer(Ok(answer), turn);
     }
 
+    /// Removes the first call from the queue without answering it.
     pub fn take_call(&mut self) -> Call {
-        let (_, call) = self.calls.pop_front().expect("one is being carried out");
-        (self.calls_bytes, self.step) = (self.calls_bytes - call.bytes(), Step::Waiting);
+        let QueuedCall { call, .. } = self.calls.pop_front().expect("one is being carried out");
+        self.calls_bytes -= call.bytes();
+        self.step = Step::Waiting;
         if self.calls.is_empty() {
             self.calls.shrink_to(4);
         }
         call
     }
 
+    /// Ends the first call with this result. A create, update or delete is answered through all shards, so
+    /// that their listings of the stream are current first.
     pub fn answer(&mut self, mut result: Result<Value>, turn: &mut Turn<'_>) {
         let mut call = self.take_call();
         if let (Ok(info), "stream_create") = (&mut result, &*call.kind) {
@@ -236,7 +259,7 @@ impl Stream {
             }
             (Verb::Create, Err(_)) => self.machine.is_deleted |= self.machine.counters.index == 0,
             (Verb::Create | Verb::Update | Verb::Delete, _) => {}
-            // The stream's own: nobody has asked.
+            // The stream queued this call itself, so no client waits for a reply.
             _ if call.kind.is_empty() => return,
             (Verb::Define | Verb::DefineDurable | Verb::Reset, _) => {
                 return self.answer_definition(&call, result, turn);

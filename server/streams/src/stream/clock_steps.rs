@@ -1,4 +1,4 @@
-//! Logs the steps of the clock, so that every replica keeps the ages of its messages.
+//! Logs steps of the wall clock, so that message ages stay correct on every replica.
 
 use super::log::Waiter;
 use super::state::Stream;
@@ -8,7 +8,7 @@ use crate::context::turn::Turn;
 use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
 use crate::machine::command::Command;
 
-/// Why a stream looks at the clock.
+/// The reason for which a stream checks the clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClockEvent {
     /// This node starts to serve the stream. The clock may have stepped since the last command.
@@ -18,7 +18,7 @@ pub enum ClockEvent {
 }
 
 impl Stream {
-    /// Makes up for a missed event, and ends a doubt that has run out. Returns when to look again.
+    /// Handles a missed event, and ends a doubt that has timed out. Returns when to check again.
     pub(super) fn review_clock(&mut self, turn: &Turn<'_>) -> Option<u64> {
         if !self.clock.is_checked {
             self.log_clock(ClockEvent::Start, turn);
@@ -40,18 +40,21 @@ impl Stream {
         if !self.clock.is_checked {
             return;
         }
-        let (unix, open) = (turn.clock.unix, machine.doubt());
-        if event == ClockEvent::Start || open.is_none() {
+        let unix = turn.clock.unix;
+        let open_doubt = machine.doubt();
+        if event == ClockEvent::Start || open_doubt.is_none() {
             self.clock.has_seen_step = event == ClockEvent::Step;
         }
-        // After a restart, a clock that has passed its earlier time may have returned or just run on.
+        // After a restart, a clock that has passed its earlier time may have been corrected or may just have
+        // kept running.
         let may_return = |doubt: &Doubt| {
             let is_recent = doubt.reached > 0 && unix < doubt.since.saturating_add(RETURN_NANOS_MAX);
             doubt.reached > unix.saturating_add(CLOCK_TOLERANCE) || is_recent && !self.clock.has_seen_step
         };
+        // The latest time that the clock is known to have reached before a step back.
         let reached = [
             turn.common.wall_clock.doubt(turn.clock.now),
-            open.filter(may_return).map(|doubt| doubt.reached),
+            open_doubt.filter(may_return).map(|doubt| doubt.reached),
             Some(machine.counters.last_time).filter(|&time| time > unix.saturating_add(CLOCK_STEP_MAX)),
         ];
         let reached = reached.into_iter().flatten().max();
@@ -61,11 +64,12 @@ impl Stream {
                 .saturating_add(time.saturating_sub(unix).max(RETURN_NANOS_MAX))
                 .saturating_add(CLOCK_STEP_MAX)
         });
-        // A command delays expiry by the time since the last message, so after a day restarts log no more.
+        // Each command delays expiry by the time since the last message. Once a doubt has lasted a day,
+        // restarts therefore log no further command.
         let is_lasting = |doubt: Doubt| {
             reached.is_some() && machine.ages().stepped_at() > doubt.since.saturating_add(RETURN_NANOS_MAX)
         };
-        let is_needed = match open {
+        let is_needed = match open_doubt {
             Some(doubt) => event == ClockEvent::Step || !is_lasting(doubt),
             None => {
                 let may_be_stale = event == ClockEvent::Step || !machine.has_logged_clock();

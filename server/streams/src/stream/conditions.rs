@@ -1,18 +1,18 @@
-//! What only the engine knows about a stream's surroundings.
+//! The state of the disk, the limits and the node, which the engine passes to a stream.
 
 /// The engine measures these before it gives a stream a turn, a replica's message or imported records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conditions {
     /// The limits and the disk allow more messages from schedules and external origins.
     pub takes_own_messages: bool,
-    /// The stream is on a disk that is full. It logs only what frees space.
+    /// The stream's disk is full. The stream logs only commands that free space.
     pub is_disk_full: bool,
-    /// The reserve of the write-ahead log is nearly used up too. It logs only purges and deletions.
+    /// The reserve of the write-ahead log is nearly used up too. The stream logs only purges and deletions.
     pub is_disk_cramped: bool,
     /// In a cluster: this node's disk or memory is too full for more messages.
     pub is_node_full: bool,
     /// In a cluster: the disk must write pending entries before the replica takes more.
     pub is_behind_disk: bool,
-    /// In a cluster: this node lacks the stream's account, or was told to avoid leading its streams.
+    /// In a cluster: this node lacks the stream's account, or was instructed not to lead streams.
     pub avoids_leading: bool,
 }

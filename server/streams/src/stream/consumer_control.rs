@@ -1,4 +1,4 @@
-//! Pauses, unpins and resets consumers, and adapts those that mirrors and sources ask for.
+//! Pauses, unpins and resets consumers, and completes the consumer requests of mirrors and sources.
 
 use super::conditions::Conditions;
 use super::state::{Step, Stream};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::task::{Poll, ready};
 
 impl Stream {
-    pub fn control(
+    pub fn control_consumer(
         &mut self,
         key: usize,
         control: Control,
@@ -36,7 +36,7 @@ impl Stream {
                 if config == consumer.config {
                     self.answer_pause(key, turn);
                 } else {
-                    self.enact(definition, consumer.is_logged, conditions, turn)?;
+                    self.install_definition(definition, consumer.is_logged, conditions, turn)?;
                 }
             }
             Control::Unpin(Unpin { group }) => {
@@ -60,7 +60,8 @@ impl Stream {
         self.answer(Ok(without_empty(answer, "paused")), turn);
     }
 
-    /// Sequence 0 stands for the first unacknowledged message.
+    /// Resets a consumer to `sequence` if its deliver policy allows that. Sequence 0 stands for the first
+    /// unacknowledged message.
     pub fn reset_to(
         &mut self,
         key: usize,
@@ -69,7 +70,7 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
         let consumer = &self.machine.consumers.all[key];
-        let (least, fault) = match consumer.config.deliver_policy {
+        let (sequence_min, reason) = match consumer.config.deliver_policy {
             DeliverPolicy::All => (0, ""),
             DeliverPolicy::ByStartSequence => (consumer.config.opt_start_seq, "below start seq"),
             DeliverPolicy::ByStartTime => {
@@ -78,12 +79,12 @@ impl Stream {
             }
             _ => (u64::MAX, "not allowed"),
         };
-        Error::new(codes::INVALID_RESET, format!("invalid reset: {fault}"))
-            .when((1..least).contains(&sequence))?;
+        Error::new(codes::INVALID_RESET, format!("invalid reset: {reason}"))
+            .when((1..sequence_min).contains(&sequence))?;
         let start = if sequence == 0 { consumer.ack_floor().stream_seq + 1 } else { sequence };
         // The ids of dead letters contain this time, and a failure after a reset is not a duplicate.
         let created = consumer.definition.created.saturating_add(consumer.has_dead_letters().into());
-        Poll::Ready(self.reset(
+        Poll::Ready(self.reset_consumer(
             key,
             Definition { start, created, ..consumer.definition.clone() },
             conditions,
@@ -91,42 +92,47 @@ impl Stream {
         ))
     }
 
-    /// The working copy restarts at once, so that all progress after the command in the log builds on it.
-    pub(super) fn reset(
+    /// Resets a consumer. Its working copy restarts at once, so that all progress logged after the command
+    /// builds on the reset.
+    pub(super) fn reset_consumer(
         &mut self,
         key: usize,
         definition: Definition,
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        let (consumer, start) = (&self.machine.consumers.all[key], definition.start);
+        let consumer = &self.machine.consumers.all[key];
+        let start = definition.start;
         turn.budget.charge(consumer.bytes() / 512);
         if consumer.is_logged {
-            self.order(&Command::Reset(definition), conditions, turn)?;
+            self.propose_for_call(&Command::Reset(definition), conditions, turn)?;
         } else {
             self.machine.consumers.reset(definition, false);
-            self.step = Step::Showing(key);
+            self.step = Step::ConsumerInfo(key);
         }
         self.with_consumer(key, |consumer, _| consumer.restart(start));
         Ok(())
     }
 
+    /// The stream's creation time in hexadecimal, which distinguishes it from a recreated stream.
     fn identity(&self) -> String {
         format!("{:x}", self.machine.birth.created)
     }
 
-    /// Completes a request with what depends on this stream and on the consumer's earlier configuration.
-    pub(super) fn adapt(&self, define: &mut Define, turn: &mut Turn<'_>) -> Result<()> {
-        let (Define { config, identity, .. }, own) = (define, self.identity());
+    /// Fills in the parts of a request that depend on this stream and on the consumer's earlier
+    /// configuration.
+    pub(super) fn complete_definition(&self, define: &mut Define, turn: &mut Turn<'_>) -> Result<()> {
+        let Define { config, identity, .. } = define;
+        let actual = self.identity();
         refuse! {
-            config.is_copier() && !identity.is_empty() && *identity != own
-                => codes::STREAM_IDENTITY, "consumer's stream identity does not match: {own}";
+            config.is_copier() && !identity.is_empty() && *identity != actual
+                => codes::STREAM_IDENTITY, "consumer's stream identity does not match: {actual}";
         }
         if config.name.is_empty() {
             config.name = turn.random_name(8);
         } else if config.direct && config.sourcing {
             match self.machine.config.retention {
-                // A source asks under the same name each time, and its previous consumer may still exist.
+                // A source requests the same name each time, and its previous consumer may still exist.
                 Retention::Limits => config.name = format!("{}-{}", config.name, turn.random_name(8)),
                 _ => config.make_reliable(),
             }
@@ -135,14 +141,15 @@ impl Stream {
             let old = &self.machine.consumers.all[key].config;
             config.pause_until = old.pause_until;
             if config.sourcing && !config.durable_name.is_empty() {
-                (config.deliver_policy, config.opt_start_seq, config.opt_start_time) =
-                    (old.deliver_policy, old.opt_start_seq, old.opt_start_time);
+                config.deliver_policy = old.deliver_policy;
+                config.opt_start_seq = old.opt_start_seq;
+                config.opt_start_time = old.opt_start_time;
             }
         }
         Ok(())
     }
 
-    /// Answers a create or a reset.
+    /// Replies to a consumer create or reset. Mirrors and sources also get the stream's identity in a header.
     pub fn answer_definition(&mut self, call: &Call, result: Result<Value>, turn: &mut Turn<'_>) {
         let consumers = &mut self.machine.consumers;
         // A reset that could not be logged has left its consumer held.
@@ -151,7 +158,9 @@ impl Stream {
             consumers.scheduler.wake(key);
         }
         let has_identity = |info: &Value| match call.verb {
-            Verb::Reset => json::parse(&call.payload, false).is_ok_and(|own: Reset| own.identity.is_some()),
+            Verb::Reset => {
+                json::parse(&call.payload, false).is_ok_and(|reset: Reset| reset.identity.is_some())
+            }
             _ => info["config"]["direct"] == true || info["config"]["sourcing"] == true,
         };
         if !result.as_ref().is_ok_and(has_identity) {

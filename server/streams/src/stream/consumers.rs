@@ -1,4 +1,4 @@
-//! The calls that make, change, show and delete consumers.
+//! The API calls that create, update, inspect, list and delete consumers.
 
 use super::conditions::Conditions;
 use super::state::{Step, Stream};
@@ -21,35 +21,38 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// Of one stream: each may be asked about each message.
+/// Consumers per stream. Each message may have to be checked against each consumer.
 pub const CONSUMERS_MAX: i64 = 1 << 14;
+/// The total length of the wildcard filters of one stream's consumers.
 pub const WILDCARD_BYTES_MAX: usize = 256 << 10;
-/// The filters of a work queue's new consumer, times the bytes of the others'.
+/// Bounds the overlap check of a work queue: the number of a consumer's filters times the bytes of all other
+/// consumers' filters.
 const COMPARED_BYTES_MAX: usize = 4 << 20;
 
 impl Stream {
-    pub fn define(
+    /// Validates a request to create or update a consumer, and starts carrying it out.
+    pub fn define_consumer(
         &mut self,
         mut define: Box<Define>,
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        self.adapt(&mut define, turn)?;
+        self.complete_definition(&mut define, turn)?;
         let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         let config = &mut define.config;
         config.normalise(&self.machine.config, (&turn.common.settings, limits), define.pedantic)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
-            self.step = Step::Showing(key);
+            self.step = Step::ConsumerInfo(key);
             return Ok(());
         }
-        let most = [self.machine.config.max_consumers, limits.max_consumers]
+        let consumers_max = [self.machine.config.max_consumers, limits.max_consumers]
             .into_iter()
-            .filter(|&most| most > 0)
+            .filter(|&limit| limit > 0)
             .fold(CONSUMERS_MAX, i64::min);
         let is_full = consumers.all.len() as i64 >= CONSUMERS_MAX
-            || !config.is_copier() && (consumers.all.len() - consumers.copiers) as i64 >= most;
+            || !config.is_copier() && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let wildcard_bytes: usize = Filter::new(config.patterns()).wildcards.iter().map(String::len).sum();
         refuse! {
@@ -59,21 +62,21 @@ impl Stream {
             consumers.wildcard_bytes + wildcard_bytes > WILDCARD_BYTES_MAX
                 => codes::CONSUMER_LIMIT, "the consumers of this stream have too many filters with wildcards";
         }
-        // A full stream can still be given a consumer that empties it.
+        // Under memory pressure a stream still accepts a few consumers, because they may empty it.
         if turn.common.is_tight && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
             return Err(turn.refusal(self.account(), &self.machine.config.name, SERVER_FULL));
         }
         if self.machine.config.retention == Retention::WorkQueue && !config.is_copier() {
-            self.check_worker(config, old.is_none(), turn)?;
+            self.check_work_queue_consumer(config, old.is_none(), turn)?;
         }
         let Some((key, old)) = old else {
-            self.step = Step::Placing(define, 0..self.machine.end());
+            self.step = Step::FindingStart(define, 0..self.machine.end());
             return Ok(());
         };
         config.succeed(&old.config)?;
         turn.budget.charge(8 * old.progress.pending.len());
-        let moves = config.deliver_subject != old.config.deliver_subject;
-        let is_bound = moves && turn.reach(old.address(self.account())) != Reach::Nobody;
+        let changes_subject = config.deliver_subject != old.config.deliver_subject;
+        let is_bound = changes_subject && turn.reach(old.address(self.account())) != Reach::Nobody;
         refuse! {
             is_bound => 10013, "consumer name already in use";
             old.is_of_group() != config.deliver_subject.starts_with(GROUPS)
@@ -81,17 +84,23 @@ impl Stream {
         }
         let definition = Definition { config: config.to_json().to_string(), ..old.definition };
         if config.sourcing {
-            return self.reset(
+            return self.reset_consumer(
                 key,
                 Definition { start: old.ack_floor().stream_seq + 1, ..definition },
                 conditions,
                 turn,
             );
         }
-        self.enact(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)
+        self.install_definition(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)
     }
 
-    fn check_worker(&self, config: &ConsumerConfig, is_new: bool, turn: &mut Turn<'_>) -> Result<()> {
+    /// A work queue's consumers must acknowledge their messages, and their filters must not overlap.
+    fn check_work_queue_consumer(
+        &self,
+        config: &ConsumerConfig,
+        is_new: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
         let others = || {
             self.machine
                 .consumers
@@ -104,9 +113,9 @@ impl Stream {
             * others().flat_map(ConsumerConfig::patterns).map(str::len).sum::<usize>();
         turn.budget.charge(self.machine.consumers.all.len() + compared.min(COMPARED_BYTES_MAX) / 32);
         let is_unfiltered = |config: &ConsumerConfig| config.patterns().next().is_none();
-        let competes = |other: &ConsumerConfig| {
+        let overlaps = |other: &ConsumerConfig| {
             is_unfiltered(other)
-                || other.patterns().any(|theirs| config.patterns().any(|own| overlap(own, theirs)))
+                || other.patterns().any(|theirs| config.patterns().any(|ours| overlap(ours, theirs)))
         };
         refuse! {
             is_new && !matches!(config.ack_policy, AckPolicy::Explicit | AckPolicy::FlowControl)
@@ -116,20 +125,23 @@ impl Stream {
             is_unfiltered(config) && others().next().is_some()
                 => 10099, "multiple non-filtered consumers not allowed on workqueue stream";
             compared > COMPARED_BYTES_MAX => codes::CONSUMER_INVALID, "too many filters on workqueue stream";
-            others().any(competes) => 10100, "filtered consumer not unique on workqueue stream";
+            others().any(overlaps) => 10100, "filtered consumer not unique on workqueue stream";
         }
         Ok(())
     }
 
-    /// Finds where a new consumer begins.
-    pub fn place(
+    /// Finds the first sequence of a new consumer, and then creates the consumer. `range` holds the sequences
+    /// that are not yet searched.
+    pub fn find_consumer_start(
         &mut self,
         config: &ConsumerConfig,
         range: &mut Range<u64>,
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
-        let (messages, first, end) = (&self.machine.messages, self.machine.first(), self.machine.end());
+        let messages = &self.machine.messages;
+        let first = self.machine.first();
+        let end = self.machine.end();
         let start = match config.deliver_policy {
             DeliverPolicy::All | DeliverPolicy::LastPerSubject => first,
             DeliverPolicy::New => end,
@@ -150,7 +162,7 @@ impl Stream {
             || is_replicated
             || config.wants_dead_letters()
             || self.machine.config.retention != Retention::Limits;
-        Poll::Ready(self.enact(
+        Poll::Ready(self.install_definition(
             Definition { config: config.to_json().to_string(), created: turn.clock.unix, start, end },
             is_logged,
             conditions,
@@ -158,7 +170,8 @@ impl Stream {
         ))
     }
 
-    pub(super) fn enact(
+    /// Creates or updates a consumer: through the log if `is_logged`, and otherwise at once.
+    pub(super) fn install_definition(
         &mut self,
         definition: Definition,
         is_logged: bool,
@@ -166,7 +179,7 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         if is_logged {
-            return self.order(&Command::Define(definition), conditions, turn);
+            return self.propose_for_call(&Command::Define(definition), conditions, turn);
         }
         let key = self.machine.consumers.define(definition, false);
         let config = &self.machine.consumers.all[key].config;
@@ -178,11 +191,13 @@ impl Stream {
         if self.first_call().verb != Verb::Pause {
             self.with_consumer(key, |consumer, _| consumer.relay = relay);
         }
-        self.defined(key, turn);
+        self.on_consumer_defined(key, turn);
         Ok(())
     }
 
-    pub fn defined(&mut self, key: usize, turn: &mut Turn<'_>) {
+    /// Sends the advisories for a consumer that was created, updated, paused or reset, and continues the
+    /// call.
+    pub fn on_consumer_defined(&mut self, key: usize, turn: &mut Turn<'_>) {
         if self.first_call().verb == Verb::Pause {
             self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
             return self.answer_pause(key, turn);
@@ -193,21 +208,22 @@ impl Stream {
             consumer.times.looked == 0
         });
         if is_new && self.first_call().verb != Verb::Reset {
-            self.announce(&self.machine.consumers.all[key], ("CREATED", "create"), turn);
+            self.advise_consumer_action(&self.machine.consumers.all[key], "CREATED", "create", turn);
             self.advise_consumer_leader(key, turn);
         } else {
-            self.releases.sweep_anew();
+            self.releases.restart_sweep();
         }
         if self.first_call().verb != Verb::Reset
             && self.machine.consumers.all[key].config.pause_remaining(turn.clock.unix) > 0
         {
             self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
         }
-        self.step = Step::Showing(key);
+        self.step = Step::ConsumerInfo(key);
     }
 
-    fn announce(&self, consumer: &Consumer, (event, action): (&str, &str), turn: &mut Turn<'_>) {
-        let (stream, name) = (&self.machine.config.name, &consumer.config.name);
+    fn advise_consumer_action(&self, consumer: &Consumer, event: &str, action: &str, turn: &mut Turn<'_>) {
+        let stream = &self.machine.config.name;
+        let name = &consumer.config.name;
         let fields = || json!({ "stream": stream, "consumer": name, "action": action });
         turn.advise(
             self.account(),
@@ -217,12 +233,13 @@ impl Stream {
         );
     }
 
-    fn count(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<()> {
+    fn count_pending(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<()> {
         self.with_consumer(key, |consumer, origin| consumer.count(origin.messages, &mut turn.budget))
     }
 
-    pub fn show(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
-        ready!(self.count(key, turn));
+    /// Returns a consumer's info once its pending messages are counted, and lets the consumer deliver.
+    pub fn consumer_info(&mut self, key: usize, turn: &mut Turn<'_>) -> Poll<Value> {
+        ready!(self.count_pending(key, turn));
         self.machine.consumers.scheduler.wake(key);
         let is_reset = self.first_call().verb == Verb::Reset;
         Poll::Ready(self.with_consumer(key, |consumer, origin| {
@@ -236,24 +253,25 @@ impl Stream {
         }))
     }
 
-    pub fn list(&mut self, page: &Page, turn: &mut Turn<'_>) -> Poll<Value> {
+    /// Returns a page of consumer names or infos. Direct consumers are left out.
+    pub fn list_consumers(&mut self, page: &Page, turn: &mut Turn<'_>) -> Poll<Value> {
         let consumers = &self.machine.consumers;
         let listed = consumers
             .names
             .iter()
-            .filter(|own| consumers.direct == 0 || !consumers.all[*own.1].config.direct);
+            .filter(|&(_, &key)| consumers.direct == 0 || !consumers.all[key].config.direct);
         let listed = listed.collect::<Vec<_>>().into_iter();
         if self.first_call().verb == Verb::ConsumerNames {
-            let (mut answer, names) = page.of(listed.map(|own| own.0), NAMES_A_PAGE, |_| 0);
+            let (mut answer, names) = page.of(listed.map(|(name, _)| name), NAMES_A_PAGE, |_| 0);
             answer["consumers"] = json!(names);
             return Poll::Ready(answer);
         }
         let (mut answer, keys) = page
-            .of(listed.map(|own| *own.1), INFOS_A_PAGE, |&key| consumers.all[key].definition.config.len());
+            .of(listed.map(|(_, &key)| key), INFOS_A_PAGE, |&key| consumers.all[key].definition.config.len());
         for &key in &keys {
-            ready!(self.count(key, turn));
+            ready!(self.count_pending(key, turn));
         }
-        // Those that there are no steps for have looked within the last second.
+        // Consumers that the budget does not cover have checked their subscribers within the last second.
         for &key in &keys {
             if !turn.budget.is_spent() {
                 self.with_consumer(key, |consumer, origin| consumer.look(origin, turn));
@@ -272,45 +290,47 @@ impl Stream {
         Poll::Ready(answer)
     }
 
-    /// Has a consumer deleted that is not used, in its turn among the calls.
-    pub fn expire(&mut self, key: usize) {
-        let rest = self.with_consumer(key, |consumer, _| {
+    /// Queues an internal call that deletes an inactive consumer.
+    pub fn expire_consumer(&mut self, key: usize) {
+        let name = self.with_consumer(key, |consumer, _| {
             consumer.times.active = None;
             consumer.config.name.clone()
         });
-        let (account, stream) = (self.account().to_owned(), String::new());
         self.call(Call {
-            account,
+            account: self.account().to_owned(),
             reply: Reply::default(),
             verb: Verb::Dismiss,
             kind: String::new(),
-            stream,
-            rest,
+            stream: String::new(),
+            rest: name,
             payload: Vec::new(),
         });
     }
 
-    pub fn dismiss(&mut self, key: usize, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
-        let (consumer, name) = (&self.machine.consumers.all[key], self.first_call().rest.clone());
+    pub fn delete_consumer(&mut self, key: usize, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
+        let consumer = &self.machine.consumers.all[key];
+        let name = self.first_call().rest.clone();
         if self.first_call().kind.is_empty() && consumer.times.active.is_some() {
-            // It has come to be used meanwhile.
+            // The consumer has become active again since it expired.
             self.take_call();
         } else if consumer.is_logged {
-            self.order(&Command::Dismiss(&name), conditions, turn)?;
+            self.propose_for_call(&Command::Dismiss(&name), conditions, turn)?;
         } else if let Some(consumer) = self.machine.consumers.remove(&name) {
-            self.conclude(Outcome::Dismissed(consumer), turn);
+            self.on_call_outcome(Outcome::Dismissed(consumer), turn);
         }
         Ok(())
     }
 
-    pub fn dismissed(&mut self, consumer: &mut Consumer, turn: &mut Turn<'_>) {
+    /// Ends the pull requests of a removed consumer, and sends the advisory.
+    pub fn on_consumer_deleted(&mut self, consumer: &mut Consumer, turn: &mut Turn<'_>) {
         turn.budget.charge(consumer.bytes() / 512);
         while let Some(pull) = consumer.pulls.pop() {
             pull.end(&Status::CONSUMER_DELETED, self.account(), turn);
         }
-        if !self.machine.is_deleted || self.cluster.as_ref().is_none_or(|own| own.announces_deletion) {
-            self.announce(consumer, ("DELETED", "delete"), turn);
+        if !self.machine.is_deleted || self.cluster.as_ref().is_none_or(|cluster| cluster.announces_deletion)
+        {
+            self.advise_consumer_action(consumer, "DELETED", "delete", turn);
         }
-        self.releases.sweep_anew();
+        self.releases.restart_sweep();
     }
 }

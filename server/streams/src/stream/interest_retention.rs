@@ -1,5 +1,5 @@
-//! Decides which messages of an interest stream or work queue nobody needs any more. Mirrors and sources
-//! count as consumers: a message stays until each of them has stored it.
+//! Decides which messages of an interest stream or work queue are no longer needed. Mirrors and sources
+//! ("copiers") count as consumers: a message stays until each of them has stored it.
 
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
@@ -13,33 +13,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
+/// A mirror or source that copies this stream.
 #[derive(Debug)]
 struct Copier {
     patterns: Vec<String>,
     filter: Filter,
-    /// Messages that it has stored and that were not examined since. It needs those from the end on.
+    /// The sequences that the copier has stored and that were not examined since. The copier needs all
+    /// messages from the end of this range on. The end is 0 until the copier reports its position.
     stored: Range<u64>,
-    /// It is a mirror that can never continue, and so needs nothing.
+    /// The copier is a mirror that can never continue, and so needs no messages.
     is_detached: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Releases {
-    /// Messages that a consumer has finished with in this turn, and in earlier turns.
+    /// The sequences that consumers have finished with in this turn.
     pub settled: Vec<u64>,
+    /// Settled sequences that are not yet examined.
     postponed: Sequences,
     /// Messages of a work queue that only a copier still needs.
     held: Sequences,
-    /// Those that are not proposed as held yet, and the positions that were last proposed.
+    /// The held sequences that are not yet in a proposed `Command::Handover`.
     newly_held: Vec<u64>,
+    /// For each copier, the first sequence that is not yet examined, as last proposed.
     examined: BTreeMap<CopierId, u64>,
-    /// From where on to examine all messages of an interest stream, or the held ones of a work queue.
+    /// The next sequence of the running sweep, which examines all messages of an interest stream or the held
+    /// messages of a work queue.
     sweep: Option<u64>,
-    /// After a start, each needs everything until it reports its position.
+    /// After a start, each copier needs all messages until it reports its position.
     copiers: BTreeMap<CopierId, Copier>,
     /// The logged patterns of the copiers may be out of date.
     pub have_copiers_changed: bool,
-    /// Until then a backup needs what copiers have stored, so their reports are ignored.
+    /// Until this monotonic time a backup needs the messages that copiers have stored, so their reports are
+    /// ignored.
     pub retained_until: Option<u64>,
 }
 
@@ -51,14 +57,17 @@ impl Releases {
     /// Continues from the logged state, as after a start.
     pub fn restart(&mut self, handover: Handover) {
         *self = Releases { copiers: std::mem::take(&mut self.copiers), ..Releases::new(handover) };
-        self.copiers.values_mut().for_each(|copier| (copier.stored, copier.is_detached) = (0..0, false));
+        for copier in self.copiers.values_mut() {
+            copier.stored = 0..0;
+            copier.is_detached = false;
+        }
     }
 
     pub fn bytes(&self) -> usize {
         self.postponed.heap_bytes() + self.held.heap_bytes()
     }
 
-    pub fn sweep_anew(&mut self) {
+    pub fn restart_sweep(&mut self) {
         self.sweep = Some(0);
     }
 
@@ -75,7 +84,7 @@ impl Releases {
             });
         }
         self.have_copiers_changed = true;
-        self.sweep_anew();
+        self.restart_sweep();
     }
 
     pub fn copied_patterns(&self) -> Vec<String> {
@@ -94,12 +103,14 @@ impl Releases {
 
     pub fn detach(&mut self, id: &CopierId) {
         if let Some(copier) = self.copiers.get_mut(id).filter(|copier| !copier.is_detached) {
-            (copier.is_detached, copier.stored, self.have_copiers_changed) = (true, u64::MAX..u64::MAX, true);
-            self.sweep_anew();
+            copier.is_detached = true;
+            copier.stored = u64::MAX..u64::MAX;
+            self.have_copiers_changed = true;
+            self.restart_sweep();
         }
     }
 
-    /// The command that logs what a work queue must remember, if that has changed.
+    /// The command that logs a work queue's held messages and copier positions, if they have changed.
     pub fn handover(&mut self) -> Option<Command<'static>> {
         let positions = self.copiers.iter().filter_map(|(id, Copier { stored, .. })| {
             Some((id, if stored.end == 0 { self.examined.get(id)? } else { &stored.start }))
@@ -111,24 +122,28 @@ impl Releases {
         Some(Command::Handover(std::mem::take(&mut self.newly_held), self.examined.clone()))
     }
 
-    /// A copier needs nothing below `from`. Unless it `starts` there, it has stored the messages before.
-    pub fn copied(&mut self, id: &CopierId, from: u64, starts: bool) {
-        if self.retained_until.is_some() && !starts {
+    /// Records that a copier needs no message below `from`. Unless it starts there (`is_start`), it has
+    /// stored the earlier messages.
+    pub fn on_copier_position(&mut self, id: &CopierId, from: u64, is_start: bool) {
+        if self.retained_until.is_some() && !is_start {
             return;
         }
         let Some(Copier { stored, .. }) = self.copiers.get_mut(id) else { return };
         let is_first_report = stored.end == 0;
         // Without a logged position, as after an upgrade, earlier copies remove nothing from a work queue.
         let examined = if is_first_report { self.examined.get(id).copied() } else { Some(stored.start) };
-        *stored = examined.filter(|_| !starts).unwrap_or(from).min(from)..from;
+        *stored = examined.filter(|_| !is_start).unwrap_or(from).min(from)..from;
         if is_first_report {
-            self.sweep_anew();
+            self.restart_sweep();
         }
     }
 
+    /// Keeps this turn's settled messages for later examination.
     pub fn postpone(&mut self, retention: Retention) {
         let settled = self.settled.drain(..).filter(|_| retention != Retention::Limits);
-        settled.for_each(|sequence| self.postponed.insert(sequence));
+        for sequence in settled {
+            self.postponed.insert(sequence);
+        }
     }
 
     pub fn has_postponed(&self) -> bool {
@@ -161,7 +176,8 @@ impl Releases {
 
     /// Adds the messages that copiers have stored, or whose consumers are gone, to `unneeded`.
     pub fn sweep(&mut self, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) -> Poll<()> {
-        let (messages, retention) = (&machine.messages, machine.config.retention);
+        let messages = &machine.messages;
+        let retention = machine.config.retention;
         if retention == Retention::Limits {
             return Poll::Ready(());
         }
@@ -195,13 +211,15 @@ impl Releases {
         Poll::Ready(())
     }
 
-    /// Where the backlog of the slowest reader without a filter begins. A sweep can stop there.
+    /// The first sequence that the slowest unfiltered consumer or copier needs. A sweep can stop there.
     fn all_needed_from(&self, machine: &Machine) -> u64 {
-        let consumers = machine.consumers.all.iter().map(|(_, own)| (&own.filter, own.backlog.all_from()));
+        let consumers =
+            machine.consumers.all.iter().map(|(_, consumer)| (&consumer.filter, consumer.backlog.all_from()));
         let all = consumers.chain(self.copiers.values().map(|copier| (&copier.filter, copier.stored.end)));
         all.filter(|(filter, _)| filter.is_all()).map(|(_, from)| from).min().unwrap_or(u64::MAX)
     }
 
+    /// Adds a message to `unneeded`, or holds it if this is a work queue and only a copier needs it.
     fn examine(&mut self, entry: Entry, machine: &Machine, unneeded: &mut Vec<u64>, budget: &mut Budget) {
         let was_held = self.held.remove(entry.sequence);
         if machine.consumers.need(entry, false, &machine.messages, budget) {
@@ -218,7 +236,9 @@ impl Releases {
             unneeded.push(entry.sequence);
         } else if machine.config.retention == Retention::WorkQueue {
             self.held.insert(entry.sequence);
-            self.newly_held.extend((!was_held).then_some(entry.sequence));
+            if !was_held {
+                self.newly_held.push(entry.sequence);
+            }
         }
     }
 }

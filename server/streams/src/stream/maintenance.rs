@@ -1,4 +1,4 @@
-//! Proposes the commands that no client asks for: releases, consumer progress and expiry.
+//! Proposes the commands that no client requests: message releases, consumer progress and expiry.
 
 use super::conditions::Conditions;
 use super::log::Waiter;
@@ -11,61 +11,67 @@ use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use std::task::{Poll, ready};
 
-/// Acknowledgements that wait for a full disk; further ones count, and are not confirmed.
+/// Acks that may wait for confirmation while the disk is full. Further acks take effect but are not
+/// confirmed.
 const UNCONFIRMED_MAX: usize = 256;
-/// Progress that nobody waits for is logged within this time.
+/// Consumer progress that no client waits for is logged within this time.
 const PROGRESS_NANOS: u64 = 50 * MILLISECOND;
-/// Messages expire at most so often, many at once.
+/// The minimum interval between expiry commands, so that each removes many messages.
 const EXPIRY_NANOS: u64 = 10 * MILLISECOND;
 
 impl Stream {
-    /// Returns when there is more to do.
+    /// Proposes the maintenance commands that are due. Returns when to run again.
     pub fn propose_maintenance(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         if self.is_read_only || self.machine.counters.index == 0 {
             self.releases.settled.clear();
             self.acknowledgers.clear();
             return None;
         }
-        let (now, unix) = (turn.clock.now, turn.clock.unix);
-        if conditions.is_disk_full && self.spares_log(conditions, now) {
+        let now = turn.clock.now;
+        let unix = turn.clock.unix;
+        if conditions.is_disk_full && self.defer_on_full_disk(conditions, now) {
             return Some(now + SECOND / 2);
         }
         let clock = self.review_clock(turn);
         self.log_copiers(turn);
-        let releases = self.has_more(|stream| stream.release(turn)).then_some(now);
+        let releases = self.run_resumable(|stream| stream.propose_releases(turn)).then_some(now);
         // A work queue is not swept after a crash, so its releases must precede the progress in the log.
-        let mut progress = None;
+        let mut progress_due = None;
         if self.machine.config.retention != Retention::WorkQueue || !self.releases.has_postponed() {
             self.log_due_progress(conditions, turn);
-            progress = self.progress_due.or(conditions.is_disk_full.then_some(now + SECOND));
+            progress_due = self.progress_due.or(conditions.is_disk_full.then_some(now + SECOND));
         }
         if turn.common.is_leaving {
             return releases;
         }
-        let (last, at) = self.expiring;
-        let may_expire = self.log.has_applied(last) && !turn.common.wall_clock.is_unknown();
-        // The wall clock may be set meanwhile.
+        let may_expire = self.log.has_applied(self.expiry_command) && !turn.common.wall_clock.is_unknown();
+        // The wait is at most a minute, because the wall clock may be set in the meantime.
         let expiry = self.machine.expiry().filter(|_| may_expire);
+        let not_before = self.expiry_proposed_at + EXPIRY_NANOS;
         let mut expiry =
-            expiry.map(|time| (now + time.saturating_sub(unix).min(60 * SECOND)).max(at + EXPIRY_NANOS));
+            expiry.map(|time| (now + time.saturating_sub(unix).min(60 * SECOND)).max(not_before));
         if expiry.take_if(|due| *due <= now).is_some() {
-            self.expiring = (self.log.propose(unix, &Command::Expire, Waiter::Nobody), now);
+            self.expiry_command = self.log.propose(unix, &Command::Expire, Waiter::Nobody);
+            self.expiry_proposed_at = now;
         }
-        earliest([expiry, clock, progress, releases, self.request_copies(conditions, turn)])
+        earliest([expiry, clock, progress_due, releases, self.request_copies(conditions, turn)])
     }
 
-    /// A work queue removes what is copied, so a stream whose creation may still fail must not copy.
+    /// Lets the mirror or the sources fetch messages. A work queue removes copied messages, so a stream whose
+    /// creation may still fail must not copy.
     fn request_copies(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         if self.record().is_some_and(|record| record.phase == Phase::Creating) {
             return None;
         }
-        self.copies.ask([self.id, self.key], (&self.machine, &self.log), conditions.takes_own_messages, turn)
+        let has_room = conditions.takes_own_messages;
+        self.copies.request(self.id, self.key, &self.machine, &self.log, has_room, turn)
     }
 
-    /// On a full disk the log does not grow: it is used once a second, and at last not at all.
-    fn spares_log(&mut self, conditions: Conditions, now: u64) -> bool {
-        if !conditions.is_disk_cramped && now >= self.spent_at + SECOND {
-            self.spent_at = now;
+    /// Returns whether to skip maintenance because the disk is full. Maintenance then runs once per second,
+    /// and stops when the reserve of the write-ahead log is nearly used up.
+    fn defer_on_full_disk(&mut self, conditions: Conditions, now: u64) -> bool {
+        if !conditions.is_disk_cramped && now >= self.full_disk_maintenance_at + SECOND {
+            self.full_disk_maintenance_at = now;
             return false;
         }
         self.releases.postpone(self.machine.config.retention);
@@ -81,26 +87,32 @@ impl Stream {
             if patterns != self.copied {
                 self.copied.clone_from(&patterns);
                 // A sweep must also see the messages that are stored for the old patterns.
-                self.swept = self.log.propose(turn.clock.unix, &Command::Copiers(patterns), Waiter::Nobody);
+                self.sweep_after_command =
+                    self.log.propose(turn.clock.unix, &Command::Copiers(patterns), Waiter::Nobody);
             }
         }
     }
 
-    fn release(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+    /// Proposes the removal of the messages that no consumer, mirror or source needs any more.
+    fn propose_releases(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
         if std::mem::take(&mut self.machine.consumers.need_fewer) {
-            self.releases.sweep_anew();
+            self.releases.restart_sweep();
         }
         // A sweep waits for its earlier releases, so that it cannot fill the log.
-        let sweeps = self.log.has_applied(self.swept) && !turn.common.is_leaving;
+        let may_sweep = self.log.has_applied(self.sweep_after_command) && !turn.common.is_leaving;
         let mut unneeded = Vec::new();
         let settled = self.releases.examine_settled(&self.machine, &mut unneeded, &mut turn.budget);
         let before = unneeded.len();
-        let swept = sweeps.then(|| self.releases.sweep(&self.machine, &mut unneeded, &mut turn.budget));
+        let swept = if may_sweep {
+            self.releases.sweep(&self.machine, &mut unneeded, &mut turn.budget)
+        } else {
+            Poll::Ready(())
+        };
         for sequences in unneeded.chunks(1024) {
             self.log.propose(turn.clock.unix, &Command::Release(sequences.to_vec()), Waiter::Nobody);
         }
         if unneeded.len() > before {
-            self.swept = self.log.proposed;
+            self.sweep_after_command = self.log.proposed;
         }
         if self.machine.config.retention == Retention::WorkQueue
             && let Some(command) = self.releases.handover()
@@ -108,7 +120,7 @@ impl Stream {
             self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
         }
         ready!(settled);
-        swept.unwrap_or(Poll::Ready(()))
+        swept
     }
 
     /// Logs what the next leader needs to continue without redeliveries.
@@ -147,7 +159,8 @@ impl Stream {
         self.progress_due = None;
     }
 
-    /// Each client that waits for its ack to be confirmed gets an empty command behind the progress.
+    /// Proposes an empty command after the progress for each client that waits for an ack confirmation. The
+    /// client is answered when that command is applied.
     fn log_acknowledgers(&mut self, turn: &Turn<'_>) {
         for reply in std::mem::take(&mut self.acknowledgers) {
             self.log.propose(turn.clock.unix, &Command::Release(Vec::new()), Waiter::Acknowledger(reply));

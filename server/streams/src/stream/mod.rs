@@ -1,4 +1,5 @@
-//! One stream at work: what is ordered and not applied yet, who waits for what, and whose turn it is.
+//! The runtime of one stream: its log of proposed commands, its pending requests, and the work that it does
+//! in each turn.
 
 mod api_calls;
 mod backup;

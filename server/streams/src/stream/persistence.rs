@@ -8,18 +8,18 @@ use crate::store::flush::Record;
 use crate::store::volume::Volume;
 use std::task::{Poll, ready};
 
-/// What each kind of background work may add to a stream's turn.
+/// The budget that each kind of background work may add to a stream's turn.
 const BACKGROUND_STEPS: i64 = 2048;
 
 /// Does a file stream's share of checkpoints and compaction, and queues its records for the next flush.
 /// Returns whether it needs another turn.
 pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
     let number = stream.id.number;
-    let compacts = stream.has_more(|stream| {
+    let is_compacting = stream.run_resumable(|stream| {
         turn.background(BACKGROUND_STEPS, |budget| compact(stream, volume, has_memory, budget))
     });
-    let erases = !stream.machine.messages.erasing.is_empty() && erase(stream, volume, has_memory, turn);
-    let saves = turn.background(BACKGROUND_STEPS, |budget| save(stream, volume, budget));
+    let is_erasing = !stream.machine.messages.erasing.is_empty() && erase(stream, volume, has_memory, turn);
+    let is_saving = turn.background(BACKGROUND_STEPS, |budget| save(stream, volume, budget));
     let chunks = &mut stream.machine.messages.chunks;
     volume.take_retired(number, chunks);
     if stream.is_gone {
@@ -35,20 +35,21 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_lined_up, true) {
         volume.waiting.push_back(number);
     }
-    compacts || erases || saves
+    is_compacting || is_erasing || is_saving
 }
 
-/// Takes erased messages out of their chunks, and has the volume overwrite the old copies. Returns whether
-/// the stream needs another turn.
+/// Removes erased messages from their chunks, and requests a scrub that overwrites the old copies. Returns
+/// whether the stream needs another turn.
 #[cold]
 fn erase(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
-    let (now, may_load) = (turn.clock.now, has_memory || turn.common.is_leaving);
+    let now = turn.clock.now;
+    let may_load = has_memory || turn.common.is_leaving;
     if stream.machine.is_deleted || !may_load {
         // The scrub's checkpoint frees memory and wakes the stream.
         volume.scrub.request(now);
         return false;
     }
-    stream.has_more(|stream| {
+    stream.run_resumable(|stream| {
         turn.background(BACKGROUND_STEPS, |budget| {
             while ready!(stream.machine.messages.erase_next(budget)) {
                 volume.scrub.request(now);
@@ -76,7 +77,9 @@ fn save(stream: &mut Stream, volume: &mut Volume, budget: &mut Budget) -> bool {
         || checkpoint.is_full && (index > 0 || stream.log.is_replicated())
     {
         if checkpoint.first_pass(number, machine, cursor, budget).is_pending() {
-            volume.throttled.extend(checkpoint.is_backlogged().then_some(number));
+            if checkpoint.is_backlogged() {
+                volume.throttled.insert(number);
+            }
             return stream.pause_at.take().is_some() || !checkpoint.is_backlogged();
         }
         stream.pause_at = Some(cursor.index);

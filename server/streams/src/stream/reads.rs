@@ -1,4 +1,5 @@
-//! Messages that are asked for without a consumer: one, a batch, or the last of many subjects.
+//! Message gets and direct gets, which need no consumer: one message, a batch, or the last message of each of
+//! many subjects.
 
 use crate::api::requests::Get;
 use crate::base::budget::Budget;
@@ -27,7 +28,9 @@ use std::task::{Poll, ready};
 
 /// Reads that wait for the disk at once. More would evict each other's pages before using them.
 const COLD_MAX: usize = 64;
+/// The subjects that one `multi_last` request may match.
 const LASTS_MAX: usize = 1024;
+/// The default `max_bytes` of a batch.
 const BATCH_BYTES: i64 = 64 << 20;
 const END_OF_BATCH: Status = Status::new(204, "EOB");
 const NOT_FOUND: Status = Status::new(404, "Message Not Found");
@@ -37,60 +40,82 @@ type ClientKey = (Option<NodeId>, u16, u32);
 
 #[derive(Debug)]
 enum Search {
+    /// Searches backwards for the last match. Holds the best sequence found so far.
     Last(Option<u64>),
+    /// Searches forwards for the next match.
     Next,
     /// A batch counts its messages before it begins.
     Counting(Tally),
-    /// The subjects from that one on are yet to be looked at.
+    /// Collects the last sequence of each matching subject. The cursor is at the next subject.
     Collecting(SubjectCursor, Vec<u64>),
-    /// The highest first.
+    /// The collected sequences that remain to be sent, in descending order.
     Listed(Vec<u64>),
 }
 
+/// How much more a batch may send.
+#[derive(Clone, Copy, Debug)]
+struct BatchAllowance {
+    messages: i64,
+    bytes: i64,
+}
+
+/// One get request in progress.
 #[derive(Debug)]
 pub struct Read {
     reply: Reply,
-    /// It is answered with the message itself, not with JSON.
+    /// The reply is the message itself, not JSON.
     is_direct: bool,
     no_headers: bool,
     filter: Filter,
+    /// The sequences that remain to be searched.
     range: Range<u64>,
-    /// Times that are yet to be turned into the start and the end of the range.
-    times: [Option<Time>; 2],
+    /// A time that is yet to be resolved to the start of `range`.
+    start_time: Option<Time>,
+    /// A time that is yet to be resolved to the end of `range`.
+    end_time: Option<Time>,
     search: Search,
-    /// The stream's end when a search for the latest messages began, and whether one was replaced since.
+    /// The stream's end when a search for the latest messages began.
     searched_end: Option<u64>,
+    /// A collected message was removed before it was sent, so a newer one may have replaced it.
     is_stale: bool,
-    /// It has waited for its receiver.
-    has_rested: bool,
-    /// Of a batch: messages and bytes that may still be sent.
-    batch: Option<(i64, i64)>,
-    /// What matches and was not sent, the last that was, and when.
+    /// The read has had to wait for its client, and counts in `Reads::by_client`.
+    was_blocked: bool,
+    /// `None` for a single message.
+    batch: Option<BatchAllowance>,
+    /// The number of matching messages that are not yet sent.
     pending: u64,
-    previous: u64,
+    /// The sequence of the last message sent, or 0.
+    last_sent: u64,
+    /// When the last message was sent, or else when the read first blocked, in monotonic nanoseconds.
     sent_at: u64,
 }
 
+/// The gets in progress on one stream.
 #[derive(Debug, Default)]
 pub struct Reads {
     ready: VecDeque<Read>,
+    /// Reads that wait for the disk.
     cold: Vec<Read>,
-    /// Their receivers have no room.
-    resting: Vec<Read>,
-    rested: Option<u64>,
-    /// The bytes of the reads that have waited for their receivers, by client and in total.
+    /// Reads whose clients cannot take more output.
+    blocked: Vec<Read>,
+    /// When to retry the blocked reads, in monotonic nanoseconds.
+    retry_at: Option<u64>,
+    /// The bytes of the reads that have had to wait for their clients, by client.
     by_client: BTreeMap<ClientKey, usize>,
-    rested_bytes: usize,
+    /// The sum of `by_client`.
+    blocked_bytes: usize,
+    /// The estimated memory of all reads.
     pub bytes: usize,
 }
 
 impl Reads {
-    /// A client that does not read its answers may have as much waiting as it leaves to others.
+    /// Queues a read. A client that does not read its replies may hold at most as many bytes as it leaves
+    /// free for other clients.
     pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
-        let most = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
-        if let Some(&own) = self.by_client.get(&read.client()) {
+        let limit = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
+        if let Some(&client_bytes) = self.by_client.get(&read.client()) {
             turn.slow_down(read.reply.client, read.bytes());
-            TOO_MANY.when(own > most.saturating_sub(self.rested_bytes))?;
+            TOO_MANY.when(client_bytes > limit.saturating_sub(self.blocked_bytes))?;
         }
         TOO_MANY.when(self.bytes > turn.requests_overflow_bytes())?;
         self.bytes += read.bytes();
@@ -98,49 +123,54 @@ impl Reads {
         Ok(())
     }
 
-    /// The reads that wait for the server, and not for a client.
+    /// The bytes of the reads that wait for the server, and not for a client.
     pub fn active_bytes(&self) -> usize {
-        self.bytes - self.rested_bytes
+        self.bytes - self.blocked_bytes
     }
 
-    fn rest(&mut self, mut read: Read, due: u64) {
-        if !std::mem::replace(&mut read.has_rested, true) {
+    fn block(&mut self, mut read: Read, due: u64) {
+        if !std::mem::replace(&mut read.was_blocked, true) {
             *self.by_client.entry(read.client()).or_default() += read.bytes();
-            self.rested_bytes += read.bytes();
+            self.blocked_bytes += read.bytes();
         }
-        self.rested = earliest([self.rested, Some(due)]);
-        self.resting.push(read);
+        self.retry_at = earliest([self.retry_at, Some(due)]);
+        self.blocked.push(read);
     }
 
-    fn forget(&mut self, read: &Read) {
+    fn remove_bytes(&mut self, read: &Read) {
         let bytes = read.bytes();
         self.bytes -= bytes;
-        let Some(own) = self.by_client.get_mut(&read.client()).filter(|_| read.has_rested) else { return };
-        (*own, self.rested_bytes) = (*own - bytes, self.rested_bytes - bytes);
-        if *own == 0 {
+        let Some(client_bytes) = self.by_client.get_mut(&read.client()).filter(|_| read.was_blocked) else {
+            return;
+        };
+        *client_bytes -= bytes;
+        self.blocked_bytes -= bytes;
+        if *client_bytes == 0 {
             self.by_client.remove(&read.client());
         }
     }
 
     pub fn resume_after_read(&mut self) {
-        self.cold.drain(..).rev().for_each(|read| self.ready.push_front(read));
+        for read in self.cold.drain(..).rev() {
+            self.ready.push_front(read);
+        }
     }
 
-    /// Their stream was deleted.
-    pub fn give_up(&mut self, machine: &Machine, turn: &mut Turn<'_>) {
+    /// Ends the reads of a deleted stream, as far as the budget allows.
+    pub fn cancel_all(&mut self, machine: &Machine, turn: &mut Turn<'_>) {
         while !turn.budget.is_spent()
             && let Some(read) =
-                self.ready.pop_front().or_else(|| self.cold.pop()).or_else(|| self.resting.pop())
+                self.ready.pop_front().or_else(|| self.cold.pop()).or_else(|| self.blocked.pop())
         {
-            self.forget(&read);
+            self.remove_bytes(&read);
             read.end(&NOT_FOUND, machine, turn);
         }
     }
 
-    /// Returns when there is more to do.
+    /// Serves the reads that are ready. Returns when to run again.
     pub fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Option<u64> {
-        if self.rested.take_if(|due| *due <= turn.clock.now).is_some() {
-            self.ready.extend(self.resting.drain(..));
+        if self.retry_at.take_if(|due| *due <= turn.clock.now).is_some() {
+            self.ready.extend(self.blocked.drain(..));
         }
         while !turn.budget.is_spent()
             && self.cold.len() < COLD_MAX
@@ -151,22 +181,23 @@ impl Reads {
                 Poll::Pending if machine.messages.take_miss() => self.cold.push(read),
                 Poll::Pending => self.ready.push_back(read),
                 Poll::Ready(Halt::Cold) => self.cold.push(read),
-                Poll::Ready(Halt::Until(due)) => self.rest(read, due),
-                Poll::Ready(Halt::Dry | Halt::Blocked) => self.forget(&read),
+                Poll::Ready(Halt::Until(due)) => self.block(read, due),
+                Poll::Ready(Halt::Dry | Halt::Blocked) => self.remove_bytes(&read),
             }
         }
         if self.bytes == 0 && self.ready.capacity() > 1024 {
             *self = Reads::default();
         }
-        if self.ready.is_empty() || self.cold.len() >= COLD_MAX { self.rested } else { Some(0) }
+        if self.ready.is_empty() || self.cold.len() >= COLD_MAX { self.retry_at } else { Some(0) }
     }
 }
 
 impl Read {
     pub fn new(get: &Get, reply: Reply, is_direct: bool, machine: &Machine) -> Read {
-        let (start, times) =
-            (get.seq, [get.start_time, get.up_to_time.filter(|_| !get.multi_last.is_empty())]);
-        // Unless publishing replaces messages, a read can keep to one moment between two atomic batches.
+        let start = get.seq;
+        let end_time = get.up_to_time.filter(|_| !get.multi_last.is_empty());
+        // Unless publishing replaces messages, a read can see the stream as it was at one moment between two
+        // atomic batches.
         let config = &machine.config;
         let is_pinned = config.allow_atomic && config.max_msgs_per_subject < 0 && !config.allow_rollup_hdrs;
         let (filter, end, search) = if !get.multi_last.is_empty() {
@@ -187,25 +218,28 @@ impl Read {
                 search,
             )
         };
-        let or = |amount: i64, default: i64| if amount > 0 { amount } else { default };
-        let batch = (get.batch > 0 || !get.multi_last.is_empty())
-            .then(|| (or(get.batch, i64::MAX), or(get.max_bytes, BATCH_BYTES)));
+        let positive_or = |amount: i64, default: i64| if amount > 0 { amount } else { default };
+        let batch = (get.batch > 0 || !get.multi_last.is_empty()).then(|| BatchAllowance {
+            messages: positive_or(get.batch, i64::MAX),
+            bytes: positive_or(get.max_bytes, BATCH_BYTES),
+        });
+        let wants_latest =
+            get.multi_last.is_empty() || get.up_to_seq == 0 && end_time.is_none() && !is_pinned;
         Read {
             reply,
             is_direct,
             no_headers: get.no_hdr,
             filter,
             range: start..end,
-            times,
-            searched_end: (get.multi_last.is_empty()
-                || get.up_to_seq == 0 && times[1].is_none() && !is_pinned)
-                .then(|| machine.end()),
+            start_time: get.start_time,
+            end_time,
+            searched_end: wants_latest.then(|| machine.end()),
             is_stale: false,
-            has_rested: false,
+            was_blocked: false,
             search,
             batch,
             pending: 0,
-            previous: 0,
+            last_sent: 0,
             sent_at: 0,
         }
     }
@@ -225,10 +259,13 @@ impl Read {
     }
 
     fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<Halt> {
-        for (time, bound) in self.times.iter_mut().zip([&mut self.range.start, &mut self.range.end]) {
-            if let Some(Time(nanos)) = *time {
-                (*bound, *time) = (ready!(machine.messages.since(nanos)).unwrap_or(machine.end()), None);
-            }
+        if let Some(Time(nanos)) = self.start_time {
+            self.range.start = ready!(machine.messages.since(nanos)).unwrap_or(machine.end());
+            self.start_time = None;
+        }
+        if let Some(Time(nanos)) = self.end_time {
+            self.range.end = ready!(machine.messages.since(nanos)).unwrap_or(machine.end());
+            self.end_time = None;
         }
         let status = loop {
             let sequence = match ready!(self.find(&machine.messages, machine.end(), &mut turn.budget)) {
@@ -239,7 +276,9 @@ impl Read {
             match turn.reach(to) {
                 Reach::Nobody => return Poll::Ready(Halt::Blocked),
                 Reach::Full => {
-                    self.sent_at = if self.sent_at == 0 { turn.clock.now } else { self.sent_at };
+                    if self.sent_at == 0 {
+                        self.sent_at = turn.clock.now;
+                    }
                     return Poll::Ready(Halt::Until(retry_time(self.sent_at, turn.clock.now)));
                 }
                 Reach::Ready => {}
@@ -254,11 +293,13 @@ impl Read {
             };
             self.pending = self.pending.saturating_sub(1);
             self.send(message, &machine.config.name, to, turn);
-            (self.previous, self.range.start, self.sent_at) = (sequence, sequence + 1, turn.clock.now);
-            let Some((messages, bytes)) = &mut self.batch else { return Poll::Ready(Halt::Dry) };
-            (*messages, *bytes) =
-                (*messages - 1, *bytes - (message.subject.len() + message.whole.len()) as i64);
-            if *messages == 0 || *bytes <= 0 {
+            self.last_sent = sequence;
+            self.range.start = sequence + 1;
+            self.sent_at = turn.clock.now;
+            let Some(batch) = &mut self.batch else { return Poll::Ready(Halt::Dry) };
+            batch.messages -= 1;
+            batch.bytes -= (message.subject.len() + message.whole.len()) as i64;
+            if batch.messages == 0 || batch.bytes <= 0 {
                 break NOT_FOUND;
             }
         };
@@ -266,40 +307,48 @@ impl Read {
         Poll::Ready(Halt::Dry)
     }
 
-    /// The next to be sent, which is found again until it was.
+    /// Returns the next sequence to send. It returns the same one until that message is sent.
     fn find(&mut self, messages: &Messages, end: u64, budget: &mut Budget) -> Poll<Result<u64, Status>> {
         let found = match &mut self.search {
             Search::Last(found) => {
                 if let Some(sequence) = *found
                     && !ready!(messages.contains(sequence))
                 {
-                    (*found, self.range, self.searched_end) = (None, 0..u64::MAX, Some(end));
+                    *found = None;
+                    self.range = 0..u64::MAX;
+                    self.searched_end = Some(end);
                 }
-                // A long search ends with the messages that were stored meanwhile.
+                // A search over several turns also covers the messages that were stored in the meantime.
                 while let Some(searched_end) = self.searched_end {
                     *found = ready!(messages.next_back(&self.filter, &mut self.range, budget)).or(*found);
-                    (self.range, self.searched_end) =
-                        (searched_end..u64::MAX, (searched_end < end).then_some(end));
+                    self.range = searched_end..u64::MAX;
+                    self.searched_end = (searched_end < end).then_some(end);
                 }
                 *found
             }
             Search::Next => {
                 let found = ready!(messages.next(&self.filter, &mut self.range, budget));
-                found.map(|entry| entry.sequence).inspect(|&sequence| self.range.start = sequence)
+                if let Some(entry) = &found {
+                    self.range.start = entry.sequence;
+                }
+                found.map(|entry| entry.sequence)
             }
             Search::Counting(tally) => {
                 ready!(tally.move_to(self.range.start, &self.filter, messages, budget));
-                (self.pending, self.search, self.range.end) = (tally.count, Search::Next, end);
+                self.pending = tally.count;
+                self.search = Search::Next;
+                self.range.end = end;
                 return self.find(messages, end, budget);
             }
             Search::Collecting(next, lasts) => {
                 if self.searched_end.is_some() {
                     self.range.end = end;
                 }
-                ready!(collect(&self.filter, self.range.end, (next, lasts), messages, budget))?;
+                ready!(collect(&self.filter, self.range.end, next, lasts, messages, budget))?;
                 lasts.retain(|&last| last >= self.range.start);
                 lasts.sort_unstable_by(|one, other| other.cmp(one));
-                (self.pending, self.search) = (lasts.len() as u64, Search::Listed(std::mem::take(lasts)));
+                self.pending = lasts.len() as u64;
+                self.search = Search::Listed(std::mem::take(lasts));
                 return self.find(messages, end, budget);
             }
             Search::Listed(lasts) => {
@@ -313,7 +362,9 @@ impl Read {
                 if let Some(start) =
                     self.searched_end.filter(|&start| start < end && self.is_stale && lasts.is_empty())
                 {
-                    (self.range, self.searched_end, self.is_stale) = (start..end, Some(end), false);
+                    self.range = start..end;
+                    self.searched_end = Some(end);
+                    self.is_stale = false;
                     self.search = Search::Collecting(SubjectCursor::default(), Vec::new());
                     return self.find(messages, end, budget);
                 }
@@ -326,8 +377,8 @@ impl Read {
     fn send(&self, message: Stored<'_>, stream: &str, to: Destination<'_>, turn: &mut Turn<'_>) {
         let (block, payload) = message.parts();
         if !self.is_direct {
-            let [headers, data] = [if self.no_headers { b"" } else { block }, payload]
-                .map(|bytes| BASE64_STANDARD.encode(bytes));
+            let headers = BASE64_STANDARD.encode(if self.no_headers { b"" } else { block });
+            let data = BASE64_STANDARD.encode(payload);
             let shown = json!({
                 "subject": message.subject, "seq": message.sequence, "time": Time(message.time),
                 "hdrs": headers, "data": data,
@@ -345,7 +396,7 @@ impl Read {
                         out,
                         format_args!(
                             "Nats-Num-Pending: {}\r\nNats-Last-Sequence: {}\r\n",
-                            self.pending, self.previous
+                            self.pending, self.last_sent
                         ),
                     );
                 }
@@ -356,10 +407,11 @@ impl Read {
         });
     }
 
+    /// Sends the last reply: an error, or the end-of-batch status.
     fn end(&self, status: &Status, machine: &Machine, turn: &mut Turn<'_>) {
         let to = self.reply.within(&machine.birth.account);
         let end =
-            format_args!("Nats-Num-Pending: {}\r\nNats-Last-Sequence: {}\r\n", self.pending, self.previous);
+            format_args!("Nats-Num-Pending: {}\r\nNats-Last-Sequence: {}\r\n", self.pending, self.last_sent);
         match (&self.search, *status == NOT_FOUND) {
             (_, is_absent) if !self.is_direct => {
                 turn.answer(to, "stream_msg_get", Err(if is_absent { NO_MESSAGE } else { LOST }));
@@ -371,17 +423,18 @@ impl Read {
                     format_args!("{end}Nats-UpTo-Sequence: {}\r\n", self.range.end - 1),
                 );
             }
-            (_, true) if self.previous > 0 => turn.status_with(to, &END_OF_BATCH, end),
+            (_, true) if self.last_sent > 0 => turn.status_with(to, &END_OF_BATCH, end),
             _ => turn.status(to, status),
         }
     }
 }
 
-/// The last sequence below `end` of each subject that matches.
+/// Adds the last sequence below `end` of each matching subject to `lasts`.
 fn collect(
     filter: &Filter,
     end: u64,
-    (next, lasts): (&mut SubjectCursor, &mut Vec<u64>),
+    next: &mut SubjectCursor,
+    lasts: &mut Vec<u64>,
     messages: &Messages,
     budget: &mut Budget,
 ) -> Poll<Result<(), Status>> {
@@ -394,9 +447,10 @@ fn collect(
     Poll::Ready(if lasts.is_empty() { Err(Status::new(404, "No Results")) } else { Ok(()) })
 }
 
-/// Appends a message's headers and those that say which it is, without the line that ends them.
+/// Appends a message's headers and the headers that identify it, without the closing empty line.
 pub fn describe(out: &mut Vec<u8>, message: Stored<'_>, stream: &str) {
-    let (Stored { subject, sequence, .. }, time) = (message, Time(message.time));
+    let Stored { subject, sequence, .. } = message;
+    let time = Time(message.time);
     let lines = format_args!(
         "Nats-Stream: {stream}\r\nNats-Subject: {subject}\r\nNats-Sequence: {sequence}\r\n\
          Nats-Time-Stamp: {time}"

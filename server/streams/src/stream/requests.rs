@@ -1,4 +1,5 @@
-//! Requests that reach a stream without the catalogue: acks, pulls and direct gets.
+//! Requests that go directly to a stream, bypassing the catalogue: acks, pulls, flow control replies and
+//! direct gets.
 
 use super::reads::Read;
 use super::state::Stream;
@@ -12,27 +13,28 @@ use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
 impl Stream {
-    /// Returns whether anybody listens there.
+    /// Handles a request. Returns false if its subject has no responder in this stream.
     pub fn request(&mut self, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) -> bool {
-        let (reply, (name, more)) = (input.reply(), first(target.rest));
+        let reply = input.reply();
+        let (name, more) = first(target.rest);
         if self.machine.is_restoring {
             return false;
         }
         if matches!(target.kind, RequestKind::Direct) {
             let config = &self.machine.config;
-            let answers = config.allow_direct && config.name == target.stream
+            let is_responder = config.allow_direct && config.name == target.stream
                 || config.stands_in_for() == Some(target.stream) && !self.copies.is_catching_up();
-            if answers && let Err(status) = self.get(target.rest, input, reply, turn) {
+            if is_responder && let Err(status) = self.direct_get(target.rest, input, reply, turn) {
                 turn.status(input.reply().within(input.account), &status);
             }
-            return answers;
+            return is_responder;
         }
         let Some(key) = self.machine.consumers.find(name) else { return false };
         let consumer = &self.machine.consumers.all[key];
-        let (is_logged, acknowledges) =
-            (consumer.is_logged && self.is_on_disk(), consumer.config.ack_policy != AckPolicy::None);
+        let is_logged = consumer.is_logged && self.is_on_disk();
+        let takes_acks = consumer.config.ack_policy != AckPolicy::None;
         match target.kind {
-            RequestKind::Acknowledge(delivery) if acknowledges => {
+            RequestKind::Acknowledge(delivery) if takes_acks => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
                     consumer.acknowledge(delivery, input.payload, &reply, origin, turn)
                 });
@@ -47,14 +49,18 @@ impl Stream {
             RequestKind::Next if more.is_empty() => {
                 self.with_consumer(key, |consumer, origin| consumer.pull(input.payload, reply, origin, turn))
             }
-            RequestKind::Flow => self.with_consumer(key, |own, origin| own.answer_flow(input, origin, turn)),
+            RequestKind::Flow => {
+                self.with_consumer(key, |consumer, origin| consumer.answer_flow(input, origin, turn))
+            }
             _ => return false,
         }
         self.machine.consumers.scheduler.wake(key);
         true
     }
 
-    fn get(
+    /// Validates and queues a direct get. `subject` is the rest of the request's subject after the stream
+    /// name.
+    fn direct_get(
         &mut self,
         subject: &str,
         input: Input<'_>,

@@ -1,9 +1,9 @@
-//! All that a shard has of one stream.
+//! The `Stream` struct: all the state that a shard holds for one stream.
 
 use super::backup::export_session::ExportSession;
 use super::backup::restore_session::RestoreSession;
 use super::backup::snapshot_session::SnapshotSession;
-use super::details::Listed;
+use super::details::DetailsScan;
 use super::interest_retention::Releases;
 use super::log::Log;
 use super::mirrors::copies::Copies;
@@ -26,29 +26,34 @@ use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
-/// How far the first call has come. One is carried out at a time, so each is judged by a final state.
+/// The progress of the first queued API call. Calls run one at a time, so each is checked against a state
+/// that includes all earlier ones.
 #[derive(Debug, Default)]
 pub enum Step {
+    /// The call has not started.
     #[default]
     Waiting,
-    /// Its command is in the log.
+    /// The call's command is proposed and not yet applied.
     Logged,
-    Details(Box<Listed>),
-    /// A new consumer's start is searched in that range.
-    Placing(Box<Define>, Range<u64>),
-    /// That consumer is shown once it has counted.
-    Showing(usize),
-    /// That consumer is reset to a sequence, once that is checked.
+    /// The subjects and deleted sequences for a stream info are being collected.
+    Details(Box<DetailsScan>),
+    /// A new consumer's start is being searched for in this range of sequences.
+    FindingStart(Box<Define>, Range<u64>),
+    /// The info of the consumer with this key is returned once its pending messages are counted.
+    ConsumerInfo(usize),
+    /// The consumer with this key is reset to this sequence, once the sequence is validated.
     Resetting(usize, u64),
+    /// A page of consumer names or infos is being built.
     Listing(Page),
 }
 
-/// What a stream remembers of the clock while this node serves it.
+/// A stream's view of the wall clock while this node serves it. A doubt is a period in which the clock may be
+/// behind.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockState {
-    /// The stream has looked at the clock since the last event.
+    /// The stream has checked the clock since the last event.
     pub is_checked: bool,
-    /// The monotonic time at which a step back counts as lasting.
+    /// When a step back counts as permanent, in monotonic nanoseconds.
     pub review_at: Option<u64>,
     /// The last proposed `Command::Clock` has a doubt.
     pub has_doubt: bool,
@@ -56,54 +61,83 @@ pub struct ClockState {
     pub has_seen_step: bool,
 }
 
+/// An API call in a stream's queue.
+#[derive(Debug)]
+pub(super) struct QueuedCall {
+    /// The number of the last command proposed before the call arrived. The call waits until it is applied.
+    pub after_command: u64,
+    pub call: Call,
+}
+
+/// One stream on one shard. A command number counts the commands proposed on this node, as `Log::proposed`
+/// does. An index counts the entries of this replica's log, and is not a Raft index.
 #[derive(Debug)]
 pub struct Stream {
+    /// The stream's volume and its number on this node.
     pub id: StreamId,
     /// Like `id`, but the same on all nodes of a cluster, where its number is the group id.
     pub key: StreamId,
+    /// The Raft group and the metadata record. `None` outside a cluster.
     pub cluster: Option<Box<Clustered>>,
+    /// The state machine: the configuration, messages and consumers that result from the applied commands.
     pub machine: Machine,
+    /// The entries that are not yet applied.
     pub log: Log,
-    /// Each with the last command that was proposed before it came.
-    pub calls: VecDeque<(u64, Call)>,
+    /// The unanswered API calls, oldest first. Only the first is in progress.
+    pub(super) calls: VecDeque<QueuedCall>,
+    /// The total size of `calls`, in bytes.
     pub calls_bytes: usize,
-    pub step: Step,
+    /// The progress of the first call.
+    pub(super) step: Step,
+    /// The message gets in progress.
     pub reads: Reads,
+    /// The stream's mirror or sources, and the fetches of streams that copy it.
     pub copies: Copies,
-    /// Only if the stream uses batches, counters or schedules.
+    /// Allocated only if the stream uses batches, counters, schedules or dead-letter eviction.
     pub publishing: Option<Box<Publishing>>,
-    pub export: Option<Box<ExportSession>>,
+    /// The backup in ringbolt's format that a client is pulling.
+    pub(super) export: Option<Box<ExportSession>>,
+    /// The `STREAM.SNAPSHOT` transfers in progress.
     pub snapshots: Vec<SnapshotSession>,
+    /// The `STREAM.RESTORE` transfer in progress.
     pub restore: Option<Box<RestoreSession>>,
+    /// The parsed `subject_transform` of the configuration.
     pub transform: Option<Transform>,
-    pub republish: Option<Transform>,
-    /// How its acknowledgements begin.
-    pub ack_head: String,
+    /// The parsed subject mapping of the configuration's `republish`.
+    pub(super) republish: Option<Transform>,
+    /// The JSON text of a publish ack, up to the sequence.
+    pub(super) ack_head: String,
+    /// Tracks the messages that interest or work queue retention may remove.
     pub releases: Releases,
-    /// The last command that a sweep has proposed.
-    pub swept: u64,
-    /// The patterns of the last proposed `Command::Copiers`.
-    pub copied: Vec<String>,
-    /// Clients that wait until their acknowledgements are durable.
-    pub acknowledgers: Vec<Reply>,
+    /// The number of the command that must be applied before the retention sweep continues.
+    pub(super) sweep_after_command: u64,
+    /// The subject patterns of the last proposed `Command::Copiers`.
+    pub(super) copied: Vec<String>,
+    /// Clients that wait for confirmation that their consumer acks are durable.
+    pub(super) acknowledgers: Vec<Reply>,
     /// The index and last sequence after each applied entry, until the volume takes them.
     pub witnesses: Vec<(u64, u64)>,
     /// An entry is partly applied.
     pub is_applying: bool,
     /// While a checkpoint saves the stream, no entry after this index is started.
-    pub pause_at: Option<u64>,
-    pub progress_due: Option<u64>,
-    /// The last command to expire messages, and when it was proposed.
-    pub expiring: (u64, u64),
-    pub clock: ClockState,
-    /// Consumers that wait for the disk.
-    pub cold: BTreeSet<usize>,
+    pub(super) pause_at: Option<u64>,
+    /// When to log the consumers' progress, in monotonic nanoseconds.
+    pub(super) progress_due: Option<u64>,
+    /// The number of the last proposed `Command::Expire`.
+    pub(super) expiry_command: u64,
+    /// When that command was proposed, in monotonic nanoseconds.
+    pub(super) expiry_proposed_at: u64,
+    /// Tracks the steps of the wall clock.
+    pub(super) clock: ClockState,
+    /// The keys of the consumers that wait for a disk read.
+    pub(super) cold_consumers: BTreeSet<usize>,
+    /// The stream's volume has failed, so no more commands can be logged.
     pub is_read_only: bool,
-    /// When the stream last logged maintenance commands on a full disk.
-    pub spent_at: u64,
-    /// It is in its volume's line for a flush.
+    /// When the stream last logged maintenance commands on a full disk, in monotonic nanoseconds.
+    pub(super) full_disk_maintenance_at: u64,
+    /// The stream is in its volume's queue for the next flush.
     pub is_lined_up: bool,
-    /// It was deleted, and nothing is left of it.
+    /// The stream was deleted and its teardown is complete, so the engine can drop it.
     pub is_gone: bool,
 }
 
@@ -133,14 +167,15 @@ impl Stream {
             witnesses: Vec::new(),
             is_applying: false,
             pause_at: None,
-            swept: 0,
+            sweep_after_command: 0,
             acknowledgers: Vec::new(),
             progress_due: None,
-            expiring: (0, 0),
+            expiry_command: 0,
+            expiry_proposed_at: 0,
             clock: ClockState::default(),
-            cold: BTreeSet::new(),
+            cold_consumers: BTreeSet::new(),
             is_read_only: false,
-            spent_at: 0,
+            full_disk_maintenance_at: 0,
             is_lined_up: false,
             is_gone: false,
             machine,
@@ -149,14 +184,15 @@ impl Stream {
         stream
     }
 
-    /// Takes over what follows from the configuration.
+    /// Updates the state that is derived from the configuration.
     pub fn configured(&mut self) {
         let config = &self.machine.config;
         self.transform =
-            config.subject_transform.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
-        self.republish = config.republish.as_ref().and_then(|own| Transform::new(&own.src, &own.dest).ok());
-        self.copies.follow(config);
-        self.releases.sweep_anew();
+            config.subject_transform.as_ref().and_then(|rule| Transform::new(&rule.src, &rule.dest).ok());
+        self.republish =
+            config.republish.as_ref().and_then(|rule| Transform::new(&rule.src, &rule.dest).ok());
+        self.copies.configure(config);
+        self.releases.restart_sweep();
         self.configure_publishing();
     }
 
@@ -183,7 +219,7 @@ impl Stream {
         self.cluster.as_ref()?.record.as_deref()
     }
 
-    /// Otherwise the stream only applies its log.
+    /// Whether this node serves the stream's clients. If not, the stream only applies its log.
     pub fn is_serving(&self) -> bool {
         self.cluster.as_ref().map_or(!self.log.is_replicated(), |cluster| cluster.tenure.is_some())
     }
@@ -195,6 +231,7 @@ impl Stream {
             .map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.takes_proposals()))
     }
 
+    /// The memory held by the stream's unfinished work.
     pub fn backlog_bytes(&self) -> usize {
         self.log.bytes
             + self.calls_bytes
@@ -202,16 +239,18 @@ impl Stream {
             + self.releases.bytes()
             + self.snapshots.iter().map(SnapshotSession::bytes).sum::<usize>()
             + self.restore.as_ref().map_or(0, |session| session.bytes())
-            + self.publishing.as_ref().map_or(0, |own| own.bytes())
+            + self.publishing.as_ref().map_or(0, |publishing| publishing.bytes())
     }
 
+    /// Runs `act` on the consumer with this key, with access to the stream's messages.
     pub fn with_consumer<R>(
         &mut self,
         key: usize,
         act: impl FnOnce(&mut Consumer, &mut Origin<'_>) -> R,
     ) -> R {
-        let (end, is_clearing, settled) =
-            (self.machine.end(), self.machine.is_clearing(), &mut self.releases.settled);
+        let end = self.machine.end();
+        let is_clearing = self.machine.is_clearing();
+        let settled = &mut self.releases.settled;
         let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
         let mut origin = Origin {
             account: &birth.account,
@@ -227,14 +266,16 @@ impl Stream {
 
     /// Runs resumable work. Returns whether it can continue at once, as opposed to being done or waiting for
     /// the disk.
-    pub fn has_more(&mut self, work: impl FnOnce(&mut Stream) -> std::task::Poll<()>) -> bool {
+    pub fn run_resumable(&mut self, work: impl FnOnce(&mut Stream) -> std::task::Poll<()>) -> bool {
         self.machine.messages.take_miss();
         work(self).is_pending() && !self.machine.messages.take_miss()
     }
 
-    /// The disk has given something.
+    /// Wakes the consumers, gets and fetches that waited for a disk read.
     pub fn resume_after_read(&mut self) {
-        std::mem::take(&mut self.cold).into_iter().for_each(|key| self.machine.consumers.scheduler.wake(key));
+        for key in std::mem::take(&mut self.cold_consumers) {
+            self.machine.consumers.scheduler.wake(key);
+        }
         self.reads.resume_after_read();
         self.copies.resume_after_read();
     }
@@ -256,7 +297,7 @@ impl Stream {
         assert!(may_serve || !self.is_serving(), "a stream with a Raft group serves only while it leads");
     }
 
-    /// `is_alone`: it is not in a list.
+    /// The stream info of the JetStream API. `is_alone` is false for an item of a stream list.
     pub fn info(&self, is_alone: bool, turn: &Turn<'_>) -> Value {
         let config = &self.machine.config;
         let mut info = json!({

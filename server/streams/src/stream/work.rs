@@ -1,5 +1,5 @@
-//! A stream's turn: what is committed is applied, then calls, reads and consumers get a share each, and what
-//! they and the time have changed is ordered.
+//! A stream's turn. The stream applies committed entries, gives API calls, reads and consumers a share of the
+//! budget each, and proposes the resulting maintenance commands.
 
 use super::conditions::Conditions;
 use super::log::Waiter;
@@ -20,62 +20,65 @@ use crate::machine::command::{self, Message, Outcome};
 use crate::machine::state::Derived;
 use std::task::{Poll, ready};
 
-/// Of each part of a turn.
+/// The budget of each part of a turn.
 const SHARE_STEPS: i64 = 4096;
-/// Streams that a message may have been republished by: they may form a circle.
+/// How many streams may republish one message. Republish rules can form a cycle.
 const REPUBLISHED_MAX: usize = 4;
 
 impl Stream {
-    /// Returns when it has more to do that no message, note or disk brings.
+    /// Runs one turn. Returns when the stream needs the next one, in monotonic nanoseconds; 0 means at once.
+    /// `None` means that it waits for a client, a shard message or the disk.
     pub fn work(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
-        let applies = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
+        let can_apply_more = self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
         if self.machine.is_storing_batch() {
-            return applies.then_some(0);
+            return can_apply_more.then_some(0);
         }
-        let calls = self.has_more(|stream| turn.share(SHARE_STEPS, |turn| stream.do_calls(conditions, turn)));
+        let can_call_more =
+            self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.serve_calls(conditions, turn)));
         if self.machine.is_restoring && !self.machine.is_deleted {
-            return (applies || calls || self.is_behind()).then_some(0);
+            return (can_apply_more || can_call_more || self.has_ready_work()).then_some(0);
         }
-        let followers =
+        let fetches_due =
             turn.share(SHARE_STEPS, |turn| self.copies.serve(&mut self.machine, &mut self.releases, turn));
         if self.machine.is_deleted {
-            turn.share(SHARE_STEPS, |turn| self.dismantle(turn));
+            turn.share(SHARE_STEPS, |turn| self.tear_down_deleted(turn));
             return Some(0);
         }
-        let reads = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
-        let publishing = self
-            .publishing
-            .is_some()
-            .then(|| turn.share(SHARE_STEPS, |turn| self.tend_publishing(conditions, turn)));
-        let reads = publishing.map_or(reads, |due| earliest([reads, due]));
+        let mut reads_due = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
+        if self.publishing.is_some() {
+            let publishing_due = turn.share(SHARE_STEPS, |turn| self.serve_publishing(conditions, turn));
+            reads_due = earliest([reads_due, publishing_due]);
+        }
         if !self.is_serving() {
-            return earliest([(applies || self.is_behind()).then_some(0), reads]);
+            return earliest([(can_apply_more || self.has_ready_work()).then_some(0), reads_due]);
         }
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
-        let own = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(conditions, turn));
-        let export = turn.share(SHARE_STEPS, |turn| self.serve_export(conditions, turn));
-        let is_behind = applies || calls || self.is_behind();
+        let maintenance_due = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(conditions, turn));
+        let export_due = turn.share(SHARE_STEPS, |turn| self.serve_export(conditions, turn));
+        let has_ready_work = can_apply_more || can_call_more || self.has_ready_work();
         earliest([
-            is_behind.then_some(0),
-            followers,
-            reads,
-            own,
-            export,
+            has_ready_work.then_some(0),
+            fetches_due,
+            reads_due,
+            maintenance_due,
+            export_due,
             self.machine.consumers.scheduler.due(),
         ])
     }
 
-    fn is_behind(&self) -> bool {
-        self.has_call_to_do() && matches!(self.step, Step::Waiting)
+    /// Whether a call can start, or a memory stream has proposed commands to apply.
+    fn has_ready_work(&self) -> bool {
+        self.has_runnable_call() && matches!(self.step, Step::Waiting)
             || !self.is_on_disk() && self.log.offered().is_some() && !self.is_paused_by_export()
     }
 
+    /// Applies the committed entries. A memory stream has no flush, so its entries count as written at once.
     fn apply(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
         if !self.is_on_disk() && self.log.committed().is_none() && self.log.offered().is_some() {
             self.log.hand_over();
             self.log.flushed();
         }
-        // A catch-up would change what a read has begun to look at.
+        // A catch-up would change the messages that the reads in progress have searched.
         if self.reads.bytes > 0 && self.group().is_some_and(|group| group.base.is_partial) {
             self.reads = Default::default();
         }
@@ -86,16 +89,19 @@ impl Stream {
         Poll::Ready(())
     }
 
+    /// Whether a checkpoint has paused the applying of entries.
     pub fn is_paused(&self) -> bool {
         !self.is_applying && self.pause_at.is_some_and(|index| self.machine.counters.index >= index)
     }
 
+    /// Applies the commands of the first committed entry, and replies to their waiters.
     fn apply_entry(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
         let index = self.machine.counters.index + 1;
         assert!(self.log.is_durable(index), "clients are answered only for a written and committed entry");
         let batch = self.log.committed().expect("an entry is committed");
-        let (commands, mut waiters, mut applied) =
-            (std::mem::take(&mut batch.commands), std::mem::take(&mut batch.waiters), batch.applied);
+        let commands = std::mem::take(&mut batch.commands);
+        let mut waiters = std::mem::take(&mut batch.waiters);
+        let mut applied = batch.applied;
         // Only the node that proposed an entry has its waiters, and only that node republishes.
         while applied < commands.len() && !turn.budget.is_spent() {
             let ((time, command), rest) = command::read(&commands[applied..]);
@@ -106,11 +112,12 @@ impl Stream {
                 );
             }
             let outcome = self.machine.apply(time, &command, &mut turn.budget);
-            for Derived { subject, headers, payload, at, before } in
-                self.machine.derived.iter().filter(|_| !waiters.is_empty())
-            {
-                let message = Message { subject, headers, payload };
-                self.republish_message(message, *at, *before, turn);
+            if !waiters.is_empty() {
+                for derived in &self.machine.derived {
+                    let Derived { subject, headers, payload, at: (sequence, time), before } = derived;
+                    let message = Message { subject, headers, payload };
+                    self.republish_message(message, *sequence, *time, *before, turn);
+                }
             }
             let Poll::Ready(outcome) = outcome else { break };
             turn.budget.charge(2);
@@ -119,7 +126,7 @@ impl Stream {
                 && !waiters.is_empty()
             {
                 let counters = &self.machine.counters;
-                self.republish_message(*message, (counters.last, counters.last_time), before, turn);
+                self.republish_message(*message, counters.last, counters.last_time, before, turn);
             }
             if let Some((_, waiter)) = waiters.pop_front() {
                 self.reply_to_waiter(waiter, outcome, turn);
@@ -128,7 +135,9 @@ impl Stream {
         self.is_applying = applied < commands.len();
         if self.is_applying {
             let batch = self.log.committed().expect("an entry is committed");
-            (batch.commands, batch.waiters, batch.applied) = (commands, waiters, applied);
+            batch.commands = commands;
+            batch.waiters = waiters;
+            batch.applied = applied;
             return Poll::Pending;
         }
         self.machine.counters.index += 1;
@@ -139,6 +148,7 @@ impl Stream {
         Poll::Ready(())
     }
 
+    /// Passes the outcome of a command to the client or component that proposed it.
     pub fn reply_to_waiter(&mut self, waiter: Waiter, outcome: Outcome, turn: &mut Turn<'_>) {
         match (waiter, outcome) {
             (Waiter::Publisher(reply), Outcome::Stored(sequence, _)) => {
@@ -158,7 +168,9 @@ impl Stream {
                 );
             }
             (Waiter::Committer(committer), outcome) => self.confirm_batch(&committer, outcome, turn),
-            (Waiter::Appender(place), outcome) => self.settle_fast(place, outcome, turn),
+            (Waiter::Appender((token, sequence, operation)), outcome) => {
+                self.on_fast_outcome(token, sequence, operation, outcome, turn);
+            }
             (Waiter::Scheduler, Outcome::Refused(_)) => self.restart_schedules(),
             (Waiter::Copier(ticket), Outcome::Refused(error)) => {
                 self.copies.failed(ticket, error, turn.clock.now);
@@ -167,7 +179,9 @@ impl Stream {
                 turn.confirm_ack(reply.within(self.account()));
             }
             (Waiter::Importer(_), Outcome::Refused(error)) if self.restore.is_some() => {
-                self.restore.iter_mut().for_each(|session| session.fail(&error.description));
+                if let Some(session) = &mut self.restore {
+                    session.fail(&error.description);
+                }
             }
             (Waiter::Importer(reply), outcome) => {
                 let result =
@@ -176,18 +190,23 @@ impl Stream {
             }
             (Waiter::Assigner, _) => {
                 self.configured();
-                self.clustered().group.iter_mut().for_each(|group| group.leading.needs_review = true);
+                if let Some(group) = &mut self.clustered().group {
+                    group.leading.needs_review = true;
+                }
             }
-            (Waiter::Caller, outcome) => self.conclude(outcome, turn),
+            (Waiter::Caller, outcome) => self.on_call_outcome(outcome, turn),
             _ => {}
         }
     }
 
+    /// Republishes a stored message if the configuration asks for it. `previous_sequence` is that of the
+    /// previous message with the same subject.
     fn republish_message(
         &self,
         message: Message<'_>,
-        (sequence, time): (u64, u64),
-        before: u64,
+        sequence: u64,
+        time: u64,
+        previous_sequence: u64,
         turn: &mut Turn<'_>,
     ) {
         let Some(subject) = self.republish.as_ref().and_then(|transform| transform.apply(message.subject))
@@ -212,9 +231,9 @@ impl Stream {
             Content::stored(stored, &config.name),
             |out| {
                 describe(out, stored, &config.name);
-                put(out, format_args!("Nats-Last-Sequence: {before}\r\n"));
+                put(out, format_args!("Nats-Last-Sequence: {previous_sequence}\r\n"));
                 let mut payload = message.payload;
-                if config.republish.as_ref().is_some_and(|own| own.headers_only) {
+                if config.republish.as_ref().is_some_and(|republish| republish.headers_only) {
                     put(out, format_args!("Nats-Msg-Size: {}\r\n", std::mem::take(&mut payload).len()));
                 }
                 out.extend_from_slice(b"\r\n");
@@ -225,11 +244,11 @@ impl Stream {
         turn.host.set_republisher(None);
     }
 
-    /// Refuses what has not reached the disk: messages, or everything. What may have reached it is not
-    /// answered either way.
+    /// Refuses the commands that have not reached the disk: those that add messages, or all if `everything`
+    /// is set. A command that may have reached the disk gets no reply.
     pub fn refuse(&mut self, everything: bool, error: &Error, turn: &mut Turn<'_>) {
         if self.is_read_only && self.log.abandon(self.machine.is_broken) {
-            self.calls[0].1.reply = Reply::default();
+            self.calls[0].call.reply = Reply::default();
             self.answer(Err(error.clone()), turn);
         }
         for waiter in self.log.withdraw(|waiter| everything || waiter.adds_message()) {
@@ -251,30 +270,33 @@ impl Stream {
             turn.budget.charge(4);
             let consumer = &self.machine.consumers.all[key];
             let due = match halt {
-                // The page wakes it. A timer may be overdue, and must not make it spin until then.
+                // The completed read wakes the consumer. An overdue timer must not make it spin until then.
                 Poll::Pending if is_cold => None,
                 Poll::Pending => Some(now),
                 _ if consumer.is_held || turn.common.is_leaving => None,
                 _ if consumer.expires().is_some_and(|due| due <= now) => {
-                    self.expire(key);
+                    self.expire_consumer(key);
                     None
                 }
                 Poll::Ready(Halt::Until(due)) => earliest([Some(due), consumer.due(), consumer.expires()]),
                 Poll::Ready(_) => earliest([consumer.due(), consumer.expires()]),
             };
-            self.cold.extend(is_cold.then_some(key));
+            if is_cold {
+                self.cold_consumers.insert(key);
+            }
             self.machine.consumers.scheduler.wake_at(key, due, now);
         }
     }
 
-    fn dismantle(&mut self, turn: &mut Turn<'_>) {
+    /// Ends the requests of a deleted stream and frees its consumers and messages, over several turns.
+    fn tear_down_deleted(&mut self, turn: &mut Turn<'_>) {
         self.refuse(true, &crate::base::error::NO_STREAM, turn);
         self.end_export(turn);
-        self.reads.give_up(&self.machine, turn);
+        self.reads.cancel_all(&self.machine, turn);
         while turn.budget.take(1).is_ready() {
             let name = self.machine.consumers.names.keys().next().cloned();
             if let Some(mut consumer) = name.and_then(|name| self.machine.consumers.remove(&name)) {
-                self.dismissed(&mut consumer, turn);
+                self.on_consumer_deleted(&mut consumer, turn);
             } else if self.machine.messages.purge(&mut turn.budget).is_ready() {
                 self.is_gone = self.calls.is_empty() && self.log.is_empty() && self.reads.bytes == 0;
                 return;
