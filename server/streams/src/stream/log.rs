@@ -1,5 +1,10 @@
-//! The entries of one stream between proposing and applying. An entry is gathered, handed to a flush, written
-//! and applied, and several entries can be in each of these stages.
+//! A stream's log in memory: the entries that are proposed and not yet applied.
+//!
+//! An entry is a batch of commands. It collects commands, is handed to a flush, is written, and is applied.
+//! Several entries can be in each of these stages. In a replicated log, an entry is also *sealed* (given to
+//! Raft) before a flush may take it, and committed by a quorum before it is applied.
+//!
+//! All indexes here are local: they count this replica's own entries. `Base` maps them to Raft indexes.
 
 use crate::base::frame;
 use crate::context::reply::Reply;
@@ -8,20 +13,27 @@ use crate::store::flush::{HardState, Mark, Record};
 use crate::store::replica::Replica;
 use std::collections::VecDeque;
 
-/// Who is told the outcome of a command.
+/// The receiver of a command's outcome.
 #[derive(Debug)]
 pub enum Waiter {
     Nobody,
+    /// A client that waits for a publish ack.
     Publisher(Reply),
+    /// A mirror or source of this stream, by its ticket.
     Copier(u64),
+    /// A client that waits for the confirmation of its consumer ack.
     Acknowledger(Reply),
+    /// The API call that the stream is executing.
     Caller,
+    /// A client that imports backup records.
     Importer(Reply),
     /// The stream itself, which adapts to its new assignment.
     Assigner,
+    /// The publisher that commits an atomic batch.
     Committer(Box<Committer>),
-    /// The token of a fast batch, and the message's sequence and operation in it.
+    /// The publisher of a fast batch: the batch's token, and the message's sequence and operation in it.
     Appender((u64, u64, u8)),
+    /// The stream's message schedules, of which one has fired.
     Scheduler,
 }
 
@@ -29,18 +41,21 @@ pub enum Waiter {
 #[derive(Debug)]
 pub struct Committer {
     pub reply: Reply,
+    /// The batch id that the publisher chose.
     pub id: String,
+    /// The number of messages in the batch.
     pub count: u64,
 }
 
 impl Waiter {
+    /// The memory that the waiter is counted as.
     fn bytes(&self) -> usize {
-        let own = if let Waiter::Publisher(reply) | Waiter::Acknowledger(reply) = self {
+        let subject_bytes = if let Waiter::Publisher(reply) | Waiter::Acknowledger(reply) = self {
             reply.subject.len()
         } else {
             0
         };
-        size_of::<Waiter>() + own
+        size_of::<Waiter>() + subject_bytes
     }
 
     pub fn adds_message(&self) -> bool {
@@ -56,66 +71,86 @@ impl Waiter {
     }
 }
 
-/// What commits an entry.
+/// How durable an entry must be before it is committed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Need {
+    /// A write to the write-ahead log, without a sync.
     #[default]
     Write,
-    /// A sync, unless the server or the stream is lazy.
+    /// A sync, unless the server's sync policy or the stream's persist mode defers it.
     Policy,
+    /// A sync, whatever the policy.
     Sync,
 }
 
+/// One entry of the log.
 #[derive(Debug, Default)]
 pub struct Batch {
+    /// The Raft term. It is 0 for unreplicated, local and unsealed entries.
     term: u64,
+    /// The encoded commands, each with its Unix time in nanoseconds.
     pub commands: Vec<u8>,
-    /// One for each command that was proposed here, with its number among all of those.
+    /// For each command not yet applied: its proposal number and its waiter. Empty if the entry was not
+    /// proposed on this node.
     pub waiters: VecDeque<(u64, Waiter)>,
+    /// The highest need among the commands.
     pub need: Need,
+    /// The entry adds messages, so it may not use the space that the write-ahead log reserves for deletions.
     pub has_messages: bool,
-    /// Bytes of commands that were applied.
+    /// How many bytes of `commands` are applied.
     pub applied: usize,
-    /// It is neither written nor replicated until it has its [`Command::Totals`].
+    /// The entry is neither written nor replicated until it has its [`Command::Totals`].
     lacks_totals: bool,
-    /// It takes no more commands, because the totals would not cover them.
+    /// The entry takes no more commands, because the totals would not cover them.
     is_complete: bool,
+    /// The memory of the commands and waiters, as counted in [`Log::bytes`].
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 pub struct Log {
+    /// An entry takes no more commands once it has this many bytes of them.
     pub entry_bytes_max: usize,
-    /// Its messages may use the room that a full write-ahead log keeps for deletions.
+    /// Messages may use the space that a full write-ahead log reserves for deletions. Set for the metadata.
     pub uses_reserve: bool,
-    /// It is the log of a counter stream.
+    /// The log belongs to a counter stream, whose entries begin with [`Command::Totals`].
     pub needs_totals: bool,
+    /// The entries that are not yet applied. The first has the index `applied + 1`.
     batches: VecDeque<Batch>,
-    /// The index of the last applied entry.
+    /// The local index of the last applied entry.
     applied: u64,
-    /// How many of the batches were handed to a flush, and how many of those are written.
+    /// How many of `batches`, from the front, were handed to a flush.
     handed: usize,
+    /// How many of `batches`, from the front, are written. At most `handed`.
     written: usize,
+    /// `None` if the stream runs without Raft.
     replicated: Option<Box<Replicated>>,
-    /// Bytes and commands of the entry that was last handed over: the next will be like it.
-    last: (usize, usize),
+    /// The command bytes of the entry last handed to a flush. The next entry is allocated with this capacity.
+    last_entry_bytes: usize,
+    /// The number of commands of that entry, for the same purpose.
+    last_entry_commands: usize,
+    /// The proposal number of the last command. Numbers start at 1 and are not stored.
     pub proposed: u64,
+    /// The memory of all entries in `batches`, in bytes.
     pub bytes: usize,
 }
 
-/// The state of a replicated log. Its indexes are the replica's own, not Raft's.
+/// The additional state of a replicated log. Its commit indexes are local indexes, not Raft's.
 #[derive(Debug, Default)]
 struct Replicated {
+    /// The current term, vote and commit index.
     hard_state: HardState,
-    /// The hard state as last handed to a flush, and as last written.
+    /// The hard state as last handed to a flush.
     handed: HardState,
+    /// The hard state as last written.
     written: HardState,
-    /// The commit index is to be written even if no entry follows.
+    /// The commit index must be written even if no entry follows.
     flushes_commit: bool,
+    /// The term of the last applied entry.
     applied_term: u64,
-    /// How many of the last batches Raft has not taken yet.
+    /// How many batches, from the back, Raft has not taken yet.
     unsealed: usize,
-    /// No checkpoint has this state.
+    /// The log has changed since a checkpoint last saved it.
     is_unsaved: bool,
 }
 
@@ -127,17 +162,19 @@ impl Log {
     /// Makes an empty log a replicated one, with the given durable state.
     pub fn follow(&mut self, Replica { mut hard_state, applied_term, tail, .. }: Replica) {
         hard_state.commit = hard_state.commit.clamp(self.applied, self.applied + tail.len() as u64);
-        let (handed, written) = (hard_state, hard_state);
         self.replicated = Some(Box::new(Replicated {
             hard_state,
-            handed,
-            written,
+            handed: hard_state,
+            written: hard_state,
             applied_term,
             is_unsaved: true,
             ..Replicated::default()
         }));
-        tail.into_iter().for_each(|(term, commands)| self.push_replicated(term, commands.into_vec()));
-        (self.handed, self.written) = (self.batches.len(), self.batches.len());
+        for (term, commands) in tail {
+            self.push_replicated(term, commands.into_vec());
+        }
+        self.handed = self.batches.len();
+        self.written = self.batches.len();
     }
 
     pub fn is_replicated(&self) -> bool {
@@ -145,7 +182,8 @@ impl Log {
     }
 
     fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
-        let (bytes, has_messages) = (commands.len(), !self.uses_reserve && command::add_messages(&commands));
+        let bytes = commands.len();
+        let has_messages = !self.uses_reserve && command::add_messages(&commands);
         self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
@@ -161,7 +199,7 @@ impl Log {
         self.replicated.as_deref_mut().expect("the log is replicated")
     }
 
-    /// Adds an entry of Raft, unless it is there already. It replaces all from its index on.
+    /// Adds a Raft entry, unless the log has it already. The entry replaces all entries from `index` on.
     pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
         let position = (index - self.applied - 1) as usize;
         if self.batches.get(position).is_none_or(|batch| batch.term != term) {
@@ -171,18 +209,20 @@ impl Log {
         }
     }
 
-    /// The index of the next local entry.
+    /// The index that the next [`Log::put_local`] uses.
     pub fn next_local_index(&self) -> u64 {
         self.hard_state().commit + 1
     }
 
-    /// Replaces the uncommitted entries with a local one, which is committed once it is written.
+    /// Replaces the uncommitted entries with a local entry, which Raft does not see and which is committed
+    /// once it is written.
     pub fn put_local(&mut self, commands: Vec<u8>) {
         self.truncate((self.hard_state().commit - self.applied) as usize);
         self.push_replicated(0, commands);
         self.replicated().hard_state.commit += 1;
     }
 
+    /// Declares all sealed entries committed, for a forced recovery.
     pub fn commit_all(&mut self) {
         self.replicated().hard_state.commit = self.applied + self.sealed() as u64;
     }
@@ -217,11 +257,12 @@ impl Log {
         self.applied + self.written as u64
     }
 
-    /// Whether a restart would apply all that is applied now.
+    /// Whether the written commit index covers all applied entries, so that a restart would apply them again.
     pub fn is_commit_written(&self) -> bool {
         self.replicated.as_ref().is_none_or(|state| state.written.commit >= self.applied)
     }
 
+    /// Requests a write of the commit index, if it has changed, even if no entry follows.
     pub fn flush_commit(&mut self) {
         let state = self.replicated();
         state.flushes_commit = state.hard_state != state.handed;
@@ -235,7 +276,8 @@ impl Log {
     /// The sequences that unapplied commands erase.
     pub fn pending_erasures(&self) -> impl Iterator<Item = u64> {
         let commands = self.batches.iter().flat_map(|batch| command::read_all(&batch.commands));
-        commands.filter_map(|own| if let Command::Erase(sequence) = own { Some(sequence) } else { None })
+        commands
+            .filter_map(|command| if let Command::Erase(sequence) = command { Some(sequence) } else { None })
     }
 
     pub fn has_sealed_messages(&self) -> bool {
@@ -252,45 +294,59 @@ impl Log {
         if self.is_replicated() { self.sealed() } else { self.handed }
     }
 
-    /// Closes the next batch of a leader, unless it is the last and `may_wait` for more commands.
+    /// Seals the leader's next batch and returns its commands for Raft. Returns `None` if there is no such
+    /// batch, if it lacks its totals, or if it is the last and `may_wait` for more commands.
     pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
         let position = self.sealed();
         self.batches.get(position).filter(|batch| !batch.lacks_totals)?;
         let unsealed = &mut self.replicated().unsealed;
         *unsealed = unsealed.checked_sub(1).filter(|&left| left > 0 || !may_wait)?;
         let batch = &mut self.batches[position];
-        (batch.term, batch.need) = (term, Need::Sync);
+        batch.term = term;
+        batch.need = Need::Sync;
         Some(&batch.commands)
     }
 
-    /// Stops telling API calls and copiers their outcomes. Publishers are still told if their entry commits.
+    /// Drops the waiters of API calls, mirrors and sources. Publishers still get a reply if their entry
+    /// commits.
     pub fn forget_callers(&mut self) {
         let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
-        waiters
-            .filter(|(_, waiter)| matches!(waiter, Waiter::Caller | Waiter::Copier(_)))
-            .for_each(|own| own.1 = Waiter::Nobody);
+        for (_, waiter) in waiters {
+            if matches!(waiter, Waiter::Caller | Waiter::Copier(_)) {
+                *waiter = Waiter::Nobody;
+            }
+        }
     }
 
+    /// Records that a checkpoint has saved the result of [`Log::replica`].
     pub fn mark_saved(&mut self) {
-        self.replicated.iter_mut().for_each(|state| state.is_unsaved = false);
+        if let Some(state) = &mut self.replicated {
+            state.is_unsaved = false;
+        }
     }
 
     pub fn is_unsaved(&self) -> bool {
         self.replicated.as_ref().is_some_and(|state| state.is_unsaved)
     }
 
+    /// Keeps the first `kept` batches and returns the others.
     fn truncate(&mut self, kept: usize) -> VecDeque<Batch> {
         let dropped = self.batches.split_off(kept);
-        self.replicated.iter_mut().for_each(|state| state.unsealed = 0);
+        if let Some(state) = &mut self.replicated {
+            state.unsealed = 0;
+        }
         self.bytes -= dropped.iter().map(|batch| batch.bytes).sum::<usize>();
-        (self.handed, self.written) = (self.handed.min(kept), self.written.min(kept));
+        self.handed = self.handed.min(kept);
+        self.written = self.written.min(kept);
         dropped
     }
 
-    /// What a checkpoint saves of a replicated log. `reflects` is the last flush that was started.
+    /// The state that a checkpoint saves, or `None` if the log is not replicated. `reflects` is the last
+    /// flush that was started.
     pub fn replica(&self, reflects: Mark) -> Option<Replica> {
         let &Replicated { mut hard_state, applied_term, .. } = self.replicated.as_deref()?;
-        // Replaying an entry that is flushed later cuts the tail after it.
+        // The replay of an entry that is flushed later truncates the tail after that entry, so the saved
+        // commit index must not go beyond the entries that were handed to a flush.
         hard_state.commit = hard_state.commit.min(self.applied + self.handed as u64);
         let tail = self
             .batches
@@ -304,12 +360,12 @@ impl Log {
         self.batches.is_empty()
     }
 
-    /// Whether the command of that number, and all before, are done with.
+    /// Whether the commands up to this proposal number are all applied or dropped.
     pub fn has_applied(&self, number: u64) -> bool {
         self.batches.iter().find_map(|batch| batch.waiters.front()).is_none_or(|&(first, _)| first > number)
     }
 
-    /// Returns its number.
+    /// Adds a command to the open entry and returns its proposal number. `time` is Unix time in nanoseconds.
     pub fn propose(&mut self, time: u64, command: &Command<'_>, waiter: Waiter) -> u64 {
         self.proposed += 1;
         self.add(self.proposed, time, command, waiter);
@@ -318,22 +374,21 @@ impl Log {
 
     /// Makes the last proposed command wait for a sync, whatever the policy.
     pub fn require_sync(&mut self) {
-        self.batches.back_mut().into_iter().for_each(|batch| batch.need = Need::Sync);
+        if let Some(batch) = self.batches.back_mut() {
+            batch.need = Need::Sync;
+        }
     }
 
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
         let is_open = self.batches.len() > self.closed();
-        if !is_open
-            || self
-                .batches
-                .back()
-                .is_some_and(|last| last.is_complete || last.commands.len() >= self.entry_bytes_max)
-        {
-            let (bytes, count) = self.last;
-            self.replicated.iter_mut().for_each(|state| state.unsealed += 1);
+        let is_full = |last: &Batch| last.is_complete || last.commands.len() >= self.entry_bytes_max;
+        if !is_open || self.batches.back().is_some_and(is_full) {
+            if let Some(state) = &mut self.replicated {
+                state.unsealed += 1;
+            }
             self.batches.push_back(Batch {
-                commands: Vec::with_capacity(bytes),
-                waiters: VecDeque::with_capacity(count),
+                commands: Vec::with_capacity(self.last_entry_bytes),
+                waiters: VecDeque::with_capacity(self.last_entry_commands),
                 ..Batch::default()
             });
         }
@@ -354,33 +409,38 @@ impl Log {
         }
         batch.has_messages |= waiter.adds_message();
         batch.waiters.push_back((number, waiter));
-        (batch.bytes, self.bytes) = (batch.bytes + bytes, self.bytes + bytes);
+        batch.bytes += bytes;
+        self.bytes += bytes;
     }
 
-    /// If the first entry waits for its totals: the number of its first command, and its commands.
+    /// If the first entry lacks its totals, closes it and returns the proposal number of its first command,
+    /// and its commands.
     pub fn awaiting_totals(&mut self) -> Option<(u64, &[u8])> {
         let batch = self.batches.front_mut().filter(|batch| batch.lacks_totals)?;
         batch.is_complete = true;
         Some((batch.waiters[0].0, &batch.commands))
     }
 
+    /// Completes the entry that [`Log::awaiting_totals`] returned.
     pub fn prepend_totals(&mut self, time: u64, totals: &Command<'_>) {
-        let (batch, encoded) = (&mut self.batches[0], frame::encode(&(time, totals)));
-        (batch.bytes, self.bytes) = (batch.bytes + encoded.len(), self.bytes + encoded.len());
-        (batch.commands, batch.lacks_totals) = ([&encoded[..], &batch.commands].concat(), false);
+        let batch = &mut self.batches[0];
+        let encoded = frame::encode(&(time, totals));
+        batch.bytes += encoded.len();
+        self.bytes += encoded.len();
+        batch.commands = [&encoded[..], &batch.commands].concat();
+        batch.lacks_totals = false;
         batch.waiters.push_front((batch.waiters[0].0, Waiter::Nobody));
     }
 
-    /// The next record for a flush, what commits it, and whether it adds messages.
+    /// The next record for a flush, the durability that it needs, and whether it adds messages.
     pub fn offered(&self) -> Option<(Record<'_>, Need, bool)> {
         let last = self.applied + self.handed as u64;
         // The first entry creates the stream, and a commit index must follow the entries that it covers.
         if let Some(state) = self.replicated.as_ref().filter(|_| last > 0) {
             let hard_state = HardState { commit: state.hard_state.commit.min(last), ..state.hard_state };
             let has_voted = (hard_state.term, hard_state.vote) != (state.handed.term, state.handed.vote);
-            if hard_state != state.handed
-                && (has_voted || state.flushes_commit || self.handed < self.sealed())
-            {
+            let is_needed = || has_voted || state.flushes_commit || self.handed < self.sealed();
+            if hard_state != state.handed && is_needed() {
                 return Some((Record::HardState(hard_state), Need::Sync, false));
             }
         }
@@ -391,23 +451,29 @@ impl Log {
         Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
-    /// A flush has taken the offered record.
+    /// Records that a flush has taken the record from [`Log::offered`].
     pub fn hand_over(&mut self) {
-        self.replicated.iter_mut().for_each(|state| state.is_unsaved = true);
+        if let Some(state) = &mut self.replicated {
+            state.is_unsaved = true;
+        }
         if let Some((Record::HardState(hard_state), ..)) = self.offered() {
             let state = self.replicated();
             state.flushes_commit &= hard_state != state.hard_state;
-            return state.handed = hard_state;
+            state.handed = hard_state;
+            return;
         }
         let batch = &self.batches[self.handed];
-        self.last = (batch.commands.len().min(self.entry_bytes_max), batch.waiters.len());
+        self.last_entry_bytes = batch.commands.len().min(self.entry_bytes_max);
+        self.last_entry_commands = batch.waiters.len();
         self.handed += 1;
     }
 
-    /// Everything that was handed over is written.
+    /// Records that all records handed to a flush are written.
     pub fn flushed(&mut self) {
         self.written = self.handed;
-        self.replicated.iter_mut().for_each(|state| state.written = state.handed);
+        if let Some(state) = &mut self.replicated {
+            state.written = state.handed;
+        }
     }
 
     /// The index of the last entry that may be applied.
@@ -426,46 +492,57 @@ impl Log {
         index <= self.written_index() && (!self.is_replicated() || index <= self.hard_state().commit)
     }
 
-    /// The first entry is applied.
+    /// Removes the first entry, after all its commands were applied.
     pub fn finish(&mut self) {
         assert!(self.is_durable(self.applied + 1), "only written and committed entries are applied");
         let batch = self.batches.pop_front().expect("an entry was being applied");
-        (self.bytes, self.applied) = (self.bytes - batch.bytes, self.applied + 1);
-        (self.handed, self.written) = (self.handed - 1, self.written - 1);
-        self.replicated.iter_mut().for_each(|state| state.applied_term = batch.term);
+        self.bytes -= batch.bytes;
+        self.applied += 1;
+        self.handed -= 1;
+        self.written -= 1;
+        if let Some(state) = &mut self.replicated {
+            state.applied_term = batch.term;
+        }
     }
 
-    /// Gives up the entries in flight, which may or may not be on disk, and with `all` the written ones too.
-    /// Returns whether an API call waited for one of them.
+    /// Drops the closed entries that are not known to be written, and with `all` the written ones too. They
+    /// may or may not be on disk. Returns whether an API call waited for one of them.
     pub fn abandon(&mut self, all: bool) -> bool {
         let mut unsent = self.batches.split_off(self.closed());
         let abandoned = self.truncate(if all { 0 } else { self.written });
-        self.replicated.iter_mut().for_each(|state| state.unsealed = unsent.len());
+        if let Some(state) = &mut self.replicated {
+            state.unsealed = unsent.len();
+        }
         self.batches.append(&mut unsent);
         abandoned.iter().flat_map(|batch| &batch.waiters).any(|(_, waiter)| matches!(waiter, Waiter::Caller))
     }
 
-    /// Takes back the commands that were not handed over and whose waiters are such.
-    pub fn withdraw(&mut self, goes: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
-        let mut gone = Vec::new();
-        // Entries that Raft has taken stay. They must not hold up the deletions that free a full disk.
+    /// Removes from the open entries the commands whose waiters match `should_withdraw`, and returns those
+    /// waiters.
+    pub fn withdraw(&mut self, should_withdraw: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
+        let mut withdrawn = Vec::new();
+        // Closed entries stay, because Raft or a flush has them. They must not block the deletions that free
+        // a full disk.
         let closed = self.closed();
-        self.batches.range_mut(..closed).for_each(|batch| batch.has_messages = false);
+        for batch in self.batches.range_mut(..closed) {
+            batch.has_messages = false;
+        }
         for batch in self.truncate(closed) {
             let mut rest = &batch.commands[..];
             for (number, waiter) in batch.waiters {
                 let ((time, command), more) = command::read(rest);
-                if goes(&waiter) {
-                    gone.push(waiter);
+                if should_withdraw(&waiter) {
+                    withdrawn.push(waiter);
                 } else if !matches!(command, Command::Totals(_)) {
                     self.add(number, time, &command, waiter);
                 }
                 rest = more;
             }
         }
-        gone
+        withdrawn
     }
 
+    /// Panics if an invariant of the log is broken.
     pub fn check(&self) {
         assert!(self.written <= self.handed && self.handed <= self.sealed(), "entries are written in order");
         assert_eq!(

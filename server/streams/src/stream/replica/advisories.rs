@@ -1,4 +1,4 @@
-//! The advisories about the leader and the quorum of a stream, which its consumers share.
+//! Publishes the advisories for an elected leader and a lost quorum, for a stream and each of its consumers.
 
 use super::clustered::Change;
 use crate::base::members::METADATA;
@@ -10,8 +10,8 @@ impl Stream {
     pub fn advise_election(&mut self, turn: &mut Turn<'_>) {
         if self.key.number == METADATA {
             turn.host.log(false, format_args!("this node now leads the cluster's metadata"));
-            let shown = self.with_cluster(json!({}), turn)["cluster"].take();
-            let fields = json!({ "leader": shown["leader"], "replicas": shown["replicas"] });
+            let cluster_info = self.with_cluster(json!({}), turn)["cluster"].take();
+            let fields = json!({ "leader": cluster_info["leader"], "replicas": cluster_info["replicas"] });
             turn.advise_operator("DOMAIN.LEADER_ELECTED", "domain_leader_elected", fields);
         } else if self.group().is_some() {
             self.announce_change(Change::Elected, turn);
@@ -25,9 +25,10 @@ impl Stream {
         }
     }
 
-    /// Notices a lost quorum, and announces changes for the consumers. Returns whether more are left.
+    /// Detects a lost quorum, and publishes the consumers' pending advisories. Returns whether some are left.
     pub fn advise_changes(&mut self, turn: &mut Turn<'_>) -> bool {
-        let (Some(cluster), view) = (&mut self.cluster, &turn.common.network.view) else { return false };
+        let Some(cluster) = &mut self.cluster else { return false };
+        let view = &turn.common.network.view;
         let Some(group) = cluster.group.as_ref().filter(|group| group.id != METADATA) else { return false };
         if group.consensus.leader().is_some() {
             cluster.had_quorum = true;
@@ -41,7 +42,8 @@ impl Stream {
         while let Some((change, key)) = self.clustered().announcing.take()
             && key < self.machine.consumers.all.capacity()
         {
-            if let Some(consumer) = self.machine.consumers.all.get(key).filter(|own| own.is_logged) {
+            if let Some(consumer) = self.machine.consumers.all.get(key).filter(|consumer| consumer.is_logged)
+            {
                 self.advise_of(change, Some(&consumer.config.name), turn);
             }
             self.clustered().announcing = Some((change, key + 1));
@@ -57,7 +59,8 @@ impl Stream {
         self.clustered().announcing = Some((change, 0));
     }
 
-    /// Publishes in the stream's account, and with that account's name in the system account.
+    /// Publishes one advisory in the stream's account, and again in the system account with the account's
+    /// name.
     fn advise_of(&self, change: Change, consumer: Option<&str>, turn: &mut Turn<'_>) {
         let stream = &self.machine.config.name;
         let event = if change == Change::Elected { "LEADER_ELECTED" } else { "QUORUM_LOST" };
@@ -65,14 +68,14 @@ impl Stream {
             Some(name) => (format!("CONSUMER.{event}.{stream}.{name}"), format!("consumer_{event}")),
             None => (format!("STREAM.{event}.{stream}"), format!("stream_{event}")),
         };
-        let shown = self.with_cluster(json!({}), turn)["cluster"].take();
+        let cluster_info = self.with_cluster(json!({}), turn)["cluster"].take();
         turn.budget.charge(64);
         let system = turn.host.system_account().filter(|system| system != self.account());
         for account in [self.account()].into_iter().chain(system.as_deref()) {
             turn.advise(account, format_args!("{subject}"), &kind.to_lowercase(), || {
                 let fields = json!({
-                    "stream": stream, "consumer": consumer, "replicas": shown["replicas"],
-                    "leader": (change == Change::Elected).then(|| &shown["leader"]),
+                    "stream": stream, "consumer": consumer, "replicas": cluster_info["replicas"],
+                    "leader": (change == Change::Elected).then(|| &cluster_info["leader"]),
                     "account": (account != self.account()).then(|| self.account()),
                 });
                 crate::base::json::without_empty(fields, "replicas")

@@ -1,17 +1,17 @@
-//! What clients and operators see of a stream's replicas, and the calls that change its leader.
+//! The replication part of a stream's API: the `cluster` and `alternates` fields of its info, and forced
+//! recovery.
 
-use crate::api::requests::StepDown;
 use crate::base::codes;
-use crate::base::error::{Error, NOT_CLUSTERED, READ_ONLY, Result, refuse};
+use crate::base::error::{Error, READ_ONLY, Result, refuse};
 use crate::base::json::without_empty;
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point};
 use crate::base::time::SECOND;
-use crate::cluster::wire::{Health, ReplicaMessage, Request};
+use crate::cluster::wire::{Health, Request};
 use crate::context::turn::Turn;
 use crate::stream::state::Stream;
 use serde_json::{Value, json};
 
-/// For how long a campaign shows that a replica with a longer log is alive.
+/// For how long a campaign counts as evidence that a replica with a more recent log is alive.
 const AHEAD_NANOS: u64 = 10 * SECOND;
 
 impl Stream {
@@ -22,10 +22,11 @@ impl Stream {
             let members = &group.consensus.members;
             group.outgoing_voters().is_none()
                 && members.voters.len() == targets.len()
-                && targets.iter().all(|&node| members.voters.values().any(|&own| own == node))
+                && targets.iter().all(|&node| members.voters.values().any(|&voter| voter == node))
         })
     }
 
+    /// Reports to the metadata leader that the stream is created or has checked an update.
     pub fn report_prepared(&self, ticket: u64, result: Result<String>, turn: &mut Turn<'_>) {
         Request::Prepared { group: self.key.number, leader: turn.common.network.node, ticket, result }
             .submit(METADATA, turn);
@@ -33,103 +34,85 @@ impl Stream {
 
     /// Adds `cluster` to the info of this stream or one of its consumers.
     pub fn with_cluster(&self, mut info: Value, turn: &Turn<'_>) -> Value {
-        let (Some(cluster), network) = (&self.cluster, &turn.common.network) else { return info };
-        let mut shown = json!({ "name": network.settings.name, "leader": turn.common.settings.server_name });
+        let Some(cluster) = &self.cluster else { return info };
+        let network = &turn.common.network;
+        let mut fields = json!({ "name": network.settings.name, "leader": turn.common.settings.server_name });
         // A stream that was scaled down to one replica keeps its group, which nats-server does not.
         let is_alone = self.machine.replication.targets.all().count() == 1 && self.is_settled(turn);
         if let Some(group) = cluster.group.as_ref().filter(|_| !is_alone) {
-            let members = group.consensus.members.all().map(|member| member.1);
+            let members = group.consensus.members.all().map(|(_, node)| node);
             let nodes =
                 self.machine.replication.targets.all().chain(members).filter(|&node| node != network.node);
             let named: std::collections::BTreeSet<_> =
                 nodes.map(|node| (network.view.name(node), node)).collect();
-            let show = |(name, node)| {
-                let (replica, is_reachable) =
-                    (group.replica_on(node).unwrap_or(0), network.view.is_reachable(node));
+            let describe = |(name, node)| {
+                let replica = group.replica_on(node).unwrap_or(0);
+                let is_reachable = network.view.is_reachable(node);
                 let contact =
                     group.contacts.get(&replica).filter(|_| !is_reachable || group.quiesced.is_none());
-                let shown = json!({
+                let fields = json!({
                     "name": name,
                     "peer": node.to_string(),
                     "current": group.has_current_voter(node, &network.view),
                     "offline": !is_reachable,
-                    "active": contact.map_or(0, |contact| turn.clock.now - contact.heard_at),
+                    "active": contact.map_or(0, |contact| turn.clock.now - contact.received_at),
                     "lag": group.consensus.commit().saturating_sub(group.consensus.matched(replica)),
                 });
-                without_empty(shown, "current active")
+                without_empty(fields, "current active")
             };
-            (shown["raft_group"], shown["replicas"]) =
-                (format!("S-{:x}", group.id).into(), named.into_iter().map(show).collect());
-            shown["leader_since"] = json!(cluster.tenure.map(|_| cluster.serving_since));
+            fields["raft_group"] = format!("S-{:x}", group.id).into();
+            fields["replicas"] = named.into_iter().map(describe).collect();
+            fields["leader_since"] = json!(cluster.tenure.map(|_| cluster.serving_since));
             // nats-server replicates in the system account by default. Here no other account is involved.
-            shown["system_account"] = true.into();
-            shown["traffic_account"] = turn.host.system_account().unwrap_or_else(|| "$SYS".to_owned()).into();
+            fields["system_account"] = true.into();
+            fields["traffic_account"] =
+                turn.host.system_account().unwrap_or_else(|| "$SYS".to_owned()).into();
         }
-        info["cluster"] = without_empty(shown, "");
+        info["cluster"] = without_empty(fields, "");
         info
     }
 
-    /// Adds the streams that have this one's messages to its info, if it has mirrors in a cluster.
+    /// Adds `alternates`, this stream and its mirrors, to its info, if it has mirrors in a cluster.
     pub fn add_alternates(&self, info: &mut Value, turn: &Turn<'_>) {
-        let Some(cluster) = self.cluster.as_ref().filter(|own| !own.mirrors.is_empty()) else { return };
-        let names = std::iter::once(&self.machine.config.name).chain(&cluster.mirrors);
-        let show =
-            |name| turn.with_domain(json!({ "name": name, "cluster": turn.common.network.settings.name }));
-        info["alternates"] = names.map(show).collect();
-    }
-
-    pub fn step_down(&mut self, StepDown { placement }: StepDown, turn: &mut Turn<'_>) -> Result<()> {
-        let (cluster, network) = (self.cluster.as_mut().ok_or(NOT_CLUSTERED)?, &turn.common.network);
-        let preferred = &placement.preferred;
-        refuse! {
-            *preferred == turn.common.settings.server_name
-                => codes::NO_PEERS, "preferred server {preferred:?} is already leader";
-            !placement.allows_cluster(&network.settings.name) => codes::NO_PEERS, "no replacement peer connected";
-        }
-        let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1)
-        else {
-            refuse! { !preferred.is_empty() => codes::NO_PEERS, "preferred server {preferred:.255?} not known"; }
-            return Ok(());
+        let Some(cluster) = self.cluster.as_ref().filter(|cluster| !cluster.mirrors.is_empty()) else {
+            return;
         };
-        let mut able = group.successors(&network.view);
-        able.retain(|(_, node)| {
-            let profile = &network.view.nodes[node].profile;
-            (preferred.is_empty() || profile.name == *preferred) && profile.has_tags(&placement.tags)
-        });
-        refuse! {
-            able.is_empty() && !preferred.is_empty()
-                => codes::NO_PEERS, "preferred server {preferred:.255?} not known or not current";
-            able.is_empty() => codes::NO_PEERS, "no replacement peer connected";
-        }
-        let (replica, node) = able[able.len() - 1];
-        group.leading.successor = Some(replica);
-        ReplicaMessage::Chosen.send(node, group.id, turn);
-        Ok(())
+        let names = std::iter::once(&self.machine.config.name).chain(&cluster.mirrors);
+        let describe =
+            |name| turn.with_domain(json!({ "name": name, "cluster": turn.common.network.settings.name }));
+        info["alternates"] = names.map(describe).collect();
     }
 
-    /// If this replica may lack old entries: a reachable server whose replica is not known to.
+    /// If this replica may lack old entries: the name of a reachable server whose replica is not known to
+    /// lack any.
     fn better_survivor(&self, turn: &Turn<'_>) -> Option<String> {
         let network = &turn.common.network;
-        let whole: Vec<_> = match self.group() {
+        let complete: Vec<_> = match self.group() {
             Some(group) => {
                 let voters = group.consensus.members.voters.iter();
-                let is_whole = |replica, node| {
+                let is_complete = |replica, node| {
                     group.health_of(replica) < Health::Partial
                         && (node != network.node || replica == group.base.replica)
                 };
-                voters.filter(|own| is_whole(*own.0, *own.1)).map(|own| *own.1).collect()
+                voters
+                    .filter(|&(&replica, &node)| is_complete(replica, node))
+                    .map(|(_, &node)| node)
+                    .collect()
             }
             None => self.record()?.assignment.targets.all().filter(|&node| node != network.node).collect(),
         };
-        let other = whole.iter().find(|&&node| network.view.is_reachable(node))?;
-        (!whole.contains(&network.node)).then(|| network.view.name(*other))
+        let other = complete.iter().find(|&&node| network.view.is_reachable(node))?;
+        (!complete.contains(&network.node)).then(|| network.view.name(*other))
     }
 
-    /// Declares all of this replica's log committed, and continues alone in a new epoch.
+    /// Declares this replica's whole log committed, and continues as the only voter in a new epoch.
     pub fn force_recovery(&mut self, turn: &mut Turn<'_>) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
-        let is_sound = self.group().is_none() && !self.machine.replication.is_lossy;
-        refuse! { is_sound || self.clustered().is_discarded => codes::BAD_REQUEST, "this replica needs no recovery"; }
+        let is_intact = self.group().is_none() && !self.machine.replication.is_lossy;
+        refuse! {
+            is_intact || self.clustered().is_discarded
+                => codes::BAD_REQUEST, "this replica needs no recovery";
+        }
         if let Some(name) = self.better_survivor(turn) {
             let why = format!("this replica is incomplete: recover on server {name:?}, or stop it first");
             return Err(Error::new(codes::BAD_REQUEST, why));
@@ -142,13 +125,15 @@ impl Stream {
             let ahead = group
                 .ahead
                 .filter(|&(node, at)| view.is_reachable(node) && turn.clock.now < at + AHEAD_NANOS);
-            let is_whole = |&replica: &u64| can_vote(replica) && group.health_of(replica) < Health::Partial;
-            let (members, name) =
-                (&group.consensus.members, ahead.map(|own| view.name(own.0)).unwrap_or_default());
+            let is_complete =
+                |&replica: &u64| can_vote(replica) && group.health_of(replica) < Health::Partial;
+            let members = &group.consensus.members;
+            let name = ahead.map(|(node, _)| view.name(node)).unwrap_or_default();
             refuse! {
-                group.is_leader() || members.has_quorum(can_vote) && members.voters.keys().any(is_whole)
+                group.is_leader() || members.has_quorum(can_vote) && members.voters.keys().any(is_complete)
                     => codes::BAD_REQUEST, "a quorum of replicas is reachable, so no recovery is needed";
-                ahead.is_some() => codes::BAD_REQUEST, "server {name:?} has a more recent replica: recover there";
+                ahead.is_some()
+                    => codes::BAD_REQUEST, "server {name:?} has a more recent replica: recover there";
             }
             last = Point { term: group.consensus.term(), ..group.consensus.last() };
             self.log.commit_all();

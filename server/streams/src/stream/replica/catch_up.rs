@@ -1,8 +1,9 @@
-//! Brings a replica up to date that is new or behind the tail, by sending only what it lacks.
+//! Catch-up, which replaces Raft's snapshot transfer: the leader sends a replica that is new or behind the
+//! tail only the state that it lacks, one confirmed step at a time.
 //!
 //! The replica changes in place. That is safe because it lacks a committed entry, and so cannot be elected.
 
-use super::state::{Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
+use super::state::{CatchUpStart, Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
 use crate::base::budget::Budget;
 use crate::base::features::Features;
 use crate::base::members::Assignment;
@@ -16,11 +17,14 @@ use crate::machine::state::{Machine, Removals};
 use crate::stream::conditions::Conditions;
 use std::task::{Poll, ready};
 
-/// The time for one step. It doubles with each failure in a row, and grows by a second per megabyte.
+/// The timeout of one step. It doubles with each consecutive failure, and grows by a second per megabyte.
 const STEP_NANOS: u64 = SECOND;
 const DOUBLINGS_MAX: u32 = 4;
+/// The delay after a refused catch-up.
 const RETRY_NANOS: u64 = SECOND / 4;
+/// How long the leader keeps the tail for a replica after its catch-up.
 const PIN_NANOS: u64 = 5 * SECOND;
+/// The maximum number of removed ranges in one step.
 const GAPS_MAX: usize = 4096;
 
 impl OutgoingCatchUp {
@@ -38,9 +42,12 @@ impl OutgoingCatchUp {
             if has_gaps { self.unchecked.start.max(machine.first()) } else { self.unchecked.end };
         while !self.unchecked.is_empty() && self.gaps.len() < GAPS_MAX {
             ready!(budget.take(1));
-            let (start, end) = (self.unchecked.start, self.unchecked.end);
+            let start = self.unchecked.start;
+            let end = self.unchecked.end;
             let next = ready!(machine.messages.at_least(start)).map_or(end, |entry| entry.sequence.min(end));
-            self.gaps.extend((start < next).then_some(start..next));
+            if start < next {
+                self.gaps.push(start..next);
+            }
             self.unchecked.start = next + 1;
         }
         let exporter = self.exporter.as_mut().expect("the export has begun");
@@ -52,8 +59,10 @@ impl OutgoingCatchUp {
 }
 
 impl Replicator<'_> {
+    /// Starts a catch-up of a randomly chosen node whose replica is missing, partial or behind the tail.
     pub(super) fn begin_catch_up(&mut self, turn: &mut Turn<'_>) {
-        let (group, view) = (&*self.group, &turn.common.network.view);
+        let group = &*self.group;
+        let view = &turn.common.network.view;
         if group.leading.catch_up.is_some()
             || group.leading.catch_up_at > turn.clock.now
             || self.is_exporting
@@ -65,7 +74,7 @@ impl Replicator<'_> {
             let health = group.health_of(replica);
             health == Health::Partial || health < Health::Partial && group.consensus.is_behind_tail(replica)
         };
-        let lagging = group.consensus.members.all().filter(is_behind).map(|member| member.1);
+        let lagging = group.consensus.members.all().filter(is_behind).map(|(_, node)| node);
         let new = self
             .machine
             .replication
@@ -79,7 +88,8 @@ impl Replicator<'_> {
         if nodes.is_empty() {
             return;
         }
-        let (node, ticket) = (nodes[turn.random() as usize % nodes.len()], turn.random() >> 1);
+        let node = nodes[turn.random() as usize % nodes.len()];
+        let ticket = turn.random() >> 1;
         if !self.can_copy_to(node, turn) {
             return;
         }
@@ -105,44 +115,52 @@ impl Replicator<'_> {
         );
     }
 
-    /// A node that ignores the shift of messages would expire them early, and differ from the others.
+    /// Whether the node's version can hold this stream. A version that ignores shifted message times would
+    /// expire those messages early, and diverge from the other replicas.
     fn can_copy_to(&self, node: NodeId, turn: &mut Turn<'_>) -> bool {
         let network = &mut turn.common.network;
         if network.view.nodes[&node].features.has(Features::CLOCKS) || !self.machine.has_shifted_messages() {
             return true;
         }
-        let (stream, server) = (&self.machine.config.name, network.view.name(node));
+        let stream = &self.machine.config.name;
+        let server = network.view.name(node);
         let text =
             format_args!("stream {stream:?} is not copied to server {server:?} until that is upgraded");
         network.warn(text, turn.clock.now, turn.host);
         false
     }
 
-    /// A full replica cannot get past the messages that precede a purge in the log, so it is told the result.
+    /// Sends the stream's first sequence to full replicas, so that they can free space. They cannot reach a
+    /// purge in the log, because they drop the messages that precede it.
     pub(super) fn offer_trim(&self, turn: &mut Turn<'_>) {
-        let (group, consensus) = (&*self.group, &self.group.consensus);
+        let group = &*self.group;
+        let consensus = &self.group.consensus;
         for (replica, node) in consensus.members.all().filter(|_| self.is_serving && !self.log.uses_reserve) {
             let may_be_full = matches!(group.health_of(replica), Health::Full | Health::Partial);
             if may_be_full && !group.is_current(replica, &turn.common.network.view) {
-                let (term, leader, point) =
-                    (consensus.term(), consensus.id(), consensus.point(consensus.commit()));
-                let (members, step) =
-                    (self.machine.replication.members.clone(), CatchUpStep::Trim(self.machine.first()));
+                let term = consensus.term();
+                let leader = consensus.id();
+                let point = consensus.point(consensus.commit());
+                let members = self.machine.replication.members.clone();
+                let step = CatchUpStep::Trim(self.machine.first());
                 let message = CatchUp { term, leader, ticket: 0, point, members, step };
                 ReplicaMessage::CatchUp(Box::new(message)).send(node, group.id, turn);
             }
         }
     }
 
+    /// Sends the next step. `index` is the committed Raft index that the step refers to.
     fn send_step(&mut self, step: CatchUpStep<'_>, index: u64, turn: &mut Turn<'_>) {
         self.group.wake(turn.clock.now);
         let Group { id, consensus, leading, .. } = &mut *self.group;
         let session = leading.catch_up.as_mut().expect("a catch-up is under way");
         let bytes = if let CatchUpStep::Commands { commands, .. } = step { commands.len() as u64 } else { 0 };
         session.deadline = turn.clock.now + (STEP_NANOS << leading.catch_up_failures) + bytes * 1000;
-        (session.ticket, session.awaits_receipt) = (session.ticket + 1, true);
-        let (term, leader, members) =
-            (consensus.term(), consensus.id(), self.machine.replication.members.clone());
+        session.ticket += 1;
+        session.awaits_receipt = true;
+        let term = consensus.term();
+        let leader = consensus.id();
+        let members = self.machine.replication.members.clone();
         let message =
             CatchUp { term, leader, ticket: session.ticket, point: consensus.point(index), members, step };
         ReplicaMessage::CatchUp(Box::new(message)).send(session.node, *id, turn);
@@ -154,36 +172,37 @@ impl Replicator<'_> {
         }
     }
 
-    pub(super) fn take_refusal(&mut self, ticket: u64, now: u64) {
+    pub(super) fn on_refusal(&mut self, ticket: u64, now: u64) {
         if self.group.leading.catch_up.as_ref().is_some_and(|session| session.ticket == ticket) {
             self.end_catch_up();
             self.group.leading.catch_up_at = now + RETRY_NANOS;
         }
     }
 
-    pub(super) fn take_receipt(&mut self, from: NodeId, receipt: Receipt, turn: &mut Turn<'_>) {
-        let (Group { consensus, leading, .. }, Receipt { ticket, replica, point, lacks }) =
-            (&mut *self.group, receipt);
+    /// On the leader: handles the confirmation of a step, and completes the catch-up after the last one.
+    pub(super) fn on_receipt(&mut self, from: NodeId, receipt: Receipt, turn: &mut Turn<'_>) {
+        let Group { consensus, leading, .. } = &mut *self.group;
+        let Receipt { ticket, replica, point, lacks } = receipt;
         let is_leader = consensus.is_leader() && consensus.term() == leading.term;
-        let Some(session) = leading
-            .catch_up
-            .as_mut()
-            .filter(|own| is_leader && own.awaits_receipt && (own.node, own.ticket) == (from, ticket))
-        else {
+        let Some(session) = leading.catch_up.as_mut().filter(|session| {
+            is_leader && session.awaits_receipt && (session.node, session.ticket) == (from, ticket)
+        }) else {
             return;
         };
-        // An earlier leader may have told the replica of a later commit than this one knows.
+        // An earlier leader may have sent the replica a higher commit index than this leader knows.
         if replica == 0 || !consensus.learn_commit(point) {
-            return self.take_refusal(ticket, turn.clock.now);
+            return self.on_refusal(ticket, turn.clock.now);
         }
-        (session.replica, session.awaits_receipt, session.deadline) =
-            (replica, false, turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX));
+        session.replica = replica;
+        session.awaits_receipt = false;
+        session.deadline = turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX);
         if let Some(lacks) = lacks {
-            _ = session.start.get_or_insert((lacks, point.index));
+            session.start.get_or_insert(CatchUpStart { lacks, index: point.index });
             return;
         }
         consensus.acknowledge(replica, point.index);
-        (leading.catch_up_failures, leading.needs_review) = (0, true);
+        leading.catch_up_failures = 0;
+        leading.needs_review = true;
         turn.common.network.gauges.catch_ups += 1;
         self.end_catch_up();
         while let Some(older) = self.group.replica_on(from).filter(|&older| older != replica) {
@@ -193,9 +212,11 @@ impl Replicator<'_> {
         self.group.contacts.entry(replica).and_modify(|contact| contact.is_copied = true);
     }
 
-    /// Continues a leader's catch-up. Returns whether it needs another turn at once.
+    /// On the leader: collects and sends the next step. Returns whether it needs another turn at once.
     pub fn send_catch_up(&mut self, turn: &mut Turn<'_>) -> bool {
-        let (applied, now, leading) = (self.applied(), turn.clock.now, &mut self.group.leading);
+        let applied = self.applied();
+        let now = turn.clock.now;
+        let leading = &mut self.group.leading;
         let Some(session) = leading.catch_up.as_deref_mut() else { return false };
         if session.deadline <= now || session.node_changes != turn.common.network.view.changes(session.node) {
             leading.catch_up_failures =
@@ -203,13 +224,13 @@ impl Replicator<'_> {
             self.end_catch_up();
             return false;
         }
-        let is_ready = |start: &([u64; 2], u64)| {
-            !session.awaits_receipt && applied >= start.1 && !turn.host.is_congested(session.node)
+        let is_ready = |start: &CatchUpStart| {
+            !session.awaits_receipt && applied >= start.index && !turn.host.is_congested(session.node)
         };
-        let Some((lacks, _)) = session.start.filter(is_ready) else { return false };
+        let Some(CatchUpStart { lacks, .. }) = session.start.filter(is_ready) else { return false };
         if session.exporter.is_none() {
-            (session.exporter, session.unchecked) =
-                (Some(Exporter::for_replica(self.machine, lacks)), 0..lacks[0]);
+            session.exporter = Some(Exporter::for_replica(self.machine, lacks));
+            session.unchecked = 0..lacks[0];
         }
         let checked = session.unchecked.start;
         if session
@@ -227,7 +248,8 @@ impl Replicator<'_> {
         let is_last = session.exporter.take_if(|exporter| exporter.is_done()).is_some();
         if is_last {
             let Machine { replication, config_text, handover, .. } = &*self.machine;
-            let (targets, config) = (replication.targets.clone(), config_text.clone());
+            let targets = replication.targets.clone();
+            let config = config_text.clone();
             put_local(
                 ClusterCommand::Assign(Assignment { revision: replication.revision, targets, config }),
                 &mut commands,
@@ -243,37 +265,40 @@ impl Replicator<'_> {
         false
     }
 
-    pub(super) fn take_catch_up(
+    /// On the receiver: logs a step of a catch-up in a local entry, or refuses the step.
+    pub(super) fn on_catch_up_step(
         &mut self,
         node: NodeId,
         message: CatchUp<'_>,
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) {
-        let (CatchUp { term, leader, ticket, mut point, members, step }, base) = (message, self.group.base);
+        let CatchUp { term, leader, ticket, mut point, members, step } = message;
+        let base = self.group.base;
         let mut trim = Vec::new();
-        let (commands, is_last, fits) = match step {
-            // It takes room in the log's reserve, so it must free a good part of the replica.
+        let (commands, is_last, is_acceptable) = match step {
+            // A trim uses the reserve of the write-ahead log, so it must free more than a quarter of the
+            // sequences.
             CatchUpStep::Trim(below) => {
-                let (first, end) = (self.machine.first(), self.machine.end());
+                let first = self.machine.first();
+                let end = self.machine.end();
                 put_local(ClusterCommand::Gaps(std::iter::once(0..below).collect()), &mut trim);
-                let frees_room = self.machine.messages.count > 0 && below > first + (end - first) / 4;
-                (&trim[..], false, conditions.is_node_full && frees_room && self.has_applied_base())
+                let frees_space = self.machine.messages.count > 0 && below > first + (end - first) / 4;
+                (&trim[..], false, conditions.is_node_full && frees_space && self.has_applied_base())
             }
-            // Repeated attempts must not pile up in front of a stalled disk.
+            // Repeated attempts must not accumulate while the disk is stalled.
             CatchUpStep::Begin(..) => (&[][..], false, base.local_index <= self.machine.counters.index + 1),
             CatchUpStep::Commands { commands, is_last } => {
-                let follows = self
-                    .group
-                    .incoming
-                    .is_some_and(|own| (own.node, own.ticket.wrapping_add(1)) == (node, ticket));
+                let follows = self.group.incoming.is_some_and(|incoming| {
+                    (incoming.node, incoming.ticket.wrapping_add(1)) == (node, ticket)
+                });
                 (&commands[..], is_last, follows && base.is_partial && self.supports(node, commands, turn))
             }
         };
         if term < self.group.consensus.term() {
             return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, self.group.id, turn);
         }
-        if !fits
+        if !is_acceptable
             || !members.is_valid()
             || conditions.is_node_full && !self.log.uses_reserve && trim.is_empty()
         {
@@ -286,7 +311,9 @@ impl Replicator<'_> {
             point = if is_last { point } else { point.max(base.point) };
             *self.group = Group::rebase(
                 self.group.id,
-                (base.replica, point, !is_last),
+                base.replica,
+                point,
+                !is_last,
                 members,
                 commands.to_vec(),
                 self.log,
@@ -296,11 +323,10 @@ impl Replicator<'_> {
         self.group.wake(turn.clock.now);
     }
 
+    /// On the receiver: confirms the last step once it is applied and the disk has caught up.
     pub fn send_receipt(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
-        let (Group { id, base, incoming: Some(incoming), .. }, machine) = (&mut *self.group, &*self.machine)
-        else {
-            return;
-        };
+        let Group { id, base, incoming: Some(incoming), .. } = &mut *self.group else { return };
+        let machine = &*self.machine;
         let is_ready = !conditions.is_behind_disk && !machine.replication.is_lossy;
         if let Some(point) = incoming
             .unconfirmed

@@ -1,20 +1,26 @@
-//! What one stream adds to the cluster gauges of its shard.
+//! One stream's contribution to the cluster gauges of its shard.
 
 use crate::context::network::Network;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicaGauges {
+    /// The replica is not deleted.
     pub exists: bool,
+    /// This node serves the stream.
     pub leads: bool,
+    /// The replica is complete and knows no leader.
     pub is_leaderless: bool,
     pub is_quiesced: bool,
+    /// The replica is receiving a catch-up.
     pub is_catching_up: bool,
+    /// On the leader: fewer voters are current than the configuration asks for.
     pub is_under_replicated: bool,
+    /// The bytes of Raft entries kept in memory.
     pub tail_bytes: usize,
 }
 
 impl ReplicaGauges {
-    /// Takes new values, and adds the differences to the shard's sums.
+    /// Stores the new values, and adds the differences to the shard's sums.
     pub fn update(&mut self, new: ReplicaGauges, network: &mut Network) {
         let old = std::mem::replace(self, new);
         let adjust = |sum: &mut u64, old: bool, new: bool| *sum = *sum + u64::from(new) - u64::from(old);

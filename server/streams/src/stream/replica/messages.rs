@@ -1,6 +1,6 @@
-//! Exchanges messages with the other replicas.
+//! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
-use super::state::{Contact, Leading, Replicator};
+use super::state::{Contact, Leading, RaftJournal, Replicator};
 use crate::base::members::{EPOCH_SHIFT, METADATA, ReplicaId};
 use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
@@ -12,6 +12,7 @@ use crate::stream::conditions::Conditions;
 const UNCOMMITTED_MAX: u64 = 2;
 
 impl Replicator<'_> {
+    /// Handles a message from the replica on node `from`.
     pub fn receive(
         &mut self,
         from: NodeId,
@@ -19,21 +20,24 @@ impl Replicator<'_> {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) {
-        let (own, now) = (self.group.base.replica, turn.clock.now);
-        let (id, consensus) = (self.group.id, &mut self.group.consensus);
+        let this_replica = self.group.base.replica;
+        let now = turn.clock.now;
+        let id = self.group.id;
+        let consensus = &mut self.group.consensus;
         match message {
             ReplicaMessage::Unneeded(replica, index) => {
-                self.group.is_dismissed |= replica == own && !self.is_wanted && index >= consensus.commit();
+                self.group.is_dismissed |=
+                    replica == this_replica && !self.is_wanted && index >= consensus.commit();
             }
             ReplicaMessage::Recopy(replica, term) => {
                 let is_damaged = matches!(self.group.health, Health::Damaged | Health::Lossy);
-                self.group.is_dismissed |= replica == own && is_damaged && term >= consensus.term();
+                self.group.is_dismissed |= replica == this_replica && is_damaged && term >= consensus.term();
             }
-            ReplicaMessage::Raft(message) if message.to != own => {
+            ReplicaMessage::Raft(message) if message.to != this_replica => {
                 ReplicaMessage::Unable(message.to, Health::Missing).send(from, id, turn);
             }
             ReplicaMessage::Raft(_) | ReplicaMessage::CatchUp(_) if self.group.health == Health::Lossy => {
-                ReplicaMessage::Unable(own, Health::Lossy).send(from, id, turn);
+                ReplicaMessage::Unable(this_replica, Health::Lossy).send(from, id, turn);
             }
             _ if self.group.health == Health::Lossy => {}
             ReplicaMessage::Raft(message) => self.step(from, message, conditions, turn),
@@ -47,9 +51,9 @@ impl Replicator<'_> {
                     self.quiesce(turn);
                 }
             }
-            ReplicaMessage::CatchUp(step) => self.take_catch_up(from, *step, conditions, turn),
-            ReplicaMessage::Receipt(receipt) => self.take_receipt(from, receipt, turn),
-            ReplicaMessage::Refusal(ticket) => self.take_refusal(ticket, now),
+            ReplicaMessage::CatchUp(step) => self.on_catch_up_step(from, *step, conditions, turn),
+            ReplicaMessage::Receipt(receipt) => self.on_receipt(from, receipt, turn),
+            ReplicaMessage::Refusal(ticket) => self.on_refusal(ticket, now),
             ReplicaMessage::LaterTerm(term) => {
                 if term > consensus.term() && term >> EPOCH_SHIFT == consensus.term() >> EPOCH_SHIFT {
                     consensus.follow(term, 0);
@@ -65,7 +69,7 @@ impl Replicator<'_> {
                 }
             }
             ReplicaMessage::Current(replica, term) => {
-                self.group.is_confirmed |= replica == own && term == consensus.term();
+                self.group.is_confirmed |= replica == this_replica && term == consensus.term();
             }
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
@@ -79,20 +83,27 @@ impl Replicator<'_> {
         }
     }
 
-    pub(super) fn record_contact(&mut self, replica: ReplicaId, node: NodeId, health: Health, heard_at: u64) {
+    /// Records a message from a replica, and wakes the group if the replica's health has changed.
+    pub(super) fn record_contact(
+        &mut self,
+        replica: ReplicaId,
+        node: NodeId,
+        health: Health,
+        received_at: u64,
+    ) {
         let contact = self.group.contacts.entry(replica).or_insert(Contact {
             node,
             health: Health::Fit,
-            heard_at,
+            received_at,
             is_copied: false,
         });
-        contact.heard_at = heard_at;
+        contact.received_at = received_at;
         if std::mem::replace(&mut contact.health, health) != health {
-            self.group.wake(heard_at);
+            self.group.wake(received_at);
         }
     }
 
-    /// Whether this version can apply another node's commands. If not, it stops serving the stream.
+    /// Whether this version can apply another node's commands. If not, this node stops serving the stream.
     pub(super) fn supports(&mut self, from: NodeId, commands: &[u8], turn: &mut Turn<'_>) -> bool {
         let Err(unknown) = supported::check_supported(commands) else { return true };
         let what = format_args!("{unknown} of stream {:?}", self.machine.config.name);
@@ -100,12 +111,14 @@ impl Replicator<'_> {
         false
     }
 
+    /// Passes a message to Raft, unless the message is invalid or this replica cannot store its entries.
     fn step(&mut self, from: NodeId, message: RaftMessage<'_>, conditions: Conditions, turn: &mut Turn<'_>) {
         self.record_contact(message.from, from, message.health, turn.clock.now);
         turn.budget.charge(16);
         let mut entries = message.entries.iter();
         if entries.clone().any(|&(term, _)| term == 0) {
-            return turn.common.network.gauges.invalid_frames += 1;
+            turn.common.network.gauges.invalid_frames += 1;
+            return;
         }
         if !entries.clone().all(|&(_, commands)| self.supports(from, commands, turn)) {
             return;
@@ -121,11 +134,11 @@ impl Replicator<'_> {
             group.ahead = Some((from, turn.clock.now));
         }
         // The leader sends dropped entries again.
-        let lacks_room = conditions.is_behind_disk && self.log.is_draining()
+        let lacks_capacity = conditions.is_behind_disk && self.log.is_draining()
             || conditions.is_node_full
                 && group.id != METADATA
-                && entries.any(|entry| command::add_messages(entry.1));
-        if message.is_append() && (group.base.is_partial || lacks_room) {
+                && entries.any(|&(_, commands)| command::add_messages(commands));
+        if message.is_append() && (group.base.is_partial || lacks_capacity) {
             return;
         }
         if message.is_heartbeat()
@@ -134,14 +147,16 @@ impl Replicator<'_> {
         {
             let name = &self.machine.config.name;
             turn.host.log(true, format_args!("the replica of stream {name:?} has lost acknowledged entries"));
-            (self.machine.replication.is_lossy, group.health) = (true, Health::Lossy);
+            self.machine.replication.is_lossy = true;
+            group.health = Health::Lossy;
             return;
         }
         group.leading.needs_review |= group.consensus.members.learners.contains_key(&message.from);
         group.consensus.step(&message);
     }
 
-    /// Gives the proposed commands to Raft. Unless `all`, the last ones may wait for more.
+    /// Gives the proposed commands to Raft, and starts a ReadIndex round if reads wait for one. Unless `all`,
+    /// the last entry may stay open for more commands.
     pub fn propose(&mut self, all: bool, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
         while group.consensus.takes_proposals() {
@@ -162,14 +177,16 @@ impl Replicator<'_> {
         }
     }
 
-    /// Brings Raft, the log and the machine up to date with each other, and sends what that allows.
+    /// Brings Raft, the log and the machine up to date with each other, and sends the messages that are
+    /// ready.
     pub fn exchange(&mut self, turn: &mut Turn<'_>) {
         if self.group.health == Health::Lossy {
             return self.end_leading();
         }
-        self.pump(turn);
+        self.process_ready(turn);
         if self.has_applied_base() && !self.group.base.is_partial {
-            let (applied, consensus) = (self.applied(), &mut self.group.consensus);
+            let applied = self.applied();
+            let consensus = &mut self.group.consensus;
             if consensus.members != self.machine.replication.members {
                 if consensus.is_leader() && consensus.members.is_joint() {
                     self.group.leading.left_joint =
@@ -180,14 +197,15 @@ impl Replicator<'_> {
                 self.log.flush_commit();
             }
             consensus.set_applied(applied);
+            // The only voter, and the target of a leadership transfer, campaign without a timeout.
             consensus.take_over();
-            self.pump(turn);
+            self.process_ready(turn);
         }
         let term = if self.group.is_leader() { self.group.consensus.term() } else { 0 };
         if term != self.group.leading.term {
             self.end_leading();
-            let (recent_commits, round) =
-                ([self.group.consensus.last().index; 2], self.group.consensus.confirmed_round);
+            let recent_commits = [self.group.consensus.last().index; 2];
+            let round = self.group.consensus.confirmed_round;
             self.group.leading =
                 Leading { term, recent_commits, round, needs_review: true, ..Leading::default() };
             self.group.is_chosen &= term > 0;
@@ -197,28 +215,33 @@ impl Replicator<'_> {
 
     fn end_leading(&mut self) {
         self.end_catch_up();
-        self.group.contacts.values_mut().for_each(|contact| contact.is_copied = false);
+        for contact in self.group.contacts.values_mut() {
+            contact.is_copied = false;
+        }
     }
 
-    fn pump(&mut self, turn: &mut Turn<'_>) {
+    /// Puts Raft's new entries and hard state into the log, and sends Raft's outgoing messages.
+    fn process_ready(&mut self, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
         loop {
             group.consensus.exchange(
-                &mut (&mut *self.log, group.base),
+                &mut RaftJournal { log: &mut *self.log, base: group.base },
                 turn.clock.now,
                 |members, message| {
                     let contact = group.contacts.get(&message.to);
-                    let Some(node) = members.node_of(message.to).or(contact.map(|own| own.node)) else {
+                    let Some(node) = members.node_of(message.to).or(contact.map(|contact| contact.node))
+                    else {
                         return;
                     };
-                    let is_futile = contact.is_some_and(|own| own.health >= Health::Partial);
-                    if !(message.is_append() && (is_futile || turn.host.is_congested(node))) {
+                    let drops_entries = contact.is_some_and(|contact| contact.health >= Health::Partial);
+                    if !(message.is_append() && (drops_entries || turn.host.is_congested(node))) {
                         ReplicaMessage::Raft(RaftMessage { health: group.health, ..message })
                             .send(node, group.id, turn);
                     }
                 },
             );
-            // A replica in memory is gone after a restart, and so cannot go back on its word.
+            // A replica in memory counts its records as written at once. It does not survive a restart, so it
+            // cannot contradict its earlier votes and acknowledgements.
             if self.machine.messages.chunks.is_durable || self.log.offered().is_none() {
                 return;
             }

@@ -10,18 +10,21 @@
 //! 4. A follower puts the entry into its own log. It holds back its Raft response until the entry is synced.
 //! 5. Once a quorum has synced the entry, Raft advances the commit index.
 //! 6. Each replica applies the entry when it is both committed and written locally (`Log::committed`). The
-//!    leader then answers the client. Followers have no waiters, and send nothing.
+//!    leader then replies to the client. Followers have no waiters, and send nothing.
 //!
 //! A follower that is new, or behind the entries that the leader keeps in memory, gets a catch-up instead of
-//! step 4. `docs/internals/replication.md` describes elections, membership changes and reads.
+//! step 4 (`catch_up.rs`). Leader election is in `election.rs`. `docs/internals/replication.md` describes
+//! membership changes, idle groups and reads.
 
 pub mod advisories;
 pub mod api_calls;
 mod catch_up;
 pub mod clustered;
+mod election;
 pub mod gauges;
-mod leader;
+mod membership;
 mod messages;
+mod quiescence;
 pub mod serving;
 pub mod state;
-mod timers;
+mod tail;

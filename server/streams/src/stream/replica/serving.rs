@@ -1,6 +1,7 @@
-//! A stream's turn in a cluster: it starts and stops serving, and follows its record in the metadata.
+//! Runs a stream's turn in a cluster: starts and stops serving clients, tracks the replica's health, and
+//! applies the stream's record in the metadata.
 
-use super::clustered::Clustered;
+use super::clustered::{Clustered, EarlyCall};
 use super::state::{Group, Replicator, put_local};
 use crate::api::subjects::Verb;
 use crate::base::error::NO_LEADER;
@@ -20,9 +21,11 @@ use crate::stream::conditions::Conditions;
 use crate::stream::log::Waiter;
 use crate::stream::state::{Step, Stream};
 
-/// A leader whose disk takes longer hands over.
+/// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
 const STALL_NANOS: u64 = SECOND;
+/// The interval between requests for adoption.
 const REPORT_NANOS: u64 = 2 * SECOND;
+/// The work budget of an outgoing catch-up per turn.
 const CATCH_UP_STEPS: i64 = 4096;
 const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
 
@@ -31,8 +34,10 @@ impl Stream {
         self.cluster.as_deref_mut().expect("the stream is in a cluster")
     }
 
+    /// Returns `None` if the stream runs without Raft.
     pub fn replicator(&mut self, turn: &Turn<'_>) -> Option<Replicator<'_>> {
-        let (cluster, node) = (self.cluster.as_deref_mut()?, turn.common.network.node);
+        let cluster = self.cluster.as_deref_mut()?;
+        let node = turn.common.network.node;
         Some(Replicator {
             group: cluster.group.as_deref_mut()?,
             machine: &mut self.machine,
@@ -45,7 +50,7 @@ impl Stream {
         })
     }
 
-    /// Like [`Stream::work`], which it calls.
+    /// Runs [`Stream::work`] and the replica's own work. Returns when the next turn is due.
     pub fn work_in_cluster(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         self.synchronise(conditions, turn);
         let due = self.work(conditions, turn);
@@ -62,15 +67,18 @@ impl Stream {
         if turn.common.is_stopping {
             return due;
         }
-        let (reports, calls) = (self.follow_record(turn), self.release_early_calls(turn));
+        let reports = self.follow_record(turn);
+        let calls = self.release_early_calls(turn);
         let mut ticks = None;
         if let Some(mut replicator) = self.replicator(turn) {
             ticks = replicator.run_timers(turn);
             replicator.review(turn);
             replicator.send_receipt(conditions, turn);
-            ticks = turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)).then_some(0).or(ticks);
+            if turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)) {
+                ticks = Some(0);
+            }
         }
-        self.propose_or_hand_over(turn);
+        self.propose_or_transfer(turn);
         self.synchronise(conditions, turn);
         if let Some(mut replicator) = self.replicator(turn) {
             replicator.compact(turn);
@@ -79,21 +87,6 @@ impl Stream {
         let has_more = self.advise_changes(turn) || progress(self) != before;
         let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
         earliest([due, reports, calls, ticks, resumes, has_more.then_some(0)])
-    }
-
-    fn propose_or_hand_over(&mut self, turn: &mut Turn<'_>) {
-        let is_calling = matches!(self.step, Step::Logged);
-        let hands_over = self
-            .group()
-            .is_some_and(|own| own.leading.successor.is_some() && (!is_calling || own.health > Health::Fit));
-        if hands_over && self.is_serving() {
-            self.log_all_progress(turn);
-        }
-        match self.replicator(turn) {
-            Some(mut replicator) if hands_over => replicator.hand_over(turn),
-            Some(mut replicator) => replicator.propose(false, turn),
-            None => {}
-        }
     }
 
     pub fn on_replica_message(
@@ -127,21 +120,25 @@ impl Stream {
         }
     }
 
-    /// Notes that another node leads the stream in this term.
+    /// Handles a report that another node leads the stream in this term. The replica is discarded if the term
+    /// belongs to a later epoch, or if the replica has lost entries and has no Raft group.
     pub fn on_term(&mut self, term: u64, turn: &mut Turn<'_>) {
-        // A repair may have cut the log before the stream became replicated.
-        let has_forgotten = self.machine.replication.is_lossy && self.group().is_none();
-        if has_forgotten || term >> EPOCH_SHIFT > self.clustered().term() >> EPOCH_SHIFT {
+        // A repair may have truncated the log before the stream became replicated.
+        let has_lost_entries = self.machine.replication.is_lossy && self.group().is_none();
+        if has_lost_entries || term >> EPOCH_SHIFT > self.clustered().term() >> EPOCH_SHIFT {
             self.discard(false, turn);
         }
     }
 
+    /// Updates the health, exchanges state with Raft, and starts or stops serving accordingly.
     fn synchronise(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
         self.check_health(conditions, turn);
         if !self.may_serve(turn) {
             self.stop_serving(&LEADERSHIP_CHANGE, turn);
         }
-        self.replicator(turn).iter_mut().for_each(|replicator| replicator.exchange(turn));
+        if let Some(mut replicator) = self.replicator(turn) {
+            replicator.exchange(turn);
+        }
         // A new leader has applied an entry of its own term once its log is empty.
         if !self.is_serving() && self.log.is_empty() && self.may_serve(turn) {
             self.start_serving(turn);
@@ -154,16 +151,22 @@ impl Stream {
             || turn.common.wall_clock.error().is_some()
             || conditions.avoids_leading
             || self.clustered().is_unsupported(turn.clock.now);
-        let (is_on_disk, now) = (self.is_on_disk(), turn.clock.now);
+        let is_on_disk = self.is_on_disk();
+        let now = turn.clock.now;
         let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
         let is_stalled = group.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS);
-        let health = match () {
-            () if self.machine.replication.is_lossy || self.is_read_only => Health::Lossy,
-            () if group.base.is_partial => Health::Partial,
-            () if !is_on_disk || self.machine.messages.unreadable.count() > 0 => Health::Damaged,
-            () if is_full => Health::Full,
-            () if is_stalled || is_unable => Health::Unfit,
-            () => Health::Fit,
+        let health = if self.machine.replication.is_lossy || self.is_read_only {
+            Health::Lossy
+        } else if group.base.is_partial {
+            Health::Partial
+        } else if !is_on_disk || self.machine.messages.unreadable.count() > 0 {
+            Health::Damaged
+        } else if is_full {
+            Health::Full
+        } else if is_stalled || is_unable {
+            Health::Unfit
+        } else {
+            Health::Fit
         };
         if std::mem::replace(&mut group.health, health) != health {
             group.leading.needs_review = true;
@@ -177,7 +180,7 @@ impl Stream {
         }
     }
 
-    /// Whether this replica has all that the stream has committed, and counts in its quorum.
+    /// Whether this replica has all committed entries, and counts in the stream's quorum.
     pub fn is_current_replica(&self) -> bool {
         let is_current = match self.group() {
             Some(group) => group.is_confirmed && group.health <= Health::Unfit && group.has_full_vote(),
@@ -186,14 +189,17 @@ impl Stream {
         is_current && !self.machine.is_deleted
     }
 
+    /// Whether the metadata assigns the stream to this node as its only voter.
     fn is_only_target(&self, turn: &Turn<'_>) -> bool {
         self.record().is_some_and(|record| record.assignment.targets.voters == [turn.common.network.node])
     }
 
-    /// Whether this node's metadata is at least as new as what the stream has logged.
+    /// Whether this node's metadata is at least as new as the assignment that the stream has logged.
     fn has_current_record(&self, turn: &Turn<'_>) -> bool {
         (turn.common.network.view.is_loaded || self.is_serving())
-            && self.record().is_some_and(|own| own.assignment.revision >= self.machine.replication.revision)
+            && self
+                .record()
+                .is_some_and(|record| record.assignment.revision >= self.machine.replication.revision)
     }
 
     fn may_serve(&self, turn: &Turn<'_>) -> bool {
@@ -209,13 +215,14 @@ impl Stream {
             && self
                 .cluster
                 .as_ref()
-                .is_some_and(|own| !own.is_discarded && !own.is_unsupported(turn.clock.now))
+                .is_some_and(|cluster| !cluster.is_discarded && !cluster.is_unsupported(turn.clock.now))
             && (self.key.number == METADATA || self.has_current_record(turn))
     }
 
     fn start_serving(&mut self, turn: &mut Turn<'_>) {
         assert!(self.clustered().leads(), "a stream with a Raft group serves only while it leads");
-        let (tenure, machine) = (turn.random(), &mut self.machine);
+        let tenure = turn.random();
+        let machine = &mut self.machine;
         turn.budget.charge(64 + machine.consumers.bytes / 256);
         machine.consumers.change_all(Consumer::resume);
         machine.consumers.moved.clear();
@@ -225,15 +232,19 @@ impl Stream {
         let revision = machine.replication.revision;
         self.configured();
         let cluster = self.clustered();
-        (cluster.tenure, cluster.proposed_revision, cluster.report_at) = (Some(tenure), revision, 0);
+        cluster.tenure = Some(tenure);
+        cluster.proposed_revision = revision;
+        cluster.report_at = 0;
         cluster.serving_since = Time(turn.clock.unix);
-        cluster.group.iter_mut().for_each(|group| group.leading.needs_review = true);
+        if let Some(group) = &mut cluster.group {
+            group.leading.needs_review = true;
+        }
         Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
         self.log_clock(ClockEvent::Start, turn);
         self.advise_election(turn);
     }
 
-    /// Drops all that is not in the log. Requests that have had no effect go to the next leader.
+    /// Drops the leader's state that is not in the log. Calls that have had no effect go to the next leader.
     fn stop_serving(&mut self, status: &Status, turn: &mut Turn<'_>) {
         if self.clustered().tenure.take().is_none() {
             return;
@@ -252,7 +263,7 @@ impl Stream {
                 Request::Call(Box::new(call), 0).submit(self.key.number, turn);
             }
         }
-        for (call, revision, _) in std::mem::take(&mut self.clustered().early_calls) {
+        for EarlyCall { call, revision, .. } in std::mem::take(&mut self.clustered().early_calls) {
             Request::Call(Box::new(call), revision).submit(self.key.number, turn);
         }
         if self.export.is_some() {
@@ -261,7 +272,9 @@ impl Stream {
         self.end_transfers(turn);
         self.acknowledgers.clear();
         self.copies.restart(0);
-        self.publishing.iter_mut().for_each(|publishing| **publishing = Default::default());
+        if let Some(publishing) = &mut self.publishing {
+            **publishing = Default::default();
+        }
         for (name, key) in self.machine.consumers.names.clone() {
             turn.budget.charge(8);
             if !self.with_consumer(key, |consumer, origin| consumer.suspend(status, origin.account, turn)) {
@@ -270,6 +283,7 @@ impl Stream {
         }
     }
 
+    /// Stops serving, because this node has lost its copy of the metadata.
     pub fn forget_record(&mut self, turn: &mut Turn<'_>) {
         self.clustered().has_unsupported_record = false;
         if self.clustered().record.take().is_some() && self.is_serving() {
@@ -278,7 +292,7 @@ impl Stream {
         }
     }
 
-    /// Deletes this node's replica. `is_deleted`: so do all other nodes.
+    /// Deletes this node's replica. `is_deleted` means that the stream itself is deleted, on all nodes.
     pub fn discard(&mut self, is_deleted: bool, turn: &mut Turn<'_>) {
         if is_deleted {
             self.copies.end();
@@ -301,11 +315,11 @@ impl Stream {
         }
         if self.log.is_replicated() {
             let mut commands = Vec::new();
-            // The leader may have confirmed these erases before this replica heard of their commit.
+            // The leader may have confirmed these erasures before this replica learned of their commit.
             turn.budget.charge_bytes(self.log.bytes);
-            self.log
-                .pending_erasures()
-                .for_each(|sequence| put_local(Command::Erase(sequence), &mut commands));
+            for sequence in self.log.pending_erasures() {
+                put_local(Command::Erase(sequence), &mut commands);
+            }
             put_local(Command::Delete, &mut commands);
             self.log.put_local(commands);
         } else {
@@ -318,16 +332,19 @@ impl Stream {
         if !self.log.is_replicated() {
             self.log.follow(Replica::default());
         }
-        let (id, replica) = (self.key.number, turn.random() | 1);
+        let id = self.key.number;
+        let replica = turn.random() | 1;
         let members = Members::only(replica, turn.common.network.node);
-        let group = Group::rebase(id, (replica, point, false), members, commands, &mut self.log);
+        let group = Group::rebase(id, replica, point, false, members, commands, &mut self.log);
         self.clustered().group = Some(Box::new(group));
     }
 
-    /// Returns when to look again.
+    /// Brings the stream in line with its record: starts Raft, logs a new assignment, reports its creation,
+    /// or asks for adoption if the record is missing or older. Returns when to call it again.
     fn follow_record(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (is_alone, network) = (self.is_only_target(turn), &turn.common.network);
-        let is_only_member = self.machine.replication.members.all().all(|member| member.1 == network.node);
+        let is_alone = self.is_only_target(turn);
+        let network = &turn.common.network;
+        let is_only_member = self.machine.replication.members.all().all(|(_, node)| node == network.node);
         if is_alone
             && is_only_member
             && network.view.is_current
@@ -349,11 +366,11 @@ impl Stream {
                 self.log_all_progress(turn);
                 self.stop_serving(&LEADERSHIP_CHANGE, turn);
             }
-            return self
-                .log
-                .is_empty()
-                .then(|| self.lead_alone(Point { term: 1, index: 1 }, Vec::new(), turn))
-                .and(Some(0));
+            if !self.log.is_empty() {
+                return None;
+            }
+            self.lead_alone(Point { term: 1, index: 1 }, Vec::new(), turn);
+            return Some(0);
         }
         if self.is_serving() && record.assignment.revision > self.clustered().proposed_revision {
             self.prepare_to_configure(&record.config(), turn);
@@ -370,39 +387,43 @@ impl Stream {
         None
     }
 
+    /// Proposes an assignment from the metadata.
     pub fn assign(&mut self, assignment: Assignment, turn: &Turn<'_>) {
         self.clustered().proposed_revision = assignment.revision;
         // A new configuration expires messages by the command's time.
         self.log.propose(turn.expiry_time(), &ClusterCommand::Assign(assignment).into(), Waiter::Assigner);
     }
 
+    /// Asks the metadata leader to write a record for this stream. Returns when to repeat the request.
     fn ask_for_adoption(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (machine, cluster, now) = (&self.machine, self.cluster.as_mut()?, turn.clock.now);
+        let machine = &self.machine;
+        let cluster = self.cluster.as_mut()?;
+        let now = turn.clock.now;
         if cluster.report_at <= now && turn.common.network.view.is_current {
             cluster.report_at = now + REPORT_NANOS;
-            let (revision, own) = (
-                machine.replication.revision,
-                Targets { voters: vec![turn.common.network.node], learners: Vec::new() },
-            );
-            let targets = if revision == 0 { own } else { machine.replication.targets.clone() };
+            let revision = machine.replication.revision;
+            let this_node_only = Targets { voters: vec![turn.common.network.node], learners: Vec::new() };
+            let targets = if revision == 0 { this_node_only } else { machine.replication.targets.clone() };
             let mut record = StreamRecord::new(&machine.birth.account, &machine.config);
-            (record.assignment.revision, record.assignment.targets) = (revision, targets);
+            record.assignment.revision = revision;
+            record.assignment.targets = targets;
             Request::Adopt(cluster.id, turn.common.network.node, Box::new(record)).submit(METADATA, turn);
         }
         Some(cluster.report_at).filter(|&due| due > now)
     }
 
-    /// The answer to a change waits for its revision, and until its deadline also for new replicas.
+    /// Executes the calls whose revision is logged. An info call, which answers a change, also waits for the
+    /// new replicas until its deadline. Returns when to call it again.
     fn release_early_calls(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let mut due = None;
-        for (call, revision, deadline) in std::mem::take(&mut self.clustered().early_calls) {
-            let (is_late, is_logged) =
-                (deadline <= turn.clock.now, self.machine.replication.revision >= revision);
+        for EarlyCall { call, revision, deadline } in std::mem::take(&mut self.clustered().early_calls) {
+            let is_late = deadline <= turn.clock.now;
+            let is_logged = self.machine.replication.revision >= revision;
             if is_logged && (is_late || call.verb != Verb::Info || self.is_settled(turn)) {
                 self.call(call);
                 due = Some(0);
             } else if !is_late {
-                self.clustered().early_calls.push((call, revision, deadline));
+                self.clustered().early_calls.push(EarlyCall { call, revision, deadline });
                 due = earliest([due, Some(deadline)]);
             }
         }

@@ -1,4 +1,6 @@
-//! The state of a Raft replica that is not on disk.
+//! The in-memory state of a Raft replica: its group, its peers, and what it keeps while it leads.
+//!
+//! Times are monotonic, in nanoseconds. Indexes are Raft indexes unless they are called local.
 
 use crate::base::frame;
 use crate::base::members::{Base, GroupId, METADATA, Members, Point, ReplicaId};
@@ -14,97 +16,147 @@ use crate::stream::log::Log;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Another replica, as of its last message.
+/// What this replica knows about another one from its last message.
 #[derive(Clone, Copy, Debug)]
 pub struct Contact {
     pub node: NodeId,
     pub health: Health,
-    pub heard_at: u64,
-    /// This leader has caught it up, so it can become a learner.
+    /// When the last message arrived.
+    pub received_at: u64,
+    /// This leader has completed a catch-up of the replica, so the replica can become a learner.
     pub is_copied: bool,
 }
 
+/// Where the export of a catch-up begins, according to the receiver's first receipt.
+#[derive(Clone, Copy, Debug)]
+pub struct CatchUpStart {
+    /// The first sequence whose message the receiver lacks, and the first whose message id it lacks.
+    pub lacks: [u64; 2],
+    /// The index that the leader must have applied before it exports.
+    pub index: u64,
+}
+
+/// The leader's side of a catch-up.
 #[derive(Debug)]
 pub struct OutgoingCatchUp {
+    /// The node that receives the catch-up.
     pub node: NodeId,
-    /// [`View::changes`] of that node at the start.
+    /// [`View::changes`] of that node at the start. The catch-up ends if the count changes.
     pub node_changes: u64,
+    /// The receiving replica, or 0 until its first receipt.
     pub replica: ReplicaId,
+    /// Identifies the last step that was sent. It starts at a random number and grows by one per step.
     pub ticket: u64,
+    /// The receiver has not confirmed the last step yet.
     pub awaits_receipt: bool,
+    /// When the catch-up fails unless it has made progress.
     pub deadline: u64,
-    /// What the replica lacks, and the index that the leader must apply before it exports.
-    pub start: Option<([u64; 2], u64)>,
+    /// `None` until the first receipt.
+    pub start: Option<CatchUpStart>,
+    /// Produces the records. `None` before the export begins and after it ends.
     pub exporter: Option<Exporter>,
-    /// Sequences that the replica has and that are not yet checked for removals.
+    /// The sequences that the receiver has and that the leader has not yet checked for removals.
     pub unchecked: Range<u64>,
+    /// The ranges of removed sequences collected for the next step.
     pub gaps: Vec<Range<u64>>,
+    /// The encoded backup records collected for the next step.
     pub records: Vec<u8>,
 }
 
+/// The receiver's side of a catch-up.
 #[derive(Clone, Copy, Debug)]
 pub struct IncomingCatchUp {
+    /// The leader's node.
     pub node: NodeId,
+    /// The ticket of the last accepted step.
     pub ticket: u64,
-    /// A receipt is due once this entry is applied.
+    /// A receipt is due once this entry is applied. `None` after the receipt was sent.
     pub unconfirmed: Option<Point>,
 }
 
-/// Keeps the tail for a replica that has just been caught up.
+/// Keeps entries in the leader's tail for a replica that has just been caught up.
 #[derive(Clone, Copy, Debug)]
 pub struct Pin {
     pub replica: ReplicaId,
+    /// The last index that the catch-up covered. Later entries are kept.
     pub index: u64,
+    /// When the pin expires, even if the replica is still behind.
     pub until: u64,
 }
 
-/// It is dropped when the replica stops leading.
+/// The state of a leader. It is reset whenever the replica starts or stops leading.
 #[derive(Debug, Default)]
 pub struct Leading {
+    /// The term in which this replica leads, or 0 if it does not lead.
     pub term: u64,
+    /// The catch-up in progress. A leader runs one at a time.
     pub catch_up: Option<Box<OutgoingCatchUp>>,
+    /// The earliest time for the next catch-up, after a refusal.
     pub catch_up_at: u64,
+    /// The number of consecutive catch-ups that timed out. Each doubles the timeout of a step.
     pub catch_up_failures: u32,
+    /// Set after a catch-up, until the replica has the entries that followed it.
     pub pin: Option<Pin>,
-    /// The pinned tail is so long that publishers must wait.
+    /// The pinned tail exceeds its limit, so publishers must pause.
     pub throttles: bool,
-    /// The number of the last proposed membership change.
+    /// The proposal number (see [`Log::propose`]) of the last membership change.
     pub change: u64,
-    /// The outgoing voters of the last joint configuration, and the last index when this leader left it.
+    /// The outgoing voters of the last joint configuration, and the last index of the log when this leader
+    /// left that configuration.
     pub left_joint: Option<(BTreeMap<ReplicaId, NodeId>, u64)>,
+    /// The damaged voter that is next to delete itself and be copied again.
     pub recopying: Option<ReplicaId>,
+    /// The replica to which leadership is about to be transferred.
     pub successor: Option<ReplicaId>,
+    /// The earliest time at which the leader chooses another successor by itself. 0 before its first
+    /// transfer.
     pub transfer_at: u64,
-    /// The last round of reads that was started, and the last that a read waits for.
+    /// The number of the last ReadIndex round that was started. A round confirms the leadership for reads.
     pub round: u64,
+    /// The highest round that a read waits for.
     pub wanted_round: u64,
-    /// The commit index at the last two checks. A member that has the older one is current.
+    /// The commit index at the last two periodic checks, older first. A member that has the older one is
+    /// current.
     pub recent_commits: [u64; 2],
-    /// Something has happened that may call for a catch-up or a membership change.
+    /// An event may require a catch-up, a leadership transfer or a membership change. See
+    /// [`Replicator::review`].
     pub needs_review: bool,
 }
 
+/// This node's replica in the Raft group of one stream.
 #[derive(Debug)]
 pub struct Group {
+    /// The stream's id in the cluster.
     pub id: GroupId,
-    /// Ahead of the machine's while a local entry is in the log.
+    /// This replica's id, and the mapping between local and Raft indexes. It is newer than the machine's base
+    /// while a local entry is in the log.
     pub base: Base,
+    /// The Raft state machine, and the tail of entries in memory.
     pub consensus: Consensus,
+    /// The health of this replica, which each of its Raft messages carries.
     pub health: Health,
+    /// The other replicas from which a message has arrived.
     pub contacts: BTreeMap<ReplicaId, Contact>,
+    /// The state that only a leader uses.
     pub leading: Leading,
+    /// The last catch-up that this replica has received a step of.
     pub incoming: Option<IncomingCatchUp>,
+    /// When the next tick is due, or 0 before the first is scheduled.
     pub tick_at: u64,
+    /// The number of ticks since this value was created.
     pub ticks: u64,
+    /// The number of ticks since the last activity other than responses to heartbeats.
     pub idle_ticks: u64,
+    /// When the group last left quiescence.
     pub woke_at: u64,
-    /// It starts no election before this tick.
+    /// The replica does not campaign on a timeout until `ticks` reaches this value.
     pub abstains_until: u64,
-    /// While quiesced: a summary of the view, whose change ends that.
+    /// `Some` while the group is quiesced, with a summary of the view. The group wakes if the summary
+    /// changes.
     pub quiesced: Option<u64>,
-    /// A client has chosen this leader, so it does not return to the preferred node by itself.
+    /// A client has chosen this leader, so it does not transfer leadership to the preferred node by itself.
     pub is_chosen: bool,
-    /// A node that has campaigned with a longer log, and when.
+    /// The last node that campaigned with a more recent log, and when. A forced recovery refers to that node.
     pub ahead: Option<(NodeId, u64)>,
     /// The leader has allowed this replica to be deleted.
     pub is_dismissed: bool,
@@ -113,10 +165,10 @@ pub struct Group {
 }
 
 impl Group {
-    /// Continues from a machine whose local entries are all applied.
+    /// Restores the group after a restart, from a machine whose local entries are all applied.
     pub fn resume(id: GroupId, base: Base, machine: &Machine, log: &Log) -> Group {
-        let (stored, index) =
-            (log.replica(Mark::default()).unwrap_or_default(), base.to_raft(machine.counters.index));
+        let stored = log.replica(Mark::default()).unwrap_or_default();
+        let index = base.to_raft(machine.counters.index);
         let applied =
             if index == base.point.index { base.point } else { Point { term: stored.applied_term, index } };
         let state = HardState { commit: base.to_raft(stored.hard_state.commit), ..stored.hard_state };
@@ -125,10 +177,12 @@ impl Group {
         Group::new(id, base, Consensus::new((base.replica, id == METADATA), members, state, applied, entries))
     }
 
-    /// Logs `commands` and a new base in a local entry, and starts Raft from that base.
+    /// Logs `commands` and a new [`Base`] in a local entry, and starts Raft from that base.
     pub fn rebase(
         id: GroupId,
-        (replica, point, is_partial): (ReplicaId, Point, bool),
+        replica: ReplicaId,
+        point: Point,
+        is_partial: bool,
         members: Members,
         mut commands: Vec<u8>,
         log: &mut Log,
@@ -170,20 +224,22 @@ impl Group {
         self.consensus.is_leader() && self.health < Health::Lossy
     }
 
+    /// The last reported health of a replica. A replica that has sent nothing counts as fit.
     pub fn health_of(&self, replica: ReplicaId) -> Health {
         if replica == self.base.replica {
             self.health
         } else {
-            self.contacts.get(&replica).map_or(Health::Fit, |own| own.health)
+            self.contacts.get(&replica).map_or(Health::Fit, |contact| contact.health)
         }
     }
 
-    /// On the leader: whether enough followers take messages to commit them.
+    /// On the leader: whether enough replicas have the capacity for new messages to commit them.
     pub fn has_room(&self) -> bool {
-        let takes =
-            |own| own == self.base.replica || !matches!(self.health_of(own), Health::Full | Health::Partial);
-        self.contacts.values().all(|own| own.health != Health::Full)
-            || self.consensus.members.has_quorum(takes)
+        let takes_messages = |replica| {
+            replica == self.base.replica || !matches!(self.health_of(replica), Health::Full | Health::Partial)
+        };
+        self.contacts.values().all(|contact| contact.health != Health::Full)
+            || self.consensus.members.has_quorum(takes_messages)
     }
 
     pub fn is_reachable(&self, replica: ReplicaId, view: &View) -> bool {
@@ -198,19 +254,24 @@ impl Group {
                 && self.consensus.matched(replica) >= self.leading.recent_commits[0]
     }
 
-    /// The replica of a node that is a member or is about to be one.
+    /// The replica on a node that is a member, or that has been caught up to become one.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
-        let copied =
-            self.contacts.iter().filter(|(_, own)| own.is_copied).map(|(&replica, own)| (replica, own.node));
+        let copied = self
+            .contacts
+            .iter()
+            .filter(|(_, contact)| contact.is_copied)
+            .map(|(&replica, contact)| (replica, contact.node));
         let mut all = self.consensus.members.all().chain(copied);
-        all.find(|&(replica, own)| own == node && self.health_of(replica) != Health::Missing)
-            .map(|member| member.0)
+        all.find(|&(replica, replica_node)| {
+            replica_node == node && self.health_of(replica) != Health::Missing
+        })
+        .map(|(replica, _)| replica)
     }
 
     /// On the leader: the former voters, while an election may still need a quorum of them.
     ///
-    /// A follower leaves a joint configuration only when it hears that the change is committed. Each later
-    /// entry carries that news, so a quorum has stored it once such an entry is committed.
+    /// A follower leaves a joint configuration only when it learns that the change is committed. Each later
+    /// entry carries that commit index, so a quorum has stored it once such an entry is committed.
     pub fn outgoing_voters(&self) -> Option<&BTreeMap<ReplicaId, NodeId>> {
         let members = &self.consensus.members;
         let left = self.leading.left_joint.as_ref().filter(|(_, index)| self.consensus.commit() <= *index);
@@ -229,10 +290,13 @@ impl Group {
 
     /// Whether this replica votes, in both halves of a joint configuration.
     pub fn has_full_vote(&self) -> bool {
-        let (members, own) = (&self.consensus.members, &self.base.replica);
-        members.voters.contains_key(own) && (!members.is_joint() || members.outgoing.contains_key(own))
+        let members = &self.consensus.members;
+        let replica = &self.base.replica;
+        members.voters.contains_key(replica)
+            && (!members.is_joint() || members.outgoing.contains_key(replica))
     }
 
+    /// Panics if Raft, the log and the machine disagree.
     pub fn check(&self, machine: &Machine, log: &Log) {
         let consensus = &self.consensus;
         assert!(log.is_replicated() && consensus.id() == self.base.replica);
@@ -246,6 +310,7 @@ impl Group {
         assert!(!self.base.is_partial || !consensus.is_leader(), "a partial replica does not lead");
     }
 
+    /// Records activity, which ends quiescence.
     pub fn wake(&mut self, now: u64) {
         self.idle_ticks = 0;
         if self.quiesced.take().is_some() {
@@ -259,44 +324,55 @@ pub fn put_local<'a>(command: impl Into<Command<'a>>, out: &mut Vec<u8>) {
     frame::append(&(0u64, command.into()), out);
 }
 
-/// A group together with the parts of its stream that it works on.
+/// A group, borrowed together with the parts of its stream that replication needs.
 pub struct Replicator<'a> {
     pub group: &'a mut Group,
     pub machine: &'a mut Machine,
     pub log: &'a mut Log,
+    /// This node serves the stream's clients.
     pub is_serving: bool,
+    /// An entry is partly applied.
     pub is_applying: bool,
-    /// A backup is using the machine's one exporter.
+    /// A backup is using the machine's only exporter.
     pub is_exporting: bool,
-    /// The metadata wants a replica on this node, or says nothing.
+    /// The metadata assigns a replica to this node, or has no record of the stream.
     pub is_wanted: bool,
+    /// See `Clustered::unsupported_until`.
     pub unsupported_until: &'a mut u64,
 }
 
 impl Replicator<'_> {
+    /// The Raft index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.group.base.to_raft(self.machine.counters.index)
     }
 
+    /// Whether the local entry that set the current base is applied.
     pub fn has_applied_base(&self) -> bool {
         self.machine.counters.index >= self.group.base.local_index
     }
 }
 
-impl Journal for (&mut Log, Base) {
+/// Presents the log to Raft, and converts Raft indexes to local ones.
+pub struct RaftJournal<'a> {
+    pub log: &'a mut Log,
+    pub base: Base,
+}
+
+impl Journal for RaftJournal<'_> {
     fn append(&mut self, point: Point, commands: &[u8]) {
-        self.0.put(point.term, self.1.to_local(point.index), commands);
+        self.log.put(point.term, self.base.to_local(point.index), commands);
     }
 
     fn set_hard_state(&mut self, state: HardState) {
-        self.0.set_hard_state(HardState { commit: self.1.to_local(state.commit), ..state });
+        self.log.set_hard_state(HardState { commit: self.base.to_local(state.commit), ..state });
     }
 
     fn synced_vote(&self) -> (u64, u64) {
-        (self.0.written_hard_state().term, self.0.written_hard_state().vote)
+        (self.log.written_hard_state().term, self.log.written_hard_state().vote)
     }
 
     fn has_synced(&self, index: u64) -> bool {
-        self.0.written_index() >= self.1.to_local(index)
+        self.log.written_index() >= self.base.to_local(index)
     }
 }

@@ -1,0 +1,221 @@
+//! Leader election and leadership transfer.
+//!
+//! [`Replicator::run_timers`] ticks Raft, which starts an election when an eligible follower's timeout
+//! passes. The voting itself is in `cluster/consensus.rs`. A leader transfers leadership by setting
+//! `Leading::successor`: when it is unhealthy or no longer a voter, when the preferred node is ready, or when
+//! a client asks it to step down. The winner starts serving clients in `serving.rs`.
+
+use super::state::{Group, Replicator};
+use crate::api::requests::StepDown;
+use crate::base::codes;
+use crate::base::error::{NOT_CLUSTERED, Result, refuse};
+use crate::base::members::{METADATA, ReplicaId};
+use crate::base::node::NodeId;
+use crate::base::time::SECOND;
+use crate::cluster::wire::{Health, Message, ReplicaMessage};
+use crate::context::network::View;
+use crate::context::turn::Turn;
+use crate::stream::state::{Step, Stream};
+use std::cmp::Reverse;
+
+/// The number of ticks between periodic checks. A group that cannot reach a quorum also ticks this many times
+/// more slowly.
+const SLOW_TICKS: u64 = 8;
+/// The elections of quiesced groups are spread over this much time per replica of the shard.
+const STAGGER_NANOS: u64 = 100_000;
+/// The contact of a replica that is not a member is dropped this long after its last message.
+const CONTACT_NANOS: u64 = 10 * SECOND;
+
+impl Replicator<'_> {
+    /// Wakes a quiesced group if the view has changed, and ticks if a tick is due. Returns when the next tick
+    /// is due, or `None` if the group is quiesced.
+    pub fn run_timers(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        let now = turn.clock.now;
+        let tick = turn.common.network.tick_nanos();
+        let has_view_changed = self
+            .group
+            .quiesced
+            .is_some_and(|summary| summary != self.view_summary(&turn.common.network.view));
+        if has_view_changed || self.group.tick_at == 0 {
+            if has_view_changed && !self.group.is_leader() {
+                self.group.consensus.suspect_leader();
+            }
+            let replicas = if self.group.id == METADATA { 0 } else { turn.common.network.gauges.replicas };
+            self.group.tick_at = now + 1 + turn.random() % (tick + replicas * STAGGER_NANOS);
+            self.group.wake(now);
+        }
+        if self.group.quiesced.is_none() && self.group.tick_at <= now {
+            let group = &mut *self.group;
+            let view = &turn.common.network.view;
+            let may_have_leader = group.consensus.leader().is_some()
+                || group.consensus.members.has_quorum(|replica| group.is_reachable(replica, view));
+            let slowdown = if may_have_leader && group.health < Health::Lossy { 1 } else { SLOW_TICKS };
+            group.tick_at = now + tick * slowdown;
+            self.tick(turn);
+        }
+        self.group.quiesced.is_none().then_some(self.group.tick_at)
+    }
+
+    /// Runs the periodic checks, then either quiesces the group or advances Raft's heartbeat and election
+    /// timers.
+    fn tick(&mut self, turn: &mut Turn<'_>) {
+        let is_eligible = self.is_eligible(turn);
+        let group = &mut *self.group;
+        let now = turn.clock.now;
+        turn.budget.charge(16);
+        group.ticks += 1;
+        group.idle_ticks += 1;
+        group.leading.needs_review = true;
+        if group.ticks % SLOW_TICKS == 0 {
+            let members = &group.consensus.members;
+            group.contacts.retain(|&replica, contact| {
+                members.node_of(replica).is_some() || now < contact.received_at + CONTACT_NANOS
+            });
+            // Uncommitted messages that full followers drop would block every deletion. This leader therefore
+            // steps down, and the next leader overwrites those entries.
+            let commit = group.consensus.commit();
+            let is_stuck =
+                commit < group.consensus.last().index && group.leading.recent_commits == [commit; 2];
+            if group.is_leader()
+                && group.id != METADATA
+                && is_stuck
+                && self.log.has_sealed_messages()
+                && !group.has_room()
+            {
+                group.consensus.follow(group.consensus.term(), 0);
+                group.abstains_until = group.ticks + 8 * SLOW_TICKS;
+            }
+            group.leading.recent_commits = [group.leading.recent_commits[1], group.consensus.commit()];
+            self.log.flush_commit();
+        }
+        if self.group.ticks.is_multiple_of(SLOW_TICKS) {
+            self.offer_trim(turn);
+        }
+        self.confirm_current(turn);
+        let group = &*self.group;
+        if !self.is_wanted && group.ticks.is_multiple_of(4 * SLOW_TICKS) {
+            Message::Replica(ReplicaMessage::Stray(group.base.replica)).broadcast(group.id, turn);
+        }
+        if self.may_quiesce(&turn.common.network.view) && !self.return_to_preferred(false, turn) {
+            for (_, node) in self.group.consensus.members.all() {
+                ReplicaMessage::Quiesce(self.group.consensus.last()).send(node, self.group.id, turn);
+            }
+            self.quiesce(turn);
+        } else if self.group.health < Health::Lossy {
+            let may_campaign = is_eligible && self.group.ticks >= self.group.abstains_until;
+            self.group.consensus.tick(may_campaign, turn.random());
+        }
+    }
+
+    /// Whether this replica may campaign for leadership: it is complete, and its node is not shutting down.
+    fn is_eligible(&self, turn: &Turn<'_>) -> bool {
+        self.has_applied_base() && !self.group.base.is_partial && !turn.common.is_leaving
+    }
+
+    /// Chooses a successor if this leader is no longer a voter (`is_outgoing`), or if another voter is
+    /// healthier.
+    pub(super) fn choose_successor(&mut self, is_outgoing: bool, turn: &Turn<'_>) {
+        let group = &mut *self.group;
+        if (is_outgoing || group.health > Health::Fit) && group.leading.transfer_at <= turn.clock.now {
+            let best = group.successors(&turn.common.network.view).pop().map(|(replica, _)| replica);
+            group.leading.successor = best
+                .filter(|&best| is_outgoing || group.health_of(best) < group.health)
+                .or(group.leading.successor);
+        }
+    }
+
+    /// Makes the preferred node the successor if it is fit and current, and returns whether it did. Unless
+    /// `is_forced`, that node must be stable, and this leader must not be a client's choice or have attempted
+    /// a transfer.
+    pub fn return_to_preferred(&mut self, is_forced: bool, turn: &Turn<'_>) -> bool {
+        let group = &mut *self.group;
+        let view = &turn.common.network.view;
+        let is_ready = |&(replica, node): &(ReplicaId, NodeId)| {
+            self.machine.replication.targets.voters.first() == Some(&node)
+                && group.health_of(replica) == Health::Fit
+                && (is_forced
+                    || !group.is_chosen && view.nodes[&node].is_stable && group.leading.transfer_at == 0)
+        };
+        let preferred = group.successors(view).into_iter().find(is_ready).filter(|_| self.is_serving);
+        let Some((successor, _)) = preferred else { return false };
+        group.leading.successor = Some(successor);
+        true
+    }
+
+    /// Gives all proposed commands to Raft, then starts the transfer to the successor.
+    pub fn transfer_leadership(&mut self, turn: &mut Turn<'_>) {
+        self.propose(true, turn);
+        if let Some(successor) = self.group.leading.successor.take() {
+            self.end_catch_up();
+            self.group.leading.transfer_at = turn.clock.now + 8 * turn.common.network.settings.election_nanos;
+            self.group.consensus.transfer(successor);
+            self.group.wake(turn.clock.now);
+        }
+    }
+}
+
+impl Group {
+    /// The other current voters, which could take over. The best candidate is last.
+    pub fn successors(&self, view: &View) -> Vec<(ReplicaId, NodeId)> {
+        let voters = self.consensus.members.voters.iter().map(|(&replica, &node)| (replica, node));
+        let mut candidates: Vec<_> = voters
+            .filter(|&(replica, _)| replica != self.base.replica && self.is_current(replica, view))
+            .collect();
+        candidates
+            .sort_by_key(|&(replica, _)| (Reverse(self.health_of(replica)), self.consensus.matched(replica)));
+        candidates
+    }
+}
+
+impl Stream {
+    /// Gives the proposed commands to Raft, and transfers leadership if a successor is chosen. A fit leader
+    /// first completes the API call that it has logged.
+    pub(super) fn propose_or_transfer(&mut self, turn: &mut Turn<'_>) {
+        let is_calling = matches!(self.step, Step::Logged);
+        let transfers = self.group().is_some_and(|group| {
+            group.leading.successor.is_some() && (!is_calling || group.health > Health::Fit)
+        });
+        if transfers && self.is_serving() {
+            self.log_all_progress(turn);
+        }
+        match self.replicator(turn) {
+            Some(mut replicator) if transfers => replicator.transfer_leadership(turn),
+            Some(mut replicator) => replicator.propose(false, turn),
+            None => {}
+        }
+    }
+
+    /// Handles a `LEADER.STEPDOWN` call: chooses the best successor that matches the requested placement.
+    pub fn step_down(&mut self, StepDown { placement }: StepDown, turn: &mut Turn<'_>) -> Result<()> {
+        let cluster = self.cluster.as_mut().ok_or(NOT_CLUSTERED)?;
+        let network = &turn.common.network;
+        let preferred = &placement.preferred;
+        refuse! {
+            *preferred == turn.common.settings.server_name
+                => codes::NO_PEERS, "preferred server {preferred:?} is already leader";
+            !placement.allows_cluster(&network.settings.name)
+                => codes::NO_PEERS, "no replacement peer connected";
+        }
+        let Some(group) = cluster.group.as_mut().filter(|group| group.consensus.members.voters.len() > 1)
+        else {
+            refuse! {
+                !preferred.is_empty() => codes::NO_PEERS, "preferred server {preferred:.255?} not known";
+            }
+            return Ok(());
+        };
+        let mut candidates = group.successors(&network.view);
+        candidates.retain(|(_, node)| {
+            let profile = &network.view.nodes[node].profile;
+            (preferred.is_empty() || profile.name == *preferred) && profile.has_tags(&placement.tags)
+        });
+        refuse! {
+            candidates.is_empty() && !preferred.is_empty()
+                => codes::NO_PEERS, "preferred server {preferred:.255?} not known or not current";
+            candidates.is_empty() => codes::NO_PEERS, "no replacement peer connected";
+        }
+        let (replica, node) = candidates[candidates.len() - 1];
+        group.leading.successor = Some(replica);
+        ReplicaMessage::Chosen.send(node, group.id, turn);
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! Membership changes: the leader moves the Raft configuration towards the assigned targets and replaces
+//! damaged replicas, and each replica finds out whether it is a current voter.
+
+use super::state::Replicator;
+use crate::base::features::Features;
+use crate::base::members::{Members, ReplicaId};
+use crate::cluster::wire::{Health, ReplicaMessage};
+use crate::config::stream::Storage;
+use crate::context::network::View;
+use crate::context::turn::Turn;
+use crate::machine::command::ClusterCommand;
+use crate::stream::log::Waiter;
+use std::collections::BTreeMap;
+
+impl Replicator<'_> {
+    /// On the leader, if `needs_review` is set: starts a catch-up, chooses a successor and proposes the next
+    /// membership change, as needed.
+    pub fn review(&mut self, turn: &mut Turn<'_>) {
+        if !std::mem::take(&mut self.group.leading.needs_review) || !self.group.is_leader() {
+            return;
+        }
+        turn.budget.charge(16);
+        self.begin_catch_up(turn);
+        let is_outgoing = !self.group.consensus.members.voters.contains_key(&self.group.base.replica);
+        self.choose_successor(is_outgoing, turn);
+        if !self.is_serving || is_outgoing || !self.log.has_applied(self.group.leading.change) {
+            return;
+        }
+        match self.next_members(&turn.common.network.view) {
+            Some(members) => {
+                let command = ClusterCommand::Members(members).into();
+                self.group.leading.change = self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
+            }
+            None => self.recopy_damaged(turn),
+        }
+    }
+
+    /// The next configuration to propose, if any. A new replica becomes a learner first. Voters change
+    /// together, through a joint configuration.
+    fn next_members(&self, view: &View) -> Option<Members> {
+        let group = &*self.group;
+        let targets = &self.machine.replication.targets;
+        let members = &self.group.consensus.members;
+        let replica_on = |node| Some((group.replica_on(node)?, node));
+        let mut learners: BTreeMap<_, _> = targets
+            .all()
+            .filter_map(replica_on)
+            .filter(|(replica, _)| !members.voters.contains_key(replica))
+            .collect();
+        // The configuration after a joint one is logged twice, unless another entry has followed it.
+        if group.outgoing_voters().is_some() || learners != members.learners {
+            return Some(Members { voters: members.voters.clone(), outgoing: BTreeMap::new(), learners });
+        }
+        // A group of two voters cannot spare one, so a voter that is only in memory becomes a learner before
+        // it is copied again.
+        let in_memory = |replica| {
+            group.health_of(replica) == Health::Damaged && self.machine.config.storage == Storage::Memory
+        };
+        let is_pair = members.voters.len() == 2 && targets.voters.len() == 2;
+        if is_pair && group.health == Health::Fit && members.voters.keys().any(|&replica| in_memory(replica))
+        {
+            let voters =
+                members.voters.clone().into_iter().filter(|&(replica, _)| !in_memory(replica)).collect();
+            return Some(Members { voters, outgoing: members.voters.clone(), learners });
+        }
+        let may_vote = |replica| group.is_current(replica, view) && !in_memory(replica);
+        let mut voters = BTreeMap::new();
+        for &node in &targets.voters {
+            let ready = replica_on(node)
+                .filter(|&(replica, _)| members.voters.contains_key(&replica) || may_vote(replica));
+            if ready.is_none() && !view.is_down(node) {
+                return None;
+            }
+            if let Some((replica, node)) = ready {
+                voters.insert(replica, node);
+            }
+        }
+        learners.retain(|replica, _| !voters.contains_key(replica));
+        let is_enough = voters.len() >= targets.voters.len().clamp(1, members.voters.len());
+        let next = Members { voters, outgoing: members.voters.clone(), learners };
+        (is_enough
+            && next.voters != members.voters
+            && next.has_quorum(|replica| group.is_current(replica, view)))
+        .then_some(next)
+    }
+
+    /// Allows damaged and lossy replicas to delete themselves, so that they are copied again. A damaged voter
+    /// may do so only while all voters are current.
+    fn recopy_damaged(&mut self, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        let view = &turn.common.network.view;
+        let voters = &group.consensus.members.voters;
+        let is_damaged = |replica: &ReplicaId| {
+            voters.contains_key(replica) && group.health_of(*replica) == Health::Damaged
+        };
+        let can_spare = voters.len() > 2
+            && group.health < Health::Damaged
+            && voters.keys().all(|&replica| group.is_current(replica, view));
+        group.leading.recopying =
+            group.leading.recopying.into_iter().chain(voters.keys().copied()).find(is_damaged);
+        for (&replica, contact) in &group.contacts {
+            let is_spare = can_spare && group.leading.recopying == Some(replica)
+                || group.consensus.members.learners.contains_key(&replica);
+            if contact.health == Health::Lossy || contact.health == Health::Damaged && is_spare {
+                ReplicaMessage::Recopy(replica, group.consensus.term()).send(contact.node, group.id, turn);
+            }
+        }
+    }
+
+    /// Updates `is_confirmed`. A follower does not know where the leader's log ends, so it asks the leader.
+    pub(super) fn confirm_current(&mut self, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        let network = &turn.common.network;
+        let Some(leader) =
+            group.consensus.leader().and_then(|leader| group.consensus.members.node_of(leader))
+        else {
+            group.is_confirmed = false;
+            return;
+        };
+        if group.is_confirmed || group.health > Health::Unfit || !group.has_full_vote() {
+            return;
+        }
+        if group.is_leader() {
+            group.is_confirmed = self.is_serving && group.has_current_voter(network.node, &network.view);
+        } else if network.has(Features::CURRENT_REPLICAS) {
+            ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
+        } else {
+            group.is_confirmed = network.view.is_current;
+        }
+    }
+}
