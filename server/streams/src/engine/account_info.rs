@@ -1,4 +1,4 @@
-//! The tiers and the usage in `$JS.API.INFO`.
+//! Builds the tiers and the usage figures in the response to `$JS.API.INFO`.
 
 use crate::base::settings::AccountLimits;
 use crate::context::tiers::TIERS;
@@ -6,7 +6,7 @@ use crate::shard_message::Listing;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// What `$JS.API.INFO` shows where no limits are defined.
+/// The limits that `$JS.API.INFO` reports where none are defined.
 const UNDEFINED: AccountLimits = AccountLimits {
     max_memory: 0,
     max_storage: 0,
@@ -24,10 +24,13 @@ pub fn with_tiers<'a>(
     all: impl Iterator<Item = &'a Listing> + Clone,
 ) -> Value {
     let section = |replicas: Option<u8>| {
-        let (mut reserved, mut streams) = ([0_u64; 2], 0);
-        for own in all.clone().filter(|own| replicas.is_none_or(|count| count == own.tier.replicas())) {
-            let sum = &mut reserved[own.storage as usize];
-            *sum = sum.saturating_add(own.reserved / u64::from(own.tier.replicas()));
+        let mut reserved = [0_u64; 2];
+        let mut streams = 0;
+        for listing in
+            all.clone().filter(|listing| replicas.is_none_or(|count| count == listing.tier.replicas()))
+        {
+            let sum = &mut reserved[listing.storage as usize];
+            *sum = sum.saturating_add(listing.reserved / u64::from(listing.tier.replicas()));
             streams += 1;
         }
         json!({
@@ -46,13 +49,13 @@ pub fn with_tiers<'a>(
     info
 }
 
-/// `usage` has the memory, storage and consumers of each tier.
+/// Fills in the usage. `usage` holds the memory bytes, storage bytes and consumer count of each tier.
 pub fn add_usage(info: &mut Value, usage: [[u64; 3]; TIERS]) {
-    for (place, key) in ["memory", "storage", "consumers"].into_iter().enumerate() {
-        info[key] = usage.iter().map(|tier| tier[place]).fold(0, u64::saturating_add).into();
+    for (index, key) in ["memory", "storage", "consumers"].into_iter().enumerate() {
+        info[key] = usage.iter().map(|tier| tier[index]).fold(0, u64::saturating_add).into();
         for (replicas, tier) in (1..).zip(usage) {
-            if let Some(shown) = info.pointer_mut(&format!("/tiers/R{replicas}/{key}")) {
-                *shown = tier[place].into();
+            if let Some(field) = info.pointer_mut(&format!("/tiers/R{replicas}/{key}")) {
+                *field = tier[index].into();
             }
         }
     }

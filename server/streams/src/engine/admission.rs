@@ -15,11 +15,21 @@ use crate::shard_message::Footprint;
 use crate::stream::conditions::Conditions;
 use ringbolt_protocol::headers;
 
-/// More would add latency and no throughput.
+/// Publishers pause when a stream's log holds this much. More would add latency and no throughput.
 const LOG_BACKLOG_BYTES_MAX: usize = 16 << 20;
 const PENDING_BYTES_MAX: usize = 512 << 20;
 
+/// The memory that an account may still retain.
+#[derive(Clone, Copy, Debug)]
+pub struct AccountMemory {
+    /// The bytes left for messages.
+    pub bytes_left: usize,
+    /// No memory is left for consumers and requests either.
+    pub is_exhausted: bool,
+}
+
 impl Engine {
+    /// The stream memory of this shard.
     pub fn footprint(&self) -> Footprint {
         let here = &self.usage.all.here;
         Footprint {
@@ -29,7 +39,7 @@ impl Engine {
         }
     }
 
-    /// On all shards.
+    /// The retained memory of all shards.
     pub fn retained_bytes(&self) -> usize {
         self.footprint().retained + self.usage.others.retained
     }
@@ -45,7 +55,8 @@ impl Engine {
     }
 
     pub fn cache_bytes_max(&self, turn: &Turn<'_>) -> usize {
-        let (spare, others) = (self.spare_bytes(turn.common), self.usage.others);
+        let spare = self.spare_bytes(turn.common);
+        let others = self.usage.others;
         let pool = spare.saturating_sub(self.usage.all.here.pending() + others.pending).max(spare / 4);
         share_of(pool, others.cached, turn.common).min(turn.common.settings.sizes.cache_bytes_max)
     }
@@ -55,7 +66,8 @@ impl Engine {
         self.usage.all.here[Amount::Unwritten] as usize > self.pending_bytes_max(turn.common) / 2
     }
 
-    /// Whether compaction may load more messages. It goes before publishers, who would otherwise starve it.
+    /// Whether compaction may load more messages. Its limit is above that of publishers, which would
+    /// otherwise starve it.
     pub fn may_compact(&self, turn: &Turn<'_>) -> bool {
         self.usage.all.here.pending() < self.pending_bytes_max(turn.common) / 2 * 3
     }
@@ -66,7 +78,7 @@ impl Engine {
     }
 
     pub fn is_backlogged_after(&self, id: StreamId, hops: u8, common: &Common) -> bool {
-        if self.blocked.get(&id).is_some_and(|&own| own > hops) {
+        if self.blocked.get(&id).is_some_and(|&blocked_hops| blocked_hops > hops) {
             return true;
         }
         let throttles = || {
@@ -91,41 +103,44 @@ impl Engine {
             || common.network.is_enabled && self.has_forwarding_backlog(id)
     }
 
+    /// Whether a stream has so much unwritten data that it must wait for the disk.
     pub fn is_behind_disk(&self, id: StreamId, common: &Common) -> bool {
-        let Some((stream, weight)) = self.streams.get(&id) else { return false };
-        let most = self.pending_bytes_max(common);
-        // A stream waits only for its own data, because that of a failed volume is never written.
-        let is_behind = stream.log.bytes > LOG_BACKLOG_BYTES_MAX.min(most / 2)
-            || weight.pending() > 0 && self.usage.all.here.pending() > most;
+        let Some((stream, amounts)) = self.streams.get(&id) else { return false };
+        let limit = self.pending_bytes_max(common);
+        // A stream waits only if it has pending data itself, because the data of a failed volume is never
+        // written.
+        let is_behind = stream.log.bytes > LOG_BACKLOG_BYTES_MAX.min(limit / 2)
+            || amounts.pending() > 0 && self.usage.all.here.pending() > limit;
         is_behind && (!stream.is_on_disk() || self.volumes[&id.volume].takes_messages().is_ok())
     }
 
-    /// The memory that an account may still retain for messages, and whether none is left for its consumers
-    /// and requests either. Messages leave a reserve to the consumers that remove them, and large accounts to
-    /// small ones. An account with storage limits gets no more than those could need.
-    pub fn memory_for(&self, account: &str, turn: &mut Turn<'_>) -> (usize, bool) {
-        let (most, reserve) = (turn.common.retained_bytes_max(), reserve_bytes(turn.common));
-        let own = self.usage.accounts.get(account).map_or(0, |share| share.retained());
+    /// The memory that an account may still retain. Messages leave a reserve for the consumers that remove
+    /// them, and large accounts leave one for small accounts. An account with storage limits gets no more
+    /// memory than those limits could need.
+    pub fn memory_for(&self, account: &str, turn: &mut Turn<'_>) -> AccountMemory {
+        let limit = turn.common.retained_bytes_max();
+        let reserve = reserve_bytes(turn.common);
+        let used = self.usage.accounts.get(account).map_or(0, |usage| usage.retained());
         let mut left =
-            (if own < reserve { most } else { most - 2 * reserve }).saturating_sub(self.retained_bytes());
-        if own > reserve
+            (if used < reserve { limit } else { limit - 2 * reserve }).saturating_sub(self.retained_bytes());
+        if used > reserve
             && let Some([Some(memory), Some(files)]) =
                 turn.host.allowance(account).map(|limits| limits.stored_bytes_max())
         {
             let allowed = ((memory + files) as usize).saturating_mul(4).saturating_add(3 * reserve);
-            left = left.min(allowed.saturating_sub(own));
+            left = left.min(allowed.saturating_sub(used));
         }
-        (left.saturating_sub(reserve), left == 0)
+        AccountMemory { bytes_left: left.saturating_sub(reserve), is_exhausted: left == 0 }
     }
 
+    /// Measures the state of the disk, memory and account that a stream needs for its turn.
     pub fn conditions(&self, id: StreamId, turn: &mut Turn<'_>) -> Conditions {
         let mut conditions = Conditions::default();
-        let (Some((stream, _)), Some(volume)) = (self.streams.get(&id), self.volumes.get(&id.volume)) else {
-            return conditions;
-        };
+        let Some((stream, _)) = self.streams.get(&id) else { return conditions };
+        let Some(volume) = self.volumes.get(&id.volume) else { return conditions };
         conditions.takes_own_messages = (stream.machine.config.allow_msg_schedules
             || stream.copies.has_sessions)
-            && self.room(id, 0, turn).is_ok()
+            && self.check_capacity(id, 0, turn).is_ok()
             && !self.is_backlogged(id, turn.common);
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
@@ -142,13 +157,15 @@ impl Engine {
         conditions
     }
 
-    /// Whether a stream may store this many more bytes. It is decided once, before they enter the log.
-    pub fn room(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+    /// Checks that a stream may store this many more bytes. The check is made once, before they enter the
+    /// log.
+    pub fn check_capacity(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
         self.admit(id, bytes, false, turn)
     }
 
-    /// Like [`Engine::room`], but a message that adds no subject and no id needs no memory in a file stream.
-    pub fn room_for(&self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) -> Result<()> {
+    /// Like [`Engine::check_capacity`], for one message. In a file stream, a message that adds no subject and
+    /// no message id retains no memory.
+    pub fn check_capacity_for(&self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) -> Result<()> {
         let is_known = self.streams.get(&id).is_some_and(|(stream, _)| {
             let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
             stream.machine.messages.subjects.number(mapped.as_deref().unwrap_or(input.subject)).is_some()
@@ -163,23 +180,21 @@ impl Engine {
         let kind = stream.machine.config.storage as usize;
         let (limits, tier) =
             tiers::limits_of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
-        let (left, is_tight) = self.memory_for(stream.account(), turn);
+        let AccountMemory { bytes_left, is_exhausted } = self.memory_for(stream.account(), turn);
         if stream.is_on_disk() {
             self.volumes[&id.volume].takes_messages()?;
-            SERVER_FULL.when(is_tight || left == 0 && !retains_nothing)?;
+            SERVER_FULL.when(is_exhausted || bytes_left == 0 && !retains_nothing)?;
             SERVER_FULL.when(stream.group().is_some_and(|group| !group.has_room()))?;
             TOO_MANY.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
         } else {
             // Full memory streams leave file streams some memory for their indexes.
-            SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > left)?;
+            SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > bytes_left)?;
         }
-        let most = [turn.common.settings.stored_bytes_max[kind], tiers::bytes_max((limits, tier), kind)];
-        let staged = stream.publishing.as_ref().map_or(0, |own| own.staged_bytes);
-        self.usage.admit(
-            (stream.account(), tier),
-            (kind, stream.machine.messages.size("", false, bytes + staged)),
-            most,
-        )
+        let server_max = turn.common.settings.stored_bytes_max[kind];
+        let account_max = tiers::bytes_max((limits, tier), kind);
+        let staged = stream.publishing.as_ref().map_or(0, |publishing| publishing.staged_bytes);
+        let stored_bytes = stream.machine.messages.size("", false, bytes + staged);
+        self.usage.admit(stream.account(), tier, kind, stored_bytes, server_max, account_max)
     }
 }
 

@@ -1,21 +1,25 @@
-//! Tells the host which queues are so long that their senders should pause.
+//! Backpressure: the entry points through which the host finds out which clients should pause.
 
 use super::entry_points::Streams;
 use crate::api::subjects::{self, RequestKind};
 use crate::context::host::StreamId;
 
-/// Where a request may have to wait.
+/// The queue in which a request may have to wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RequestQueue {
+    /// The request waits in no queue.
     None,
-    /// An acknowledgement is confirmed through the stream's log.
+    /// The stream's log, through which an ack is confirmed. See [`Streams::is_backlogged`].
     Log(StreamId),
+    /// The stream's queue of reads. See [`Streams::has_request_backlog`].
     Reads(StreamId),
-    /// The account's queue on shard 0, and then that of the stream, if it exists.
+    /// The account's queue of API calls on shard 0, and then that of the stream, if the stream exists. See
+    /// [`Streams::has_call_backlog`].
     Calls(Option<StreamId>),
 }
 
 impl Streams {
+    /// The queue that a request to this subject would enter.
     pub fn queue_of(&self, account: &str, subject: &str) -> RequestQueue {
         let Some(target) = subjects::read(subject) else { return RequestQueue::None };
         match (target.kind, self.find(account, target.stream)) {
@@ -32,13 +36,13 @@ impl Streams {
         self.engine.has_request_backlog(id, &self.common)
     }
 
-    /// Whether the clients of an account that send API calls should pause. Only shard 0 knows.
+    /// Whether the clients of an account that send API calls should pause. Call this on shard 0.
     pub fn has_call_backlog(&self, account: &str) -> bool {
         self.engine.catalogue.has_backlog(account, &self.common)
     }
 
-    /// Names the streams of this shard that republish to a backlogged stream, each with the highest hop
-    /// count among those messages. They count as backlogged too.
+    /// Sets the streams of this shard that republish to a backlogged stream, each with the highest hop count
+    /// among those messages. These streams count as backlogged too.
     pub fn set_blocked(&mut self, streams: impl Iterator<Item = (StreamId, u8)>) {
         self.engine.blocked.clear();
         for (id, hops) in streams {

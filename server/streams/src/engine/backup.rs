@@ -10,6 +10,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use crate::stream::log::Waiter;
 
+/// The maximum number of streams in one response to a list request.
 const LISTED_MAX: usize = 256;
 
 impl Engine {
@@ -19,7 +20,7 @@ impl Engine {
         }
     }
 
-    /// Returns `None` if the stream answers later.
+    /// Returns `Ok(None)` if the stream replies later.
     fn try_backup_request(
         &mut self,
         name: &str,
@@ -27,7 +28,7 @@ impl Engine {
         turn: &mut Turn<'_>,
     ) -> Result<Option<Answer<'static>>> {
         let id = self.directory.get(input.account, name).map(|listing| listing.id);
-        let id = id.filter(|&id| self.is_there(id)).ok_or(NO_STREAM);
+        let id = id.filter(|&id| self.has_stream(id)).ok_or(NO_STREAM);
         match postcard::from_bytes(input.payload).map_err(|_| BAD_REQUEST)? {
             Request::List(account, name) => {
                 let listed = self.directory.after(account, name).take(LISTED_MAX).map(|listing| Listed {
@@ -52,6 +53,7 @@ impl Engine {
         }
     }
 
+    /// Checks backup records against the limits, and proposes them to the stream's log.
     pub fn propose_import(
         &mut self,
         id: StreamId,
@@ -63,10 +65,11 @@ impl Engine {
         let (stream, _) = &self.streams[&id];
         let (records, bytes) = stream.screen_import(records, conditions, turn)?;
         if bytes > 0 {
-            // `room` adds the overhead of one message.
-            self.room(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
+            // `check_capacity` adds the overhead of one message.
+            self.check_capacity(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
         }
-        let (command, waiter) = (Command::Import(records[..].into()), Waiter::Importer(reply));
+        let command = Command::Import(records[..].into());
+        let waiter = Waiter::Importer(reply);
         self.update_and_wake(id, |stream| stream.log.propose(turn.clock.unix, &command, waiter));
         Ok(())
     }

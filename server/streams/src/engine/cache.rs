@@ -1,5 +1,5 @@
-//! Evicts index pages and blocks of bodies with the clock algorithm. Each kind may keep half of the cache, so
-//! that a replay does not push out the index.
+//! The read cache. It evicts index pages and blocks of message bodies with the clock algorithm. Each kind may
+//! keep half of the cache, so that a replay of a stream does not evict the index.
 
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
@@ -8,10 +8,11 @@ use crate::context::host::StreamId;
 use crate::index::pager::{Load, Part};
 use std::collections::VecDeque;
 
-/// One command can need a few pages at once.
+/// The number of items that are never evicted, because one command can need a few pages at once.
 const ITEMS_MIN: usize = 4;
-/// How long an item is kept for the reader that asked for it.
+/// How long an item is kept for the reader that requested it.
 const AWAITED_NANOS: u64 = SECOND;
+/// The delay after two rounds of the clock hand that evicted nothing.
 const RETRY_NANOS: u64 = 10 * MILLISECOND;
 
 #[derive(Debug)]
@@ -19,10 +20,12 @@ struct Item {
     stream: StreamId,
     load: Load,
     bytes: usize,
+    /// When the item was added, in monotonic nanoseconds.
     added: u64,
 }
 
-/// Items stay here, and are counted, until the hand reaches them, even if their chunk is gone.
+/// The items of one kind, with the clock hand at the front. An item stays and is counted until the hand
+/// reaches it, even if its chunk no longer exists.
 #[derive(Debug, Default)]
 struct Ring {
     items: VecDeque<Item>,
@@ -31,23 +34,26 @@ struct Ring {
     passed: usize,
 }
 
-/// Blocks, then pages.
 #[derive(Debug, Default)]
-pub struct Cache([Ring; 2]);
+pub struct Cache {
+    /// The blocks of bodies, then the index pages.
+    rings: [Ring; 2],
+}
 
 impl Cache {
     pub fn bytes(&self) -> usize {
-        self.0[0].bytes + self.0[1].bytes
+        self.rings[0].bytes + self.rings[1].bytes
     }
 
     pub fn add(&mut self, stream: StreamId, load: Load, bytes: usize, added: u64) {
-        let (ring, bytes) =
-            (&mut self.0[usize::from(load.part == Part::Page)], bytes + 2 * size_of::<Item>());
+        let ring = &mut self.rings[usize::from(load.part == Part::Page)];
+        let bytes = bytes + 2 * size_of::<Item>();
         ring.bytes += bytes;
         ring.items.push_back(Item { stream, load, bytes, added });
     }
 
-    /// Offers items to `stays`, with whether they may still be awaited. Returns when there is more to evict.
+    /// Evicts items until the cache fits into `bytes_max`. `stays` receives each candidate and whether its
+    /// reader may still wait for it, and either evicts it or returns true. Returns when to continue.
     pub fn shrink(
         &mut self,
         bytes_max: usize,
@@ -56,15 +62,16 @@ impl Cache {
         mut stays: impl FnMut(StreamId, Load, bool) -> bool,
     ) -> Option<u64> {
         earliest([0, 1].map(|kind| {
-            let allowed = bytes_max.saturating_sub(self.0[1 - kind].bytes).max(bytes_max / 2);
-            let ring = &mut self.0[kind];
+            let allowed = bytes_max.saturating_sub(self.rings[1 - kind].bytes).max(bytes_max / 2);
+            let ring = &mut self.rings[kind];
             while ring.bytes > allowed && ring.items.len() > ITEMS_MIN {
                 let item = ring.items.pop_front()?;
                 if stays(item.stream, item.load, now < item.added + AWAITED_NANOS) {
                     ring.items.push_back(item);
                     ring.passed += 1;
                 } else {
-                    (ring.bytes, ring.passed) = (ring.bytes - item.bytes, 0);
+                    ring.bytes -= item.bytes;
+                    ring.passed = 0;
                 }
                 if ring.passed > 2 * ring.items.len() {
                     ring.passed = 0;

@@ -20,23 +20,33 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Poll, ready};
 
-/// Of all streams of an account: a subject is compared with all of them in one go.
+/// The limits for all streams of an account together, because a new subject is compared with all existing
+/// ones without yielding.
 const SUBJECTS_MAX: usize = 1 << 15;
 const SUBJECTS_BYTES_MAX: usize = 1 << 20;
 
-/// The calls of one account, in order.
+/// The API calls of one account, in order.
 #[derive(Debug, Default)]
-struct Line {
+struct AccountQueue {
     calls: VecDeque<Call>,
-    /// Those that wait until a change of their stream is settled.
+    /// By stream name: the calls that wait until a change of that stream is complete.
     parked: BTreeMap<String, VecDeque<Call>>,
+    /// The size of all queued and parked calls.
     bytes: usize,
-    /// What the first call proposes, and how many of its subjects were compared with the others'.
-    proposal: Option<(Listing, usize)>,
+    /// The progress of the first call, if its checks are unfinished.
+    proposal: Option<Proposal>,
 }
 
-impl Line {
-    /// One at a time: the first may be another change, behind which all others would go back.
+/// A create or update whose comparison with the account's other streams takes several turns.
+#[derive(Debug)]
+struct Proposal {
+    listing: Listing,
+    /// How many of its subjects and origins have been compared.
+    compared: usize,
+}
+
+impl AccountQueue {
+    /// Requeues one parked call. That call may be another change, which would park all the others again.
     fn unpark(&mut self, stream: &str) {
         let Some(parked) = self.parked.get_mut(stream) else { return };
         self.calls.insert(self.proposal.is_some().into(), parked.pop_front().expect("none is empty"));
@@ -48,24 +58,28 @@ impl Line {
 
 #[derive(Debug, Default)]
 pub struct Catalogue {
-    lines: BTreeMap<String, Line>,
-    /// Accounts with calls take turns.
+    /// By account.
+    queues: BTreeMap<String, AccountQueue>,
+    /// The accounts that have calls, in round-robin order.
     turns: VecDeque<String>,
-    /// What streams are about to be whose change is under way.
+    /// The future listings of the streams that are being created or updated, and those being deleted.
     changing: Directory,
+    /// The highest stream number that has been used.
     pub last_number: u64,
-    /// Shards with a volume that has failed. It may hold a stream that nobody knows of.
+    /// The shards that have a failed volume. Such a volume may hold a stream that is in no directory.
     pub failed: BTreeSet<u16>,
+    /// The size of the calls of all accounts.
     pub bytes: usize,
 }
 
+/// The bytes that these streams reserve in one kind of storage.
 fn reserved<'a>(listings: impl Iterator<Item = &'a Listing>, storage: Storage) -> u64 {
     listings
         .filter(|listing| listing.storage == storage)
         .fold(0, |sum, listing| sum.saturating_add(listing.reserved))
 }
 
-/// A call needs an account with JetStream, unless the server purges that account.
+/// Whether the call's account has JetStream, or the server itself is purging that account.
 pub fn is_allowed(call: &Call, turn: &mut Turn<'_>) -> bool {
     turn.host.allowance(&call.account).is_some()
         || matches!(call.verb, Verb::Names | Verb::Delete) && turn.is_internal(call.reply.client)
@@ -77,101 +91,110 @@ impl Catalogue {
     }
 
     pub fn has_backlog(&self, account: &str, common: &Common) -> bool {
-        self.lines.get(account).is_some_and(|line| line.bytes > common.settings.requests_pause_bytes())
+        self.queues.get(account).is_some_and(|queue| queue.bytes > common.settings.requests_pause_bytes())
     }
 
+    /// Queues a call, or refuses it if the queues are full.
     pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
-        let line = self.lines.entry(call.account.clone()).or_default();
-        if line.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
+        let queue = self.queues.entry(call.account.clone()).or_default();
+        if queue.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             let fields = json!({ "server": turn.common.settings.server_name, "dropped": 1 });
             turn.advise_operator("API.LIMIT_REACHED", "api_limit_reached", fields);
             return call.answer(Err(error), turn);
         }
-        if line.calls.is_empty() {
+        if queue.calls.is_empty() {
             self.turns.push_back(call.account.clone());
         }
-        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
-        line.calls.push_back(call);
+        queue.bytes += call.bytes();
+        self.bytes += call.bytes();
+        queue.calls.push_back(call);
     }
 
+    /// Ends the change that `call` began, and requeues the next call for its stream.
     pub fn settled(&mut self, call: &Call) {
         self.changing.remove(&call.account, &call.stream);
-        let Some(line) = self.lines.get_mut(&call.account) else { return };
-        if line.calls.is_empty() && line.parked.contains_key(&call.stream) {
+        let Some(queue) = self.queues.get_mut(&call.account) else { return };
+        if queue.calls.is_empty() && queue.parked.contains_key(&call.stream) {
             self.turns.push_back(call.account.clone());
         }
-        line.unpark(&call.stream);
+        queue.unpark(&call.stream);
     }
 
     /// Reserves the name and subjects of a stream that exists already, until [`Catalogue::settled`].
-    pub fn adopt(&mut self, own: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
-        let is_taken = directory.get(&own.account, &own.name).is_some_and(|other| other.id != own.id);
-        let is_changing = self.changing.get(&own.account, &own.name).is_some();
+    pub fn adopt(&mut self, listing: Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let is_taken =
+            directory.get(&listing.account, &listing.name).is_some_and(|other| other.id != listing.id);
+        let is_changing = self.changing.get(&listing.account, &listing.name).is_some();
         refuse! { is_taken || is_changing => codes::NAME_IN_USE, "stream name already in use"; }
         let mut compared = 0;
-        while self.compare(&own, &mut compared, directory, turn)?.is_pending() {}
-        self.changing.insert(own);
+        while self.compare(&listing, &mut compared, directory, turn)?.is_pending() {}
+        self.changing.insert(listing);
         Ok(())
     }
 
+    /// Processes queued calls, one per account in turn, until the budget is spent.
     pub fn work(&mut self, directory: &Directory, turn: &mut Turn<'_>) {
         while turn.budget.take(8).is_ready()
             && let Some(account) = self.turns.pop_front()
         {
-            let mut line = self.lines.remove(&account).expect("who has a turn has a line");
-            let mut call = line.calls.pop_front().expect("and a call");
+            let mut queue = self.queues.remove(&account).expect("an account with a turn has a queue");
+            let mut call = queue.calls.pop_front().expect("an account with a turn has a call");
             let stream = call.stream.clone();
             if self.changing.get(&account, &call.stream).is_some() {
-                line.parked.entry(call.stream.clone()).or_default().push_back(call);
+                queue.parked.entry(call.stream.clone()).or_default().push_back(call);
             } else {
-                (line.bytes, self.bytes) = (line.bytes - call.bytes(), self.bytes - call.bytes());
-                match self.decide(&mut call, &mut line.proposal, directory, turn) {
+                queue.bytes -= call.bytes();
+                self.bytes -= call.bytes();
+                match self.decide(&mut call, &mut queue.proposal, directory, turn) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(error)) => call.answer(Err(error), turn),
                     Poll::Pending => {
-                        (line.bytes, self.bytes) = (line.bytes + call.bytes(), self.bytes + call.bytes());
-                        line.calls.push_front(call);
+                        queue.bytes += call.bytes();
+                        self.bytes += call.bytes();
+                        queue.calls.push_front(call);
                     }
                 }
             }
-            if line.proposal.is_none() && self.changing.get(&account, &stream).is_none() {
-                line.unpark(&stream);
+            if queue.proposal.is_none() && self.changing.get(&account, &stream).is_none() {
+                queue.unpark(&stream);
             }
-            if !line.calls.is_empty() {
+            if !queue.calls.is_empty() {
                 self.turns.push_back(account.clone());
             }
-            if line.bytes > 0 {
-                self.lines.insert(account, line);
+            if queue.bytes > 0 {
+                self.queues.insert(account, queue);
             }
         }
     }
 
+    /// Checks a call and passes it to its stream's shard. Returns `Pending` if the checks need another turn.
     fn decide(
         &mut self,
         call: &mut Call,
-        proposal: &mut Option<(Listing, usize)>,
+        proposal: &mut Option<Proposal>,
         directory: &Directory,
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
-        let (known, begun) = (directory.get(&call.account, &call.stream), proposal.take());
+        let known = directory.get(&call.account, &call.stream);
+        let begun = proposal.take();
         NOT_ENABLED.when(!is_allowed(call, turn))?;
         turn.budget.charge(if begun.is_none() { json::steps(call.payload.len()) } else { 0 });
-        restore::check(&call.kind, &call.rest, known.map(|own| own.restore.as_deref()))?;
+        restore::check(&call.kind, &call.rest, known.map(|listing| listing.restore.as_deref()))?;
         let id = match (call.verb, known) {
             (Verb::Account | Verb::Names | Verb::List, _) => {
                 return Poll::Ready(survey(call, directory, turn));
             }
             (Verb::Create | Verb::Update, _) => {
                 let (mut listing, mut compared) = match begun {
-                    Some(begun) => begun,
+                    Some(Proposal { listing, compared }) => (listing, compared),
                     None => (self.propose(call, directory, turn)?, 0),
                 };
                 if let Some(known) = known.filter(|_| call.verb == Verb::Create) {
-                    // Its own shard says whether it is the same.
+                    // The stream's shard checks whether the configuration is the same.
                     listing = known.clone();
                 } else if self.compare(&listing, &mut compared, directory, turn)?.is_pending() {
-                    *proposal = Some((listing, compared));
+                    *proposal = Some(Proposal { listing, compared });
                     return Poll::Pending;
                 } else {
                     self.check_limits(&listing, directory, turn)
@@ -196,7 +219,8 @@ impl Catalogue {
         Poll::Ready(Ok(()))
     }
 
-    /// Puts the whole configuration in the place of what the client said.
+    /// Validates the configuration of a create or update, replaces the call's payload with its normalised
+    /// form, and returns the new listing.
     fn propose(&mut self, call: &mut Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<Listing> {
         let mut config: StreamConfig = match NativeBody::read(&call.payload) {
             Some(body) => *body.stream(),
@@ -216,7 +240,8 @@ impl Catalogue {
         OTHER_NAME.when(config.name != call.stream)?;
         let known = directory.get(&call.account, &call.stream).map(|known| known.id);
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
-        let (is_clustered, is_replicated) = (turn.common.network.is_enabled, config.num_replicas > 1);
+        let is_clustered = turn.common.network.is_enabled;
+        let is_replicated = config.num_replicas > 1;
         REPLICATED.when(is_replicated && !is_clustered)?;
         refuse! {
             is_replicated && config.persist_mode == PersistMode::Async
@@ -226,7 +251,7 @@ impl Catalogue {
         if let Some(origin) = config
             .mirror
             .as_ref()
-            .filter(|own| own.external.is_none())
+            .filter(|mirror| mirror.external.is_none())
             .and_then(|mirror| directory.get(&call.account, &mirror.name))
         {
             config.mirror_direct = origin.allows_direct;
@@ -251,22 +276,24 @@ impl Catalogue {
         ))
     }
 
-    /// The account's other streams, as they are and as they are about to be.
+    /// The account's other streams, both as they are and as they will be after the changes in progress.
     fn others<'a>(
         &'a self,
-        own: &'a Listing,
+        listing: &'a Listing,
         directory: &'a Directory,
     ) -> impl Iterator<Item = &'a Listing> + Clone {
         let changed = self
             .changing
-            .of(&own.account)
-            .filter(|other| directory.get(&own.account, &other.name) != Some(other));
-        directory.of(&own.account).chain(changed).filter(|other| other.id != own.id)
+            .of(&listing.account)
+            .filter(|other| directory.get(&listing.account, &other.name) != Some(other));
+        directory.of(&listing.account).chain(changed).filter(|other| other.id != listing.id)
     }
 
+    /// Refuses subjects that overlap with another stream's, and origins that form a cycle. `compared` counts
+    /// the subjects and origins already checked, so that the check can resume after `Pending`.
     fn compare(
         &self,
-        own: &Listing,
+        listing: &Listing,
         compared: &mut usize,
         directory: &Directory,
         turn: &mut Turn<'_>,
@@ -278,24 +305,28 @@ impl Catalogue {
             }
             Ok(())
         };
-        while let Some(subject) = own.subjects.get(*compared) {
-            for other in self.others(own, directory).flat_map(|other| &other.subjects) {
+        while let Some(subject) = listing.subjects.get(*compared) {
+            for other in self.others(listing, directory).flat_map(|other| &other.subjects) {
                 turn.budget.charge(1 + other.len() / 64);
                 check(overlap(subject, other), false)?;
             }
             *compared += 1;
             ready!(turn.budget.take(1));
         }
-        while let Some((first, pattern)) = own.origins.get(*compared - own.subjects.len()) {
-            let (mut next, mut seen) = (vec![first], BTreeSet::new());
+        while let Some((first, pattern)) = listing.origins.get(*compared - listing.subjects.len()) {
+            let mut next = vec![first];
+            let mut seen = BTreeSet::new();
             while let Some(name) = next.pop() {
-                check(false, *name == own.name)?;
-                let origin = self.changing.get(&own.account, name).or(directory.get(&own.account, name));
+                check(false, *name == listing.name)?;
+                let origin =
+                    self.changing.get(&listing.account, name).or(directory.get(&listing.account, name));
                 for (further, taken) in
                     origin.filter(|_| seen.insert(name)).into_iter().flat_map(|origin| &origin.origins)
                 {
                     turn.budget.charge(4 + (pattern.len() + taken.len()) / 64);
-                    next.extend(overlap(pattern, taken).then_some(further));
+                    if overlap(pattern, taken) {
+                        next.push(further);
+                    }
                 }
             }
             *compared += 1;
@@ -304,51 +335,58 @@ impl Catalogue {
         Poll::Ready(Ok(()))
     }
 
-    fn check_limits(&self, own: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
-        let (limits, tier) = tiers::limits_of(&own.account, own.tier, turn)?;
-        let (kind, before) = (own.storage as usize, directory.get(&own.account, &own.name));
-        let all = self.others(own, directory).chain([own]);
+    /// Checks a new or updated stream against the limits of its account and of the server.
+    fn check_limits(&self, listing: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
+        let (limits, tier) = tiers::limits_of(&listing.account, listing.tier, turn)?;
+        let kind = listing.storage as usize;
+        let before = directory.get(&listing.account, &listing.name);
+        let all = self.others(listing, directory).chain([listing]);
         let subjects = all.clone().flat_map(Listing::patterns);
         let (count, bytes) =
             subjects.fold((0, 0), |(count, bytes), subject| (count + 1, bytes + subject.len()));
         turn.budget.charge(count);
         let shares_limits = |other: &&Listing| tier.is_none_or(|tier| tier == other.tier);
-        let (all, counted) = (all.filter(shares_limits), before.filter(shares_limits));
-        let more = own.reserved.saturating_sub(counted.map_or(0, |before| before.reserved));
+        let all = all.filter(shares_limits);
+        let counted = before.filter(shares_limits);
+        let added = listing.reserved.saturating_sub(counted.map_or(0, |before| before.reserved));
         let mut of_server =
-            directory.reserved_bytes(kind) + self.changing.reserved_bytes(kind) + u128::from(more);
+            directory.reserved_bytes(kind) + self.changing.reserved_bytes(kind) + u128::from(added);
         // In a cluster, placement checks the limit of each node.
         let server_max =
             turn.common.settings.stored_bytes_max[kind].filter(|_| !turn.common.network.is_enabled);
-        if server_max.is_some_and(|most| of_server > most.into()) {
-            of_server -= u128::from(reserved(directory.orphans(turn).into_iter(), own.storage));
+        if server_max.is_some_and(|limit| of_server > limit.into()) {
+            of_server -= u128::from(reserved(directory.orphans(turn).into_iter(), listing.storage));
         }
         let sums = [
             (of_server, server_max),
-            (reserved(all.clone(), own.storage).into(), tiers::bytes_max((limits, tier), kind)),
+            (reserved(all.clone(), listing.storage).into(), tiers::bytes_max((limits, tier), kind)),
         ];
-        let is_over = sums.into_iter().any(|(sum, most)| {
-            most.is_some_and(|most| more > 0 && sum > most.into() || most == 0 && counted.is_none())
+        let is_over = sums.into_iter().any(|(sum, limit)| {
+            limit.is_some_and(|limit| added > 0 && sum > limit.into() || limit == 0 && counted.is_none())
         });
         let stream_max = [limits.memory_max_stream_bytes, limits.storage_max_stream_bytes][kind];
         refuse! {
             counted.is_none() && limits.max_streams > 0 && all.count() as i64 > limits.max_streams
                 => codes::STREAM_LIMIT, "maximum number of streams reached";
-            limits.max_bytes_required && own.reserved == 0
+            limits.max_bytes_required && listing.reserved == 0
                 => 10113, "account requires a stream config to have max bytes set";
-            stream_max > 0 && own.reserved / u64::from(own.tier.replicas()) > stream_max as u64
+            stream_max > 0 && listing.reserved / u64::from(listing.tier.replicas()) > stream_max as u64
                 => 10122, "stream max bytes exceeds account limit max stream bytes";
-            is_over && own.storage == Storage::Memory => codes::MEMORY_LIMIT, "insufficient memory resources available";
+            is_over && listing.storage == Storage::Memory
+                => codes::MEMORY_LIMIT, "insufficient memory resources available";
             is_over => codes::STORAGE_LIMIT, "insufficient storage resources available";
             count > SUBJECTS_MAX || bytes > SUBJECTS_BYTES_MAX
-                => codes::STREAM_LIMIT, "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
+                => codes::STREAM_LIMIT,
+                "an account's streams are limited to {SUBJECTS_MAX} subjects totalling 1MiB";
         }
-        let grows = before.is_none_or(|before| before.bytes() < own.bytes());
+        let grows = before.is_none_or(|before| before.bytes() < listing.bytes());
         SERVER_FULL
             .when(grows && directory.bytes + self.changing.bytes > turn.common.settings.memory_bytes_max / 4)
     }
 }
 
+/// Handles the calls for account info, stream names and stream lists. The shards add their parts to all but
+/// the names.
 fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
     let all = directory.of(&call.account);
     turn.budget.charge(all.clone().map(|listing| 1 + listing.subjects.len()).sum());
@@ -366,21 +404,21 @@ fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()>
     } else {
         let page: Page = json::parse_optional(&call.payload, turn.common.settings.strict)?;
         let is_valid = crate::base::filter::is_valid(&page.subject);
-        let is_meant = |listing: &&Listing| {
+        let is_selected = |listing: &&Listing| {
             page.subject.is_empty()
-                || is_valid && listing.subjects.iter().any(|own| overlap(own, &page.subject))
+                || is_valid && listing.subjects.iter().any(|subject| overlap(subject, &page.subject))
         };
-        let meant = all.filter(is_meant).collect::<Vec<&Listing>>().into_iter();
+        let selected = all.filter(is_selected).collect::<Vec<&Listing>>().into_iter();
         if call.verb == Verb::Names {
-            let (mut answer, names) = page.of(meant.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
+            let (mut answer, names) = page.of(selected.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
             answer["streams"] = if names.is_empty() { Value::Null } else { json!(names) };
             call.answer(Ok(answer), turn);
             return Ok(());
         }
-        page.of(meant, INFOS_A_PAGE, |listing| listing.config_bytes)
+        page.of(selected, INFOS_A_PAGE, |listing| listing.config_bytes)
     };
     let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
-    // For the other shards, which do at once what they are told.
+    // This pays for the work of the other shards, which handle the survey without a budget check.
     turn.budget.charge(listed.iter().map(|listing| 2 * json::steps(listing.config_bytes)).sum());
     ShardMessage::Survey(Survey {
         call: call.clone(),

@@ -19,11 +19,12 @@ use crate::context::turn::Turn;
 use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
 
+/// The bytes that are admitted in advance for the next messages to the same stream.
 const CREDIT_BYTES: usize = 16 << 10;
-/// What a message takes in the log beside its own bytes, at most.
+/// The maximum that a message adds to the log beyond its own bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 80;
 
-/// Makes a restore request the create request that it begins with.
+/// Turns the first request of a restore into a create request.
 fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
     if call.kind == restore::BEGIN_KIND {
         call.payload =
@@ -33,57 +34,64 @@ fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
 }
 
 impl Engine {
-    /// Messages that follow one another are admitted and counted together.
+    /// The fast path for consecutive messages to one stream, which are admitted and counted together. Returns
+    /// the stream if its credit covers the message.
     #[inline]
     pub fn use_credit(&mut self, id: StreamId, input: Input<'_>) -> Option<&mut Stream> {
         let (_, credit) =
-            self.credit.as_mut().filter(|(own, _)| *own == id && !wildcards::may_matter(&input))?;
+            self.credit.as_mut().filter(|(credited, _)| *credited == id && !wildcards::may_matter(&input))?;
         *credit = credit.checked_sub(input.bytes() + MESSAGE_OVERHEAD_BYTES)?;
         self.streams.get_mut(&id).map(|(stream, _)| &mut **stream)
     }
 
+    /// Ends the credit, and counts the usage of its stream again.
     pub fn settle_credit(&mut self) {
         if let Some((id, _)) = self.credit.take() {
             self.change(id, |_| ());
         }
     }
 
-    /// Takes a message for a stream that this shard serves.
+    /// Admits a message and passes it to a stream that this shard serves.
     pub fn publish_locally(&mut self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) {
         if let Some(stream) = self.use_credit(id, input) {
             return stream.publish(input, Ok(()), turn);
         }
         self.settle_credit();
-        if !self.is_there(id) {
+        if !self.has_stream(id) {
             return no_responders(input, turn);
         }
-        let ample = self
-            .room(id, input.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn)
-            .inspect(|()| self.credit = Some((id, CREDIT_BYTES)));
-        let room = ample.or_else(|_| self.room_for(id, input, turn));
+        let with_credit =
+            self.check_capacity(id, input.bytes() + MESSAGE_OVERHEAD_BYTES + CREDIT_BYTES, turn);
+        if with_credit.is_ok() {
+            self.credit = Some((id, CREDIT_BYTES));
+        }
+        let admission = with_credit.or_else(|_| self.check_capacity_for(id, input, turn));
         if !turn.host.pauses_publishers() && self.is_backlogged(id, turn.common) {
             self.credit = None;
             turn.slow_down(input.client, input.bytes());
         }
         self.update_and_wake(id, |stream| {
             if !wildcards::may_matter(&input) {
-                return stream.publish(input, room, turn);
+                return stream.publish(input, admission, turn);
             }
             match wildcards::review(stream, &input) {
-                Ok(Some(headers)) => stream.publish(Input { headers: &headers, ..input }, room, turn),
-                result => stream.publish(input, result.and(room), turn),
+                Ok(Some(headers)) => stream.publish(Input { headers: &headers, ..input }, admission, turn),
+                result => stream.publish(input, result.and(admission), turn),
             }
         });
     }
 
-    /// Reports a client to a host that does not pause clients by itself.
+    /// Asks the host to slow a client down if the stream has a backlog of requests, unless the host pauses
+    /// clients by itself.
     pub fn throttle_requester(&self, id: StreamId, client: Client, bytes: usize, turn: &mut Turn<'_>) {
         if !turn.host.pauses_publishers() && self.has_request_backlog(id, turn.common) {
             turn.slow_down(client, bytes);
         }
     }
 
-    pub fn take_request(&mut self, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
+    /// Routes a request: an API call to the catalogue, and any other request to its stream or that stream's
+    /// leader.
+    pub fn on_request(&mut self, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
         if let RequestKind::Call(Verb::Unsupported, kind) = target.kind {
             let error = unserved::error(target.rest, is_clustered);
@@ -105,11 +113,11 @@ impl Engine {
                 turn.slow_down(input.client, call.bytes());
             }
             let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
-            return match Error::new(codes::API_LEVEL, "JetStream minimum api level required")
+            let checked = Error::new(codes::API_LEVEL, "JetStream minimum api level required")
                 .when(input.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
-                .and_then(|()| prepare(&mut call, turn))
-            {
+                .and_then(|()| prepare(&mut call, turn));
+            return match checked {
                 Ok(()) if is_clustered => self.take_cluster_call(call, turn),
                 Ok(()) => self.catalogue.take(call, turn),
                 Err(error) => call.answer(Err(error), turn),
@@ -129,10 +137,10 @@ impl Engine {
         }
     }
 
-    /// Takes an ack, a pull, a direct get or a backup request for a stream of this shard.
+    /// Handles an ack, a pull, a direct get, or a backup or transfer request for a stream of this shard.
     pub fn serve_request(&mut self, id: StreamId, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
         self.settle_credit();
-        turn.common.is_tight = self.memory_for(input.account, turn).1;
+        turn.common.is_tight = self.memory_for(input.account, turn).is_exhausted;
         if matches!(target.kind, RequestKind::Backup) {
             return self.backup_request(target.stream, input, turn);
         }
@@ -143,7 +151,7 @@ impl Engine {
             self.update_and_wake(id, |stream| stream.take_transfer(target.rest, input, turn));
             return;
         }
-        let is_open = turn.host.allowance(input.account).is_some() && self.is_there(id);
+        let is_open = turn.host.allowance(input.account).is_some() && self.has_stream(id);
         if is_open && input.is_too_new() {
             turn.status(input.reply().within(input.account), &Status::new(412, "Required Api Level"));
         } else if !is_open
@@ -156,6 +164,7 @@ impl Engine {
     }
 }
 
+/// Replies with status 503, as for a subject without subscribers.
 pub fn no_responders(input: Input<'_>, turn: &mut Turn<'_>) {
     turn.compose(input.reply().within(input.account), b"", Content::NoResponders, |out| {
         put(out, format_args!("NATS/1.0 503\r\nNats-Subject: {}\r\n\r\n", headers::one_line(input.subject)));

@@ -1,4 +1,4 @@
-//! Keeps a shard's wall clock up to date, and passes its steps to the streams.
+//! Keeps a shard's wall clock up to date, and notifies the streams when the clock steps.
 
 use super::state::Engine;
 use crate::base::time::{Clock, SECOND, duration_text};
@@ -7,7 +7,7 @@ use crate::context::turn::Turn;
 use crate::stream::clock_steps::ClockEvent;
 
 impl Engine {
-    /// Takes a reading of the system clock after it was set, or after the view has changed.
+    /// Corrects the wall clock after the system clock was set or the view has changed.
     #[cold]
     pub(super) fn update_clock(&mut self, system: Clock, turn: &mut Turn<'_>) {
         let common = &mut *turn.common;
@@ -41,7 +41,7 @@ impl Engine {
     }
 }
 
-/// `error` is the time by which the system clock is behind.
+/// Logs a wrong or corrected system clock. `error` is the nanoseconds by which it is behind the majority's.
 fn log_error(error: Option<i64>, turn: &mut Turn<'_>) {
     let Some(error) = error else {
         return turn.host.log(false, format_args!("this server's clock agrees with the majority's again"));

@@ -1,6 +1,6 @@
 //! Each shard's list of all streams, by account and name.
 //!
-//! It is not stored. A stream exists because its volume, or the cluster's metadata, says so.
+//! The list is not stored. It is rebuilt from the volumes or from the cluster's metadata.
 
 use crate::api::subjects::{RequestKind, Target};
 use crate::base::codes;
@@ -15,13 +15,14 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 pub struct Directory {
     accounts: BTreeMap<String, BTreeMap<String, Listing>>,
     /// The account, origin and name of each mirror that answers direct gets for its origin.
-    stand_ins: BTreeSet<[String; 3]>,
-    /// The same for all mirrors.
+    direct_mirrors: BTreeSet<[String; 3]>,
+    /// The account, origin and name of every mirror.
     mirrors: BTreeSet<[String; 3]>,
-    /// Streams by volume.
-    loads: BTreeMap<u16, u64>,
+    /// The number of streams on each volume.
+    stream_counts: BTreeMap<u16, u64>,
     /// The sum of `max_bytes`, in memory and in files.
     reserved: [u128; 2],
+    /// The estimated memory of all listings.
     pub bytes: usize,
 }
 
@@ -30,13 +31,14 @@ impl Directory {
         self.accounts.get(account)?.get(name)
     }
 
-    /// The stream that a request goes to. A mirror answers direct gets if its origin does not do so here.
+    /// The stream that serves a request. A mirror serves direct gets if its origin is absent or does not
+    /// allow them.
     pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
         let named = self.get(account, target.stream);
-        if !matches!(target.kind, RequestKind::Direct) || named.is_some_and(|own| own.allows_direct) {
+        if !matches!(target.kind, RequestKind::Direct) || named.is_some_and(|listing| listing.allows_direct) {
             return named;
         }
-        let next = self.stand_ins.range([account, target.stream, ""].map(str::to_owned)..).next();
+        let next = self.direct_mirrors.range([account, target.stream, ""].map(str::to_owned)..).next();
         next.filter(|key| key[..2] == [account, target.stream])
             .map_or(named, |key| self.get(account, &key[2]))
     }
@@ -48,13 +50,17 @@ impl Directory {
         mirrors.filter(|&mirror| mirror != name).cloned().collect()
     }
 
-    /// Refuses a source that copies all of an earlier one, as nats-server does.
+    /// Refuses a source that itself copies all messages of an earlier source, as nats-server does.
     pub fn check_origins(&self, account: &str, config: &StreamConfig, turn: &mut Turn<'_>) -> Result<()> {
-        let (known, mut copied) = (self.get(account, &config.name), BTreeSet::new());
+        let known = self.get(account, &config.name);
+        let mut copied = BTreeSet::new();
         // A stream that has such sources already must remain open to updates.
-        let is_old = |name| known.is_some_and(|own| own.origins.iter().any(|origin| origin.0 == name));
+        let is_old =
+            |name| known.is_some_and(|listing| listing.origins.iter().any(|(origin, _)| origin == name));
         for source in config.local_origins() {
-            for (further, taken) in self.get(account, &source.name).into_iter().flat_map(|own| &own.origins) {
+            for (further, taken) in
+                self.get(account, &source.name).into_iter().flat_map(|listing| &listing.origins)
+            {
                 turn.budget.charge(1);
                 let repeats = taken == ">" && copied.contains(further) && !config.is_restoring();
                 let is_new = || !is_old(&**further) || !is_old(&source.name);
@@ -65,16 +71,19 @@ impl Directory {
         Ok(())
     }
 
+    /// The streams of an account, in order of name.
     pub fn of(&self, account: &str) -> impl Iterator<Item = &Listing> + Clone + use<'_> {
         self.accounts.get(account).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// The streams of all accounts that follow this one.
+    /// The streams of all accounts that follow this one, in order of account and name.
     pub fn after(&self, account: &str, name: &str) -> impl Iterator<Item = &Listing> {
-        self.accounts.range::<str, _>((Included(account), Unbounded)).flat_map(move |(own, streams)| {
-            let start = if own == account { Excluded(name) } else { Unbounded };
-            streams.range::<str, _>((start, Unbounded)).map(|(_, listing)| listing)
-        })
+        self.accounts.range::<str, _>((Included(account), Unbounded)).flat_map(
+            move |(other_account, streams)| {
+                let start = if other_account == account { Excluded(name) } else { Unbounded };
+                streams.range::<str, _>((start, Unbounded)).map(|(_, listing)| listing)
+            },
+        )
     }
 
     pub fn account_after(&self, account: &str) -> Option<(&str, usize)> {
@@ -91,7 +100,7 @@ impl Directory {
     }
 
     pub fn streams_in(&self, volume: u16) -> u64 {
-        self.loads.get(&volume).copied().unwrap_or(0)
+        self.stream_counts.get(&volume).copied().unwrap_or(0)
     }
 
     /// The sum of all streams' `max_bytes` for one kind of storage.
@@ -100,29 +109,33 @@ impl Directory {
     }
 
     pub fn insert(&mut self, listing: Listing) {
-        *self.loads.entry(listing.id.volume).or_default() += 1;
+        *self.stream_counts.entry(listing.id.volume).or_default() += 1;
         self.reserved[listing.storage as usize] += u128::from(listing.reserved);
         self.bytes += listing.bytes();
-        self.stand_ins.extend(copy_key(&listing, listing.stands_in_for.as_ref()));
-        self.mirrors.extend(copy_key(&listing, listing.mirror_of.as_ref()));
+        if let Some(key) = mirror_key(&listing, listing.stands_in_for.as_ref()) {
+            self.direct_mirrors.insert(key);
+        }
+        if let Some(key) = mirror_key(&listing, listing.mirror_of.as_ref()) {
+            self.mirrors.insert(key);
+        }
         self.accounts.entry(listing.account.clone()).or_default().insert(listing.name.clone(), listing);
     }
 
     pub fn remove(&mut self, account: &str, name: &str) -> Option<Listing> {
         let listing = self.accounts.get_mut(account)?.remove(name)?;
-        *self.loads.entry(listing.id.volume).or_default() -= 1;
+        *self.stream_counts.entry(listing.id.volume).or_default() -= 1;
         self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
         self.bytes -= listing.bytes();
-        if let Some(key) = copy_key(&listing, listing.stands_in_for.as_ref()) {
-            self.stand_ins.remove(&key);
+        if let Some(key) = mirror_key(&listing, listing.stands_in_for.as_ref()) {
+            self.direct_mirrors.remove(&key);
         }
-        if let Some(key) = copy_key(&listing, listing.mirror_of.as_ref()) {
+        if let Some(key) = mirror_key(&listing, listing.mirror_of.as_ref()) {
             self.mirrors.remove(&key);
         }
         Some(listing)
     }
 }
 
-fn copy_key(listing: &Listing, origin: Option<&String>) -> Option<[String; 3]> {
+fn mirror_key(listing: &Listing, origin: Option<&String>) -> Option<[String; 3]> {
     Some([&listing.account, origin?, &listing.name].map(String::clone))
 }

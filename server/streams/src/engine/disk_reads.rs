@@ -1,4 +1,4 @@
-//! Reads the pages and bodies that streams request into the cache, and retries reads that fail.
+//! Reads the index pages and message bodies that streams request into the cache, and retries failed reads.
 
 use super::read_queue::Read;
 use super::state::Engine;
@@ -9,11 +9,13 @@ use crate::context::turn::Turn;
 use crate::index::pager::{Load, Location, Part};
 use crate::store::{bodies, pages};
 
+/// The work budget of cache eviction per turn.
 const EVICTION_STEPS: i64 = 2048;
 const IN_FLIGHT_MAX: usize = 32;
-/// Further attempts are a second apart, and gets fail instead of waiting for them.
+/// A read is attempted this often without delay. Further attempts are a second apart, and gets fail instead
+/// of waiting for them.
 const QUICK_ATTEMPTS: u32 = 4;
-/// After this many errors, a page is given up.
+/// After this many failed reads, an index page counts as lost.
 const PAGE_ATTEMPTS_MAX: u32 = QUICK_ATTEMPTS + 30;
 
 impl Engine {
@@ -24,10 +26,14 @@ impl Engine {
         }
     }
 
-    /// Returns when there is more to evict.
+    /// Shrinks the cache to its limit. Returns when to continue, or `None` if the cache fits.
     pub fn evict(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (bytes_max, now) = (self.cache_bytes_max(turn), turn.clock.now);
-        let mut cache = (self.cache.bytes() > bytes_max).then(|| std::mem::take(&mut self.cache))?;
+        let bytes_max = self.cache_bytes_max(turn);
+        let now = turn.clock.now;
+        if self.cache.bytes() <= bytes_max {
+            return None;
+        }
+        let mut cache = std::mem::take(&mut self.cache);
         let stays = |id, load, is_recent| {
             self.change(id, |stream| stream.machine.messages.evict(load, is_recent)) == Some(true)
         };
@@ -36,10 +42,12 @@ impl Engine {
         due
     }
 
-    /// Returns when a read is to be retried.
+    /// Starts queued reads and the retries that are due. Returns when the next retry is due.
     pub fn start_reads(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         while self.reads.retries.first().is_some_and(|&(due, _)| due <= turn.clock.now) {
-            self.reads.queued.extend(self.reads.retries.pop_first().map(|(_, read)| read));
+            if let Some((_, read)) = self.reads.retries.pop_first() {
+                self.reads.queued.push_back(read);
+            }
         }
         while self.may_start_read(turn)
             && let Some(read) = self.reads.queued.pop_front()
@@ -54,14 +62,15 @@ impl Engine {
         self.reads.retries.first().map(|&(due, _)| due)
     }
 
-    /// Reads slow down while the readers have not used what was loaded for them.
+    /// Only one read runs at a time while the cache is well over its limit, because readers have not yet used
+    /// what was loaded for them.
     fn may_start_read(&self, turn: &Turn<'_>) -> bool {
         self.reads.in_flight.is_empty()
             || self.reads.in_flight.len() < IN_FLIGHT_MAX
                 && self.cache.bytes() + self.reads.in_flight_bytes <= self.cache_bytes_max(turn) / 4 * 5
     }
 
-    /// Ends the read if its chunk is gone.
+    /// Finds the position of a read on disk. Ends the read and returns `None` if its chunk no longer exists.
     fn locate(&mut self, read: Read) -> Option<Location> {
         let location = self.streams.get(&read.stream)?.0.machine.messages.locate(read.load);
         if location.is_none() {
@@ -73,7 +82,7 @@ impl Engine {
         location
     }
 
-    pub fn read_done(&mut self, tag: usize, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
+    pub fn on_read_complete(&mut self, tag: usize, result: Result<Vec<u8>, Failure>, turn: &mut Turn<'_>) {
         let (read @ Read { stream: id, load, .. }, bytes) = self.reads.in_flight.remove(tag);
         self.reads.in_flight_bytes -= bytes;
         let Some(location) = self.locate(read) else { return };
@@ -82,19 +91,20 @@ impl Engine {
                 self.reads.retries.insert((turn.clock.now + 10 * MILLISECOND, read));
                 return;
             }
-            (Err(failure), _) => return self.read_failed(read, location, &failure.to_string(), turn),
+            (Err(failure), _) => return self.on_read_failure(read, location, &failure.to_string(), turn),
             (Ok(bytes), Location::Page(place)) => {
                 turn.budget.charge_bytes(bytes.len());
                 let Some(page) = pages::decode(&self.volumes[&id.volume].root, place, &bytes) else {
                     let read = Read { damaged: read.damaged + 1, ..read };
-                    return self.read_failed(read, location, "an index page is damaged", turn);
+                    return self.on_read_failure(read, location, "an index page is damaged", turn);
                 };
                 self.change(id, |stream| stream.machine.messages.install_page(load, page, read.attempt > 0));
             }
             (Ok(bytes), Location::Bodies { .. }) => {
                 let wanted = self.streams[&id].0.machine.messages.bodies_of(load);
-                if !wanted.1.block_ends.is_empty() {
-                    turn.budget.charge_bytes(2 * wanted.2.len());
+                let (_, page, span) = &wanted;
+                if !page.block_ends.is_empty() {
+                    turn.budget.charge_bytes(2 * span.len());
                 }
                 let bytes = bodies::decode(&self.volumes[&id.volume].root, wanted, bytes);
                 self.change(id, |stream| {
@@ -106,30 +116,37 @@ impl Engine {
         self.add_to_cache(id, load, turn.clock.now);
     }
 
-    fn read_failed(&mut self, mut read: Read, location: Location, why: &str, turn: &mut Turn<'_>) {
-        let (id, load, now) = (read.stream, read.load, turn.clock.now);
-        let (name, (file, ..)) =
-            (&self.streams[&id].0.machine.config.name, pages::extent(id.volume, location, read.attempt));
+    fn on_read_failure(&mut self, mut read: Read, location: Location, reason: &str, turn: &mut Turn<'_>) {
+        let id = read.stream;
+        let load = read.load;
+        let now = turn.clock.now;
+        let name = &self.streams[&id].0.machine.config.name;
+        let (file, ..) = pages::extent(id.volume, location, read.attempt);
         read.attempt = read.attempt.saturating_add(1);
         if load.part == Part::Page && (read.damaged >= QUICK_ATTEMPTS || read.attempt >= PAGE_ATTEMPTS_MAX) {
             return self.lose_page(read, location, turn);
         }
-        turn.host.report(Incident::Disk, format_args!("stream {name:?} cannot read {file}: {why}"));
+        turn.host.report(Incident::Disk, format_args!("stream {name:?} cannot read {file}: {reason}"));
         if read.attempt < QUICK_ATTEMPTS {
             return self.reads.queued.push_back(read);
         }
         // Compaction leaves the chunk where it is. Readers never skip a message because of an error.
         let gives_up = load.part == Part::Bodies;
-        self.reads.retries.extend((!gives_up).then_some((now + SECOND, read)));
+        if !gives_up {
+            self.reads.retries.insert((now + SECOND, read));
+        }
         self.update_and_wake(id, |stream| {
             stream.machine.messages.pager.set_failing(load);
-            gives_up.then(|| stream.machine.messages.pager.finish(load));
+            if gives_up {
+                stream.machine.messages.pager.finish(load);
+            }
             stream.resume_after_read();
         });
     }
 
+    /// Records an index page as lost, and makes its volume read-only.
     fn lose_page(&mut self, Read { stream: id, load, .. }: Read, location: Location, turn: &mut Turn<'_>) {
-        let finding = self.update_and_wake(id, |stream| {
+        let damage = self.update_and_wake(id, |stream| {
             stream.resume_after_read();
             stream.machine.lose(load, pages::extent(id.volume, location, 0).0)
         });
@@ -137,7 +154,7 @@ impl Engine {
         let advice = "is read-only: check the disk, stop the server and run `ringbolt-server streams check`";
         self.report_disk_failure(
             id.volume,
-            &format!("{}; volume {} {advice}", finding.unwrap_or_default(), id.volume),
+            &format!("{}; volume {} {advice}", damage.unwrap_or_default(), id.volume),
             turn,
         );
     }

@@ -1,4 +1,5 @@
-//! The engine's entry points. Call [`Streams::work`] after each, once [`Streams::due`] has passed.
+//! The public entry points of the stream engine. After each call, call [`Streams::work`] once the time from
+//! [`Streams::due`] has come.
 
 use super::client_input::no_responders;
 use super::cluster::state::METADATA_ID;
@@ -20,11 +21,16 @@ use crate::shard_message::Listing;
 use crate::store::recovery::Recovered;
 use crate::stream::state::Stream;
 
-/// Push consumers that a change of interest wakes. Others find out within a second.
+/// The maximum number of push consumers that a change of interest wakes. The others notice within a second.
 const WOKEN_MAX: usize = 16;
-/// What taking one thing in may spend on what can be put off.
+/// The work budget for one input. Further work that can be deferred waits for [`Streams::work`].
 pub const INTAKE_STEPS: i64 = 256;
+
 /// The streams of one shard.
+///
+/// The engine does no I/O and reads no clock. It acts through the [`Host`] that each call receives. Methods
+/// that take input return the number of steps, the unit of the work budget, that they used. After any input,
+/// call [`Streams::work`] when [`Streams::due`] asks for it.
 #[derive(Debug)]
 pub struct Streams {
     pub(crate) engine: Engine,
@@ -33,28 +39,34 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// `own`: the volumes that this shard runs; `all`: the streams of all volumes. `seed` is secret.
+    /// Creates the engine of shard number `shard`, of `shards`, on a standalone server.
+    ///
+    /// `volumes` are the recovered volumes that this shard runs, and `listings` describes the streams of all
+    /// the server's volumes. `seed` seeds the engine's random numbers and must be secret.
     pub fn new(
         settings: Settings,
         (shard, shards): (u16, u16),
         seed: u64,
-        own: Vec<Recovered>,
-        all: Vec<Listing>,
+        volumes: Vec<Recovered>,
+        listings: Vec<Listing>,
     ) -> Streams {
         let mut engine = Engine::default();
-        engine.catalogue.last_number = all.iter().map(|listing| listing.id.number).max().unwrap_or(0);
-        all.iter().for_each(|listing| engine.directory.insert(listing.clone()));
+        engine.catalogue.last_number = listings.iter().map(|listing| listing.id.number).max().unwrap_or(0);
+        for listing in &listings {
+            engine.directory.insert(listing.clone());
+        }
         let mut streams =
-            Streams::start(engine, Common { settings, shard, shards, seed, ..Common::default() }, own);
-        for listing in &all {
+            Streams::start(engine, Common { settings, shard, shards, seed, ..Common::default() }, volumes);
+        for listing in &listings {
             streams.engine.link_copier(None, Some(listing));
         }
         streams
     }
 
-    pub(super) fn start(mut engine: Engine, common: Common, own: Vec<Recovered>) -> Streams {
-        for Recovered { store, machines, mut replicas, .. } in own {
-            let (volume, settings) = (store.root.volume, &common.settings);
+    pub(super) fn start(mut engine: Engine, common: Common, volumes: Vec<Recovered>) -> Streams {
+        for Recovered { store, machines, mut replicas, .. } in volumes {
+            let volume = store.root.volume;
+            let settings = &common.settings;
             assert_eq!(volume % common.shards, common.shard, "a volume is run by one shard");
             engine.volumes.insert(volume, store);
             for (number, machine) in machines {
@@ -63,7 +75,9 @@ impl Streams {
                 if common.network.is_enabled {
                     engine.add_to_cluster(stream, replicas.remove(&number));
                 } else {
-                    replicas.remove(&number).into_iter().for_each(|replica| stream.log.follow(replica));
+                    if let Some(replica) = replicas.remove(&number) {
+                        stream.log.follow(replica);
+                    }
                     engine.add(stream);
                 }
             }
@@ -73,6 +87,7 @@ impl Streams {
         Streams { engine, common, due: Some(0) }
     }
 
+    /// Sets the limits for atomic and fast publish batches.
     pub fn set_batch_limits(&mut self, limits: BatchLimits) {
         self.common.batch_limits = limits;
     }
@@ -83,11 +98,13 @@ impl Streams {
         self.common.local_zone = Some(zone);
     }
 
+    /// The configured JetStream domain.
     pub fn domain(&self) -> &str {
         &self.common.settings.domain
     }
 
-    /// What the streams of an account listen to, on any shard. Changes are told by [`Host::listen`].
+    /// The subject patterns of an account's streams on all shards, each with its stream. [`Host::listen`]
+    /// reports changes.
     pub fn patterns(&self, account: &str) -> impl Iterator<Item = (&str, StreamId)> {
         self.engine
             .directory
@@ -95,6 +112,7 @@ impl Streams {
             .flat_map(|listing| listing.subjects.iter().map(|subject| (subject.as_str(), listing.id)))
     }
 
+    /// The names of an account's streams on all shards.
     pub fn names(&self, account: &str) -> impl Iterator<Item = &str> {
         self.engine.directory.of(account).map(|listing| listing.name.as_str())
     }
@@ -104,10 +122,11 @@ impl Streams {
         self.engine
             .directory
             .get(account, name)
-            .is_some_and(|own| own.subjects.iter().any(|own| own == pattern))
+            .is_some_and(|listing| listing.subjects.iter().any(|subject| subject == pattern))
     }
 
-    /// Whether a request is an API call that the engine serves, or its stream exists in this account.
+    /// Whether the subject is an API call that the engine serves, a backup request, or a request to a stream
+    /// that exists in this account.
     pub fn has_target(&self, account: &str, subject: &str) -> bool {
         subjects::read(subject).is_some_and(|target| match target.kind {
             RequestKind::Call(verb, _) => verb != Verb::Unsupported,
@@ -116,20 +135,23 @@ impl Streams {
         })
     }
 
-    /// The next account by name that has had streams, and how many it has.
+    /// The first account after this one, in order of name, that has or had streams, and its number of
+    /// streams.
     pub fn account_after(&self, account: &str) -> Option<(&str, usize)> {
         self.engine.directory.account_after(account)
     }
 
+    /// Whether dead letters are moved from memory to a stream.
     pub fn keeps_letters(&self) -> bool {
         self.common.settings.keeps_letters
     }
 
+    /// The id of an account's stream, which may be on any shard.
     pub fn find(&self, account: &str, name: &str) -> Option<StreamId> {
         self.engine.directory.get(account, name).map(|listing| listing.id)
     }
 
-    /// Where [`Streams::request`] is to be called.
+    /// The shard on which to call [`Streams::request`] for this subject.
     pub fn shard_of(&self, account: &str, subject: &str) -> u16 {
         let Common { shard, shards, .. } = self.common;
         match (shards > 1).then(|| subjects::read(subject)).flatten() {
@@ -140,7 +162,7 @@ impl Streams {
         }
     }
 
-    /// Returns the steps that it took.
+    /// Runs `act` in a turn with a budget of `steps` and a corrected clock. Returns the steps that it used.
     pub(super) fn enter(
         &mut self,
         host: &mut dyn Host,
@@ -160,7 +182,7 @@ impl Streams {
         (steps - turn.budget.0) as usize
     }
 
-    /// A message to one of a stream's subjects.
+    /// Handles a message published to one of a stream's subjects.
     pub fn publish(
         &mut self,
         id: StreamId,
@@ -185,11 +207,12 @@ impl Streams {
         })
     }
 
-    /// A message to a subject of which [`crate::is_request`] holds.
+    /// Handles a message to a subject for which [`crate::is_request`] returns true, such as an API call, an
+    /// ack or a pull request. Call this on the shard given by [`Streams::shard_of`].
     pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {
         let Some(target) = subjects::read(incoming.subject) else { return 0 };
         let input = Input::from(incoming);
-        // Like messages, consecutive acknowledgements are counted together.
+        // Like consecutive messages, consecutive acks are counted together.
         if matches!(target.kind, RequestKind::Acknowledge(_))
             && input.headers.is_empty()
             && let Some(clock) = self.common.wall_clock.read(clock)
@@ -203,11 +226,12 @@ impl Streams {
             }
             return (INTAKE_STEPS - turn.budget.0) as usize;
         }
-        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.take_request(target, input, turn))
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.on_request(target, input, turn))
     }
 
-    /// Reports that a stream has stored the [`Content::DeadLetter`] that had this reply subject. Until then
-    /// its consumer keeps the message and resends it. Call this on the shard given by [`Streams::shard_of`].
+    /// Reports that a stream has stored the [`crate::Content::DeadLetter`] that had this reply subject. Until
+    /// then, the consumer keeps the message and resends it. Call this on the shard given by
+    /// [`Streams::shard_of`].
     pub fn confirm_dead_letter(
         &mut self,
         account: &str,
@@ -219,7 +243,7 @@ impl Streams {
         else {
             return 0;
         };
-        let Some(id) = self.find(account, stream).filter(|&id| self.engine.is_there(id)) else { return 0 };
+        let Some(id) = self.find(account, stream).filter(|&id| self.engine.has_stream(id)) else { return 0 };
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             engine.update_and_wake(id, |stream| {
                 let Some(key) = stream.machine.consumers.find(subjects::first(rest).0) else { return };
@@ -231,34 +255,36 @@ impl Streams {
         })
     }
 
-    /// What some shard's [`Host::tell`] was given.
-    pub fn note(&mut self, note: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
-        let note = postcard::from_bytes(note).expect("another shard has written it");
-        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.on_shard_message(note, turn))
+    /// Handles a message that an engine has sent to this shard with [`Host::tell`].
+    pub fn note(&mut self, message: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
+        let message = postcard::from_bytes(message).expect("another shard has written it");
+        self.enter(host, clock, INTAKE_STEPS, |engine, turn| engine.on_shard_message(message, turn))
     }
 
+    /// Handles the result of an operation that was passed to [`Host::disk`].
     pub fn disk(&mut self, Done { tag, result }: Done, host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match tag {
-            Tag::Flush(volume) => engine.flushed(volume, result.map(drop), turn),
+            Tag::Flush(volume) => engine.on_flush_complete(volume, result.map(drop), turn),
             Tag::Upkeep(volume) => engine.on_maintenance_complete(volume, result, turn),
-            Tag::Read(read) => engine.read_done(read, result, turn),
+            Tag::Read(read) => engine.on_read_complete(read, result, turn),
         })
     }
 
-    /// Somebody has begun or ceased to listen to a pattern, on some shard.
+    /// Reports that a subscription to a pattern was added or removed, on any shard. Push consumers whose
+    /// deliver subject matches then check their interest again.
     pub fn interest(&mut self, account: &str, pattern: &str) {
         if self.engine.bindings.is_empty() {
             return;
         }
         let prefix =
             if is_literal(pattern) { pattern } else { pattern.split(['*', '>']).next().unwrap_or_default() };
-        let near = self
+        let candidates = self
             .engine
             .bindings
             .range((account.to_owned(), prefix.to_owned(), StreamId::default(), 0)..)
             .take(WOKEN_MAX);
-        let woken: Vec<_> = near
-            .filter(|(own, subject, ..)| own == account && covers(pattern, subject))
+        let woken: Vec<_> = candidates
+            .filter(|(bound_account, subject, ..)| bound_account == account && covers(pattern, subject))
             .map(|&(.., id, key)| (id, key))
             .collect();
         for (id, key) in woken {
@@ -267,14 +293,17 @@ impl Streams {
         }
     }
 
-    /// When [`Streams::work`] has something to do.
+    /// When [`Streams::work`] should next be called, in the monotonic nanoseconds of [`Clock::now`].
+    /// `Some(0)` means at once, and `None` means only after further input.
     pub fn due(&self) -> Option<u64> {
         self.due
     }
 
-    /// Takes about so many steps at most, and returns how many it took.
+    /// Runs the work that is due: API calls, the streams' turns, flushes, checkpoints and reads. Uses at most
+    /// about `steps` steps, and returns how many it used.
     pub fn work(&mut self, steps: i64, host: &mut dyn Host, clock: Clock) -> usize {
-        let (is_stopping, mut due) = (self.common.is_stopping, None);
+        let is_stopping = self.common.is_stopping;
+        let mut due = None;
         self.common.turn_steps = steps;
         let taken = self.enter(host, clock, steps, |engine, turn| {
             turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
@@ -290,13 +319,15 @@ impl Streams {
             if turn.common.network.is_enabled && !is_stopping {
                 due = earliest([due, engine.work_cluster(turn)]);
             }
-            let (is_last, mut number) = (is_stopping && engine.scheduler.due() != Some(0), turn.common.shard);
+            let is_last = is_stopping && engine.scheduler.due() != Some(0);
+            let mut number = turn.common.shard;
             while engine.volumes.contains_key(&number) {
                 turn.share(steps, |turn| engine.run_maintenance(number, is_last, turn));
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
                 number += turn.common.shards;
             }
-            let (evicts, reads) = (engine.evict(turn), engine.start_reads(turn));
+            let evicts = engine.evict(turn);
+            let reads = engine.start_reads(turn);
             let calls = engine.catalogue.has_work().then_some(0);
             due = earliest([due, calls, evicts, reads, engine.scheduler.due(), engine.send_usage(turn)]);
         });
@@ -304,7 +335,7 @@ impl Streams {
         taken
     }
 
-    /// The server is about to end: those who wait for messages are told, and no more are delivered.
+    /// Begins a shutdown: ends the waiting pull requests with status 409, and stops delivering messages.
     pub fn leave(&mut self, host: &mut dyn Host, clock: Clock) {
         self.common.is_leaving = true;
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
@@ -322,18 +353,20 @@ impl Streams {
         });
     }
 
-    /// Whether something is ordered or asked that is not answered yet.
+    /// Whether a write or request is still unanswered, or a node that is shutting down still has work due at
+    /// once, such as a leadership transfer.
     pub fn is_busy(&self) -> bool {
-        let hands_over = self.common.network.is_enabled
+        let is_transferring = self.common.network.is_enabled
             && self.common.is_leaving
             && self.engine.scheduler.due() == Some(0);
-        hands_over
+        is_transferring
             || self.engine.cluster.forwarder.has_requests()
             || self.engine.usage.all.here[Amount::Busy] > 0
             || self.engine.catalogue.has_work()
     }
 
-    /// Nothing more comes: all goes into a checkpoint. Returns whether that is done.
+    /// Starts the final checkpoint, after the last input. Returns whether it is complete. Until then, keep
+    /// calling [`Streams::work`] and [`Streams::disk`].
     pub fn stop(&mut self) -> bool {
         if !std::mem::replace(&mut self.common.is_stopping, true) {
             self.due = Some(0);
@@ -341,6 +374,7 @@ impl Streams {
         self.due != Some(0) && self.engine.volumes.values().all(|volume| volume.is_at_rest())
     }
 
+    /// The memory that this shard's streams use, including the cache and the Raft entries in memory.
     pub fn memory_bytes(&self) -> usize {
         self.engine.footprint().total() + self.common.network.tail_bytes
     }
@@ -350,15 +384,17 @@ impl Streams {
         (self.memory_bytes() + self.engine.usage.others.total()) / usize::from(self.common.shards)
     }
 
-    /// Whether a stream of this shard has so much unwritten data that its publishers should pause. It still
-    /// accepts the messages that are under way. Only the disk is needed for this to end, and no client; check
-    /// again after each [`Streams::work`].
+    /// Whether a stream of this shard has so much unwritten data that its publishers should pause. The stream
+    /// still accepts the messages that are in flight. The backlog ends through disk writes alone, without any
+    /// client; check again after each [`Streams::work`].
     pub fn is_backlogged(&self, id: StreamId) -> bool {
         self.engine.is_backlogged(id, &self.common)
     }
 
+    /// This shard's metrics.
     pub fn gauges(&self) -> Gauges {
-        let (engine, here) = (&self.engine, self.engine.usage.all.here);
+        let engine = &self.engine;
+        let here = self.engine.usage.all.here;
         let sum = |of: fn(&crate::store::volume::Volume) -> u64| engine.volumes.values().map(of).sum();
         Gauges {
             streams: engine.streams.len() as u64 - u64::from(engine.streams.contains_key(&METADATA_ID)),
@@ -377,7 +413,8 @@ impl Streams {
         }
     }
 
-    /// Checks the logs, the replicas, the forwarded requests and the controller. This takes little time.
+    /// Checks the invariants of the logs, the replicas, the forwarded requests and the controller. This is
+    /// cheap.
     pub(crate) fn check_replication(&self) {
         for (stream, _) in self.engine.streams.values() {
             stream.check_log(self.common.is_stopping);
@@ -386,14 +423,14 @@ impl Streams {
         self.engine.check_controller();
     }
 
-    /// Recounts every running sum and checks every invariant. Panics if one is wrong.
+    /// For tests: recounts every running sum and checks every invariant. Panics if one is wrong.
     pub fn check(&self) {
         self.check_replication();
         let streams = || self.engine.streams.values().map(|(stream, _)| stream);
-        streams()
-            .filter(|stream| !stream.machine.is_deleted && !stream.machine.is_broken)
-            .for_each(|stream| stream.machine.check(stream.machine.messages.entries(|_| None).as_deref()));
-        let held = streams().map(|stream| super::usage::Weight::of(stream)[Amount::Held]).sum::<u64>();
+        for stream in streams().filter(|stream| !stream.machine.is_deleted && !stream.machine.is_broken) {
+            stream.machine.check(stream.machine.messages.entries(|_| None).as_deref());
+        }
+        let held = streams().map(|stream| super::usage::Amounts::of(stream)[Amount::Held]).sum::<u64>();
         assert!(
             self.engine.usage.all.here[Amount::Held] == held || self.engine.credit.is_some(),
             "memory of all streams"

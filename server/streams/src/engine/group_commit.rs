@@ -18,9 +18,12 @@ fn length_with(bytes: usize, record: Record<'_>) -> u64 {
 }
 
 impl Engine {
-    /// The next operation of a log. `is_last`: the server ends.
+    /// The next write or sync of a volume's write-ahead log, if one is due. `is_last` means that the server
+    /// is stopping.
     pub fn flush(&mut self, number: u16, is_last: bool, turn: &mut Turn<'_>) -> Option<Operation> {
-        let (volume, now, settings) = (self.volumes.get_mut(&number)?, turn.clock.now, &turn.common.settings);
+        let volume = self.volumes.get_mut(&number)?;
+        let now = turn.clock.now;
+        let settings = &turn.common.settings;
         if !volume.wal.is_idle() {
             return if volume.retry_at.is_none() { volume.wal.repeat() } else { None };
         }
@@ -35,7 +38,9 @@ impl Engine {
                 self.streams.get_mut(&StreamId { volume: number, number: first }).map(|(stream, _)| stream);
             let Some((record, _, has_messages)) = stream.as_ref().and_then(|stream| stream.log.offered())
             else {
-                stream.into_iter().for_each(|stream| stream.is_lined_up = false);
+                if let Some(stream) = stream {
+                    stream.is_lined_up = false;
+                }
                 volume.waiting.pop_front();
                 continue;
             };
@@ -49,7 +54,8 @@ impl Engine {
             }
             return self.gather(number, turn);
         }
-        // A full disk leaves the log to what frees room.
+        // No stream has a record. An empty flush may be due, except on a full disk, where the log's space is
+        // kept for commands that free space.
         volume.wal.vouch_due.take_if(|due| *due <= now).filter(|_| !volume.is_full)?;
         if volume.wal.room(&volume.root, settings.sizes, false) == 0 {
             let sync = volume.wal.move_on(&volume.root, settings.sizes, BLOCK_BYTES as u64, now);
@@ -61,23 +67,28 @@ impl Engine {
         self.gather(number, turn)
     }
 
+    /// Builds one flush from the records of the waiting streams.
     fn gather(&mut self, number: u16, turn: &mut Turn<'_>) -> Option<Operation> {
-        let (volume, settings) = (self.volumes.get_mut(&number)?, &turn.common.settings);
-        let room =
-            [false, true].map(|has_messages| volume.wal.room(&volume.root, settings.sizes, has_messages));
-        let (mut bytes, mut taken, mut sync) = (volume.wal.begin(&volume.root), Vec::new(), false);
+        let volume = self.volumes.get_mut(&number)?;
+        let settings = &turn.common.settings;
+        let capacity = volume.wal.room(&volume.root, settings.sizes, false);
+        let message_capacity = volume.wal.room(&volume.root, settings.sizes, true);
+        let mut bytes = volume.wal.begin(&volume.root);
+        let mut taken = Vec::new();
+        let mut sync = false;
         while (bytes.len() as u64) < settings.sizes.wal_bytes
             && let Some(&next) = volume.waiting.front()
         {
             if let Some((stream, _)) = self.streams.get_mut(&StreamId { volume: number, number: next }) {
                 if let Some((record, need, has_messages)) = stream.log.offered() {
                     let length = length_with(bytes.len(), record);
-                    if length > room[usize::from(has_messages)] {
+                    let limit = if has_messages { message_capacity } else { capacity };
+                    if length > limit {
                         break;
                     }
-                    let is_lazy = settings.sync != SyncPolicy::Always
+                    let defers_sync = settings.sync != SyncPolicy::Always
                         || stream.machine.config.persist_mode == PersistMode::Async;
-                    sync |= need >= if is_lazy { Need::Sync } else { Need::Policy };
+                    sync |= need >= if defers_sync { Need::Sync } else { Need::Policy };
                     bytes.reserve(length as usize + BLOCK_BYTES - bytes.len());
                     frame::append(&(next, record), &mut bytes);
                     stream.log.hand_over();
@@ -85,12 +96,14 @@ impl Engine {
                 }
                 // Streams take turns, one record each.
                 stream.is_lined_up = stream.log.offered().is_some();
-                volume.waiting.extend(stream.is_lined_up.then_some(next));
+                if stream.is_lined_up {
+                    volume.waiting.push_back(next);
+                }
             }
             volume.waiting.pop_front();
         }
         while let Some(witness) =
-            volume.witnesses.front().filter(|own| length_with(bytes.len(), own.1) <= room[0])
+            volume.witnesses.front().filter(|(_, record)| length_with(bytes.len(), *record) <= capacity)
         {
             frame::append(witness, &mut bytes);
             volume.witnesses.pop_front();
@@ -99,8 +112,10 @@ impl Engine {
         Some(volume.wal.write(&volume.root, bytes, (taken, sync), turn.clock.now))
     }
 
-    pub fn flushed(&mut self, number: u16, result: Result<(), Failure>, turn: &mut Turn<'_>) {
-        let (volume, now) = (self.volume(number), turn.clock.now);
+    /// Handles the result of a write or sync of the write-ahead log.
+    pub fn on_flush_complete(&mut self, number: u16, result: Result<(), Failure>, turn: &mut Turn<'_>) {
+        let volume = self.volume(number);
+        let now = turn.clock.now;
         match volume.wal.on_write_complete(&volume.root, result, now) {
             _ if volume.has_failed => {}
             Ok(streams) => {
@@ -112,17 +127,18 @@ impl Engine {
                 }
             }
             Err(failure) => {
-                let words = format!("writing the log: {}", volume.record_failure(&failure, now));
-                self.report_disk_failure(number, &words, turn);
+                let text = format!("writing the log: {}", volume.record_failure(&failure, now));
+                self.report_disk_failure(number, &text, turn);
             }
         }
     }
 
-    /// Tells the operator, and those whose commands will not come to the disk.
-    pub fn report_disk_failure(&mut self, number: u16, words: &str, turn: &mut Turn<'_>) {
-        turn.host.report(Incident::Disk, format_args!("{words}"));
+    /// Reports a disk failure to the administrator, and refuses the commands that can no longer be written.
+    pub fn report_disk_failure(&mut self, number: u16, text: &str, turn: &mut Turn<'_>) {
+        turn.host.report(Incident::Disk, format_args!("{text}"));
         // Streams that a failed checkpoint has paused must continue.
-        let (ids, volume) = (self.wake_volume(number), self.volume(number));
+        let ids = self.wake_volume(number);
+        let volume = self.volume(number);
         if volume.has_failed {
             volume.unsaved.clear();
             volume.relocating.clear();

@@ -1,4 +1,4 @@
-//! The subjects on which mirrors and sources receive from a consumer on their origin.
+//! The entry point for messages that mirrors and sources receive from a consumer on their origin.
 
 use super::entry_points::{INTAKE_STEPS, Streams};
 use crate::base::time::Clock;
@@ -6,8 +6,8 @@ use crate::context::host::{Host, Incoming, StreamId};
 use crate::context::input::Input;
 
 impl Streams {
-    /// A message to a subject of [`Host::listen_inbox`]. In a consumer's delivery, the reply subject is
-    /// followed by `@` and the stored subject, as it is between servers.
+    /// Handles a message to a subject that was registered with [`Host::listen_inbox`]. In a consumer's
+    /// delivery, the reply subject is followed by `@` and the stored subject, as it is between servers.
     pub fn deliver(
         &mut self,
         id: StreamId,
@@ -17,9 +17,9 @@ impl Streams {
     ) -> usize {
         let input = Input::from(incoming);
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            let room = engine.room(id, input.bytes(), turn);
+            let admission = engine.check_capacity(id, input.bytes(), turn);
             engine.update_and_wake(id, |stream| {
-                stream.copies.on_message(input, room, (id, &stream.machine), &mut stream.log, turn);
+                stream.copies.on_message(input, admission, (id, &stream.machine), &mut stream.log, turn);
             });
         })
     }

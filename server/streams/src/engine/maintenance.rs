@@ -8,9 +8,11 @@ use crate::index::chunks::Retired;
 use crate::store::checkpoint::{Cursor, Written};
 
 impl Engine {
-    /// `is_last`: the server is stopping.
+    /// Starts the next flush, checkpoint or other disk operation of a volume. `is_last` means that the server
+    /// is stopping and the streams have finished their work.
     pub fn run_maintenance(&mut self, number: u16, is_last: bool, turn: &mut Turn<'_>) {
-        let (now, sizes) = (turn.clock.now, turn.common.settings.sizes);
+        let now = turn.clock.now;
+        let sizes = turn.common.settings.sizes;
         let volume = self.volume(number);
         if volume.has_failed {
             return;
@@ -23,11 +25,9 @@ impl Engine {
             && let Some(operation) = self.flush(number, is_last, turn)
         {
             let volume = self.volume(number);
-            volume
-                .wal
-                .in_flight()
-                .into_iter()
-                .for_each(|(file, bytes)| volume.scrub.log_written(file, bytes));
+            if let Some((file, bytes)) = volume.wal.in_flight() {
+                volume.scrub.log_written(file, bytes);
+            }
             turn.host.disk(operation);
         }
         self.punch_holes(number);
@@ -49,13 +49,16 @@ impl Engine {
         }
     }
 
+    /// Schedules a turn for each stream on a volume, and returns their ids.
     pub fn wake_volume(&mut self, number: u16) -> Vec<StreamId> {
         let ids = self.of_volume(number);
-        ids.iter().for_each(|&id| self.scheduler.wake(id));
+        for &id in &ids {
+            self.scheduler.wake(id);
+        }
         ids
     }
 
-    /// Has the streams move their chunks out of the segments that the volume chose.
+    /// Makes the streams move their chunks out of the segments that the volume has chosen for compaction.
     pub fn begin_compaction(&mut self, number: u16) {
         let volume = self.volume(number);
         if volume.relocating.is_empty() && !volume.compacting.is_empty() {
@@ -64,8 +67,8 @@ impl Engine {
         }
     }
 
-    /// A checkpoint needs space before it frees any. But a replay reads no bodies, so those whose removal is
-    /// synced can go at once.
+    /// Frees the disk space of removed message bodies without a checkpoint, which needs space before it frees
+    /// any. A replay of the log reads no bodies, so they can be freed as soon as their removal is synced.
     fn punch_holes(&mut self, number: u16) {
         let Some(volume) = self.volumes.get_mut(&number).filter(|volume| volume.wal.unsynced_since.is_none())
         else {
@@ -101,7 +104,7 @@ impl Engine {
         turn: &mut Turn<'_>,
     ) {
         match self.volume(number).on_write_complete(result, turn.common.settings.sizes, turn.clock.now) {
-            Err(words) => self.report_disk_failure(number, &words, turn),
+            Err(text) => self.report_disk_failure(number, &text, turn),
             Ok(None) => {}
             Ok(Some(chunks)) => {
                 for Written { stream, page, places } in chunks {

@@ -1,4 +1,4 @@
-//! The streams of one shard: the ways in, whose turn it is, and their volumes.
+//! The stream engine of one shard: its entry points, the scheduling of its streams, admission, and disk I/O.
 
 mod account_info;
 mod admission;

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 pub struct Read {
     pub stream: StreamId,
     pub load: Load,
+    /// How many attempts have failed.
     pub attempt: u32,
     /// How many attempts have returned a damaged page.
     pub damaged: u32,
@@ -17,11 +18,12 @@ pub struct Read {
 #[derive(Debug, Default)]
 pub struct ReadQueue {
     pub queued: VecDeque<Read>,
-    /// With their lengths.
+    /// The started reads by tag, each with its length in bytes.
     pub in_flight: Slab<(Read, usize)>,
     pub in_flight_bytes: usize,
-    /// By the time of the next attempt.
+    /// Ordered by the time of the next attempt, in monotonic nanoseconds.
     pub retries: BTreeSet<(u64, Read)>,
+    /// The total number of started reads, for the metrics.
     pub started: u64,
 }
 

@@ -21,14 +21,14 @@ use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// How old the other shards' news of what is stored here may be.
+/// The longest delay before a change of this shard's usage is reported to the other shards.
 const USAGE_NANOS: u64 = 10 * MILLISECOND;
 
 impl Engine {
-    pub fn on_shard_message(&mut self, note: ShardMessage, turn: &mut Turn<'_>) {
+    pub fn on_shard_message(&mut self, message: ShardMessage, turn: &mut Turn<'_>) {
         let is_clustered = turn.common.network.is_enabled;
-        match note {
-            ShardMessage::Cluster(note) => self.on_cluster_message(note, turn),
+        match message {
+            ShardMessage::Cluster(message) => self.on_cluster_message(message, turn),
             ShardMessage::Call(id, call, is_new) if is_clustered && call.verb.is_change() => {
                 self.begin_change(id, call, is_new, turn);
             }
@@ -43,10 +43,12 @@ impl Engine {
             ShardMessage::Survey(survey) => self.survey(survey, turn),
             ShardMessage::Usage(shard, has_failed, footprint, accounts) => {
                 self.usage.on_footprint(shard, footprint);
-                self.catalogue.failed.extend(has_failed.then_some(shard));
-                accounts
-                    .into_iter()
-                    .for_each(|(account, stored)| self.usage.on_account_usage(shard, account, stored));
+                if has_failed {
+                    self.catalogue.failed.insert(shard);
+                }
+                for (account, stored) in accounts {
+                    self.usage.on_account_usage(shard, account, stored);
+                }
             }
             ShardMessage::Fetch(fetch) => {
                 match self.directory.get(&fetch.account, &fetch.origin).map(|origin| origin.id) {
@@ -60,7 +62,7 @@ impl Engine {
                     Some(id) if id.shard(turn.common.shards) != turn.common.shard => {
                         ShardMessage::Fetch(fetch).send(id.shard(turn.common.shards), turn);
                     }
-                    Some(id) if self.is_there(id) => {
+                    Some(id) if self.has_stream(id) => {
                         self.update_and_wake(id, |stream| stream.copies.admit(fetch, turn));
                     }
                     _ => fetch.answer(Err(NO_STREAM), turn),
@@ -69,20 +71,18 @@ impl Engine {
             ShardMessage::Fetched(key, ticket, fetched) if is_clustered => {
                 self.send_to_leader(key.number, Request::Fetched(ticket, fetched), turn);
             }
-            ShardMessage::Fetched(id, ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+            ShardMessage::Fetched(id, ticket, fetched) => self.on_fetched(id, ticket, fetched, turn),
         }
     }
 
-    pub fn take_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
+    /// Passes fetched messages to their mirror or sourcing stream, or postpones them while it is backlogged.
+    pub fn on_fetched(&mut self, id: StreamId, ticket: u64, fetched: Result<Fetched>, turn: &mut Turn<'_>) {
         if let Some((stream, _)) = self.streams.get(&id).filter(|_| self.is_backlogged(id, turn.common)) {
             return self.postponed.push_back(ShardMessage::Fetched(stream.key, ticket, fetched));
         }
-        let room = self.room(
-            id,
-            fetched.iter().flat_map(|some| &some.messages).map(|copied| copied.whole.len()).sum(),
-            turn,
-        );
-        self.update_and_wake(id, |stream| match room.and(fetched) {
+        let bytes = fetched.iter().flat_map(|batch| &batch.messages).map(|copied| copied.whole.len()).sum();
+        let admission = self.check_capacity(id, bytes, turn);
+        self.update_and_wake(id, |stream| match admission.and(fetched) {
             Ok(fetched) => {
                 stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
             }
@@ -90,31 +90,33 @@ impl Engine {
         });
     }
 
-    /// Retries some of the postponed notes. Returns when to retry the others.
+    /// Retries the postponed messages while the budget lasts. Returns when to retry the rest.
     pub fn retry_postponed(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         for _ in 0..self.postponed.len() {
             if turn.budget.take(4).is_pending() {
                 return Some(turn.clock.now + MILLISECOND);
             }
-            let note = self.postponed.pop_front()?;
-            self.on_shard_message(note, turn);
+            let message = self.postponed.pop_front()?;
+            self.on_shard_message(message, turn);
         }
         None
     }
 
-    pub fn is_there(&self, id: StreamId) -> bool {
+    /// Whether this shard has the stream and it is not deleted.
+    pub fn has_stream(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_some_and(|(stream, _)| !stream.machine.is_deleted)
     }
 
+    /// Queues an API call in its stream. With `is_new`, creates the stream first.
     pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
         self.throttle_requester(id, call.reply.client, call.bytes(), turn);
-        if is_new && let Err(error) = self.make(id, &call, turn) {
+        if is_new && let Err(error) = self.create_stream(id, &call, turn) {
             let error = turn.refusal(&call.account, &call.stream, error);
             return ShardMessage::Settled(call, None, Err(error)).send_to_all_shards(turn);
         }
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
-        let most = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
-        if stream.calls_bytes > most && !call.verb.is_change() {
+        let limit = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
+        if stream.calls_bytes > limit && !call.verb.is_change() {
             let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
             return call.answer(Err(error), turn);
         }
@@ -126,8 +128,8 @@ impl Engine {
         self.update_and_wake(id, |stream| stream.call(call));
     }
 
-    fn make(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
-        SERVER_FULL.when(self.memory_for(&call.account, turn).0 == 0)?;
+    fn create_stream(&mut self, id: StreamId, call: &Call, turn: &mut Turn<'_>) -> Result<()> {
+        SERVER_FULL.when(self.memory_for(&call.account, turn).bytes_left == 0)?;
         let birth = Birth { account: call.account.clone(), created: turn.clock.unix, seed: turn.random() };
         let settings = &turn.common.settings;
         let machine =
@@ -142,20 +144,29 @@ impl Engine {
     /// Replaces or removes a listing on this shard.
     pub fn relist(&mut self, account: &str, name: &str, listing: Option<&Listing>, turn: &mut Turn<'_>) {
         let before = self.directory.remove(account, name);
-        for (own, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)] {
-            let Some(own) = own else { continue };
-            // Other servers would see a gap in a subject that an update keeps.
-            let kept: BTreeSet<_> =
-                other.iter().filter(|other| other.id == own.id).flat_map(|other| &other.subjects).collect();
-            for subject in own.subjects.iter().filter(|subject| !kept.contains(subject)) {
-                turn.host.listen(&own.account, subject, own.id, listens);
+        for (changed, other, listens) in [(before.as_ref(), listing, false), (listing, before.as_ref(), true)]
+        {
+            let Some(changed) = changed else { continue };
+            // A subject that an update keeps stays subscribed, or other servers would see a gap in the
+            // interest.
+            let kept: BTreeSet<_> = other
+                .iter()
+                .filter(|other| other.id == changed.id)
+                .flat_map(|other| &other.subjects)
+                .collect();
+            for subject in changed.subjects.iter().filter(|subject| !kept.contains(subject)) {
+                turn.host.listen(&changed.account, subject, changed.id, listens);
             }
         }
         turn.host.listed(account, name, listing.is_some());
-        listing.into_iter().for_each(|listing| self.directory.insert(listing.clone()));
+        if let Some(listing) = listing {
+            self.directory.insert(listing.clone());
+        }
         self.update_copiers(before.as_ref(), listing, turn);
     }
 
+    /// Updates this shard's directory after a change, and passes the result to the next lower shard. Shard 0
+    /// replies to the client.
     fn settle(&mut self, call: Call, listing: Option<Listing>, result: Result<String>, turn: &mut Turn<'_>) {
         self.relist(&call.account, &call.stream, listing.as_ref(), turn);
         if let Some(next) = turn.common.shard.checked_sub(1) {
@@ -165,8 +176,8 @@ impl Engine {
         call.answer(result.map(|text| text.parse().expect("it was written from a value")), turn);
     }
 
-    /// Logs a change of mirrors and sources in their origins before it is answered, so that every message
-    /// published afterwards is kept for them.
+    /// Logs a change of mirrors and sources in their origins before the client gets its reply, so that the
+    /// origins keep every message published afterwards for them.
     fn update_copiers(&mut self, before: Option<&Listing>, now: Option<&Listing>, turn: &Turn<'_>) {
         let mut origins = self.link_copier(before, now);
         if let Some(new) = now.filter(|_| before.is_none()) {
@@ -178,20 +189,21 @@ impl Engine {
         }
     }
 
+    /// Adds this shard's stream infos and usage to a survey, and passes it to the next shard or node.
     fn survey(&mut self, mut survey: Survey, turn: &mut Turn<'_>) {
         for (name, info) in &mut survey.infos {
             let id = self.directory.get(&survey.call.account, name).map(|listing| listing.id);
-            let Some(id) = id.filter(|id| self.is_there(*id) && self.streams[id].0.is_serving()) else {
+            let Some(id) = id.filter(|id| self.has_stream(*id) && self.streams[id].0.is_serving()) else {
                 continue;
             };
             let text = self.streams[&id].0.info(false, turn).to_string();
             turn.budget.charge(json::steps(info.insert(text).len()));
         }
-        if let Some(share) = self.usage.accounts.get(&survey.call.account) {
-            let own = share
+        if let Some(usage) = self.usage.accounts.get(&survey.call.account) {
+            let local = usage
                 .here_by_tier()
                 .map(|tier| [tier[Amount::Memory], tier[Amount::File], tier[Amount::Consumers]]);
-            add_to(survey.usage.as_flattened_mut(), own.as_flattened());
+            add_to(survey.usage.as_flattened_mut(), local.as_flattened());
         }
         add_to(&mut survey.calls, turn.common.calls.get(&survey.call.account).unwrap_or(&[0; 2]));
         if let Some(next) = turn.common.shard.checked_sub(1) {
@@ -224,23 +236,31 @@ impl Engine {
         call.answer_with(Ok(answer), (r#""streams":["#, &infos), turn);
     }
 
-    /// Returns when there is more to tell.
+    /// Reports this shard's usage to the other shards if a report is due. Returns when a delayed one is due.
     pub fn send_usage(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (own, has_failed) = (turn.common.shard, self.volumes.values().any(|volume| volume.has_failed));
+        let this_shard = turn.common.shard;
+        let has_failed = self.volumes.values().any(|volume| volume.has_failed);
         // Large changes are reported at once, so that all shards together exceed the budget by little.
-        let (footprint, step) = (self.footprint(), turn.common.settings.memory_bytes_max / 32);
-        let has_moved = turn.common.shards > 1 && footprint.distance(self.usage.reported) > step;
-        if has_failed == self.told.1 && !has_moved {
+        let footprint = self.footprint();
+        let threshold = turn.common.settings.memory_bytes_max / 32;
+        let has_changed_much = turn.common.shards > 1 && footprint.distance(self.usage.reported) > threshold;
+        if has_failed == self.has_reported_failure && !has_changed_much {
             let due = (turn.common.shards > 1 && !self.usage.unsent.is_empty())
-                .then_some(self.told.0 + USAGE_NANOS)?;
+                .then_some(self.usage_sent_at + USAGE_NANOS)?;
             if due > turn.clock.now {
                 return Some(due);
             }
         }
-        (self.told, self.usage.reported) = ((turn.clock.now, has_failed), footprint);
-        self.catalogue.failed.extend(has_failed.then_some(own));
-        let note = ShardMessage::Usage(own, has_failed, footprint, self.usage.news());
-        (0..turn.common.shards).filter(|&shard| shard != own).for_each(|shard| note.send(shard, turn));
+        self.usage_sent_at = turn.clock.now;
+        self.has_reported_failure = has_failed;
+        self.usage.reported = footprint;
+        if has_failed {
+            self.catalogue.failed.insert(this_shard);
+        }
+        let message = ShardMessage::Usage(this_shard, has_failed, footprint, self.usage.take_unsent());
+        for shard in (0..turn.common.shards).filter(|&shard| shard != this_shard) {
+            message.send(shard, turn);
+        }
         None
     }
 }

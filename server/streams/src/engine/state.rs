@@ -1,11 +1,11 @@
-//! All that a shard has of streams, and what follows from each change of one.
+//! The state of a shard's stream engine, and the bookkeeping that follows each change or turn of a stream.
 
 use super::cache::Cache;
 use super::catalogue::Catalogue;
 use super::cluster::state::ClusterState;
 use super::directory::Directory;
 use super::read_queue::ReadQueue;
-use super::usage::{Usage, Weight};
+use super::usage::{Amounts, Usage};
 use crate::base::scheduler::Scheduler;
 use crate::context::host::{Incident, StreamId};
 use crate::context::turn::Turn;
@@ -17,25 +17,30 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
 pub struct Engine {
-    /// Each with what it was last counted as.
-    pub streams: BTreeMap<StreamId, (Box<Stream>, Weight)>,
+    /// This shard's streams, each with the amounts that `usage` last counted for it.
+    pub streams: BTreeMap<StreamId, (Box<Stream>, Amounts)>,
+    /// This shard's volumes, by number.
     pub volumes: BTreeMap<u16, Volume>,
+    /// Decides which stream has the next turn.
     pub scheduler: Scheduler<StreamId>,
     pub directory: Directory,
     pub catalogue: Catalogue,
     pub usage: Usage,
-    /// When the other shards were last told of it, and whether a volume had failed then.
-    pub told: (u64, bool),
+    /// When `usage` was last sent to the other shards, in monotonic nanoseconds.
+    pub usage_sent_at: u64,
+    /// Whether that report included a failed volume.
+    pub has_reported_failure: bool,
     /// Fetched messages that wait until their mirror or sourcing stream has caught up with the disk.
     pub postponed: VecDeque<ShardMessage>,
-    /// Push consumers by account and deliver subject.
+    /// The push consumers, each as its account, deliver subject, stream and consumer key.
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// See [`crate::Streams::set_blocked`].
     pub blocked: BTreeMap<StreamId, u8>,
     pub reads: ReadQueue,
     pub cache: Cache,
     pub cluster: ClusterState,
-    /// The stream that was last published to, and bytes that it may take before it is counted again.
+    /// The stream that last took a message or an ack, and the bytes that it may still take before it is
+    /// admitted and counted again. Its usage is out of date until [`Engine::settle_credit`].
     pub credit: Option<(StreamId, usize)>,
 }
 
@@ -43,34 +48,34 @@ impl Engine {
     pub fn add(&mut self, mut stream: Box<Stream>) {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;
-        self.streams.insert(id, (stream, Weight::default()));
+        self.streams.insert(id, (stream, Amounts::default()));
         self.update_and_wake(id, |_| ());
     }
 
-    /// Changes a stream, which has its turn soon after.
+    /// Like [`Engine::change`], and schedules a turn for the stream.
     pub fn update_and_wake<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
         self.change(id, change).inspect(|_| self.scheduler.wake(id))
     }
 
+    /// Changes a stream and counts its usage again. Returns `None` if this shard does not have the stream.
     pub fn change<R>(&mut self, id: StreamId, change: impl FnOnce(&mut Stream) -> R) -> Option<R> {
-        let (stream, weight) = self.streams.get_mut(&id)?;
+        let (stream, counted) = self.streams.get_mut(&id)?;
         let result = change(stream);
-        let now = if stream.is_gone { Weight::default() } else { Weight::of(stream) };
-        self.usage.replace(stream.account(), std::mem::replace(weight, now), now);
+        let current = if stream.is_gone { Amounts::default() } else { Amounts::of(stream) };
+        self.usage.replace(stream.account(), std::mem::replace(counted, current), current);
         Some(result)
     }
 
-    /// Gives a stream its turn, and takes over what it leaves.
+    /// Runs one turn of a stream, then collects its disk reads and consumer bindings and schedules its next
+    /// turn.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let Some((stream, _)) = self.streams.get(&id) else { return };
-        turn.common.is_tight = self.memory_for(stream.account(), turn).1;
+        turn.common.is_tight = self.memory_for(stream.account(), turn).is_exhausted;
         let conditions = self.conditions(id, turn);
         let is_clustered = turn.common.network.is_enabled;
         let has_memory = !turn.common.is_leaving && self.may_compact(turn);
-        let (Some((stream, _)), Some(volume)) = (self.streams.get_mut(&id), self.volumes.get_mut(&id.volume))
-        else {
-            return;
-        };
+        let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+        let Some(volume) = self.volumes.get_mut(&id.volume) else { return };
         let due = if is_clustered {
             stream.work_in_cluster(conditions, turn)
         } else {
@@ -78,16 +83,18 @@ impl Engine {
         };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
         self.scheduler.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
-        let (name, pager) = (&stream.machine.config.name, &mut stream.machine.messages.pager);
-        pager.take_requests().into_iter().for_each(|load| self.reads.push(id, load));
-        if let Some(sequence) = pager.damaged.take() {
-            let words =
-                format_args!("stream {name:?} cannot read message {sequence}: its segment is damaged");
-            turn.host.report(Incident::Disk, words);
+        let name = &stream.machine.config.name;
+        let pager = &mut stream.machine.messages.pager;
+        for load in pager.take_requests() {
+            self.reads.push(id, load);
         }
-        for (subject, key, is_there) in std::mem::take(&mut stream.machine.consumers.bindings) {
+        if let Some(sequence) = pager.damaged.take() {
+            let text = format_args!("stream {name:?} cannot read message {sequence}: its segment is damaged");
+            turn.host.report(Incident::Disk, text);
+        }
+        for (subject, key, is_bound) in std::mem::take(&mut stream.machine.consumers.bindings) {
             let binding = (stream.account().to_owned(), subject, id, key);
-            if is_there {
+            if is_bound {
                 self.bindings.insert(binding);
             } else {
                 self.bindings.remove(&binding);
@@ -105,7 +112,8 @@ impl Engine {
         }
     }
 
-    /// Tells the origins on this shard about a stream that copies them, or did `before`.
+    /// Updates the origins on this shard after a stream with mirrors or sources has changed from `before` to
+    /// `now`. Returns the ids of all its old and new origins.
     pub fn link_copier(&mut self, before: Option<&Listing>, now: Option<&Listing>) -> Vec<StreamId> {
         let mut origins = Vec::new();
         for listing in before.into_iter().chain(now) {
@@ -121,7 +129,7 @@ impl Engine {
         origins
     }
 
-    /// Tells a stream of this shard about the streams that copy it.
+    /// Registers with a stream of this shard all the streams that mirror or source it.
     pub fn find_copiers(&mut self, id: StreamId) {
         let Some((stream, _)) = self.streams.get_mut(&id) else { return };
         for other in self.directory.of(stream.account()) {
@@ -131,6 +139,7 @@ impl Engine {
         }
     }
 
+    /// The streams that are stored on a volume.
     pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
         let all = self.streams.range(StreamId { volume, number: 0 }..=StreamId { volume, number: u64::MAX });
         all.filter(|(_, (stream, _))| stream.is_on_disk()).map(|(&id, _)| id).collect()

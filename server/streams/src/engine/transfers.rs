@@ -1,4 +1,4 @@
-//! Advances the snapshots and the restore of a stream. Restored messages meet the limits of published ones.
+//! Advances the snapshots and the restore of a stream. Restored messages have the limits of published ones.
 
 use super::state::Engine;
 use crate::base::time::MILLISECOND;
@@ -6,6 +6,7 @@ use crate::context::host::StreamId;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
+/// The work budget for decoding restored data per turn.
 const SHARE_STEPS: i64 = 4096;
 
 impl Engine {
@@ -15,7 +16,9 @@ impl Engine {
         let due = self.advance_transfers(id, turn);
         self.scheduler.wake_at(id, due, turn.clock.now);
         let loads = self.change(id, |stream| stream.machine.messages.pager.take_requests());
-        loads.into_iter().flatten().for_each(|load| self.reads.push(id, load));
+        for load in loads.into_iter().flatten() {
+            self.reads.push(id, load);
+        }
     }
 
     /// Returns when there is more to do.
@@ -41,7 +44,8 @@ impl Engine {
         if !records.is_empty()
             && let Err(error) = self.propose_import(id, &records, Reply::default(), turn)
         {
-            self.streams.get_mut(&id)?.0.restore.as_mut()?.fail(&error.description);
+            let (stream, _) = self.streams.get_mut(&id)?;
+            stream.restore.as_mut()?.fail(&error.description);
         }
         Some(0)
     }

@@ -1,4 +1,5 @@
-//! What streams hold and store: on this shard exactly, on the others as they last said.
+//! Counts the memory and storage that streams use: exactly for this shard, and as last reported for the
+//! others.
 
 use crate::base::error::{ACCOUNT_FULL, Result, SERVER_FULL};
 use crate::base::members::METADATA;
@@ -8,110 +9,136 @@ use crate::stream::state::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
-/// The first two are by the kind of storage, and so are the next two.
+/// A quantity that is counted for each stream.
 #[derive(Clone, Copy)]
 pub enum Amount {
+    /// The bytes of messages in memory streams.
     Memory,
+    /// The bytes of messages in file streams.
     File,
-    MemoryOrdered,
-    FileOrdered,
+    /// The bytes in the logs of memory streams that are not yet applied.
+    MemoryProposed,
+    /// The bytes in the logs of file streams that are not yet applied.
+    FileProposed,
     Messages,
+    /// The consumers of the streams that this node serves.
     Consumers,
+    /// The messages lost to damage.
     Lost,
+    /// The bytes of memory in use, without the cache.
     Held,
+    /// The bytes of memory that the next checkpoint writes to disk.
     Unwritten,
+    /// The bytes in the read cache.
     Cached,
+    /// The streams that have unanswered writes or requests.
     Busy,
 }
 
+/// By kind of storage: the amounts for applied and for proposed bytes.
 const STORED: [(Amount, Amount); 2] =
-    [(Amount::Memory, Amount::MemoryOrdered), (Amount::File, Amount::FileOrdered)];
+    [(Amount::Memory, Amount::MemoryProposed), (Amount::File, Amount::FileProposed)];
 
+/// The amounts of one stream, or their sums over several streams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Weight([u64; Amount::Busy as usize + 1], Tier);
+pub struct Amounts {
+    /// Indexed by [`Amount`].
+    values: [u64; Amount::Busy as usize + 1],
+    /// The stream's replication tier. It has no meaning in a sum.
+    tier: Tier,
+}
 
-impl Index<Amount> for Weight {
+impl Index<Amount> for Amounts {
     type Output = u64;
 
     fn index(&self, amount: Amount) -> &u64 {
-        &self.0[amount as usize]
+        &self.values[amount as usize]
     }
 }
 
-impl Weight {
-    pub fn of(stream: &Stream) -> Weight {
-        let (machine, mut weight) = (&stream.machine, Weight::default());
-        weight.1 = Tier::of(machine.config.num_replicas);
-        let mut set = |amount: Amount, value: u64| weight.0[amount as usize] = value;
-        let ([_, unwritten, cached], (stored, ordered)) =
-            (machine.messages.chunks.weight, STORED[machine.config.storage as usize]);
+impl Amounts {
+    pub fn of(stream: &Stream) -> Amounts {
+        let machine = &stream.machine;
+        let mut amounts = Amounts { tier: Tier::of(machine.config.num_replicas), ..Amounts::default() };
+        let mut set = |amount: Amount, value: u64| amounts.values[amount as usize] = value;
+        let [_, unwritten, cached] = machine.messages.chunks.weight;
+        let (stored, proposed) = STORED[machine.config.storage as usize];
         set(Amount::Held, (2 * size_of::<Stream>() + machine.held_bytes() + stream.backlog_bytes()) as u64);
         set(Amount::Cached, cached as u64);
         set(Amount::Busy, u64::from(stream.is_busy()));
         if !machine.is_deleted && stream.key.number != METADATA {
             set(stored, machine.messages.bytes);
-            set(ordered, stream.log.bytes as u64);
+            set(proposed, stream.log.bytes as u64);
             set(Amount::Messages, machine.messages.count);
             set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
             set(Amount::Lost, machine.lost());
             set(Amount::Unwritten, if stream.is_on_disk() { unwritten as u64 } else { 0 });
         }
-        weight
+        amounts
     }
 
-    fn replace(&mut self, before: Weight, after: Weight) {
-        self.0 = std::array::from_fn(|place| self.0[place] + after.0[place] - before.0[place]);
+    fn replace(&mut self, before: Amounts, after: Amounts) {
+        self.values =
+            std::array::from_fn(|index| self.values[index] + after.values[index] - before.values[index]);
     }
 
     /// Memory that the next flushes and checkpoint free.
     pub fn pending(&self) -> usize {
-        (self[Amount::Unwritten] + self[Amount::FileOrdered]) as usize
+        (self[Amount::Unwritten] + self[Amount::FileProposed]) as usize
     }
 
+    /// Memory that stays in use until clients remove data.
     pub fn retained(&self) -> usize {
         (self[Amount::Held] as usize).saturating_sub(self.pending())
     }
 
-    /// What other shards learn about an account: its stored bytes and, roughly, its retained memory.
+    /// The totals that other shards receive: the stored bytes in memory and in files, and the retained memory
+    /// rounded down to 64 KiB.
     fn summary(&self) -> [u64; 3] {
         let [memory, file] = self.stored();
         [memory, file, self.retained() as u64 & !0xffff]
     }
 
-    /// With what is ordered: that will not be refused any more.
+    /// The stored bytes in memory and in files. They include proposed bytes, which can no longer be refused.
     fn stored(&self) -> [u64; 2] {
-        STORED.map(|(stored, ordered)| self[stored] + self[ordered])
+        STORED.map(|(stored, proposed)| self[stored] + self[proposed])
     }
 }
 
+/// The usage of one account, or of all accounts, on this node.
 #[derive(Debug, Default)]
-pub struct Share {
-    pub here: Weight,
+pub struct NodeUsage {
+    /// The sums for this shard.
+    pub here: Amounts,
     /// The parts of `here` by tier. The first stays empty, so that unreplicated streams cost nothing more.
-    replicated: [Weight; TIERS],
-    /// The summaries of the other shards, and their sum.
+    replicated: [Amounts; TIERS],
+    /// The last report of each other shard.
     by_shard: BTreeMap<u16, AccountUsage>,
+    /// The sum of the other shards' [`Amounts::summary`].
     elsewhere: [u64; 3],
 }
 
-impl Share {
-    pub fn here_by_tier(&self) -> [Weight; TIERS] {
+impl NodeUsage {
+    /// The sums for this shard, by tier.
+    pub fn here_by_tier(&self) -> [Amounts; TIERS] {
         let mut tiers = self.replicated;
         tiers[0] = self.here;
-        self.replicated.iter().for_each(|&part| tiers[0].replace(part, Weight::default()));
+        for &part in &self.replicated {
+            tiers[0].replace(part, Amounts::default());
+        }
         tiers
     }
 
-    /// On all shards of this node.
+    /// The stored bytes on all shards of this node, by tier.
     pub fn stored_by_tier(&self) -> StoredByTier {
         let mut sums = self.here_by_tier().map(|tier| tier.stored());
-        self.by_shard
-            .values()
-            .for_each(|other| add_to(sums.as_flattened_mut(), other.by_tier.as_flattened()));
+        for other in self.by_shard.values() {
+            add_to(sums.as_flattened_mut(), other.by_tier.as_flattened());
+        }
         sums
     }
 
-    /// On all shards of this node.
+    /// The stored bytes on all shards of this node, in memory and in files.
     pub fn stored(&self) -> [u64; 2] {
         [0, 1].map(|kind| self.here.stored()[kind] + self.elsewhere[kind])
     }
@@ -122,55 +149,65 @@ impl Share {
 }
 
 pub fn add_to(sums: &mut [u64], more: &[u64]) {
-    sums.iter_mut().zip(more).for_each(|(sum, more)| *sum = sum.saturating_add(*more));
+    for (sum, more) in sums.iter_mut().zip(more) {
+        *sum = sum.saturating_add(*more);
+    }
 }
 
 #[derive(Debug, Default)]
 pub struct Usage {
-    pub all: Share,
-    pub accounts: BTreeMap<String, Share>,
+    /// The usage of all accounts together.
+    pub all: NodeUsage,
+    pub accounts: BTreeMap<String, NodeUsage>,
     /// The stored bytes of accounts with limits on the other nodes of the cluster.
     pub on_other_nodes: BTreeMap<String, StoredByTier>,
-    /// Accounts of which the other shards have old news.
+    /// The accounts whose usage has changed since the last report to the other shards.
     pub unsent: BTreeSet<String>,
-    /// The memory that this shard last reported, the reports of the others, and their sum.
+    /// The memory that this shard last reported.
     pub reported: Footprint,
+    /// The memory that each other shard last reported.
     footprints: BTreeMap<u16, Footprint>,
+    /// The sum of `footprints`.
     pub others: Footprint,
 }
 
 impl Usage {
-    pub fn replace(&mut self, account: &str, before: Weight, after: Weight) {
+    /// Replaces the amounts of one stream in all sums.
+    pub fn replace(&mut self, account: &str, before: Amounts, after: Amounts) {
         self.all.here.replace(before, after);
-        let share = match self.accounts.get_mut(account) {
-            Some(share) => share,
+        let usage = match self.accounts.get_mut(account) {
+            Some(usage) => usage,
             None => self.accounts.entry(account.to_owned()).or_default(),
         };
-        share.here.replace(before, after);
-        if before.1.replicas() > 1 {
-            share.replicated[before.1.index()].replace(before, Weight::default());
+        usage.here.replace(before, after);
+        if before.tier.replicas() > 1 {
+            usage.replicated[before.tier.index()].replace(before, Amounts::default());
         }
-        if after.1.replicas() > 1 {
-            share.replicated[after.1.index()].replace(Weight::default(), after);
+        if after.tier.replicas() > 1 {
+            usage.replicated[after.tier.index()].replace(Amounts::default(), after);
         }
-        if (before.summary() != after.summary() || before.1 != after.1) && !self.unsent.contains(account) {
+        if (before.summary() != after.summary() || before.tier != after.tier)
+            && !self.unsent.contains(account)
+        {
             self.unsent.insert(account.to_owned());
         }
     }
 
-    pub fn news(&mut self) -> Vec<(String, AccountUsage)> {
+    /// Returns the changed accounts for the next report, and marks them as sent.
+    pub fn take_unsent(&mut self) -> Vec<(String, AccountUsage)> {
         std::mem::take(&mut self.unsent)
             .into_iter()
             .map(|account| {
-                let share = &self.accounts[&account];
-                let by_tier = share.here_by_tier().map(|tier| tier.stored());
-                (account, AccountUsage { totals: share.here.summary(), by_tier })
+                let usage = &self.accounts[&account];
+                let by_tier = usage.here_by_tier().map(|tier| tier.stored());
+                (account, AccountUsage { totals: usage.here.summary(), by_tier })
             })
             .collect()
     }
 
     pub fn on_footprint(&mut self, shard: u16, now: Footprint) {
-        let (before, sum) = (self.footprints.insert(shard, now).unwrap_or_default(), self.others);
+        let before = self.footprints.insert(shard, now).unwrap_or_default();
+        let sum = self.others;
         self.others = Footprint {
             retained: sum.retained + now.retained - before.retained,
             pending: sum.pending + now.pending - before.pending,
@@ -179,32 +216,37 @@ impl Usage {
     }
 
     pub fn on_account_usage(&mut self, shard: u16, account: String, now: AccountUsage) {
-        let share = self.accounts.entry(account).or_default();
-        let before = share.by_shard.insert(shard, now).unwrap_or_default();
-        for sums in [&mut share.elsewhere, &mut self.all.elsewhere] {
+        let usage = self.accounts.entry(account).or_default();
+        let before = usage.by_shard.insert(shard, now).unwrap_or_default();
+        for sums in [&mut usage.elsewhere, &mut self.all.elsewhere] {
             *sums = [0, 1, 2].map(|kind| sums[kind] + now.totals[kind] - before.totals[kind]);
         }
     }
 
-    /// Whether so many bytes more may be stored, under the limits of the server and of the account.
+    /// Checks that `bytes` more may be stored under the limits of the server and of the account. `kind` is
+    /// the storage kind as an index, and `tier` is `None` if the account's limit covers all tiers.
     pub fn admit(
         &self,
-        (account, tier): (&str, Option<Tier>),
-        (kind, bytes): (usize, u64),
-        [server, own]: [Option<u64>; 2],
+        account: &str,
+        tier: Option<Tier>,
+        kind: usize,
+        bytes: u64,
+        server_max: Option<u64>,
+        account_max: Option<u64>,
     ) -> Result<()> {
-        SERVER_FULL.when(server.is_some_and(|most| self.all.stored()[kind] + bytes > most))?;
-        let Some((most, share)) = own.and_then(|most| Some((most, self.accounts.get(account)?))) else {
+        SERVER_FULL.when(server_max.is_some_and(|limit| self.all.stored()[kind] + bytes > limit))?;
+        let Some((limit, usage)) = account_max.and_then(|limit| Some((limit, self.accounts.get(account)?)))
+        else {
             return Ok(());
         };
         let others = self.on_other_nodes.get(account).copied().unwrap_or_default().map(|tier| tier[kind]);
         let needed = match tier {
             Some(tier) => {
-                let here = share.stored_by_tier()[tier.index()][kind] + bytes * u64::from(tier.replicas());
+                let here = usage.stored_by_tier()[tier.index()][kind] + bytes * u64::from(tier.replicas());
                 here.saturating_add(others[tier.index()])
             }
-            None => others.into_iter().fold(share.stored()[kind] + bytes, u64::saturating_add),
+            None => others.into_iter().fold(usage.stored()[kind] + bytes, u64::saturating_add),
         };
-        ACCOUNT_FULL.when(needed > most)
+        ACCOUNT_FULL.when(needed > limit)
     }
 }

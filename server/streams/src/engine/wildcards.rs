@@ -1,7 +1,8 @@
-//! Messages whose subject has a wildcard, which nats-server reads as a filter in rollups and expectations.
+//! Handles published subjects that contain a wildcard, which nats-server treats as a filter in rollups and
+//! expected-sequence checks.
 //!
-//! The log reads every subject literally, and replicas of all versions must agree on that. The leader
-//! therefore deals with these messages before they enter it.
+//! The log treats every subject as literal, and replicas of all versions must agree on that. The leader
+//! therefore refuses or rewrites these messages before they enter the log.
 
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
@@ -11,13 +12,13 @@ use crate::context::input::Input;
 use crate::machine::Asked;
 use crate::stream::state::Stream;
 
-/// Only headers can make a wildcard matter.
+/// Whether the message needs [`review`]. A wildcard has an effect only together with headers.
 #[inline]
 pub fn may_matter(input: &Input<'_>) -> bool {
     !input.headers.is_empty() && !is_literal(input.subject)
 }
 
-/// Returns other headers, if the message needs them to have the same result as in nats-server.
+/// Refuses the message, or returns replacement headers if it needs them to behave as in nats-server.
 #[cold]
 pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
     let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
@@ -25,12 +26,15 @@ pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
     if is_literal(subject) {
         return Ok(None);
     }
-    let (asked, config) = (Asked::read(input.headers), &stream.machine.config);
+    let asked = Asked::read(input.headers);
+    let config = &stream.machine.config;
     refuse! {
         asked.schedule.is_some() && config.allow_msg_schedules
-            => codes::SCHEDULE_ROLLUP, "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
+            => codes::SCHEDULE_ROLLUP,
+            "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
         asked.rolls_up(b"sub") && config.allow_rollup_hdrs
-            => codes::ROLLUP_FAILED, "rollup not permitted on {subject:.255?}, which has wildcards: purge with a filter";
+            => codes::ROLLUP_FAILED,
+            "rollup not permitted on {subject:.255?}, which has wildcards: purge with a filter";
     }
     let expects_filter = asked.last_of_subject.is_some() && asked.subject.is_none();
     Ok(expects_filter

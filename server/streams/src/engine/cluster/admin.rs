@@ -16,7 +16,7 @@ fn answer(call: &Call, result: Result<()>, turn: &mut Turn<'_>) {
 }
 
 impl Engine {
-    /// Returns false if the request is for the metadata leader.
+    /// Handles an administrator's call. Returns false if the call must go to the metadata leader instead.
     pub(super) fn operate_locally(&mut self, call: &Call, turn: &mut Turn<'_>) -> bool {
         match (&*call.stream, &*call.rest) {
             ("STEPDOWN" | "REMOVE", "") => return false,
@@ -28,8 +28,10 @@ impl Engine {
             }
             ("RECOVER", "") => self.recover(METADATA, call, turn),
             ("RECOVER", name) => match self.directory.get(&call.account, name) {
-                Some(own) => ShardMessage::Cluster(ClusterMessage::Recover(own.key.number, call.clone()))
-                    .send(own.id.shard(turn.common.shards), turn),
+                Some(listing) => {
+                    ShardMessage::Cluster(ClusterMessage::Recover(listing.key.number, call.clone()))
+                        .send(listing.id.shard(turn.common.shards), turn)
+                }
                 None => answer(call, Err(NO_STREAM), turn),
             },
             _ => answer(call, Err(BAD_REQUEST), turn),
@@ -48,19 +50,21 @@ impl Engine {
     }
 
     fn status(&self, turn: &Turn<'_>) -> Value {
-        let (network, metadata, peers) =
-            (&turn.common.network, &self.cluster.metadata, &self.cluster.nodes.peers);
-        let (view, unknown) = (&network.view, Default::default());
+        let network = &turn.common.network;
+        let metadata = &self.cluster.metadata;
+        let peers = &self.cluster.nodes.peers;
+        let view = &network.view;
+        let unknown = Default::default();
         let mut nodes = Vec::new();
         for (id, node) in &view.nodes {
-            let (peer, state) =
-                (peers.get(id).unwrap_or(&unknown), metadata.nodes.get(id).map(|record| record.state));
-            let votes = self
-                .metadata_stream()
-                .is_some_and(|own| own.machine.replication.members.voters.values().any(|own| own == id));
+            let peer = peers.get(id).unwrap_or(&unknown);
+            let state = metadata.nodes.get(id).map(|record| record.state);
+            let votes = self.metadata_stream().is_some_and(|stream| {
+                stream.machine.replication.members.voters.values().any(|voter| voter == id)
+            });
             // A removed node may still have the only copy of a stream that is assigned elsewhere.
             let held = if node.is_reachable { peer.beat.replicas } else { 0 };
-            let replicas = held.max(metadata.assigned.get(id).map_or(0, |own| own.replicas as u64));
+            let replicas = held.max(metadata.assigned.get(id).map_or(0, |assigned| assigned.replicas as u64));
             if state != Some(NodeState::Member) && !node.is_reachable && !votes && replicas == 0 {
                 continue;
             }

@@ -15,65 +15,71 @@ use crate::shard_message::Listing;
 use crate::store::recovery::Recovered;
 
 impl Streams {
-    /// Like [`Streams::new`], for a node of a cluster. Its streams are reported through [`Host::listen`] and
-    /// [`Host::listed`] once the metadata is loaded. `seed` must differ at each start.
+    /// Like [`Streams::new`], for a node of a cluster. The engine reports its streams through
+    /// [`Host::listen`] and [`Host::listed`] once the metadata is loaded. `seed` must differ at each start.
     pub fn clustered(
         (settings, cluster): (Settings, ClusterSettings),
-        shards: (u16, u16),
+        (shard, shards): (u16, u16),
         seed: u64,
-        own: Vec<Recovered>,
-        all: Vec<Listing>,
+        volumes: Vec<Recovered>,
+        listings: Vec<Listing>,
     ) -> Streams {
-        let (node, mut engine) =
-            (own.first().expect("each shard has a volume").store.root.node_id(), Engine::default());
+        let node = volumes.first().expect("each shard has a volume").store.root.node_id();
+        let mut engine = Engine::default();
         // The catalogue's numbers only stand in until the controller draws a group id.
         engine.catalogue.last_number = METADATA / 2;
-        engine.cluster.homes = Homes::new(node, shards.1, &all);
+        engine.cluster.homes = Homes::new(node, shards, &listings);
         let network = Network::new(node, cluster);
         let mut streams = Streams::start(
             engine,
-            Common { settings, shard: shards.0, shards: shards.1, seed, network, ..Common::default() },
-            own,
+            Common { settings, shard, shards, seed, network, ..Common::default() },
+            volumes,
         );
-        streams.engine.link_standalone_copiers(&all);
+        streams.engine.link_standalone_copiers(&listings);
         streams
     }
 
+    /// Whether this node is in a cluster, and has no contact with the metadata leader or has not caught up
+    /// with it.
     pub fn lacks_metadata_leader(&self) -> bool {
         self.common.network.is_enabled && !self.common.network.view.is_current
     }
 
-    /// `None` on a standalone server.
+    /// This node's id, or `None` on a standalone server.
     pub fn node_id(&self) -> Option<NodeId> {
         self.common.network.is_enabled.then_some(self.common.network.node)
     }
 
-    /// Tells shard 0 which other nodes have a route to this one, and whether every configured route has led
-    /// to a server. A new cluster is formed only then.
+    /// Sets which other nodes have a route to this one, and whether every configured route has reached a
+    /// server. A new cluster forms only once all have. Call this on shard 0.
     pub fn set_peers(&mut self, peers: &[NodeId], have_all_routes_answered: bool) {
         let nodes = &mut self.engine.cluster.nodes;
-        (nodes.linked, nodes.have_all_routes_answered) = (peers.to_vec(), have_all_routes_answered);
+        nodes.linked = peers.to_vec();
+        nodes.have_all_routes_answered = have_all_routes_answered;
     }
 
-    /// Tells shard 0 the node's load, about once a second.
+    /// Sets the load that this node reports to the others. Call this on shard 0, about once per second.
     pub fn set_load(&mut self, load: NodeLoad) {
         self.engine.cluster.nodes.load = load;
     }
 
-    /// Names the accounts whose streams this node leads only if no other replica is fit to.
+    /// Sets the accounts whose streams this node leads only if no other replica is fit to lead.
     pub fn avoid_leading(&mut self, accounts: Vec<String>) {
         let Engine { cluster, streams, scheduler, .. } = &mut self.engine;
         if cluster.avoided_accounts != accounts {
-            (cluster.avoided_accounts, self.due) = (accounts, Some(0));
-            streams.keys().for_each(|&id| scheduler.wake(id));
+            cluster.avoided_accounts = accounts;
+            self.due = Some(0);
+            for &id in streams.keys() {
+                scheduler.wake(id);
+            }
         }
     }
 
-    /// Takes a frame that another node gave to [`Host::send_to_node`]. Any shard can take any frame.
+    /// Handles a frame that another node passed to [`Host::send_to_node`]. Any shard accepts any frame.
     pub fn receive(&mut self, from: NodeId, frame: &[u8], host: &mut dyn Host, clock: Clock) -> usize {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| match open_frame(frame) {
             Some((cluster, items)) if turn.common.network.is_enabled => {
-                engine.take_items(from, cluster, items, turn);
+                engine.on_items(from, cluster, items, turn);
             }
             _ => engine.refuse_input(from, None, format_args!("a frame"), turn),
         })
@@ -89,19 +95,23 @@ impl Streams {
         self.common.network.view.available_nodes.max(1)
     }
 
-    /// Whether this node leads the metadata. At most one node of a majority does.
+    /// Whether this node leads the metadata. Within a majority, at most one node does. True on a standalone
+    /// server.
     pub fn leads_metadata(&self) -> bool {
         !self.common.network.is_enabled || self.common.network.view.leads_metadata
     }
 
+    /// This shard's cluster metrics. Only shard 0 counts nodes, missing replicas and the state of the
+    /// metadata.
     pub fn cluster_gauges(&self) -> ClusterGauges {
-        let (network, cluster) = (&self.common.network, &self.engine.cluster);
+        let network = &self.common.network;
+        let cluster = &self.engine.cluster;
         let members = cluster
             .metadata
             .nodes
             .iter()
             .filter(|(_, record)| record.state == NodeState::Member)
-            .map(|own| own.0);
+            .map(|(node, _)| node);
         let is_unhealthy =
             |node: &&NodeId| cluster.nodes.peers.get(node).is_none_or(|peer| peer.is_unhealthy);
         ClusterGauges {

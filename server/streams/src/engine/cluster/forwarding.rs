@@ -13,7 +13,7 @@ use crate::engine::state::Engine;
 use crate::shard_message::{ClusterMessage, ShardMessage};
 
 impl Engine {
-    /// Takes a request to the leader of a stream or of the metadata, on whichever shard and node that is.
+    /// Routes a request to the leader of a stream or of the metadata, on any shard or node.
     pub fn send_to_leader(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let shard = self.cluster.homes.shard(group);
         if shard != turn.common.shard {
@@ -31,7 +31,7 @@ impl Engine {
         }
     }
 
-    /// The tenure in which this node serves a stream.
+    /// The tenure in which this node serves a stream, or `None` if it does not.
     pub(super) fn tenure(&self, group: GroupId) -> Option<u64> {
         let (stream, _) = self.streams.get(&self.cluster.homes.id(group))?;
         stream.cluster.as_ref()?.tenure
@@ -41,6 +41,7 @@ impl Engine {
         self.cluster.forwarder.is_backlogged(self.cluster.homes.group_of(id))
     }
 
+    /// Whether the request is a direct get that this node's replica may serve without the leader.
     fn reads_locally(&self, group: GroupId, request: &Request<'_>, now: u64) -> bool {
         let Request::Direct(input) = request else { return false };
         self.streams.get(&self.cluster.homes.id(group)).is_some_and(|(stream, _)| {
@@ -71,8 +72,10 @@ impl Engine {
         self.cluster.forwarder.end_drain(drain, turn.clock.now);
     }
 
+    /// Wakes this node's replica and makes it tick soon, because a request is waiting for a leader.
     fn hurry_election(&mut self, group: GroupId, turn: &Turn<'_>) {
-        let (id, now) = (self.cluster.homes.id(group), turn.clock.now);
+        let id = self.cluster.homes.id(group);
+        let now = turn.clock.now;
         if let Some(replicator) = self.streams.get_mut(&id).and_then(|(stream, _)| stream.replicator(turn)) {
             replicator.group.wake(now);
             replicator.group.tick_at =
@@ -81,6 +84,7 @@ impl Engine {
         }
     }
 
+    /// Handles a message of the forwarding protocol: a request, a probe, or a message that locates a leader.
     pub(super) fn on_forwarding_message(
         &mut self,
         node: NodeId,
@@ -88,9 +92,10 @@ impl Engine {
         message: Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        let (own, id) = (self.tenure(group), self.cluster.homes.id(group));
-        match (message, own) {
-            (Message::Request(tenure, request), _) if own == Some(tenure) => {
+        let served_tenure = self.tenure(group);
+        let id = self.cluster.homes.id(group);
+        match (message, served_tenure) {
+            (Message::Request(tenure, request), _) if served_tenure == Some(tenure) => {
                 self.accept_remote(node, group, request, turn);
             }
             (Message::Request(tenure, request), _) => {

@@ -1,4 +1,4 @@
-//! Dispatches frames from other nodes and notes from other shards, and runs the cluster's timers.
+//! Dispatches frames from other nodes and cluster messages from other shards, and runs the cluster's timers.
 
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 impl Engine {
     /// Handles the items of a frame that are for this shard, and passes on the others.
-    pub fn take_items(&mut self, from: NodeId, cluster: u64, mut items: &[u8], turn: &mut Turn<'_>) {
+    pub fn on_items(&mut self, from: NodeId, cluster: u64, mut items: &[u8], turn: &mut Turn<'_>) {
         let mut elsewhere = BTreeMap::<u16, Vec<u8>>::new();
         let mut is_valid = true;
         let is_foreign = cluster != 0 && cluster != turn.common.network.view.cluster;
@@ -27,7 +27,9 @@ impl Engine {
                     elsewhere.entry(shard).or_default().extend_from_slice(item);
                 }
                 _ => match Message::decode(&item[ITEM_HEAD_BYTES..]) {
-                    Some(decoded) => self.take_message((from, cluster), group, decoded, turn),
+                    Some((message, advertisement)) => {
+                        self.on_node_message(from, cluster, group, message, advertisement, turn)
+                    }
                     None if is_foreign => turn.common.network.gauges.invalid_frames += 1,
                     None => self.refuse_input(from, Some(group), format_args!("a message"), turn),
                 },
@@ -42,25 +44,32 @@ impl Engine {
         self.settle_credit();
     }
 
-    fn take_message(
+    /// Dispatches one message. Messages from another cluster are ignored, except heartbeats and those through
+    /// which a node without a cluster joins one.
+    fn on_node_message(
         &mut self,
-        (from, cluster): (NodeId, u64),
+        from: NodeId,
+        cluster: u64,
         group: GroupId,
-        (message, advertisement): (Message<'_>, Option<Advertisement>),
+        message: Message<'_>,
+        advertisement: Option<Advertisement>,
         turn: &mut Turn<'_>,
     ) {
-        let own = if turn.common.shard == 0 { self.cluster_id() } else { turn.common.network.view.cluster };
-        let invites = own == 0
+        let this_cluster =
+            if turn.common.shard == 0 { self.cluster_id() } else { turn.common.network.view.cluster };
+        let is_invitation = this_cluster == 0
             && group == METADATA
             && matches!(message, Message::Replica(ReplicaMessage::CatchUp(_) | ReplicaMessage::Raft(_)));
         let lacks_metadata = cluster == 0
             && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
         match message {
             _ if turn.common.is_stopping || from == turn.common.network.node => {}
-            Message::Beat(beat) => self.on_heartbeat((from, cluster), *beat, advertisement, turn),
-            _ if cluster != own && !invites && !lacks_metadata => {}
+            Message::Beat(beat) => self.on_heartbeat(from, cluster, *beat, advertisement, turn),
+            _ if cluster != this_cluster && !is_invitation && !lacks_metadata => {}
             Message::Gossip(packet) => {
-                self.cluster.nodes.detector.iter_mut().for_each(|own| own.receive(packet, turn));
+                if let Some(detector) = &mut self.cluster.nodes.detector {
+                    detector.receive(packet, turn);
+                }
             }
             Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
             Message::Survey(survey) if survey.origin == turn.common.network.node => {
@@ -74,10 +83,11 @@ impl Engine {
         }
     }
 
-    pub fn on_cluster_message(&mut self, note: ClusterMessage, turn: &mut Turn<'_>) {
-        match note {
+    /// Handles a message from another shard. A message for all shards then goes on to the next lower shard.
+    pub fn on_cluster_message(&mut self, message: ClusterMessage, turn: &mut Turn<'_>) {
+        match message {
             ClusterMessage::Items(from, cluster, items) => {
-                return self.take_items(from, cluster, &items, turn);
+                return self.on_items(from, cluster, &items, turn);
             }
             ClusterMessage::Forward(group, request) => {
                 return self.send_to_leader(group, Request::decode_own(&request), turn);
@@ -91,7 +101,7 @@ impl Engine {
             ClusterMessage::Recover(group, call) => return self.recover(group, &call, turn),
             ClusterMessage::Conflict(group, why) => return self.report_conflict(group, &why, turn),
             ClusterMessage::Record(group, ref record, ref listing) => {
-                self.take_record(group, record, listing.as_deref(), turn);
+                self.on_record(group, record, listing.as_deref(), turn);
             }
             ClusterMessage::UnknownRecord(group, ref key) => {
                 if self.cluster.homes.shard(group) == turn.common.shard {
@@ -99,18 +109,21 @@ impl Engine {
                     self.check_record(group, Some(problem), turn);
                 }
             }
-            ClusterMessage::Applied(sequence) => self.take_applied(sequence, turn),
+            ClusterMessage::Applied(sequence) => self.on_applied(sequence, turn),
             ClusterMessage::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
             ClusterMessage::Balance => {
                 for (&id, (stream, _)) in &mut self.streams {
-                    if stream.replicator(turn).is_some_and(|mut own| own.return_to_preferred(true, turn)) {
+                    if stream
+                        .replicator(turn)
+                        .is_some_and(|mut replicator| replicator.return_to_preferred(true, turn))
+                    {
                         self.scheduler.wake(id);
                     }
                 }
             }
         }
         if let Some(next) = turn.common.shard.checked_sub(1) {
-            ShardMessage::Cluster(note).send(next, turn);
+            ShardMessage::Cluster(message).send(next, turn);
         }
     }
 
@@ -120,7 +133,7 @@ impl Engine {
         turn.budget.charge(self.streams.len());
         for (&id, (stream, _)) in &mut self.streams {
             self.scheduler.wake(id);
-            // Replicas that a forced recovery has left behind may have come back.
+            // Replicas from before a forced recovery may be reachable again, and must learn of the new epoch.
             let cluster = stream.clustered();
             if let Some(tenure) = cluster.tenure.filter(|_| cluster.term() >> EPOCH_SHIFT > 0) {
                 Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
@@ -131,14 +144,13 @@ impl Engine {
 
     /// Runs after the streams have had their turns. Returns when there is more to do.
     pub fn work_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (now, steps, mut due) = (turn.clock.now, turn.common.turn_steps, None);
+        let now = turn.clock.now;
+        let steps = turn.common.turn_steps;
+        let mut due = None;
         if turn.common.shard == 0 {
             let beats = self.watch_nodes(turn);
-            let reads = turn.share(steps, |turn| self.read_metadata(turn)).or(self
-                .cluster
-                .nodes
-                .is_view_stale
-                .then_some(0));
+            let reads = turn.share(steps, |turn| self.read_metadata(turn));
+            let reads = reads.or(self.cluster.nodes.is_view_stale.then_some(0));
             due = earliest([reads, Some(beats), turn.share(steps, |turn| self.work_controller(turn))]);
         }
         turn.share(steps, |turn| {
@@ -163,11 +175,17 @@ impl Engine {
     }
 }
 
+/// Sends another node's output to a client of this node. Returns `None` if the item is invalid.
 fn send_output(bytes: &[u8], turn: &mut Turn<'_>) -> Option<()> {
     let (to, message, content): (Address<'_>, Outgoing<'_>, Content<'_>) =
         postcard::from_bytes(bytes).ok()?;
-    let own_bytes = if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
-    let is_sound = to.asker.is_none_or(|asker| asker.shard < turn.common.shards)
-        && (own_bytes..=message.whole.len()).contains(&message.header_bytes);
-    is_sound.then(|| turn.send(to.into(), message, content))
+    let header_bytes_min =
+        if let Content::Stored { own_header_bytes, .. } = content { own_header_bytes } else { 0 };
+    let is_valid = to.asker.is_none_or(|asker| asker.shard < turn.common.shards)
+        && (header_bytes_min..=message.whole.len()).contains(&message.header_bytes);
+    if !is_valid {
+        return None;
+    }
+    turn.send(to.into(), message, content);
+    Some(())
 }

@@ -1,4 +1,4 @@
-//! Maps a stream's id in the cluster, its group, to its id and shard on this node.
+//! Maps a stream's group id, which is the same on all nodes, to its stream id and shard on this node.
 
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub struct Homes {
     shards: u16,
-    /// The replicas that were found at the start, if they are not where a new one would be.
+    /// The replicas found at startup whose id differs from the one that a new replica would get.
     recovered: BTreeMap<GroupId, StreamId>,
     /// The groups of streams that a standalone server has created.
     adopted: BTreeMap<StreamId, GroupId>,

@@ -1,5 +1,5 @@
-//! The leader's side of a request: it confirms its leadership for reads, carries the request out, and returns
-//! credit to the nodes that forward to it.
+//! The leader's side of a request: it confirms its leadership for reads, executes the request, and returns
+//! flow-control credit to the nodes that forward to it.
 
 use crate::api::subjects::{self, RequestKind};
 use crate::base::error::{Error, NO_LEADER, TOO_MANY};
@@ -16,6 +16,7 @@ use crate::context::reply::Ingress;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::stream::publishing::messages::refuse_publish;
+use crate::stream::replica::clustered::EarlyCall;
 
 /// How long interest in the reply subject of a forwarded pull may take to arrive over the routes.
 const INTEREST_NANOS: u64 = 2 * SECOND;
@@ -27,25 +28,28 @@ pub fn request_kind(input: &Input<'_>) -> Option<RequestKind> {
 }
 
 impl Engine {
-    /// Takes a request for a stream that this node serves. Reads first wait for a quorum to confirm that.
+    /// Accepts a request for a stream that this node serves. Reads first wait until a quorum has confirmed
+    /// that this node still leads.
     pub(super) fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
-        let reads = match &request {
+        let is_read = match &request {
             Request::Direct(input) => {
                 matches!(request_kind(input), Some(RequestKind::Direct | RequestKind::Next))
             }
             request => matches!(request, Request::Call(..)),
         };
         let id = self.cluster.homes.id(group);
-        let cluster = reads.then(|| self.streams.get_mut(&id)?.0.cluster.as_deref_mut()).flatten();
+        let entry = if is_read { self.streams.get_mut(&id) } else { None };
+        let cluster = entry.and_then(|(stream, _)| stream.cluster.as_deref_mut());
         let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else {
             return self.execute(group, request, turn);
         };
         if cluster.reads_bytes > turn.requests_overflow_bytes().max(WINDOW_BYTES) {
             return self.refuse(group, request, TOO_MANY, turn);
         }
-        let (leading, bytes) =
-            (&mut cluster.group.as_mut().expect("it is replicated").leading, frame::encode(&request));
-        (leading.wanted_round, cluster.reads_bytes) = (leading.round + 1, cluster.reads_bytes + bytes.len());
+        let leading = &mut cluster.group.as_mut().expect("it is replicated").leading;
+        let bytes = frame::encode(&request);
+        leading.wanted_round = leading.round + 1;
+        cluster.reads_bytes += bytes.len();
         cluster.reads.push_back((leading.wanted_round, bytes));
         self.scheduler.wake(id);
     }
@@ -56,9 +60,10 @@ impl Engine {
             self.streams.get_mut(&id).and_then(|(stream, _)| stream.cluster.as_deref_mut())
             && let Some(&(round, _)) = cluster.reads.front()
         {
-            let (group, is_served) = (cluster.id, cluster.tenure.is_some());
+            let group = cluster.id;
+            let is_served = cluster.tenure.is_some();
             let is_confirmed =
-                cluster.group.as_ref().is_some_and(|own| own.consensus.confirmed_round >= round);
+                cluster.group.as_ref().is_some_and(|group| group.consensus.confirmed_round >= round);
             if is_served && (!is_confirmed || group == METADATA && self.cluster.controller.is_none()) {
                 return;
             }
@@ -81,22 +86,24 @@ impl Engine {
             request if group == METADATA => self.control(request, turn),
             Request::Publish(input) => self.publish_locally(id, input, turn),
             Request::Direct(input) => {
-                subjects::read(input.subject)
-                    .into_iter()
-                    .for_each(|target| self.serve_request(id, target, input, turn));
+                if let Some(target) = subjects::read(input.subject) {
+                    self.serve_request(id, target, input, turn);
+                }
             }
             Request::Call(call, 0) => self.call(id, *call, false, turn),
             Request::Call(call, revision) => {
                 self.update_and_wake(id, |stream| {
-                    stream.clustered().early_calls.push((*call, revision, turn.clock.now + REVISION_NANOS));
+                    let deadline = turn.clock.now + REVISION_NANOS;
+                    stream.clustered().early_calls.push(EarlyCall { call: *call, revision, deadline });
                 });
             }
             Request::Fetch(fetch) => _ = self.update_and_wake(id, |stream| stream.copies.admit(*fetch, turn)),
-            Request::Fetched(ticket, fetched) => self.take_fetched(id, ticket, fetched, turn),
+            Request::Fetched(ticket, fetched) => self.on_fetched(id, ticket, fetched, turn),
             Request::Prepared { .. } | Request::Adopt(..) => {}
         }
     }
 
+    /// Accepts a request that another node has forwarded, and records that node as the route for the reply.
     pub(super) fn accept_remote(
         &mut self,
         node: NodeId,
@@ -112,14 +119,14 @@ impl Engine {
             Request::Call(call, _) => Some(&mut call.reply.client),
             _ => None,
         };
-        // A former leader passes on the requests of third nodes.
+        // A request that a former leader passes on already names the node of its client.
         if let Some(client) = client {
             client.ingress.get_or_insert(ingress);
         }
         self.accept(group, request, turn);
     }
 
-    /// Tells a client that its request has had no effect.
+    /// Replies to a client that its request has had no effect.
     pub(super) fn refuse(&mut self, group: GroupId, request: Request<'_>, error: Error, turn: &mut Turn<'_>) {
         turn.common.network.gauges.refused_without_leader += u64::from(error == NO_LEADER);
         match request {
@@ -133,7 +140,7 @@ impl Engine {
             Request::Direct(input) if matches!(request_kind(&input), Some(RequestKind::Backup)) => {
                 crate::api::backup::answer(input.reply().within(input.account), Err(error), turn);
             }
-            // Clients take any other answer to an ack for its confirmation.
+            // Clients treat any other reply to an ack as its confirmation.
             Request::Direct(input) => turn
                 .status(input.reply().within(input.account), &Status::owned(503, error.description.into())),
             Request::Call(call, 0) => call.answer(Err(error), turn),
@@ -148,10 +155,11 @@ impl Engine {
         // A node's window mixes all hop counts, so streams that republish to each other across nodes could
         // wait for each other. Once a second, only a stream's own backlog counts.
         let second = turn.clock.now / SECOND;
-        let is_blocked = |key: &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.homes.id(key.0));
-        let is_new = probes.keys().any(is_blocked)
+        let is_blocked =
+            |&(group, _): &(GroupId, NodeId)| self.blocked.contains_key(&self.cluster.homes.id(group));
+        let is_new_second = probes.keys().any(is_blocked)
             && std::mem::replace(&mut self.cluster.probed_second, second) != second;
-        let hops = if is_new { u8::MAX } else { 0 };
+        let hops = if is_new_second { u8::MAX } else { 0 };
         probes.retain(|&(group, node), &mut (tenure, bytes)| {
             let has_ended = self.tenure(group) != Some(tenure);
             let id = self.cluster.homes.id(group);

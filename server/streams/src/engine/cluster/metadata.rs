@@ -17,25 +17,28 @@ impl Engine {
         self.streams.get(&METADATA_ID).map(|(stream, _)| &**stream).filter(|stream| stream.group().is_some())
     }
 
-    /// 0 if this node is in no cluster.
+    /// The cluster's id, or 0 if this node is in no cluster.
     pub(super) fn cluster_id(&self) -> u64 {
         self.metadata_stream().map_or(0, |stream| stream.machine.birth.seed)
     }
 
     /// Reads one turn's worth of records, once all shards have the earlier ones. Returns when to continue.
     pub(super) fn read_metadata(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        let (before, applied) = (self.cluster.metadata.read, self.cluster.metadata.applied);
+        let before = self.cluster.metadata.read;
+        let applied = self.cluster.metadata.applied;
         let Some(stream) = self.metadata_stream() else {
             if before > 0 {
-                (self.cluster.metadata, self.cluster.nodes.is_view_stale) = (Metadata::default(), true);
+                self.cluster.metadata = Metadata::default();
+                self.cluster.nodes.is_view_stale = true;
                 self.cluster.readiness.forget_records();
                 ShardMessage::Cluster(ClusterMessage::Applied(0)).send_to_all_shards(turn);
             }
             return None;
         };
-        let (own, last) = (&stream.machine.replication, stream.machine.counters.last);
-        // A repair may have left gaps. A volume that is only read-only still has a true prefix.
-        if before > applied || own.is_partial() || own.is_lossy && !stream.is_read_only {
+        let replication = &stream.machine.replication;
+        let last = stream.machine.counters.last;
+        // A repair may have left gaps. A volume that is only read-only still has a valid prefix of the log.
+        if before > applied || replication.is_partial() || replication.is_lossy && !stream.is_read_only {
             return None;
         }
         if before >= last {
@@ -48,18 +51,25 @@ impl Engine {
             && self.read_record(turn).is_ready()
         {}
         let pager = &mut self.streams.get_mut(&METADATA_ID)?.0.machine.messages.pager;
-        pager.take_requests().into_iter().for_each(|load| self.reads.push(METADATA_ID, load));
+        for load in pager.take_requests() {
+            self.reads.push(METADATA_ID, load);
+        }
         if self.cluster.metadata.read > before {
             ShardMessage::Cluster(ClusterMessage::Applied(self.cluster.metadata.read))
                 .send_to_all_shards(turn);
         }
-        pager.damaged.map(|_| self.scheduler.wake(METADATA_ID)).and(Some(0))
+        if pager.damaged.is_some() {
+            self.scheduler.wake(METADATA_ID);
+            return Some(0);
+        }
+        None
     }
 
+    /// Reads the next record into this node's copy. Returns `Pending` if it must be loaded from disk first.
     fn read_record(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
         let machine = &mut self.streams.get_mut(&METADATA_ID).expect("the metadata exists").0.machine;
         let sequence = ready!(machine.messages.at_least(self.cluster.metadata.read + 1))
-            .map_or(machine.counters.last, |own| own.sequence);
+            .map_or(machine.counters.last, |entry| entry.sequence);
         let record = match machine.messages.read(sequence, true) {
             Ok(message) => Some(postcard::from_bytes(message.whole).map_err(|_| message.subject.to_owned())),
             Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
@@ -89,19 +99,21 @@ impl Engine {
                 turn.budget.charge(json::steps(record.assignment.config.len()));
                 let before = metadata.streams.insert(group, record.clone());
                 for (record, sign) in before.iter().map(|before| (before, -1)).chain([(&record, 1)]) {
-                    record.assignment.targets.all().for_each(|node| {
+                    for node in record.assignment.targets.all() {
                         metadata.assigned.entry(node).or_default().count(node, record, sign);
-                    });
+                    }
                 }
                 // An adopted stream may be on a node that was removed.
                 let is_adopted = record.phase == Phase::Active
                     && record.assignment.targets.all().any(|node| {
-                        metadata.nodes.get(&node).is_some_and(|own| own.state == NodeState::Removed)
+                        metadata.nodes.get(&node).is_some_and(|known| known.state == NodeState::Removed)
                     });
                 if is_adopted && let Some(controller) = &mut self.cluster.controller {
                     controller.request_sweep();
                 }
-                metadata.tombstones.extend((record.phase == Phase::Deleted).then_some((sequence, group)));
+                if record.phase == Phase::Deleted {
+                    metadata.tombstones.push_back((sequence, group));
+                }
                 let listing = (record.phase == Phase::Active)
                     .then(|| Box::new(self.cluster.homes.listing(group, &record)));
                 ShardMessage::Cluster(ClusterMessage::Record(group, Box::new(record), listing))
@@ -124,9 +136,11 @@ impl Engine {
         }
     }
 
-    pub(super) fn take_applied(&mut self, sequence: u64, turn: &mut Turn<'_>) {
+    /// Handles the report that the records up to `sequence` have been passed to the shards. A sequence of 0
+    /// means that this node has lost its copy of the metadata.
+    pub(super) fn on_applied(&mut self, sequence: u64, turn: &mut Turn<'_>) {
         if sequence == 0 {
-            // Streams must not take the missing listings for deleted mirrors.
+            // Streams stop serving first, so that they do not treat the missing listings as deleted mirrors.
             self.cluster.records.clear();
             self.cluster.unsupported_records.clear();
             for (&id, (stream, _)) in &mut self.streams {

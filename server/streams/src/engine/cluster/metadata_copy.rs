@@ -13,15 +13,18 @@ pub const TOMBSTONES_KEPT: usize = 1024;
 /// This node's copy of the metadata.
 #[derive(Debug, Default)]
 pub struct Metadata {
-    /// The last sequence that was read, and the last that all shards know.
+    /// The last sequence of the metadata stream that shard 0 has read.
     pub read: u64,
+    /// The last sequence whose record all shards have received.
     pub applied: u64,
+    /// All records that the replica held have been read at least once.
     pub is_loaded: bool,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     pub releases: BTreeMap<NodeId, Release>,
     pub streams: BTreeMap<GroupId, StreamRecord>,
+    /// The totals of the replicas that the records assign to each node.
     pub assigned: BTreeMap<NodeId, Assigned>,
-    /// Sequences and groups.
+    /// The sequence and group of each record of a deleted stream, oldest first.
     pub tombstones: VecDeque<(u64, GroupId)>,
 }
 

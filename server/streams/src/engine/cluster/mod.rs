@@ -1,5 +1,5 @@
-//! The engine's part in a cluster. Each shard runs its replicas and routes requests to leaders. Shard 0 also
-//! watches the other nodes, reads the metadata and, on the metadata leader, runs the controller.
+//! The cluster part of the engine. Each shard runs its replicas and routes requests to their leaders. Shard 0
+//! also monitors the other nodes, reads the metadata and, on the metadata leader, runs the controller.
 
 mod admin;
 mod controller;

@@ -1,4 +1,4 @@
-//! What the nodes have in common: the features that all of them support, and the majority's time.
+//! Negotiates between nodes: the features that all of them support, and the time that a majority agrees on.
 
 use crate::base::features::{Features, Release};
 use crate::base::node::NodeId;
@@ -10,7 +10,8 @@ use crate::engine::state::Engine;
 use std::collections::BTreeSet;
 
 impl Engine {
-    /// What a node has advertised since this one started, or else what the metadata says.
+    /// The release that a node has advertised since this node started, or else the one recorded in the
+    /// metadata.
     pub(super) fn release_of(&self, node: NodeId) -> Option<&Release> {
         let advertised = self.cluster.nodes.peers.get(&node).map(|peer| &peer.release);
         advertised.or(self.cluster.metadata.releases.get(&node))
@@ -22,7 +23,8 @@ impl Engine {
 
     /// The members, and the nodes that are about to join.
     fn participants(&self) -> BTreeSet<NodeId> {
-        let (records, cluster) = (&self.cluster.metadata.nodes, self.cluster_id());
+        let records = &self.cluster.metadata.nodes;
+        let cluster = self.cluster_id();
         let members = records.iter().filter(|(_, record)| record.state == NodeState::Member);
         let joining = self.cluster.nodes.peers.iter().filter(|(node, peer)| {
             peer.is_heard() && !peer.is_foreign(cluster) && !records.contains_key(node)
@@ -40,18 +42,21 @@ impl Engine {
         nodes.fold(Features::ALL, |shared, node| shared.shared_with(self.features_of(node)))
     }
 
-    /// Compares the clocks of the nodes that report theirs.
+    /// Compares the clocks that the nodes have reported, and updates each peer's offset from the agreed time.
     pub(super) fn agree_on_time(&mut self, turn: &Turn<'_>) -> Option<Agreement> {
-        let (network, own_epoch) = (&turn.common.network, turn.common.wall_clock.system_epoch());
+        let network = &turn.common.network;
+        let own_epoch = turn.common.wall_clock.system_epoch();
         // If this machine was suspended, its monotonic clock stood still and the reports are out of date.
         if std::mem::replace(&mut self.cluster.nodes.system_epoch, own_epoch) != own_epoch {
-            self.cluster.nodes.peers.values_mut().for_each(|peer| peer.clock = None);
+            for peer in self.cluster.nodes.peers.values_mut() {
+                peer.clock = None;
+            }
         }
         let mut others = self.participants();
         others.remove(&network.node);
-        let heard = others.iter().filter_map(|node| self.cluster.nodes.peers.get(node));
+        let peers = others.iter().filter_map(|node| self.cluster.nodes.peers.get(node));
         let reports: Vec<ClockReport> =
-            heard.filter(|peer| peer.is_heard()).filter_map(|peer| peer.clock).collect();
+            peers.filter(|peer| peer.is_heard()).filter_map(|peer| peer.clock).collect();
         // Without the metadata, the size of a majority is unknown.
         let nodes = if self.cluster.metadata.is_loaded { others.len() + 1 } else { usize::MAX };
         let mut agreement = agree(network.view.clock, own_epoch, &reports, nodes);

@@ -1,4 +1,4 @@
-//! Heartbeats, the view that follows from them, and the forming of a new cluster.
+//! Exchanges heartbeats between nodes, derives the view of the cluster from them, and forms a new cluster.
 
 use super::state::METADATA_ID;
 use crate::base::members::{METADATA, Point};
@@ -18,28 +18,35 @@ use crate::shard_message::{ClusterMessage, ShardMessage};
 use crate::stream::replica::state::put_local;
 use std::collections::BTreeMap;
 
-/// Gives nodes that start together the time to find each other.
+/// The heartbeats to wait before forming a cluster, so that nodes that start together can find each other.
 const AGREED_BEATS_MIN: u32 = 3;
+/// An unfinished cluster is abandoned after this many heartbeats.
 const ORPHANED_BEATS_MAX: u32 = 100;
-/// A node that was heard more recently is not down, whatever the gossip says.
+/// A node whose last heartbeat is more recent than this is not down, whatever the failure detector reports.
 const SILENCE_NANOS: u64 = 4 * SECOND;
 /// A starting node waits this long for the majority's time before it serves its streams.
 const CLOCK_WAIT_NANOS: u64 = SECOND;
+/// A node that is not a member is forgotten this long after its last heartbeat.
 const FORGET_NANOS: u64 = 60 * SECOND;
 const METADATA_CONFIG: &str =
     r#"{"name":"$METADATA","max_msgs_per_subject":1,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1}"#;
 
 impl Engine {
-    /// Returns when the next heartbeat is due.
+    /// Sends heartbeats, updates the view and checks the nodes' health, as due. Returns when the next
+    /// heartbeat is due.
     pub(super) fn watch_nodes(&mut self, turn: &mut Turn<'_>) -> u64 {
-        let (nodes, now) = (&mut self.cluster.nodes, turn.clock.now);
+        let nodes = &mut self.cluster.nodes;
+        let now = turn.clock.now;
         if nodes.beat_at <= now {
             if nodes.detector.is_none() {
-                (nodes.started_at, turn.common.network.view.boot) = (now, turn.random());
+                nodes.started_at = now;
+                turn.common.network.view.boot = turn.random();
             }
             nodes.detector.get_or_insert_with(|| Detector::new(turn)).run_timers(turn);
             nodes.beat_at = now + 2 * turn.common.network.tick_nanos();
-            nodes.peers.values_mut().for_each(|peer| peer.missed = peer.missed.saturating_add(1));
+            for peer in nodes.peers.values_mut() {
+                peer.missed = peer.missed.saturating_add(1);
+            }
             self.send_beats(turn);
             self.abandon_unfinished_cluster(turn);
             self.form_cluster(turn);
@@ -57,8 +64,11 @@ impl Engine {
     }
 
     pub(super) fn send_beats(&mut self, turn: &mut Turn<'_>) {
-        let (nodes, common, now) = (&self.cluster.nodes, &*turn.common, turn.clock.now);
-        let (own, settings) = (common.network.node, &common.network.settings);
+        let nodes = &self.cluster.nodes;
+        let common = &*turn.common;
+        let now = turn.clock.now;
+        let this_node = common.network.node;
+        let settings = &common.network.settings;
         let beat = Beat {
             profile: Profile {
                 name: common.settings.server_name.clone(),
@@ -73,7 +83,7 @@ impl Engine {
                 .iter()
                 .min()
                 .filter(|_| nodes.have_all_routes_answered)
-                .map(|&lowest| lowest.min(own)),
+                .map(|&lowest| lowest.min(this_node)),
             stored: self.metadata_stream().map_or(0, |stream| stream.machine.counters.last),
             applied: self.cluster.metadata.applied,
             load: nodes.load,
@@ -93,26 +103,28 @@ impl Engine {
             let echo = nodes.peers.get(&node).and_then(|peer| peer.echo(now));
             Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
         }
-        self.cluster.nodes.peers.entry(own).or_default().on_heartbeat(0, beat, advertisement, now);
+        self.cluster.nodes.peers.entry(this_node).or_default().on_heartbeat(0, beat, advertisement, now);
         self.cluster.nodes.is_view_stale = true;
     }
 
+    /// Handles a heartbeat. `cluster` is the id of the sender's cluster, or 0 if it has none.
     pub(super) fn on_heartbeat(
         &mut self,
-        (from, cluster): (NodeId, u64),
+        from: NodeId,
+        cluster: u64,
         beat: Beat,
         advertisement: Option<Advertisement>,
         turn: &mut Turn<'_>,
     ) {
-        let (own, stored) =
-            (self.cluster_id(), self.metadata_stream().map_or(0, |stream| stream.machine.counters.last));
+        let this_cluster = self.cluster_id();
+        let stored = self.metadata_stream().map_or(0, |stream| stream.machine.counters.last);
         let peer = self.cluster.nodes.peers.entry(from).or_default();
         let is_new =
             (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
-        let has_news = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
+        let affects_view = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.is_heard() || peer.beat.boot != beat.boot;
         peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
-        self.cluster.nodes.is_view_stale |= has_news;
+        self.cluster.nodes.is_view_stale |= affects_view;
         let name = &peer.beat.profile.name;
         if is_new && *name == turn.common.settings.server_name {
             turn.host.log(
@@ -120,10 +132,10 @@ impl Engine {
                 format_args!("another server is also named {name:?}; only one of them can hold streams"),
             );
         }
-        if peer.is_foreign(own) && stored == 0 && (peer.beat.stored > 0 || cluster < own) {
+        if peer.is_foreign(this_cluster) && stored == 0 && (peer.beat.stored > 0 || cluster < this_cluster) {
             // This node's cluster was never completed, and holds nothing.
             self.update_and_wake(METADATA_ID, |stream| stream.discard(true, turn));
-        } else if peer.is_foreign(own) && is_new && peer.beat.stored > 0 {
+        } else if peer.is_foreign(this_cluster) && is_new && peer.beat.stored > 0 {
             turn.host.log(
                 true,
                 format_args!(
@@ -135,18 +147,20 @@ impl Engine {
         }
     }
 
-    /// A cluster that loses its founder's store before other nodes vote holds nothing, and is formed again.
+    /// Deletes the metadata of a cluster that lost its founder's store before other nodes became voters. Such
+    /// a cluster holds nothing, and is formed again.
     fn abandon_unfinished_cluster(&mut self, turn: &mut Turn<'_>) {
-        let (nodes, own) = (&self.cluster.nodes, turn.common.network.node);
+        let nodes = &self.cluster.nodes;
+        let this_node = turn.common.network.node;
         let is_empty = |node| {
             nodes
                 .peers
                 .get(node)
                 .is_some_and(|peer| peer.is_heard() && peer.beat.stored == 0 && peer.beat.founder.is_some())
         };
-        let is_present = |node| node == own || nodes.linked.contains(&node);
+        let is_present = |node| node == this_node || nodes.linked.contains(&node);
         let members = self.metadata_stream().map(|stream| &stream.machine.replication.members);
-        let is_orphaned = nodes.linked.iter().chain([&own]).all(is_empty)
+        let is_orphaned = nodes.linked.iter().chain([&this_node]).all(is_empty)
             && members
                 .is_some_and(|all| !all.has_quorum(|replica| all.node_of(replica).is_some_and(is_present)));
         self.cluster.nodes.orphaned_beats = if is_orphaned { nodes.orphaned_beats + 1 } else { 0 };
@@ -155,25 +169,26 @@ impl Engine {
         }
     }
 
-    /// The lowest id forms a cluster, once all nodes name it and none is in one.
+    /// The node with the lowest id forms a cluster, once all nodes name it as founder and none is in a
+    /// cluster.
     fn form_cluster(&mut self, turn: &mut Turn<'_>) {
-        let (nodes, own) = (&mut self.cluster.nodes, turn.common.network.node);
+        let nodes = &mut self.cluster.nodes;
+        let this_node = turn.common.network.node;
         let agrees = |node| {
-            nodes
-                .peers
-                .get(node)
-                .is_some_and(|peer| peer.is_reachable && peer.cluster == 0 && peer.beat.founder == Some(own))
+            nodes.peers.get(node).is_some_and(|peer| {
+                peer.is_reachable && peer.cluster == 0 && peer.beat.founder == Some(this_node)
+            })
         };
         let all_agree =
-            !self.streams.contains_key(&METADATA_ID) && nodes.linked.iter().chain([&own]).all(agrees);
+            !self.streams.contains_key(&METADATA_ID) && nodes.linked.iter().chain([&this_node]).all(agrees);
         nodes.agreed_beats = if all_agree { nodes.agreed_beats + 1 } else { 0 };
         if nodes.agreed_beats < AGREED_BEATS_MIN {
             return;
         }
-        let (birth, mut commands) =
-            (Birth { account: String::new(), created: turn.clock.unix, seed: turn.random() | 1 }, Vec::new());
+        let birth = Birth { account: String::new(), created: turn.clock.unix, seed: turn.random() | 1 };
+        let mut commands = Vec::new();
         put_local(Command::Create(birth.clone(), METADATA_CONFIG), &mut commands);
-        if let Ok(id) = self.create_replica(METADATA, (birth, METADATA_CONFIG), true, turn) {
+        if let Ok(id) = self.create_replica(METADATA, birth, METADATA_CONFIG, true, turn) {
             turn.host.log(
                 false,
                 format_args!("forming a new cluster of {} nodes", self.cluster.nodes.linked.len() + 1),
@@ -182,34 +197,43 @@ impl Engine {
         }
     }
 
-    pub(super) fn metadata_leader(&self, view: &View, own: NodeId) -> Option<NodeId> {
-        let has_lost_it = self
+    /// The node that leads the metadata, if this node knows one.
+    pub(super) fn metadata_leader(&self, view: &View, this_node: NodeId) -> Option<NodeId> {
+        let is_leaderless = self
             .metadata_stream()
-            .and_then(|own| own.group())
+            .and_then(|stream| stream.group())
             .is_some_and(|group| group.health < Health::Partial && group.consensus.leader().is_none());
         self.tenure(METADATA)
-            .and(Some(own))
+            .and(Some(this_node))
             .or_else(|| self.cluster.forwarder.leader(METADATA, view))
-            .filter(|_| !has_lost_it)
+            .filter(|_| !is_leaderless)
     }
 
-    fn has_current_metadata(&self, view: &View, was_current: bool, own: NodeId) -> bool {
+    /// Whether this node follows a metadata leader and has caught up with it.
+    fn has_current_metadata(&self, view: &View, was_current: bool, this_node: NodeId) -> bool {
         let follows = self
             .metadata_stream()
             .and_then(|stream| stream.group())
             .is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
-        let leader = self.metadata_leader(view, own).and_then(|leader| self.cluster.nodes.peers.get(&leader));
+        let leader =
+            self.metadata_leader(view, this_node).and_then(|leader| self.cluster.nodes.peers.get(&leader));
         follows
             && view.is_loaded
             && leader.is_some_and(|leader| was_current || self.cluster.metadata.applied >= leader.beat.stored)
     }
 
+    /// Computes the view again, and sends it to all shards if it has changed.
     fn update_view(&mut self, turn: &mut Turn<'_>) {
-        let (cluster, now, own) = (self.cluster_id(), turn.clock.now, turn.common.network.node);
-        self.cluster.nodes.peers.values_mut().for_each(|peer| peer.update_reachability(cluster));
+        let cluster = self.cluster_id();
+        let now = turn.clock.now;
+        let this_node = turn.common.network.node;
+        for peer in self.cluster.nodes.peers.values_mut() {
+            peer.update_reachability(cluster);
+        }
         let clock = self.agree_on_time(turn);
-        let (nodes, metadata, before) =
-            (&self.cluster.nodes, &self.cluster.metadata, &turn.common.network.view);
+        let nodes = &self.cluster.nodes;
+        let metadata = &self.cluster.metadata;
+        let before = &turn.common.network.view;
         let mut view = View {
             cluster,
             boot: before.boot,
@@ -222,13 +246,13 @@ impl Engine {
         let recorded = metadata
             .nodes
             .iter()
-            .filter(|own| !nodes.peers.contains_key(own.0))
+            .filter(|(node, _)| !nodes.peers.contains_key(node))
             .map(|(node, record)| (node, &record.profile));
         for (&node, profile) in
             nodes.peers.iter().map(|(node, peer)| (node, &peer.beat.profile)).chain(recorded)
         {
-            let (peer, state) =
-                (nodes.peers.get(&node), metadata.nodes.get(&node).map(|record| record.state));
+            let peer = nodes.peers.get(&node);
+            let state = metadata.nodes.get(&node).map(|record| record.state);
             let (is_reachable, changes, is_stable) =
                 peer.map(|peer| (peer.is_reachable, peer.changes, peer.is_stable())).unwrap_or_default();
             let is_silent = now >= peer.map_or(nodes.started_at, |peer| peer.heard_at) + SILENCE_NANOS;
@@ -260,7 +284,7 @@ impl Engine {
                 );
             }
         }
-        view.is_current = self.has_current_metadata(&view, before.is_current, own);
+        view.is_current = self.has_current_metadata(&view, before.is_current, this_node);
         let has_changed = view != *before;
         if let Some(controller) = &mut self.cluster.controller {
             controller.wake();
@@ -269,15 +293,19 @@ impl Engine {
             }
         }
         if has_changed {
-            (1..turn.common.shards).for_each(|shard| {
-                ShardMessage::Cluster(ClusterMessage::View(view.clone())).send(shard, turn)
-            });
+            for shard in 1..turn.common.shards {
+                ShardMessage::Cluster(ClusterMessage::View(view.clone())).send(shard, turn);
+            }
             self.set_view(view, turn);
         }
     }
 
+    /// Runs once per second: forgets former nodes, logs changes of health, and repeats warnings every 30
+    /// seconds.
     fn check_nodes(&mut self, turn: &mut Turn<'_>) {
-        let (nodes, records, now) = (&mut self.cluster.nodes, &self.cluster.metadata.nodes, turn.clock.now);
+        let nodes = &mut self.cluster.nodes;
+        let records = &self.cluster.metadata.nodes;
+        let now = turn.clock.now;
         let is_member =
             |node: &NodeId| records.get(node).is_some_and(|record| record.state == NodeState::Member);
         nodes.peers.retain(|node, peer| is_member(node) || now < peer.heard_at + FORGET_NANOS);
@@ -288,11 +316,11 @@ impl Engine {
             }
         }
         for node in turn.common.network.reachable_peers() {
-            nodes
-                .detector
-                .iter_mut()
-                .filter(|own| !own.is_alive(node))
-                .for_each(|own| own.announce(node, turn));
+            if let Some(detector) = &mut nodes.detector
+                && !detector.is_alive(node)
+            {
+                detector.announce(node, turn);
+            }
         }
         if (now - nodes.started_at) / SECOND % 30 != 5 {
             return;
@@ -300,19 +328,20 @@ impl Engine {
         if turn.common.network.view.is_loaded {
             self.warn_without_agreed_time(turn);
         } else if turn.common.network.view.cluster == 0 {
-            let why = "a new cluster forms only when all configured routes have answered";
-            turn.host.log(true, format_args!("streams are unavailable: {why}"));
+            let reason = "a new cluster forms only when all configured routes have answered";
+            turn.host.log(true, format_args!("streams are unavailable: {reason}"));
         }
     }
 
-    /// An account's limits count all replicas on all nodes.
+    /// Sends this node's usage to the other nodes, and theirs to all shards. An account's limits count all
+    /// replicas on all nodes.
     fn share_usage(&mut self, turn: &mut Turn<'_>) {
         let mut is_limited = |account| {
             turn.host.tiers(account).is_some()
-                || turn.host.allowance(account).is_some_and(|own| own.stored_bytes_max() != [None; 2])
+                || turn.host.allowance(account).is_some_and(|limits| limits.stored_bytes_max() != [None; 2])
         };
         let limited = self.usage.accounts.iter().filter(|(account, _)| is_limited(account));
-        Message::Usage(limited.map(|(account, share)| (account.clone(), share.stored_by_tier())).collect())
+        Message::Usage(limited.map(|(account, usage)| (account.clone(), usage.stored_by_tier())).collect())
             .broadcast(METADATA, turn);
         self.cluster.nodes.usage.retain(|&node, _| !turn.common.network.view.is_down(node));
         let mut sums = BTreeMap::<String, StoredByTier>::new();

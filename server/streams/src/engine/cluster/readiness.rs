@@ -11,18 +11,22 @@ use crate::shard_message::{ClusterMessage, ShardMessage};
 use std::collections::BTreeSet;
 
 impl Engine {
-    /// Follows a change to the records of the nodes.
+    /// Finds the earlier stores that had this node's name, after a node record has changed.
     pub(super) fn find_predecessors(&mut self, turn: &mut Turn<'_>) {
-        let (own, name) = (turn.common.network.node, &turn.common.settings.server_name);
-        let (metadata, readiness) = (&self.cluster.metadata, &mut self.cluster.readiness);
-        let others =
-            metadata.nodes.iter().filter(|(node, record)| **node != own && record.profile.name == *name);
+        let this_node = turn.common.network.node;
+        let name = &turn.common.settings.server_name;
+        let metadata = &self.cluster.metadata;
+        let readiness = &mut self.cluster.readiness;
+        let others = metadata
+            .nodes
+            .iter()
+            .filter(|(node, record)| **node != this_node && record.profile.name == *name);
         let predecessors: BTreeSet<NodeId> = others.map(|(&node, _)| node).collect();
         if predecessors != readiness.predecessors {
             readiness.predecessors = predecessors;
             turn.budget.charge(metadata.streams.len());
             for (&group, record) in &metadata.streams {
-                readiness.update(group, Some(record), own);
+                readiness.update(group, Some(record), this_node);
             }
         }
     }
@@ -35,7 +39,8 @@ impl Engine {
     }
 
     pub(super) fn on_current_replicas(&mut self, changes: &[(GroupId, bool)], turn: &mut Turn<'_>) {
-        let (metadata, readiness) = (&self.cluster.metadata, &mut self.cluster.readiness);
+        let metadata = &self.cluster.metadata;
+        let readiness = &mut self.cluster.readiness;
         turn.budget.charge(changes.len());
         for &(group, is_current) in changes {
             if is_current {
@@ -47,15 +52,16 @@ impl Engine {
         }
     }
 
-    /// On shard 0. The metadata counts as one replica.
-    pub fn missing_replicas(&self, own: NodeId) -> u64 {
+    /// On shard 0: the number of replicas that this node lacks or that are behind. The metadata counts as
+    /// one.
+    pub fn missing_replicas(&self, this_node: NodeId) -> u64 {
         let readiness = &self.cluster.readiness;
         let has_metadata = self.metadata_stream().is_some_and(|stream| {
             let replication = &stream.machine.replication;
             let is_current =
-                readiness.current.contains(&METADATA) || !replication.targets.voters.contains(&own);
+                readiness.current.contains(&METADATA) || !replication.targets.voters.contains(&this_node);
             is_current
-                && self.cluster.metadata.nodes.contains_key(&own)
+                && self.cluster.metadata.nodes.contains_key(&this_node)
                 && replication.members.all().all(|(_, node)| !readiness.predecessors.contains(&node))
         });
         readiness.missing.len() as u64 + u64::from(!has_metadata)

@@ -28,7 +28,8 @@ const EARLY_CATCH_UPS_MAX: usize = 256;
 impl Engine {
     /// Adds a stream that was recovered or is about to be created.
     pub fn add_to_cluster(&mut self, mut stream: Box<Stream>, stored: Option<Replica>) {
-        let (id, mut group) = (self.cluster.homes.group_of(stream.id), None);
+        let id = self.cluster.homes.group_of(stream.id);
+        let mut group = None;
         stream.log.uses_reserve = id == METADATA;
         if let Some(base) = stream.machine.replication.base {
             stream.log.follow(stored.unwrap_or_default());
@@ -44,10 +45,12 @@ impl Engine {
         self.add(stream);
     }
 
-    /// Streams are adopted one by one, and must meanwhile keep the messages that their copiers need.
+    /// Registers the mirrors and sources of a formerly standalone store with their origins. Streams are
+    /// adopted one by one, and origins must meanwhile keep the messages that are still to be copied.
     pub fn link_standalone_copiers(&mut self, all: &[Listing]) {
-        let standalone = all.iter().filter(|own| own.id.number < METADATA);
-        let ids: BTreeMap<_, _> = standalone.clone().map(|own| ((&own.account, &own.name), own.id)).collect();
+        let standalone = all.iter().filter(|listing| listing.id.number < METADATA);
+        let ids: BTreeMap<_, _> =
+            standalone.clone().map(|listing| ((&listing.account, &listing.name), listing.id)).collect();
         for copier in standalone {
             let group = self.cluster.homes.group_of(copier.id);
             for (name, sources) in &copier.sources {
@@ -64,25 +67,26 @@ impl Engine {
     pub(super) fn create_replica(
         &mut self,
         group: GroupId,
-        (birth, config): (Birth, &str),
+        birth: Birth,
+        config: &str,
         is_replicated: bool,
         turn: &mut Turn<'_>,
     ) -> Result<StreamId> {
-        let (id, mut machine) = (
-            self.cluster.homes.id(group),
-            Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes),
-        );
-        SERVER_FULL.when(group != METADATA && self.memory_for(&machine.birth.account, turn).0 == 0)?;
-        // An earlier replica had the same id.
+        let id = self.cluster.homes.id(group);
+        let mut machine = Machine::new(birth, config, turn.common.settings.sizes.chunk_bytes);
+        SERVER_FULL
+            .when(group != METADATA && self.memory_for(&machine.birth.account, turn).bytes_left == 0)?;
+        // An earlier replica with the same id must be gone, and its reads complete.
         TOO_MANY.when(
             self.streams.contains_key(&id)
                 || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id),
         )?;
-        // The cache and a checkpoint may still refer to versions of its chunks.
+        // The cache and a checkpoint may still refer to the earlier replica's chunks, so the versions must
+        // differ.
         self.cluster.replicas_created += 1;
         machine.messages.versions = self.cluster.replicas_created << 40;
         self.reads.retries.retain(|(_, read)| read.stream != id);
-        self.volume(id.volume).witnesses.retain(|witness| witness.0 != id.number);
+        self.volume(id.volume).witnesses.retain(|&(number, _)| number != id.number);
         let settings = &turn.common.settings;
         let stream = Stream::new(
             id,
@@ -98,7 +102,9 @@ impl Engine {
         Ok(id)
     }
 
-    pub(super) fn take_record(
+    /// Applies a stream's record to this shard's directory and, if the stream belongs to this shard, to its
+    /// replica.
+    pub(super) fn on_record(
         &mut self,
         group: GroupId,
         record: &StreamRecord,
@@ -120,12 +126,13 @@ impl Engine {
         }
         turn.budget.charge(json::steps(record.assignment.config.len()));
         self.check_record(group, record.unsupported_part(), turn);
-        let (id, record) = (self.cluster.homes.id(group), Arc::new(record.clone()));
-        let (before, early) =
-            (self.cluster.records.remove(&group), self.cluster.early_catch_ups.remove(&group));
+        let id = self.cluster.homes.id(group);
+        let record = Arc::new(record.clone());
+        let before = self.cluster.records.remove(&group);
+        let early = self.cluster.early_catch_ups.remove(&group);
         if record.phase == Phase::Deleted {
             self.cluster.forwarder.on_deleted(group);
-            _ = self.update_and_wake(id, |stream| stream.discard(true, turn));
+            self.update_and_wake(id, |stream| stream.discard(true, turn));
             return;
         }
         self.cluster.records.insert(group, record.clone());
@@ -145,7 +152,7 @@ impl Engine {
             && is_supported
             && before.is_none_or(|before| before.founder != record.founder)
         {
-            self.found(group, &record, turn);
+            self.create_first_replica(group, &record, turn);
         }
         if let Some((from, bytes)) = early {
             self.on_replica_message(
@@ -157,17 +164,15 @@ impl Engine {
         }
     }
 
-    fn found(&mut self, group: GroupId, record: &StreamRecord, turn: &mut Turn<'_>) {
-        let (config, leader) = (&record.assignment.config, turn.common.network.node);
+    /// Creates a stream's first replica, on the node that its record names as founder.
+    fn create_first_replica(&mut self, group: GroupId, record: &StreamRecord, turn: &mut Turn<'_>) {
+        let config = &record.assignment.config;
+        let leader = turn.common.network.node;
         let birth = Birth { account: record.account.clone(), created: turn.clock.unix, seed: turn.random() };
-        match self.create_replica(
-            group,
-            (birth.clone(), config),
-            record.assignment.targets.voters.len() > 1,
-            turn,
-        ) {
+        let is_replicated = record.assignment.targets.voters.len() > 1;
+        match self.create_replica(group, birth.clone(), config, is_replicated, turn) {
             Ok(id) => {
-                _ = self.update_and_wake(id, |stream| {
+                self.update_and_wake(id, |stream| {
                     stream.log.propose(turn.clock.unix, &Command::Create(birth, config), Waiter::Nobody)
                 });
             }
@@ -177,6 +182,8 @@ impl Engine {
         }
     }
 
+    /// Passes a message to its replica. The first step of a catch-up creates the replica if it does not
+    /// exist.
     pub(super) fn on_replica_message(
         &mut self,
         from: NodeId,
@@ -193,14 +200,17 @@ impl Engine {
             ReplicaMessage::CatchUp(step) => {
                 let record = self.cluster.records.get(&group);
                 if group != METADATA
-                    && !record.is_some_and(|own| own.assignment.targets.contains(turn.common.network.node))
+                    && !record
+                        .is_some_and(|record| record.assignment.targets.contains(turn.common.network.node))
                 {
                     let early = &mut self.cluster.early_catch_ups;
-                    (early.len() >= EARLY_CATCH_UPS_MAX).then(|| early.pop_first());
-                    return early.extend(
-                        matches!(step.step, CatchUpStep::Begin(..))
-                            .then(|| (group, (from, frame::encode(&message)))),
-                    );
+                    if early.len() >= EARLY_CATCH_UPS_MAX {
+                        early.pop_first();
+                    }
+                    if matches!(step.step, CatchUpStep::Begin(..)) {
+                        early.insert(group, (from, frame::encode(&message)));
+                    }
+                    return;
                 }
                 if self.create_follower(group, step, turn).is_none() {
                     return ReplicaMessage::Refusal(step.ticket).send(from, group, turn);
@@ -212,28 +222,42 @@ impl Engine {
         self.update_and_wake(id, |stream| stream.on_replica_message(from, message, conditions, turn));
     }
 
+    /// Creates a partial replica from the first step of a catch-up. Returns `None` if that fails.
     fn create_follower(&mut self, group: GroupId, first: &CatchUp<'_>, turn: &mut Turn<'_>) -> Option<()> {
         let CatchUpStep::Begin(birth, config) = &first.step else { return None };
-        let (create, mut commands) = (Command::Create(birth.clone(), config), Vec::new());
-        (create.is_well_formed() && first.members.is_valid()).then(|| put_local(create, &mut commands))?;
-        let id = self.create_replica(group, (birth.clone(), config), true, turn).ok()?;
+        let create = Command::Create(birth.clone(), config);
+        let mut commands = Vec::new();
+        if !create.is_well_formed() || !first.members.is_valid() {
+            return None;
+        }
+        put_local(create, &mut commands);
+        let id = self.create_replica(group, birth.clone(), config, true, turn).ok()?;
         self.cluster.nodes.is_view_stale |= group == METADATA;
         self.update_and_wake(id, |stream| {
             stream.log.follow(Replica::default());
             stream.log.set_hard_state(HardState { term: first.term, ..HardState::default() });
-            let base = (turn.random() | 1, first.point, true);
-            let group = Group::rebase(group, base, first.members.clone(), commands, &mut stream.log);
+            let replica = turn.random() | 1;
+            let group = Group::rebase(
+                group,
+                replica,
+                first.point,
+                true,
+                first.members.clone(),
+                commands,
+                &mut stream.log,
+            );
             stream.clustered().group = Some(Box::new(group));
         })
     }
 
-    /// Follows each turn of a stream.
+    /// After each turn of a stream: releases its confirmed reads, and updates the gauges and its readiness.
     pub fn after_turn(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         self.release_reads(id, turn);
-        let (Some((stream, _)), network) = (self.streams.get_mut(&id), &mut turn.common.network) else {
-            return;
-        };
-        let (group, key, is_serving) = (stream.group(), stream.key.number, stream.is_serving());
+        let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+        let network = &mut turn.common.network;
+        let group = stream.group();
+        let key = stream.key.number;
+        let is_serving = stream.is_serving();
         let is_current =
             |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
         let current = || stream.machine.replication.targets.voters.iter().filter(is_current).count() as i64;
@@ -262,11 +286,13 @@ impl Engine {
         }
     }
 
+    /// Logs, once per stream, that the metadata leader has refused to adopt it.
     pub(super) fn report_conflict(&mut self, group: GroupId, why: &str, turn: &mut Turn<'_>) {
         if let Some((stream, _)) = self.streams.get_mut(&self.cluster.homes.id(group))
             && !std::mem::replace(&mut stream.clustered().has_conflict, true)
         {
-            let (name, account) = (&stream.machine.config.name, stream.account());
+            let name = &stream.machine.config.name;
+            let account = stream.account();
             turn.host.log(
                 true,
                 format_args!(

@@ -7,7 +7,8 @@ use crate::engine::state::Engine;
 use std::fmt::Arguments;
 
 impl Engine {
-    /// The stream of `group`, if there is one, is not served while such input keeps arriving.
+    /// Counts and logs input that cannot be decoded. The stream of `group`, if there is one, is not served
+    /// while such input keeps arriving.
     pub fn refuse_input(
         &mut self,
         from: NodeId,
@@ -23,7 +24,8 @@ impl Engine {
         }
     }
 
-    /// The stream of `group` is not served until its record is replaced. `problem` is `None` if it has been.
+    /// Records whether this version supports a stream's record. With a `problem`, the stream is not served
+    /// until its record is replaced.
     pub(super) fn check_record(&mut self, group: GroupId, problem: Option<String>, turn: &mut Turn<'_>) {
         match problem {
             Some(problem) if self.cluster.unsupported_records.insert(group) => turn.host.log(
