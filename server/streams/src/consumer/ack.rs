@@ -1,4 +1,4 @@
-//! What a client says to a consumer: acknowledgements and pull requests.
+//! Handles client input to a consumer: acknowledgements, flow control replies and new pull requests.
 
 use super::delivery::Origin;
 use super::progress::{Death, Next, Pair, Standing};
@@ -13,61 +13,55 @@ use crate::context::turn::Turn;
 use ringbolt_protocol::ack::{AckKind, parse_ack};
 use ringbolt_protocol::{decimal, headers};
 
-/// Requests that are looked at for one that is no longer wanted, when there is no room for another.
-const LOOKED_AT_MAX: usize = 512;
+/// With up to this many waiting pull requests, a new request may trigger a check for abandoned ones.
+const SWEPT_PULLS_MAX: usize = 512;
 
 impl Consumer {
-    /// Returns whether it is to be confirmed.
+    /// Handles a message on an ack subject. Returns whether the client should get a confirmation.
     pub fn acknowledge(
         &mut self,
         delivery: Delivery,
-        words: &[u8],
+        payload: &[u8],
         reply: &Reply,
         origin: &mut Origin<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let (sequence, now) = (delivery.sequence, turn.clock.now);
+        let sequence = delivery.sequence;
+        let now = turn.clock.now;
         if sequence > self.progress.delivered.stream_seq {
             return false;
         }
         self.times.active = Some(now);
-        if matches!(words, b"" | b"+ACK") {
-            self.accept(delivery, origin, turn);
+        if matches!(payload, b"" | b"+ACK") {
+            self.on_ack(delivery, origin, turn);
             return true;
         }
         // nats-server ignores `+ACK` and `+WPI` with an argument. Members of a group may add their load.
         let is_group = self.is_of_group();
-        let ack = parse_ack(if is_group { words.trim_ascii() } else { words }).filter(|(kind, argument)| {
-            is_group || argument.is_empty() || !matches!(kind, AckKind::Ack | AckKind::Progress)
-        });
+        let ack =
+            parse_ack(if is_group { payload.trim_ascii() } else { payload }).filter(|(kind, argument)| {
+                is_group || argument.is_empty() || !matches!(kind, AckKind::Ack | AckKind::Progress)
+            });
         let pending = self.progress.pending.get(&sequence).copied();
         // Any acknowledgement ends or replaces a logged delay.
-        self.has_moved |= pending.is_some_and(|pending| pending.not_before > 0);
+        self.has_progress_changed |= pending.is_some_and(|pending| pending.not_before > 0);
         match (ack, pending) {
-            (Some((AckKind::Ack, _)), _) => self.accept(delivery, origin, turn),
+            (Some((AckKind::Ack, _)), _) => self.on_ack(delivery, origin, turn),
             (Some((AckKind::Next, request)), _) => {
-                self.accept(delivery, origin, turn);
+                self.on_ack(delivery, origin, turn);
                 self.pull(request, reply.clone(), origin, turn);
                 return false;
             }
-            (None, _) if !turn.host.confirms_dead_letters() && words.starts_with(br#"{"stream""#) => {
+            // Unless the host confirms dead letters, the dead-letter stream's publish ack arrives here.
+            (None, _) if !turn.host.confirms_dead_letters() && payload.starts_with(br#"{"stream""#) => {
                 self.confirm_dead_letter(delivery, origin, turn);
             }
             (_, Some(pending)) if pending.death.is_some() => {}
-            (Some((AckKind::Progress, _)), Some(pending)) if !matches!(pending.next, Next::Line(_)) => {
+            (Some((AckKind::Progress, _)), Some(pending)) if !matches!(pending.next, Next::Queued(_)) => {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
             }
             (Some((AckKind::Nak(delay), _)), Some(pending)) => {
-                self.advise(("MSG_NAKED", "nak"), delivery.fields(), origin.names(), turn);
-                match (delay, pending.next) {
-                    (Some(nanos), _) => {
-                        self.progress.delay(sequence, nanos, turn.clock);
-                        self.has_moved = true;
-                    }
-                    (None, Next::Line(_)) => {}
-                    (None, _) if self.has_dead_letters() => self.retry(sequence, origin, turn),
-                    (None, _) => self.progress.line_up(sequence),
-                }
+                self.on_nak(delivery, delay, pending, origin, turn)
             }
             (Some((AckKind::Term, reason)), _) => {
                 if self.has_dead_letters() {
@@ -75,7 +69,7 @@ impl Consumer {
                 } else {
                     self.settle(delivery, origin, turn);
                 }
-                self.advise_end(delivery, &String::from_utf8_lossy(reason.trim_ascii()), origin, turn);
+                self.advise_terminated(delivery, &String::from_utf8_lossy(reason.trim_ascii()), origin, turn);
             }
             _ => {}
         }
@@ -90,29 +84,32 @@ impl Consumer {
         }
     }
 
-    /// Takes the answer to a flow control request. Under that ack policy it names the last stored message.
+    /// Handles the reply to a flow control request. Under the flow control ack policy, the reply also
+    /// acknowledges all messages up to the last one that the receiver has stored.
     #[inline(never)]
     pub fn answer_flow(&mut self, input: Input<'_>, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
         let number = |name| headers::find(input.headers, name).and_then(|text| decimal::parse(text, 19));
-        if self.window.answered(input.subject)
+        if self.window.on_reply(input.subject)
             && self.config.ack_policy == AckPolicy::FlowControl
             && let Some(last) = number("Nats-Last-Stream").filter(|last| (1..origin.end).contains(last))
         {
             let sequence = last.min(self.progress.delivered.stream_seq);
             let consumer_seq = number("Nats-Last-Consumer").unwrap_or(0);
-            self.accept(Delivery { deliveries: 1, sequence, consumer_seq }, origin, turn);
+            self.on_ack(Delivery { deliveries: 1, sequence, consumer_seq }, origin, turn);
         }
     }
 
-    fn accept(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    fn on_ack(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
         if !self.config.sample_freq.is_empty() {
             self.sample(delivery, origin, turn);
         }
         self.settle(delivery, origin, turn);
     }
 
+    /// Settles a message. Under a cumulative ack policy, also settles all earlier pending messages.
     fn settle(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
-        let (last, floor) = (delivery.sequence, self.progress.floor);
+        let last = delivery.sequence;
+        let floor = self.progress.floor;
         self.times.acknowledged = turn.clock.unix;
         let is_cumulative = matches!(self.config.ack_policy, AckPolicy::All | AckPolicy::FlowControl);
         while is_cumulative && let Some((&first, _)) = self.progress.pending.range(..last).next() {
@@ -128,15 +125,21 @@ impl Consumer {
                 delivery.consumer_seq.max(floor.consumer_seq).min(self.progress.delivered.consumer_seq);
             self.progress.floor = Pair { consumer_seq, stream_seq: last };
         }
-        self.has_moved = true;
+        self.has_progress_changed = true;
     }
 
-    pub fn pull(&mut self, words: &[u8], reply: Reply, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    /// At the memory limit, at most two pull requests may wait.
+    fn has_capacity_for_pull(&self, turn: &Turn<'_>) -> bool {
+        !self.pulls.is_full(&self.config) && (!turn.common.is_tight || self.pulls.count() <= 1)
+    }
+
+    /// Queues a pull request, or replies with a status if the request is refused or need not wait.
+    pub fn pull(&mut self, payload: &[u8], reply: Reply, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
         if reply.subject.is_empty() {
             return;
         }
         let to = reply.within(origin.account);
-        let pull = match Pull::read(words, reply.clone(), &self.config, turn.clock.now) {
+        let pull = match Pull::read(payload, reply.clone(), &self.config, turn.clock.now) {
             Ok(pull) => pull,
             Err(status) => return turn.status(to, &status),
         };
@@ -147,18 +150,18 @@ impl Consumer {
         if !self.renew_pin(&pull, turn.clock.now) {
             return turn.status(to, &Status::new(423, "Nats-Pin-Id mismatch"));
         }
-        // Many are looked at once a second anyway.
+        // Drop abandoned requests that would displace this one. Long queues are checked once per second.
         let competes = pull.no_wait && self.backlog.count() > 0 && self.pulls.count() > 0;
-        if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= LOOKED_AT_MAX {
+        if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= SWEPT_PULLS_MAX {
             self.look(origin, turn);
         }
-        let ready = self.backlog.count() + self.progress.line().len() as u64;
+        let available = self.backlog.count() + self.progress.redeliveries().len() as u64;
         turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });
-        if pull.no_wait && pull.expires.is_none() && ready == 0 && self.backlog.is_counted() {
+        if pull.no_wait && pull.expires.is_none() && available == 0 && self.backlog.is_counted() {
             turn.status(to, &Status::new(404, "No Messages"));
-        } else if pull.no_wait && ready > 0 && ready < self.pulls.wanted() {
+        } else if pull.no_wait && available > 0 && available < self.pulls.wanted() {
             turn.status(to, &Status::new(408, "Requests Pending"));
-        } else if !(self.pulls.is_full(&self.config) || turn.common.is_tight && self.pulls.count() > 1) {
+        } else if self.has_capacity_for_pull(turn) {
             self.pulls.push(pull);
         } else if pull.heartbeat.is_none() {
             turn.status(to, &Status::new(409, "Exceeded MaxWaiting"));

@@ -1,4 +1,4 @@
-//! The messages that a consumer has yet to deliver for the first time, and their number.
+//! The messages that a consumer has not delivered yet, and their count (`num_pending`).
 
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
@@ -15,19 +15,20 @@ use std::task::{Poll, ready};
 pub struct Backlog {
     next: u64,
     /// Below this sequence, only the last message of each subject is delivered.
-    lasts_end: u64,
-    lasts: Sequences,
-    /// Set while `lasts` is incomplete.
+    last_per_subject_end: u64,
+    /// The last message of each subject below `last_per_subject_end`.
+    last_per_subject: Sequences,
+    /// The position of the search that fills `last_per_subject`. `None` once that set is complete.
     listing: Option<SubjectCursor>,
-    /// Counts the messages after `lasts`.
+    /// Counts the matching messages from [`Backlog::all_from`] on.
     pub tally: Tally,
 }
 
 impl Backlog {
     /// `tally` must be valid for the consumer's filter, at any position.
-    pub fn new(next: u64, lasts_end: u64, tally: Tally) -> Backlog {
-        let listing = (next < lasts_end).then(SubjectCursor::default);
-        Backlog { next, lasts_end, lasts: Sequences::None, listing, tally }
+    pub fn new(next: u64, last_per_subject_end: u64, tally: Tally) -> Backlog {
+        let listing = (next < last_per_subject_end).then(SubjectCursor::default);
+        Backlog { next, last_per_subject_end, last_per_subject: Sequences::None, listing, tally }
     }
 
     /// No message below this sequence is in the backlog.
@@ -35,20 +36,21 @@ impl Backlog {
         self.next
     }
 
-    /// The number of messages, once they are counted.
+    /// The number of messages. Only complete if [`Backlog::is_counted`].
     pub fn count(&self) -> u64 {
-        self.lasts.count() + self.tally.count
+        self.last_per_subject.count() + self.tally.count
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.lasts.heap_bytes()
+        self.last_per_subject.heap_bytes()
     }
 
     /// Every matching message from this sequence on is in the backlog.
     pub fn all_from(&self) -> u64 {
-        self.next.max(self.lasts_end)
+        self.next.max(self.last_per_subject_end)
     }
 
+    /// Whether the search for the last message of each subject is still running.
     pub fn is_listing(&self) -> bool {
         self.listing.is_some()
     }
@@ -61,23 +63,23 @@ impl Backlog {
         if self.is_counted() {
             return Poll::Ready(());
         }
-        // If each subject has one message, all of them are last ones.
+        // If each subject has only one message, no search is needed.
         if self.is_listing() && messages.count == messages.subjects.count() as u64 {
             *self = Backlog::new(self.next, 0, self.tally);
         }
         while let Some(cursor) = &mut self.listing {
-            match ready!(messages.next_last(filter, self.next..self.lasts_end, cursor, budget)) {
-                Some(sequence) => self.lasts.insert(sequence),
+            match ready!(messages.next_last(filter, self.next..self.last_per_subject_end, cursor, budget)) {
+                Some(sequence) => self.last_per_subject.insert(sequence),
                 None => self.listing = None,
             }
         }
         self.tally.move_to(self.all_from(), filter, messages, budget)
     }
 
-    /// While the last messages are being listed, this errs towards true.
+    /// Whether a message is in the backlog. May return a false positive while [`Backlog::is_listing`].
     pub fn contains(&self, entry: Entry) -> bool {
-        entry.sequence >= if self.is_listing() { self.next } else { self.all_from() }
-            || self.lasts.contains(entry.sequence)
+        let start = if self.is_listing() { self.next } else { self.all_from() };
+        entry.sequence >= start || self.last_per_subject.contains(entry.sequence)
     }
 
     /// Moves past sequences that hold no message of a counted backlog.
@@ -94,13 +96,14 @@ impl Backlog {
         end: u64,
         budget: &mut Budget,
     ) -> Poll<Option<Entry>> {
-        while let Some(sequence) = self.lasts.at_least(0) {
+        while let Some(sequence) = self.last_per_subject.at_least(0) {
             match ready!(messages.get(sequence)) {
                 None => self.pop(sequence),
                 found => return Poll::Ready(found),
             }
         }
-        let mut range = if self.tally.count > 0 { self.all_from() } else { end }..end;
+        let start = if self.tally.count > 0 { self.all_from() } else { end };
+        let mut range = start..end;
         let found =
             if range.is_empty() { Poll::Ready(None) } else { messages.next(filter, &mut range, budget) };
         self.skip_to(if let Poll::Ready(Some(entry)) = found { entry.sequence } else { range.start });
@@ -113,12 +116,13 @@ impl Backlog {
 
     /// Removes the first message.
     pub fn pop(&mut self, sequence: u64) {
-        if !self.lasts.remove(sequence) {
+        if !self.last_per_subject.remove(sequence) {
             self.tally.count -= 1;
         }
         self.skip_to(sequence + 1);
     }
 
+    /// Counts a message that the stream has just stored.
     pub fn stored(&mut self, entry: Entry) {
         if self.count() == 0 && self.is_counted() {
             self.skip_to(entry.sequence);
@@ -129,12 +133,12 @@ impl Backlog {
     /// Call this before the message is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
         self.tally.count -= u64::from(self.tally.includes(entry));
-        if !self.lasts.remove(entry.sequence) || messages.occurrences(entry.subject).count() == 1 {
+        if !self.last_per_subject.remove(entry.sequence) || messages.occurrences(entry.subject).count() == 1 {
             return;
         }
         // The previous message becomes the subject's last.
         match messages.occurrences(entry.subject).before(entry.sequence) {
-            Some(Hint::At(previous)) if previous >= self.next => self.lasts.insert(previous),
+            Some(Hint::At(previous)) if previous >= self.next => self.last_per_subject.insert(previous),
             Some(Hint::Within(range)) if range.end > self.next.max(messages.span().start) => {
                 self.listing = Some(SubjectCursor::default());
             }
@@ -142,23 +146,23 @@ impl Backlog {
         }
     }
 
-    /// Drops the messages below `end`, which are about to be removed without further notice.
+    /// Drops the messages below `end`, which are about to be removed without calls to [`Backlog::removing`].
     pub fn forget_below(&mut self, end: u64) {
         if self.next.min(self.tally.from) < end {
-            *self = Backlog::new(self.next.max(end), self.lasts_end, Tally::EMPTY);
+            *self = Backlog::new(self.next.max(end), self.last_per_subject_end, Tally::EMPTY);
         }
     }
 
-    /// Recounts from the entries of all matching messages.
+    /// Asserts that the counts agree with `entries`, the index entries of all matching messages.
     pub fn check(&self, entries: impl Iterator<Item = Entry> + Clone) {
         let counted = entries.clone().filter(|&entry| self.tally.includes(entry));
         assert_eq!(self.tally.count, counted.count() as u64, "num_pending");
-        let early = entries.filter(|entry| (self.next..self.lasts_end).contains(&entry.sequence));
+        let early = entries.filter(|entry| (self.next..self.last_per_subject_end).contains(&entry.sequence));
         let lasts: std::collections::BTreeMap<u32, u64> =
             early.map(|entry| (entry.subject, entry.sequence)).collect();
-        let listed = lasts.values().filter(|&&last| self.lasts.contains(last)).count();
+        let listed = lasts.values().filter(|&&last| self.last_per_subject.contains(last)).count();
         assert!(
-            listed as u64 == self.lasts.count() && (self.is_listing() || listed == lasts.len()),
+            listed as u64 == self.last_per_subject.count() && (self.is_listing() || listed == lasts.len()),
             "last messages"
         );
     }

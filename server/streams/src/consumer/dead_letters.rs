@@ -26,6 +26,7 @@ impl Death {
 }
 
 impl Consumer {
+    /// Whether the consumer belongs to a durable group.
     pub fn is_of_group(&self) -> bool {
         self.config.deliver_subject.starts_with(GROUPS)
     }
@@ -34,22 +35,23 @@ impl Consumer {
         self.is_of_group() || self.config.wants_dead_letters()
     }
 
-    /// Makes a dead letter of a message, if it is pending.
+    /// Marks a message as a dead letter, if it is pending. Its timer is then due at once, and sends it.
     pub(super) fn mark_dead_letter(&mut self, sequence: u64, death: Death) {
         if let Some(&pending) = self.progress.pending.get(&sequence) {
             let pending = Pending { death: Some(death), next: Next::Unknown, ..pending };
             self.progress.set(sequence, Standing::Pending(pending));
-            self.has_moved = true;
+            self.has_progress_changed = true;
         }
     }
 
+    /// Has the host create the account's dead-letter stream, if the configuration asks for dead letters.
     pub fn prepare_dead_letters(&self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
         if self.config.wants_dead_letters() {
             turn.host.prepare_dead_letters(origin.account, origin.config.num_replicas as u8);
         }
     }
 
-    /// Returns how long to wait before the next attempt.
+    /// Publishes a dead letter. Returns the nanoseconds to wait before the next attempt.
     #[cold]
     pub(super) fn send_dead_letter(
         &mut self,
@@ -58,16 +60,17 @@ impl Consumer {
         origin: &mut Origin<'_>,
         turn: &mut Turn<'_>,
     ) -> u64 {
-        let (pending, mut reply) = (self.progress.pending[&sequence], Vec::new());
+        let pending = self.progress.pending[&sequence];
+        let mut reply = Vec::new();
         if pending.next != Next::Unknown {
             self.prepare_dead_letters(origin, turn);
         }
         let message = match origin.messages.read(sequence, false) {
             Ok(message) => message,
             Err(Unread::Cold) => return MILLISECOND,
-            // It was removed after the filter had changed.
+            // The message was removed after the consumer's filter had changed.
             Err(Unread::Absent) => {
-                self.has_moved |= self.progress.settle(sequence);
+                self.has_progress_changed |= self.progress.settle(sequence);
                 return 0;
             }
             Err(_) => return 60 * SECOND,
@@ -75,25 +78,34 @@ impl Consumer {
         // In a copy of the dead-letter stream, each failure would otherwise cause another.
         if message.subject.starts_with("$DLQ.") && !self.is_of_group() {
             self.progress.set(sequence, Standing::Exhausted);
-            self.has_moved = true;
+            self.has_progress_changed = true;
             return 0;
         }
         write_ack_subject(&mut reply, self.delivery_info(origin.name, message, pending.deliveries));
-        let subject = format!("$DLQ.{}.{}", death.reason_and_class().0, message.subject);
+        let (reason, _) = death.reason_and_class();
+        let subject = format!("$DLQ.{reason}.{}", message.subject);
         let owner =
             if self.is_of_group() { origin.name } else { &format!("{}.{}", origin.name, self.config.name) };
         let id = format!("{owner}:{sequence}:{}:{}", message.time, self.definition.created);
         turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
-            write(message, &id, (pending, death), out)
+            write_dead_letter(message, &id, pending, death, out)
         });
-        // The more are stuck, the less often each is tried.
+        // The retry interval grows with the number of unconfirmed dead letters.
         5 * SECOND + self.progress.dead_letters as u64 * 10 * MILLISECOND
     }
 }
 
-/// Appends a dead letter, whose id is the same if it is filed again. Returns the length of its headers.
-fn write(message: Stored<'_>, id: &str, (pending, death): (Pending, Death), out: &mut Vec<u8>) -> usize {
-    let (Stored { time, subject, .. }, (block, payload)) = (message, message.parts());
+/// Appends a dead letter to `out` and returns the length of its headers. `id` is the same for every attempt,
+/// so that the dead-letter stream drops duplicates.
+fn write_dead_letter(
+    message: Stored<'_>,
+    id: &str,
+    pending: Pending,
+    death: Death,
+    out: &mut Vec<u8>,
+) -> usize {
+    let Stored { time, subject, .. } = message;
+    let (block, payload) = message.parts();
     let (reason, class) = death.reason_and_class();
     let deliveries = if death == Death::ExpiredWaiting { 0 } else { pending.deliveries };
     let lines = format_args!(

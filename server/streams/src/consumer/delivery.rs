@@ -1,9 +1,12 @@
-//! A consumer's turn: timeouts, deliveries, redeliveries and heartbeats.
+//! Delivers messages to pull requests and push subscribers, and sends heartbeats and flow control requests.
+//!
+//! [`Consumer::serve`] runs one turn of a consumer. Ack timeouts and redeliveries are in
+//! [`super::redelivery`].
 
-use super::progress::{Death, Next, Pending, Standing};
+use super::flow_control::Window;
+use super::progress::{Next, Pending, Standing};
 use super::pull::{Pull, Supply};
-use super::push::Window;
-use super::state::Consumer;
+use super::state::{Consumer, Replayed};
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
@@ -14,48 +17,57 @@ use crate::context::host::{Outgoing, Reach};
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, Stored, Unread};
 use ringbolt_protocol::decimal;
-use serde_json::json;
 use std::task::{Poll, ready};
 
-/// Whatever `max_ack_pending` says: one acknowledgement may settle all of them.
+/// Caps `max_ack_pending`, because one acknowledgement may settle all pending messages in one turn.
 const PENDING_MAX: usize = 1 << 16;
-/// Likewise, while streams hold all the memory they may.
-const PENDING_TIGHT_MAX: usize = 16;
-/// How often it looks whether those it delivers to are still there.
-const LOOK_NANOS: u64 = SECOND;
+/// The cap on pending messages while the account's streams are at their memory limit.
+const PENDING_LOW_MEMORY_MAX: usize = 16;
+/// The interval at which a consumer checks whether its receivers are still subscribed.
+const RECEIVER_CHECK_NANOS: u64 = SECOND;
 
-/// A consumer's stream.
+/// The parts of a stream that its consumers use.
 pub struct Origin<'a> {
     pub account: &'a str,
     pub name: &'a str,
     pub config: &'a StreamConfig,
     pub messages: &'a mut Messages,
-    /// The sequence after the last.
+    /// The stream's next sequence.
     pub end: u64,
-    /// A purge is under way. It wakes all consumers when it ends.
+    /// A purge is in progress. The purge wakes all consumers when it ends.
     pub is_clearing: bool,
-    /// What the consumer is done with.
+    /// Collects the sequences that the consumer has settled, so that the stream can release them.
     pub settled: &'a mut Vec<u64>,
 }
 
+/// A stream's account and name. Unlike [`Origin`], this can be passed along with a borrowed message.
+#[derive(Clone, Copy)]
+pub(super) struct StreamName<'a> {
+    pub account: &'a str,
+    pub name: &'a str,
+}
+
 impl<'a> Origin<'a> {
-    pub fn names(&self) -> (&'a str, &'a str) {
-        (self.account, self.name)
+    pub(super) fn stream_name(&self) -> StreamName<'a> {
+        StreamName { account: self.account, name: self.name }
     }
 }
 
-/// Why no more is delivered for now.
+/// Why delivery has stopped for now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Halt {
-    /// There are no more messages for those who wait.
+    /// There are no more messages for the waiting receivers.
     Dry,
-    /// It is up to a client.
+    /// Delivery waits for an event, such as an acknowledgement or a pull request.
     Blocked,
+    /// The next message must be read from disk first.
     Cold,
+    /// Delivery may continue at this monotonic time.
     Until(u64),
 }
 
 impl Consumer {
+    /// Runs the consumer's timers and delivers messages, until it must stop or the budget is spent.
     pub fn serve(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<Halt> {
         let now = turn.clock.now;
         self.times.active.get_or_insert(now);
@@ -66,12 +78,12 @@ impl Consumer {
         if self.is_held || turn.common.is_leaving {
             return Poll::Ready(Halt::Blocked);
         }
-        if self.config.is_push()
+        let needs_check = self.config.is_push()
             || self.pulls.due.is_some_and(|due| due <= now)
-            || now / LOOK_NANOS > self.times.looked / LOOK_NANOS
-        {
+            || now / RECEIVER_CHECK_NANOS > self.times.looked / RECEIVER_CHECK_NANOS;
+        if needs_check {
             self.look(origin, turn);
-            // However long that took, something is delivered.
+            // Deliver at least one message, even if the check has spent the budget.
             return turn.share(i64::MAX, |turn| self.deliver_all(origin, turn));
         }
         self.deliver_all(origin, turn)
@@ -82,12 +94,12 @@ impl Consumer {
             ready!(self.advise_removals(origin, turn));
         }
         if self.lanes.is_some() {
-            ready!(self.tend_lanes(origin, turn));
+            ready!(self.update_lanes(origin, turn));
         }
-        ready!(self.end_waits(origin, turn));
+        ready!(self.handle_ack_timeouts(origin, turn));
         self.expire_pin(origin, turn);
         if self.config.pause_until.is_some()
-            && let Some(due) = self.follow_pause(origin, turn)
+            && let Some(due) = self.update_pause(origin, turn)
         {
             return Poll::Ready(Halt::Until(due));
         }
@@ -98,41 +110,45 @@ impl Consumer {
             }
             ready!(turn.budget.take(2));
         };
-        if halt == Halt::Dry && self.pulls.impatient > 0 {
-            self.pulls.sweep(Supply::Dry, &self.heartbeat(), origin.account, turn);
+        if halt == Halt::Dry && self.pulls.no_wait_count > 0 {
+            self.pulls.sweep(Supply::Empty, &self.heartbeat_headers(), origin.account, turn);
         }
         Poll::Ready(halt)
     }
 
-    /// Returns when to look again, while the consumer is paused.
+    /// Ends a pause that has run out. While the consumer is paused, returns when to check again.
     #[cold]
-    fn follow_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Option<u64> {
-        let (now, left) = (turn.clock.now, self.config.pause_remaining(turn.clock.unix));
-        if std::mem::replace(&mut self.is_paused, left > 0) && left == 0 {
+    fn update_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Option<u64> {
+        let now = turn.clock.now;
+        let remaining = self.config.pause_remaining(turn.clock.unix);
+        let was_paused = self.is_paused;
+        self.is_paused = remaining > 0;
+        if was_paused && !self.is_paused {
             self.advise_pause(origin, turn);
         }
-        if self.is_paused && self.pulls.impatient > 0 {
-            self.pulls.sweep(Supply::Dry, &self.heartbeat(), origin.account, turn);
+        if self.is_paused && self.pulls.no_wait_count > 0 {
+            self.pulls.sweep(Supply::Empty, &self.heartbeat_headers(), origin.account, turn);
         }
-        // The wall clock may be set meanwhile.
-        self.is_paused.then_some(now + left.min(60 * SECOND))
+        // Check at least once a minute, because the wall clock may be changed.
+        self.is_paused.then_some(now + remaining.min(60 * SECOND))
     }
 
-    /// When it has something to do though nothing happens.
+    /// The monotonic time of the consumer's next timer.
     pub fn due(&self) -> Option<u64> {
-        let beats = self.is_bound && self.config.idle_heartbeat > 0;
-        let looks = self.config.is_push() || self.pulls.count() > 0;
+        let sends_heartbeats = self.is_bound && self.config.idle_heartbeat > 0;
+        let checks_receivers = self.config.is_push() || self.pulls.count() > 0;
         earliest([
             self.progress.timer().map(|(due, _)| due),
             self.pulls.due,
             self.pin_due().or_else(|| self.lanes.as_ref()?.due),
-            beats.then(|| self.times.sent + self.config.idle_heartbeat as u64),
-            // All at the same time, so that an idle shard wakes once.
-            looks.then(|| (self.times.looked / LOOK_NANOS + 1) * LOOK_NANOS),
+            sends_heartbeats.then(|| self.times.sent + self.config.idle_heartbeat as u64),
+            // All consumers check at the same time, so that an idle shard wakes only once.
+            checks_receivers.then(|| (self.times.looked / RECEIVER_CHECK_NANOS + 1) * RECEIVER_CHECK_NANOS),
         ])
     }
 
-    /// When it is deleted for not being used.
+    /// The monotonic time at which the consumer is deleted for inactivity. `None` while it is in use, or if
+    /// it has no `inactive_threshold`.
     pub fn expires(&self) -> Option<u64> {
         let is_idle = self.config.inactive_threshold > 0
             && !self.is_bound
@@ -142,19 +158,22 @@ impl Consumer {
     }
 
     /// The header lines of a heartbeat.
-    fn heartbeat(&self) -> String {
-        let (consumer, stream) = (self.progress.delivered.consumer_seq, self.backlog.next() - 1);
-        let stalled =
-            self.window.asked.as_ref().map(|(subject, _)| format!("Nats-Consumer-Stalled: {subject}\r\n"));
-        let stalled = stalled.unwrap_or_default();
+    fn heartbeat_headers(&self) -> String {
+        let consumer = self.progress.delivered.consumer_seq;
+        let stream = self.backlog.next() - 1;
+        let stalled = match &self.window.request {
+            Some(request) => format!("Nats-Consumer-Stalled: {}\r\n", request.reply_subject),
+            None => String::new(),
+        };
         format!("Nats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}\r\n{stalled}")
     }
 
-    /// A subscriber of `>` only observes. It must not use up the messages of a client that is away.
+    /// Whether the deliver subject has a subscriber. A subscriber of `>` does not count: it only observes,
+    /// and must not use up the messages of a disconnected client.
     fn has_receiver(&self, account: &str, turn: &mut Turn<'_>) -> bool {
         match turn.reach(self.address(account)) {
             Reach::Nobody => false,
-            // The creator's subscription may still be on its way from another node.
+            // The creator's subscription may not have arrived from another node yet.
             Reach::Full if self.relay.is_some() => true,
             _ => {
                 !self.config.deliver_group.is_empty()
@@ -163,73 +182,44 @@ impl Consumer {
         }
     }
 
-    /// Finds out who still listens, and sends the heartbeats that are due.
+    /// Checks which receivers are still subscribed, ends expired pull requests and sends the heartbeats that
+    /// are due.
     pub fn look(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
-        let (now, account) = (turn.clock.now, origin.account);
+        let now = turn.clock.now;
+        let account = origin.account;
         self.times.looked = now;
         if self.is_bound || self.pulls.count() > 0 {
             self.times.active = Some(now);
         }
         if !self.config.is_push() {
-            let supply = if self.is_saturated() { Supply::Blocked } else { Supply::Open };
-            return self.pulls.sweep(supply, &self.heartbeat(), account, turn);
+            let supply = if self.is_saturated() { Supply::Blocked } else { Supply::Available };
+            self.pulls.sweep(supply, &self.heartbeat_headers(), account, turn);
+            return;
         }
         let was_bound = self.is_bound;
         self.is_bound = self.has_receiver(account, turn);
-        // The client may return on another node.
-        self.relay.take_if(|_| was_bound && !self.is_bound);
+        if was_bound && !self.is_bound {
+            // The client may reconnect to another node.
+            self.relay = None;
+        }
         if !(was_bound && self.is_bound) {
-            (self.window, self.times.sent) = (Window::default(), now);
+            self.window = Window::default();
+            self.times.sent = now;
         } else if (1..=now - self.times.sent).contains(&(self.config.idle_heartbeat as u64)) {
             self.times.sent = now;
-            turn.status_with(self.address(account), &Status::HEARTBEAT, format_args!("{}", self.heartbeat()));
+            turn.status_with(
+                self.address(account),
+                &Status::HEARTBEAT,
+                format_args!("{}", self.heartbeat_headers()),
+            );
             if self.config.ack_policy == AckPolicy::FlowControl && !self.progress.pending.is_empty() {
-                self.control_flow(0, true, origin.names(), turn);
+                self.update_flow_control(0, true, origin.stream_name(), turn);
             }
         }
     }
 
-    fn end_waits(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
-        let now = turn.clock.now;
-        while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= now) {
-            ready!(turn.budget.take(8));
-            let pending = self.progress.pending[&sequence];
-            let mut wait = self.config.wait(pending.deliveries);
-            if let Some(death) = pending.death {
-                wait = self.send_dead_letter(sequence, death, origin, turn);
-            } else if pending.next != Next::Unknown {
-                self.retry(sequence, origin, turn);
-                continue;
-            } else if pending.not_before > 0 {
-                self.progress.delay(sequence, pending.not_before.saturating_sub(turn.clock.unix), turn.clock);
-                continue;
-            }
-            self.progress.reschedule(sequence, Next::Timer(now + wait));
-        }
-        Poll::Ready(())
-    }
-
-    /// Has a pending message delivered again, if it may be.
-    pub fn retry(&mut self, sequence: u64, origin: &Origin<'_>, turn: &mut Turn<'_>) {
-        let deliveries = self.progress.pending[&sequence].deliveries;
-        if deliveries < self.config.max_deliver as u64 {
-            return self.progress.line_up(sequence);
-        }
-        if self.has_dead_letters() {
-            self.mark_dead_letter(sequence, Death::Exhausted);
-        } else {
-            self.progress.set(sequence, Standing::Exhausted);
-        }
-        self.has_moved = true;
-        self.advise(
-            ("MAX_DELIVERIES", "max_deliver"),
-            json!({ "stream_seq": sequence, "deliveries": deliveries }),
-            origin.names(),
-            turn,
-        );
-    }
-
-    /// `None`: the next may follow.
+    /// Delivers or skips one message. Returns `None` if delivery can continue. `reply` is a reused buffer for
+    /// the ack subject.
     fn deliver_one(
         &mut self,
         reply: &mut Vec<u8>,
@@ -240,18 +230,16 @@ impl Consumer {
             Ok(sequence) => sequence,
             Err(halt) => return Poll::Ready(Some(halt)),
         };
-        if sequence < self.backlog.next()
-            && let Some(pending) = self.progress.pending.get(&sequence)
-            && pending.deliveries >= self.config.max_deliver as u64
-        {
-            self.retry(sequence, origin, turn);
+        if sequence < self.backlog.next() && self.has_reached_max_deliver(sequence) {
+            self.redeliver_or_give_up(sequence, origin, turn);
             return Poll::Ready(None);
         }
-        let (now, is_new) = (turn.clock.now, sequence >= self.backlog.next());
+        let now = turn.clock.now;
+        let is_new = sequence >= self.backlog.next();
         let reach = if self.config.is_push() {
             turn.reach(self.address(origin.account))
         } else if self.config.priority_policy.is_none() {
-            self.pulls.find_taker(origin.account, turn)
+            self.pulls.find_ready(origin.account, turn)
         } else {
             self.find_preferred(is_new, origin.account, turn)
         };
@@ -260,30 +248,31 @@ impl Consumer {
             Reach::Full => return Poll::Ready(Some(Halt::Until(retry_time(self.times.sent, now)))),
             Reach::Ready => {}
         }
+        let stream = origin.stream_name();
         match origin.messages.read(sequence, is_new && self.is_dense(origin.end)) {
             Ok(message) => {
                 if self.config.rate_limit_bps > 0
-                    && let Err(due) = self.pace(message, reply, origin.config, turn)
+                    && let Err(due) = self.charge_rate_limit(message, reply, origin.config, turn)
                 {
                     return Poll::Ready(Some(Halt::Until(due)));
                 }
-                self.hand_out(message, reply, (origin.account, origin.name), origin.settled, turn);
+                self.deliver(message, reply, stream, origin.settled, turn);
             }
             Err(Unread::Cold | Unread::Failing) => return Poll::Ready(Some(Halt::Cold)),
-            // It is reported, stays in the stream, and holds nobody up.
+            // A lost message is reported as lost and stays in the stream, but does not block the consumer.
             Err(Unread::Lost) => {
-                self.pass(sequence);
+                self.advance_past(sequence);
                 self.progress.set(sequence, Standing::Exhausted);
             }
-            // It was removed after the filter had changed.
+            // The message was removed after the consumer's filter had changed.
             Err(Unread::Absent) => self.progress.set(sequence, Standing::Settled),
         }
         Poll::Ready(None)
     }
 
-    /// Charges a delivery to the rate limit, or returns when it may be sent.
+    /// Charges a delivery to the rate limit, or returns the monotonic time at which it may be sent.
     #[cold]
-    fn pace(
+    fn charge_rate_limit(
         &mut self,
         message: Stored<'_>,
         reply: &mut Vec<u8>,
@@ -297,6 +286,7 @@ impl Consumer {
         self.bucket.take(bytes, burst, self.config.rate_limit_bps, turn.clock.now)
     }
 
+    /// The limit on pending messages. Dead letters do not count against `max_ack_pending`.
     fn pending_max(&self) -> usize {
         (self.config.max_ack_pending as usize).saturating_add(self.progress.dead_letters).min(PENDING_MAX)
     }
@@ -306,23 +296,23 @@ impl Consumer {
         !self.progress.pending.is_empty() && self.progress.pending.len() >= self.pending_max()
     }
 
-    /// Whether enough of the following messages are delivered for prefetching to pay.
+    /// Whether the consumer delivers enough of the following messages for prefetching to be worthwhile.
     fn is_dense(&self, end: u64) -> bool {
         self.backlog.count() >= end.saturating_sub(self.backlog.next()) / 16
     }
 
-    /// Which message is next.
+    /// Returns the sequence to deliver next. Redeliveries come before new messages.
     fn choose(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<Result<u64, Halt>> {
-        if self.window.is_shut() || !self.is_bound && self.pulls.count() == 0 {
+        if self.window.is_closed() || (!self.is_bound && self.pulls.count() == 0) {
             return Poll::Ready(Err(Halt::Blocked));
         }
-        if let Some(again) = self.progress.line().next() {
-            return Poll::Ready(Ok(again));
+        if let Some(sequence) = self.progress.redeliveries().next() {
+            return Poll::Ready(Ok(sequence));
         }
         if self.is_saturated() {
             return Poll::Ready(Err(Halt::Blocked));
         }
-        if turn.common.is_tight && self.progress.pending.len() >= PENDING_TIGHT_MAX {
+        if turn.common.is_tight && self.progress.pending.len() >= PENDING_LOW_MEMORY_MAX {
             return Poll::Ready(Err(Halt::Until(turn.clock.now + SECOND)));
         }
         let first = self.backlog.first(&self.filter, origin.messages, origin.end, &mut turn.budget);
@@ -331,17 +321,19 @@ impl Consumer {
             return lanes.choose(unparked, &self.progress, turn).map(|next| next.ok_or(Halt::Dry));
         }
         let Some(entry) = ready!(first) else { return Poll::Ready(Err(Halt::Dry)) };
-        let is_paced =
+        let keeps_original_timing =
             self.config.replay_policy == ReplayPolicy::Original && entry.sequence < self.definition.end;
-        let due = self
-            .times
-            .replayed
-            .filter(|_| is_paced)
-            .map_or(0, |(sent, stamp)| sent + entry.time.saturating_sub(stamp));
+        let due = match self.times.replayed {
+            Some(last) if keeps_original_timing => {
+                last.delivered_at + entry.time.saturating_sub(last.timestamp)
+            }
+            _ => 0,
+        };
         Poll::Ready(if due > turn.clock.now { Err(Halt::Until(due)) } else { Ok(entry.sequence) })
     }
 
-    pub(super) fn pass(&mut self, sequence: u64) {
+    /// Takes a message out of the lanes and the backlog.
+    pub(super) fn advance_past(&mut self, sequence: u64) {
         if let Some(lanes) = &mut self.lanes {
             lanes.delivered(sequence);
         }
@@ -349,7 +341,7 @@ impl Consumer {
             self.backlog.pop(sequence);
             self.progress.delivered.stream_seq = sequence;
         }
-        self.has_moved = true;
+        self.has_progress_changed = true;
     }
 
     pub(super) fn delivery_info<'a>(
@@ -369,19 +361,21 @@ impl Consumer {
         }
     }
 
-    fn hand_out(
+    /// Sends a message and records the delivery.
+    fn deliver(
         &mut self,
         message: Stored<'_>,
         reply: &mut Vec<u8>,
-        (account, stream): (&str, &str),
+        stream: StreamName<'_>,
         settled: &mut Vec<u64>,
         turn: &mut Turn<'_>,
     ) {
-        let (sequence, now) = (message.sequence, turn.clock.now);
+        let sequence = message.sequence;
+        let now = turn.clock.now;
         let before =
             if sequence < self.backlog.next() { self.progress.pending.get(&sequence).copied() } else { None };
         let deliveries = before.map_or(1, |before| before.deliveries + 1);
-        write_ack_subject(reply, self.delivery_info(stream, message, deliveries));
+        write_ack_subject(reply, self.delivery_info(stream.name, message, deliveries));
         let mut outgoing = Outgoing {
             shown: message.subject,
             reply,
@@ -390,25 +384,26 @@ impl Consumer {
         };
         let mut block = Vec::new();
         if self.config.headers_only {
-            put_headers(
-                &mut block,
-                message.parts().0,
-                format_args!("Nats-Msg-Size: {}", message.parts().1.len()),
-            );
-            (outgoing.header_bytes, outgoing.whole) = (block.len(), &block);
+            let (headers, payload) = message.parts();
+            put_headers(&mut block, headers, format_args!("Nats-Msg-Size: {}", payload.len()));
+            outgoing.header_bytes = block.len();
+            outgoing.whole = &block;
         }
-        if !self.send(outgoing, (message, deliveries), (account, stream), turn) {
+        if !self.send(outgoing, message, deliveries, stream, turn) {
             return;
         }
-        self.pass(sequence);
+        self.advance_past(sequence);
         self.progress.delivered.consumer_seq += 1;
-        (self.times.delivered, self.times.active, self.times.sent) = (turn.clock.unix, Some(now), now);
+        self.times.delivered = turn.clock.unix;
+        self.times.active = Some(now);
+        self.times.sent = now;
         if before.is_none() {
-            self.times.replayed = Some((now, message.time));
+            self.times.replayed = Some(Replayed { delivered_at: now, timestamp: message.time });
         }
         if self.config.ack_policy == AckPolicy::None {
             self.progress.floor = self.progress.delivered;
-            return settled.push(sequence);
+            settled.push(sequence);
+            return;
         }
         let consumer_seq = before.map_or(self.progress.delivered.consumer_seq, |before| before.consumer_seq);
         let next = Next::Timer(now + self.config.wait(deliveries).max(MILLISECOND));
@@ -418,23 +413,26 @@ impl Consumer {
         );
     }
 
-    /// To the first pull request, or to the deliver subject. Returns whether it was taken.
+    /// Sends a message to the first pull request, or to the deliver subject. Returns false if the message
+    /// exceeds the request's `max_bytes`, which ends that request.
     fn send(
         &mut self,
         message: Outgoing<'_>,
-        (stored, deliveries): (Stored<'_>, u64),
-        (account, stream): (&str, &str),
+        stored: Stored<'_>,
+        deliveries: u64,
+        stream: StreamName<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
+        let account = stream.account;
         let bytes = message.shown.len() + message.reply.len() + message.whole.len();
         let pull = self.pulls.pop();
-        let content = Content::Delivery(self.delivery_info(stream, stored, deliveries));
+        let content = Content::Delivery(self.delivery_info(stream.name, stored, deliveries));
         let Some(mut pull) = pull else {
             turn.send(self.address(account), message, content);
             if self.config.flow_control {
                 let needs_acks = self.config.ack_policy == AckPolicy::FlowControl
                     && self.progress.pending.len() + 1 >= self.pending_max();
-                self.control_flow(bytes, needs_acks, (account, stream), turn);
+                self.update_flow_control(bytes, needs_acks, stream, turn);
             }
             return true;
         };
@@ -443,13 +441,14 @@ impl Consumer {
             return false;
         }
         if self.config.priority_policy == PriorityPolicy::PinnedClient {
-            self.send_pinned(&mut pull, message, (stored, deliveries), (account, stream), turn);
+            self.send_pinned(&mut pull, message, stored, deliveries, stream, turn);
         } else {
             turn.send(pull.reply.within(account), message, content);
         }
-        (pull.messages_left, pull.bytes_left) =
-            (pull.messages_left - 1, pull.bytes_left.map(|left| left - bytes));
-        (pull.heard, pull.has_got_some) = (turn.clock.now, true);
+        pull.messages_left -= 1;
+        pull.bytes_left = pull.bytes_left.map(|left| left - bytes);
+        pull.last_sent = turn.clock.now;
+        pull.has_received = true;
         match (pull.messages_left, pull.bytes_left) {
             (_, Some(0)) | (0, None) => {}
             (0, Some(_)) => pull.end(&Status::new(409, "Batch Completed"), account, turn),
@@ -458,18 +457,21 @@ impl Consumer {
         true
     }
 
+    /// Pins the pull request if no client is pinned, and sends the message with a `Nats-Pin-Id` header.
     #[inline(never)]
     fn send_pinned(
         &mut self,
         pull: &mut Pull,
         message: Outgoing<'_>,
-        (stored, deliveries): (Stored<'_>, u64),
-        (account, stream): (&str, &str),
+        stored: Stored<'_>,
+        deliveries: u64,
+        stream: StreamName<'_>,
         turn: &mut Turn<'_>,
     ) {
-        let (id, mut whole) = (self.pin_to(pull, (account, stream), turn), Vec::new());
+        let id = self.pin_to(pull, stream, turn);
+        let mut whole = Vec::new();
         let (block, payload) = message.whole.split_at(message.header_bytes);
-        // A client that forwards a delivery to another stream also forwards its pin.
+        // A client that forwards a delivery to another stream also forwards its pin id. Replace that id.
         put_headers(
             &mut whole,
             &without_headers(block, &["Nats-Pin-Id:"]),
@@ -477,23 +479,27 @@ impl Consumer {
         );
         let header_bytes = whole.len();
         whole.extend_from_slice(payload);
-        let content = Content::Delivery(self.delivery_info(stream, stored, deliveries));
-        turn.send(pull.reply.within(account), Outgoing { header_bytes, whole: &whole, ..message }, content);
+        let content = Content::Delivery(self.delivery_info(stream.name, stored, deliveries));
+        turn.send(
+            pull.reply.within(stream.account),
+            Outgoing { header_bytes, whole: &whole, ..message },
+            content,
+        );
     }
 
     /// Counts sent bytes, and sends a flow control request if one is due.
-    fn control_flow(
+    fn update_flow_control(
         &mut self,
         bytes: usize,
         is_urgent: bool,
-        (account, stream): (&str, &str),
+        stream: StreamName<'_>,
         turn: &mut Turn<'_>,
     ) {
-        let subject = || format!("$JS.FC.{stream}.{}.{}", self.config.name, turn.random_name(4));
-        if let Some(reply) = self.window.sent(bytes, is_urgent, subject).map(str::to_owned) {
+        let subject = || format!("$JS.FC.{}.{}.{}", stream.name, self.config.name, turn.random_name(4));
+        if let Some(reply) = self.window.on_sent(bytes, is_urgent, subject).map(str::to_owned) {
             let whole = b"NATS/1.0 100 FlowControl Request\r\n\r\n";
             turn.send(
-                self.address(account),
+                self.address(stream.account),
                 Outgoing { shown: "", reply: reply.as_bytes(), header_bytes: whole.len(), whole },
                 Content::status(100, "FlowControl Request"),
             );
@@ -501,6 +507,7 @@ impl Consumer {
     }
 }
 
+/// Replaces the contents of `out` with the reply subject on which a delivery is acknowledged.
 pub(super) fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
     out.clear();
     for part in ["$JS.ACK.", info.stream, ".", info.consumer] {
@@ -512,7 +519,7 @@ pub(super) fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
     }
 }
 
-/// When to look again at a receiver that has had no room since then: the longer, the less often.
+/// When to retry a receiver whose buffer has been full since `since`. The delay grows with the time waited.
 pub fn retry_time(since: u64, now: u64) -> u64 {
     now + ((now - since) / 4).clamp(MILLISECOND / 4, 100 * MILLISECOND)
 }

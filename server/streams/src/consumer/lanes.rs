@@ -1,4 +1,4 @@
-//! Orders a durable group's waiting messages by priority and deadline.
+//! Priority lanes: orders a durable group's waiting messages by priority and deadline.
 
 use super::progress::Progress;
 use crate::base::budget::Budget;
@@ -12,28 +12,36 @@ use ringbolt_protocol::headers::ServerHeaders;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
-/// How the deliver subjects of durable groups begin.
+/// The prefix of the deliver subjects of durable groups.
 pub const GROUPS: &str = "$GROUP.";
 
+/// The priority of each lane.
 const PRIORITIES: [Priority; 5] =
     [Priority::Critical, Priority::High, Priority::Normal, Priority::Low, Priority::Background];
-pub const PLAIN: Urgency = Urgency { lane: 2, deadline: None };
-/// Entries of settled messages are skipped. The lanes are rebuilt when they outnumber the others by this.
+/// Normal priority and no deadline.
+pub const DEFAULT_URGENCY: Urgency = Urgency { lane: 2, deadline: None };
+/// Entries of settled messages stay in the lanes and are skipped. The lanes are rebuilt when these stale
+/// entries outnumber the open messages by this many.
 const STALE_MAX: usize = 1024;
+/// The memory of one entry in a set of deadlines.
 const DEADLINE_BYTES: usize = 40;
 /// The credit that one delivery costs.
 const WHOLE_SHARE: u32 = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Urgency {
+    /// An index into [`PRIORITIES`].
     pub lane: usize,
+    /// Unix time in nanoseconds.
     pub deadline: Option<u64>,
 }
 
+/// The parked messages of one priority.
 #[derive(Debug, Default)]
 pub struct Lane {
+    /// The deadlines and sequences of the messages that have a deadline. These are delivered first.
     pub by_deadline: BTreeSet<(u64, u64)>,
-    others: Sequences,
+    without_deadline: Sequences,
 }
 
 #[derive(Debug, Default)]
@@ -41,61 +49,76 @@ pub struct Lanes {
     pub parked: [Lane; 5],
     /// The deadlines and sequences of delivered messages.
     pub in_flight: BTreeSet<(u64, u64)>,
-    /// What each waiting lane has earned towards its minimum share.
+    /// The credit that each non-empty lane has earned towards its minimum share, in thousandths of a
+    /// delivery.
     credits: [u32; 5],
     /// Open messages from this sequence on are not indexed yet.
     indexed: u64,
+    /// The sequence at which the scan of the backlog continues.
     pub scanned: u64,
     /// The message up to which the backlog is being parked.
     pub found: Option<(u64, Urgency)>,
-    /// The last choice, and the credits once it is delivered.
-    chosen: Option<(u64, Urgency, [u32; 5])>,
-    /// When the next deadline passes, by the monotonic clock.
+    /// The last result of [`Lanes::choose`], until that message is delivered.
+    chosen: Option<Choice>,
+    /// The monotonic time at which the next deadline passes.
     pub due: Option<u64>,
 }
 
-/// A time without an offset is UTC, as elsewhere in the server.
+#[derive(Clone, Copy, Debug)]
+struct Choice {
+    sequence: u64,
+    urgency: Urgency,
+    /// The credits of the lanes after the delivery.
+    credits: [u32; 5],
+}
+
+/// Returns Unix time in nanoseconds. A time without an offset is UTC, as elsewhere in the server.
 fn parse_deadline(text: &[u8]) -> Option<u64> {
     let text = str::from_utf8(text).ok()?;
     let time: Timestamp = text.parse().or_else(|_| format!("{text}Z").parse()).ok()?;
     time.as_nanosecond().try_into().ok()
 }
 
+/// Reads a message's priority and deadline from its headers. `Pending` while the message is read from disk.
 pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
     budget.charge(2);
     if ready!(messages.get(sequence)).is_none_or(|entry| entry.flags & HAS_HEADERS == 0) {
-        return Poll::Ready(PLAIN);
+        return Poll::Ready(DEFAULT_URGENCY);
     }
     let block = match messages.read(sequence, true) {
         Ok(message) => message.parts().0,
         Err(Unread::Cold) => return Poll::Pending,
-        Err(_) => return Poll::Ready(PLAIN),
+        Err(_) => return Poll::Ready(DEFAULT_URGENCY),
     };
     budget.charge(2 + block.len() / 32);
     let headers = ServerHeaders::read(block);
-    let lane = PRIORITIES.iter().position(|&own| own == headers.flags.priority()).unwrap_or(PLAIN.lane);
+    let lane = PRIORITIES
+        .iter()
+        .position(|&priority| priority == headers.flags.priority())
+        .unwrap_or(DEFAULT_URGENCY.lane);
     Poll::Ready(Urgency { lane, deadline: headers.deadline.and_then(parse_deadline) })
 }
 
 impl Lane {
+    /// The sequence and deadline of the lane's next message that has not expired at `unix`.
     fn first(&self, unix: u64) -> Option<(u64, Option<u64>)> {
-        let urgent = self.by_deadline.range((unix + 1, 0)..).next();
-        urgent
-            .map(|&(end, sequence)| (sequence, Some(end)))
-            .or_else(|| Some((self.others.at_least(0)?, None)))
+        match self.by_deadline.range((unix + 1, 0)..).next() {
+            Some(&(deadline, sequence)) => Some((sequence, Some(deadline))),
+            None => Some((self.without_deadline.at_least(0)?, None)),
+        }
     }
 
     pub fn insert(&mut self, sequence: u64, deadline: Option<u64>) {
         match deadline {
             Some(deadline) => _ = self.by_deadline.insert((deadline, sequence)),
-            None => self.others.insert(sequence),
+            None => self.without_deadline.insert(sequence),
         }
     }
 
     fn remove(&mut self, sequence: u64, deadline: Option<u64>) {
         match deadline {
             Some(deadline) => self.by_deadline.remove(&(deadline, sequence)),
-            None => self.others.remove(sequence),
+            None => self.without_deadline.remove(sequence),
         };
     }
 }
@@ -103,12 +126,14 @@ impl Lane {
 impl Lanes {
     #[inline(never)]
     pub fn bytes(&self) -> usize {
-        let bytes = |lane: &Lane| lane.by_deadline.len() * DEADLINE_BYTES + lane.others.heap_bytes();
+        let bytes =
+            |lane: &Lane| lane.by_deadline.len() * DEADLINE_BYTES + lane.without_deadline.heap_bytes();
         let parked: usize = self.parked.iter().map(bytes).sum();
         size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked
     }
 
-    /// The next message to deliver. `unparked` is the first of the backlog, which is in the normal lane.
+    /// Returns the next message to deliver: from a lane that has earned its minimum share, or else from the
+    /// highest lane. `unparked` is the first message of the backlog, which belongs to the normal lane.
     #[inline(never)]
     pub fn choose(
         &mut self,
@@ -121,42 +146,52 @@ impl Lanes {
         }
         let unix = turn.expiry_time();
         for lane in &mut self.parked {
-            while let Some((gone, deadline)) =
-                lane.first(unix).filter(|first| !progress.exhausted.contains(first.0))
+            while let Some((stale, deadline)) =
+                lane.first(unix).filter(|&(sequence, _)| !progress.exhausted.contains(sequence))
             {
-                lane.remove(gone, deadline);
+                lane.remove(stale, deadline);
                 ready!(turn.budget.take(2));
             }
         }
         let mut heads = self.parked.each_ref().map(|lane| lane.first(unix));
-        heads[PLAIN.lane] = heads[PLAIN.lane].or(unparked.map(|sequence| (sequence, None)));
+        heads[DEFAULT_URGENCY.lane] =
+            heads[DEFAULT_URGENCY.lane].or(unparked.map(|sequence| (sequence, None)));
         let mut waiting = heads.iter().enumerate().filter_map(|(lane, head)| Some((lane, (*head)?)));
         let overdue = waiting.clone().find(|&(lane, _)| self.credits[lane] >= WHOLE_SHARE);
         let shares = turn.host.lane_shares();
         self.chosen = overdue.or(waiting.next()).map(|(lane, (sequence, deadline))| {
-            let credits = std::array::from_fn(|own| {
-                let kept = self.credits[own].saturating_sub(if own == lane { WHOLE_SHARE } else { 0 });
-                heads[own].map_or(0, |_| kept + u32::from(shares[own]))
+            let credits = std::array::from_fn(|index| {
+                let kept = self.credits[index].saturating_sub(if index == lane { WHOLE_SHARE } else { 0 });
+                heads[index].map_or(0, |_| kept + u32::from(shares[index]))
             });
-            (sequence, Urgency { lane, deadline }, credits)
+            Choice { sequence, urgency: Urgency { lane, deadline }, credits }
         });
-        Poll::Ready(self.chosen.map(|chosen| chosen.0))
+        Poll::Ready(self.chosen.map(|chosen| chosen.sequence))
     }
 
+    /// Takes the chosen message out of its lane, once it is delivered.
     #[inline(never)]
     pub fn delivered(&mut self, sequence: u64) {
-        if let Some((_, urgency, credits)) = self.chosen.take().filter(|chosen| chosen.0 == sequence) {
+        if let Some(Choice { urgency, credits, .. }) =
+            self.chosen.take().filter(|chosen| chosen.sequence == sequence)
+        {
             self.parked[urgency.lane].remove(sequence, urgency.deadline);
-            self.in_flight.extend(urgency.deadline.map(|deadline| (deadline, sequence)));
+            if let Some(deadline) = urgency.deadline {
+                self.in_flight.insert((deadline, sequence));
+            }
             self.credits = credits;
         }
     }
 
+    /// Builds the lanes from the open messages, after a restart or when too many entries are stale.
     pub fn index(&mut self, progress: &Progress, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
-        let entries = self.parked.iter().map(|lane| lane.by_deadline.len() + lane.others.count() as usize);
+        let entries =
+            self.parked.iter().map(|lane| lane.by_deadline.len() + lane.without_deadline.count() as usize);
         let open = progress.pending.len() + progress.exhausted.count() as usize;
         if entries.sum::<usize>() + self.in_flight.len() > 2 * open + STALE_MAX {
-            (self.parked, self.in_flight, self.indexed) = Default::default();
+            self.parked = Default::default();
+            self.in_flight = BTreeSet::new();
+            self.indexed = 0;
         }
         while self.indexed < u64::MAX {
             let pending = progress.pending.range(self.indexed..).next().map(|(&sequence, _)| sequence);
@@ -164,10 +199,10 @@ impl Lanes {
             let Some(sequence) = next else { break };
             ready!(budget.take(2));
             let Urgency { lane, deadline } = ready!(urgency_of(sequence, messages, budget));
-            if next == pending {
-                self.in_flight.extend(deadline.map(|deadline| (deadline, sequence)));
-            } else {
+            if next != pending {
                 self.parked[lane].insert(sequence, deadline);
+            } else if let Some(deadline) = deadline {
+                self.in_flight.insert((deadline, sequence));
             }
             self.indexed = sequence + 1;
         }

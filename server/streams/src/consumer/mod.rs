@@ -1,18 +1,21 @@
-//! Consumers. Each has committed progress, which only applied commands change, and a working copy that runs
-//! ahead of the log so that no delivery waits for the disk. Checkpoints save the committed progress.
+//! Stream consumers: delivery, acknowledgement and redelivery.
+//!
+//! A consumer has committed progress, which only applied commands change and which checkpoints save. It also
+//! has a working copy that runs ahead of the log, so that no delivery waits for the disk.
 
 pub mod ack;
+mod advisories;
 pub mod backlog;
 mod dead_letters;
 pub mod delivery;
-mod events;
+mod flow_control;
+mod lane_assignment;
 pub mod lanes;
-mod parking;
-mod priority;
+mod priority_groups;
+mod priority_options;
 pub mod progress;
 mod pull;
-mod push;
 mod rate_limit;
+mod redelivery;
 pub mod set;
 pub mod state;
-mod terms;

@@ -1,4 +1,7 @@
-//! What a consumer has delivered, and what of that is not acknowledged.
+//! A consumer's progress: the delivered position, the ack floor, and the unacknowledged messages with their
+//! timers.
+//!
+//! A message is *open* while it is pending or exhausted, and *settled* once the consumer no longer needs it.
 
 use crate::base::budget::Budget;
 use crate::base::time::Clock;
@@ -7,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Poll, ready};
 
-/// What a pending delivery takes in both maps.
+/// The memory of one pending message, including its timer or queue entry.
 const PENDING_BYTES: usize = 128;
 
+/// A position in both the consumer's and the stream's sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Pair {
     pub consumer_seq: u64,
@@ -19,21 +23,26 @@ pub struct Pair {
 /// Why a message becomes a dead letter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Death {
+    /// The message was delivered `max_deliver` times.
     Exhausted,
+    /// A client terminated the message.
     Rejected,
-    /// Its deadline passed after a delivery, or before the first.
+    /// The deadline passed after a delivery.
     Expired,
+    /// The deadline passed before the first delivery.
     ExpiredWaiting,
 }
 
+/// What a pending message waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Next {
-    /// After a start: its wait begins anew.
+    /// No timer is set yet: the message was just restored, or has just become a dead letter. Due at once.
     #[default]
     Unknown,
+    /// The monotonic time at which the ack wait or a delay ends.
     Timer(u64),
-    /// Its place among those to be delivered again.
-    Line(u64),
+    /// The message's position in the redelivery queue.
+    Queued(u64),
 }
 
 impl Next {
@@ -41,23 +50,26 @@ impl Next {
         match self {
             Next::Unknown => Some(0),
             Next::Timer(due) => Some(due),
-            Next::Line(_) => None,
+            Next::Queued(_) => None,
         }
     }
 }
 
+/// A message that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Pending {
-    /// Of its first delivery.
+    /// The consumer sequence of the first delivery.
     pub consumer_seq: u64,
     pub deliveries: u64,
+    /// Set while the message waits to be stored as a dead letter.
     pub death: Option<Death>,
-    /// The wall-clock time to which a NAK has delayed the next delivery, or 0.
+    /// The Unix time, in nanoseconds, until which a NAK has delayed the next delivery, or 0.
     pub not_before: u64,
     #[serde(skip)]
     pub next: Next,
 }
 
+/// The state of one message in a consumer's progress.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Standing {
     Pending(Pending),
@@ -65,15 +77,16 @@ pub enum Standing {
     Settled,
 }
 
-/// How things stand where they have changed. Taking it in twice does no harm.
+/// A change of progress, as it is logged. Applying an update twice is harmless.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Update {
     pub delivered: Pair,
     pub floor: Pair,
+    /// The new state of each changed message, with its stream sequence.
     pub standings: Vec<(u64, Standing)>,
 }
 
-/// All of a consumer's progress.
+/// A consumer's complete progress, as a checkpoint saves it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Saved {
     pub pending: Update,
@@ -83,22 +96,28 @@ pub struct Saved {
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     pub delivered: Pair,
+    /// The ack floor.
     pub floor: Pair,
+    /// The unacknowledged messages, by stream sequence.
     pub pending: BTreeMap<u64, Pending>,
-    /// Those of them that were delivered more than once.
+    /// The number of pending messages that were delivered more than once.
     pub redelivered: u64,
-    /// Those that wait to be stored as dead letters.
+    /// The number of pending messages that wait to be stored as dead letters.
     pub dead_letters: usize,
-    /// Delivered as often as they may be. They stay in the stream. In a durable group: parked messages.
+    /// Messages that have reached `max_deliver` or are unreadable. They stay in the stream. In a durable
+    /// group, these are the parked messages (see [`super::lane_assignment`]).
     pub exhausted: Sequences,
-    /// The due times and sequences of pending messages, except for those in the line or above `timed`.
+    /// The due times and sequences of pending messages, except for those in the redelivery queue or above
+    /// `timers_up_to`.
     timers: BTreeSet<(u64, u64)>,
     /// Messages above this sequence are due in order, so most deliveries need no entry in `timers`.
-    timed: u64,
-    line: BTreeMap<u64, u64>,
-    /// The last sequence that an update has covered, and the sequences up to it that changed since.
+    timers_up_to: u64,
+    /// The sequences to redeliver, by queue position.
+    redelivery_queue: BTreeMap<u64, u64>,
+    /// The last sequence that an [`Update`] has covered.
     updated: u64,
-    touched: Sequences,
+    /// The sequences up to `updated` whose state has changed since that update.
+    changed_since_update: Sequences,
 }
 
 impl Progress {
@@ -115,7 +134,7 @@ impl Progress {
         self.pending.contains_key(&sequence) || self.exhausted.contains(sequence)
     }
 
-    /// Returns whether the message was open.
+    /// Settles a message. Returns whether it was open.
     pub fn settle(&mut self, sequence: u64) -> bool {
         // Acknowledgements mostly arrive in order.
         let is_open = self.pending.first_key_value().is_some_and(|(&first, _)| first == sequence)
@@ -126,15 +145,17 @@ impl Progress {
         is_open
     }
 
+    /// Changes the state of a message, and keeps the timers, the counts and the ack floor consistent.
     pub fn set(&mut self, sequence: u64, standing: Standing) {
         if let Standing::Pending(pending) = standing
-            && sequence > self.timed
+            && sequence > self.timers_up_to
             && !self.is_due_last(sequence, pending.next)
         {
-            let untimed = self.pending.range(self.timed + 1..=sequence);
+            // This timer is out of order, so the messages up to it now need entries in `timers`.
+            let untimed = self.pending.range(self.timers_up_to + 1..=sequence);
             self.timers
                 .extend(untimed.filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence))));
-            self.timed = sequence;
+            self.timers_up_to = sequence;
         }
         let before = match standing {
             Standing::Pending(pending) => self.pending.insert(sequence, pending),
@@ -143,11 +164,12 @@ impl Progress {
         if let Some(before) = before {
             self.redelivered -= u64::from(before.deliveries > 1);
             self.dead_letters -= usize::from(before.death.is_some());
-            match before.next {
-                _ if sequence > self.timed => {}
-                Next::Timer(due) => drop(self.timers.remove(&(due, sequence))),
-                Next::Line(place) => drop(self.line.remove(&place)),
-                Next::Unknown => drop(self.timers.remove(&(0, sequence))),
+            if sequence <= self.timers_up_to {
+                match before.next {
+                    Next::Timer(due) => _ = self.timers.remove(&(due, sequence)),
+                    Next::Queued(position) => _ = self.redelivery_queue.remove(&position),
+                    Next::Unknown => _ = self.timers.remove(&(0, sequence)),
+                }
             }
         }
         match standing {
@@ -157,41 +179,45 @@ impl Progress {
                 }
                 self.redelivered += u64::from(pending.deliveries > 1);
                 self.dead_letters += usize::from(pending.death.is_some());
-                match pending.next {
-                    _ if sequence > self.timed => {}
-                    Next::Timer(due) => drop(self.timers.insert((due, sequence))),
-                    Next::Line(place) => drop(self.line.insert(place, sequence)),
-                    Next::Unknown => drop(self.timers.insert((0, sequence))),
+                if sequence <= self.timers_up_to {
+                    match pending.next {
+                        Next::Timer(due) => _ = self.timers.insert((due, sequence)),
+                        Next::Queued(position) => _ = self.redelivery_queue.insert(position, sequence),
+                        Next::Unknown => _ = self.timers.insert((0, sequence)),
+                    }
                 }
             }
             Standing::Exhausted => self.exhausted.insert(sequence),
-            Standing::Settled => drop(self.exhausted.remove(sequence)),
+            Standing::Settled => _ = self.exhausted.remove(sequence),
         }
         if sequence <= self.updated {
-            self.touched.insert(sequence);
+            self.changed_since_update.insert(sequence);
         }
         if before.is_some() {
             self.raise_floor(sequence);
         }
     }
 
+    /// Whether a message with this timer would keep the messages above `timers_up_to` due in sequence order.
     fn is_due_last(&self, sequence: u64, next: Next) -> bool {
         let follows = |(&last, pending): (&u64, &Pending)| {
-            last <= self.timed || last < sequence && pending.next.due() <= next.due()
+            last <= self.timers_up_to || (last < sequence && pending.next.due() <= next.due())
         };
         next.due().is_some() && self.pending.last_key_value().is_none_or(follows)
     }
 
-    fn raise_floor(&mut self, left: u64) {
+    /// Updates the ack floor after a change to the pending message `changed`.
+    fn raise_floor(&mut self, changed: u64) {
         match self.pending.first_key_value() {
             None => self.floor = self.delivered,
-            Some((&first, pending)) if first > left => {
+            Some((&first, pending)) if first > changed => {
                 self.floor = Pair { consumer_seq: pending.consumer_seq - 1, stream_seq: first - 1 }
             }
             Some(_) => {}
         }
     }
 
+    /// Sets what a message waits for and cancels its NAK delay, if the message is pending.
     pub fn reschedule(&mut self, sequence: u64, next: Next) {
         if let Some(&pending) = self.pending.get(&sequence) {
             self.set(sequence, Standing::Pending(Pending { next, not_before: 0, ..pending }));
@@ -200,8 +226,8 @@ impl Progress {
 
     /// Delays the next delivery by `nanos`, also across a restart.
     pub fn delay(&mut self, sequence: u64, nanos: u64, clock: Clock) {
-        let (next, not_before) =
-            (Next::Timer(clock.now.saturating_add(nanos)), clock.unix.saturating_add(nanos));
+        let next = Next::Timer(clock.now.saturating_add(nanos));
+        let not_before = clock.unix.saturating_add(nanos);
         self.set(sequence, Standing::Pending(Pending { next, not_before, ..self.pending[&sequence] }));
     }
 
@@ -221,32 +247,36 @@ impl Progress {
         self.floor.stream_seq = first - 1;
     }
 
-    /// Has it delivered again, after those that are to be already.
-    pub fn line_up(&mut self, sequence: u64) {
-        self.reschedule(sequence, Next::Line(self.line.last_key_value().map_or(0, |(last, _)| last + 1)));
+    /// Appends a pending message to the redelivery queue.
+    pub fn queue_redelivery(&mut self, sequence: u64) {
+        let position = self.redelivery_queue.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.reschedule(sequence, Next::Queued(position));
     }
 
-    pub fn line(&self) -> impl ExactSizeIterator<Item = u64> {
-        self.line.values().copied()
+    pub fn redeliveries(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.redelivery_queue.values().copied()
     }
 
-    /// When the next wait ends, and for which sequence.
+    /// The earliest timer: its monotonic due time and the message's sequence.
     pub fn timer(&self) -> Option<(u64, u64)> {
-        let untimed = self.pending.range(self.timed + 1..).next();
+        let untimed = self.pending.range(self.timers_up_to + 1..).next();
         let untimed = untimed.and_then(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
         untimed.into_iter().chain(self.timers.first().copied()).min()
     }
 
-    /// The changes since the last update.
+    /// Takes the changes since the last update.
     pub fn update(&mut self) -> Update {
         let mut update = self.pending_after(self.updated);
         let exhausted = &self.exhausted;
-        let newly =
+        let newly_exhausted =
             std::iter::successors(exhausted.at_least(self.updated + 1), |last| exhausted.at_least(last + 1));
-        update.standings.extend(std::mem::take(&mut self.touched).iter().chain(newly).map(|sequence| {
-            let closed = if exhausted.contains(sequence) { Standing::Exhausted } else { Standing::Settled };
-            (sequence, self.pending.get(&sequence).map_or(closed, |&pending| Standing::Pending(pending)))
-        }));
+        update.standings.extend(
+            std::mem::take(&mut self.changed_since_update).iter().chain(newly_exhausted).map(|sequence| {
+                let closed =
+                    if exhausted.contains(sequence) { Standing::Exhausted } else { Standing::Settled };
+                (sequence, self.pending.get(&sequence).map_or(closed, |&pending| Standing::Pending(pending)))
+            }),
+        );
         self.updated = self.delivered.stream_seq;
         update
     }
@@ -263,7 +293,9 @@ impl Progress {
 
     pub fn restore(Saved { pending, exhausted }: Saved) -> Progress {
         let mut progress = Progress::default();
-        pending.standings.into_iter().for_each(|(sequence, standing)| progress.set(sequence, standing));
+        for (sequence, standing) in pending.standings {
+            progress.set(sequence, standing);
+        }
         Progress { delivered: pending.delivered, floor: pending.floor, exhausted, ..progress }
     }
 
@@ -277,15 +309,15 @@ impl Progress {
             self.pending.iter().filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
         assert_eq!(self.timer(), dues.min(), "the next timer");
         assert_eq!(
-            self.pending.range(..=self.timed).count(),
-            self.timers.len() + self.line.len(),
-            "each waits for one thing"
+            self.pending.range(..=self.timers_up_to).count(),
+            self.timers.len() + self.redelivery_queue.len(),
+            "each pending message has a timer or is queued"
         );
-        let again = self.pending.values().filter(|pending| pending.deliveries > 1);
-        assert_eq!(self.redelivered, again.count() as u64, "redeliveries");
+        let redelivered = self.pending.values().filter(|pending| pending.deliveries > 1);
+        assert_eq!(self.redelivered, redelivered.count() as u64, "redeliveries");
         assert!(
             self.pending.keys().all(|&sequence| sequence <= self.delivered.stream_seq),
-            "they were delivered"
+            "pending messages were delivered"
         );
     }
 }

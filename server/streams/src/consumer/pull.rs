@@ -1,9 +1,9 @@
-//! Pull requests that wait for messages.
+//! Pull requests: parsing, and the queue of requests that wait for messages.
 
-use super::terms::Terms;
+use super::priority_options::PriorityOptions;
 use crate::base::json;
 use crate::base::scheduler::earliest;
-use crate::base::time::duration_text;
+use crate::base::time::{MILLISECOND, duration_text};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::native::NativeBody;
 use crate::context::content::Status;
@@ -13,12 +13,13 @@ use crate::context::turn::Turn;
 use serde::Deserialize;
 use std::collections::VecDeque;
 
-/// Whatever `max_waiting` says: all of them are looked at in one go.
+/// Caps `max_waiting`, because [`Pulls::sweep`] visits all waiting requests in one turn.
 const WAITING_MAX: i64 = 4096;
 
+/// The JSON body of a pull request. Durations are in nanoseconds.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Asked {
+struct PullBody {
     batch: i64,
     expires: i64,
     no_wait: bool,
@@ -31,153 +32,172 @@ struct Asked {
     priority: i64,
 }
 
-/// Whether a consumer has messages for its waiting pulls.
+/// Whether a consumer has messages for its waiting pull requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Supply {
-    Open,
-    /// `max_ack_pending` holds them back.
+    Available,
+    /// `max_ack_pending` is reached.
     Blocked,
-    Dry,
+    Empty,
 }
 
+/// A pull request that waits for messages.
 #[derive(Debug)]
 pub struct Pull {
     pub reply: Reply,
     pub messages_left: u64,
     pub bytes_left: Option<usize>,
     pub no_wait: bool,
+    /// The monotonic time at which the request times out.
     pub expires: Option<u64>,
+    /// The heartbeat interval in nanoseconds.
     pub heartbeat: Option<u64>,
-    /// When it was last sent something.
-    pub heard: u64,
-    pub has_got_some: bool,
-    pub terms: Option<Box<Terms>>,
+    /// The monotonic time of the last message or heartbeat, or else of the request's arrival.
+    pub last_sent: u64,
+    /// At least one message was delivered to this request.
+    pub has_received: bool,
+    pub options: Option<Box<PriorityOptions>>,
+}
+
+/// Refuses a request that the consumer's configuration does not allow.
+fn check_limits(body: &PullBody, config: &ConsumerConfig) -> Result<(), Status> {
+    let exceeds = |amount: i64, limit: i64| limit > 0 && amount > limit;
+    if config.is_push() {
+        return Err(Status::new(409, "Consumer is push based"));
+    }
+    if body.idle_heartbeat > body.expires.max(0) / 2 {
+        return Err(Status::new(400, "Bad Request - heartbeat value too large"));
+    }
+    if exceeds(body.batch, config.max_batch) {
+        return Err(Status::owned(409, format!("Exceeded MaxRequestBatch of {}", config.max_batch)));
+    }
+    if exceeds(body.expires, config.max_expires) {
+        let limit = duration_text(config.max_expires as u64);
+        return Err(Status::owned(409, format!("Exceeded MaxRequestExpires of {limit}")));
+    }
+    if exceeds(body.max_bytes, config.max_bytes) {
+        return Err(Status::owned(409, format!("Exceeded MaxRequestMaxBytes of {}", config.max_bytes)));
+    }
+    Ok(())
 }
 
 impl Pull {
-    pub fn read(words: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, Status> {
-        let native = NativeBody::read(words).map(NativeBody::limits);
-        let asked = match (native, words.trim_ascii()) {
+    /// Parses and validates a pull request: a native body, JSON, or a plain batch size.
+    pub fn read(payload: &[u8], reply: Reply, config: &ConsumerConfig, now: u64) -> Result<Pull, Status> {
+        let native = NativeBody::read(payload).map(NativeBody::limits);
+        let body = match (native, payload.trim_ascii()) {
             (Some([batch, max_bytes, expires]), _) => {
-                Asked { batch, max_bytes, expires, no_wait: expires == 0, ..Asked::default() }
+                PullBody { batch, max_bytes, expires, no_wait: expires == 0, ..PullBody::default() }
             }
-            (_, words @ [b'{', ..]) => json::parse(words, false).map_err(|error| {
+            (_, payload @ [b'{', ..]) => json::parse(payload, false).map_err(|error| {
                 Status::owned(400, format!("Bad Request - {}", error.description.escape_debug()))
             })?,
-            (_, words) => Asked {
-                batch: str::from_utf8(words).ok().and_then(|text| text.parse().ok()).unwrap_or(1),
-                ..Asked::default()
+            (_, payload) => PullBody {
+                batch: str::from_utf8(payload).ok().and_then(|text| text.parse().ok()).unwrap_or(1),
+                ..PullBody::default()
             },
         };
-        let Asked { group, min_pending, min_ack_pending, id: pin_id, priority, .. } = asked;
-        let terms = Terms { group, min_pending, min_ack_pending, pin_id, priority };
-        let has_fields = native.is_some() || words.trim_ascii_start().starts_with(b"{");
-        let exceeds = |amount: i64, most: i64| most > 0 && amount > most;
+        check_limits(&body, config)?;
+        let PullBody { group, min_pending, min_ack_pending, id: pin_id, priority, .. } = body;
+        let options = PriorityOptions { group, min_pending, min_ack_pending, pin_id, priority };
+        let has_fields = native.is_some() || payload.trim_ascii_start().starts_with(b"{");
         let positive = |amount: i64| (amount > 0).then_some(amount as u64);
-        match () {
-            () if config.is_push() => Err(Status::new(409, "Consumer is push based")),
-            () if asked.idle_heartbeat > asked.expires.max(0) / 2 => {
-                Err(Status::new(400, "Bad Request - heartbeat value too large"))
-            }
-            () if exceeds(asked.batch, config.max_batch) => {
-                Err(Status::owned(409, format!("Exceeded MaxRequestBatch of {}", config.max_batch)))
-            }
-            () if exceeds(asked.expires, config.max_expires) => Err(Status::owned(
-                409,
-                format!("Exceeded MaxRequestExpires of {}", duration_text(config.max_expires as u64)),
-            )),
-            () if exceeds(asked.max_bytes, config.max_bytes) => {
-                Err(Status::owned(409, format!("Exceeded MaxRequestMaxBytes of {}", config.max_bytes)))
-            }
-            () => Ok(Pull {
-                reply,
-                messages_left: asked.batch.max(1) as u64,
-                bytes_left: positive(asked.max_bytes).map(|bytes| bytes as usize),
-                no_wait: asked.no_wait,
-                expires: (asked.expires != 0).then(|| now.saturating_add_signed(asked.expires)),
-                heartbeat: positive(asked.idle_heartbeat)
-                    .map(|nanos| nanos.max(crate::base::time::MILLISECOND)),
-                heard: now,
-                has_got_some: false,
-                terms: if has_fields { terms.checked(config)? } else { None },
-            }),
-        }
+        Ok(Pull {
+            reply,
+            messages_left: body.batch.max(1) as u64,
+            bytes_left: positive(body.max_bytes).map(|bytes| bytes as usize),
+            no_wait: body.no_wait,
+            expires: (body.expires != 0).then(|| now.saturating_add_signed(body.expires)),
+            heartbeat: positive(body.idle_heartbeat).map(|nanos| nanos.max(MILLISECOND)),
+            last_sent: now,
+            has_received: false,
+            options: if has_fields { options.checked(config)? } else { None },
+        })
     }
 
     fn due(&self) -> Option<u64> {
-        earliest([self.expires, self.heartbeat.map(|nanos| self.heard + nanos)])
+        earliest([self.expires, self.heartbeat.map(|nanos| self.last_sent + nanos)])
     }
 
     fn bytes(&self) -> usize {
-        let terms = self.terms.as_ref().map_or(0, |terms| 2 * size_of::<Terms>() + terms.pin_id.len());
-        2 * size_of::<Pull>() + self.reply.subject.len() + terms
+        let options = self
+            .options
+            .as_ref()
+            .map_or(0, |options| 2 * size_of::<PriorityOptions>() + options.pin_id.len());
+        2 * size_of::<Pull>() + self.reply.subject.len() + options
     }
 
-    /// Tells its client why it ends, and what it has not got.
+    /// Sends the status that ends the request, with the numbers of messages and bytes that were not
+    /// delivered.
     pub fn end(&self, status: &Status, account: &str, turn: &mut Turn<'_>) {
         if *status == Status::CONSUMER_DELETED {
             return turn.status(self.reply.within(account), status);
         }
-        let (messages, bytes) = (self.messages_left, self.bytes_left.unwrap_or(0));
+        let messages = self.messages_left;
+        let bytes = self.bytes_left.unwrap_or(0);
         let headers = format_args!("Nats-Pending-Messages: {messages}\r\nNats-Pending-Bytes: {bytes}\r\n");
         turn.status_with(self.reply.within(account), status, headers);
     }
 }
 
-/// They are served in turns, one message each.
+/// A consumer's waiting pull requests. They are served round-robin, one message each.
 #[derive(Debug, Default)]
 pub struct Pulls {
-    line: VecDeque<Pull>,
+    queue: VecDeque<Pull>,
+    /// An estimate of the memory that the requests use.
     pub bytes: usize,
-    /// Those with `no_wait`.
-    pub impatient: usize,
-    /// None expires or wants a heartbeat before.
+    /// The number of requests with `no_wait`.
+    pub no_wait_count: usize,
+    /// No request expires or needs a heartbeat before this monotonic time.
     pub due: Option<u64>,
 }
 
 impl Pulls {
     pub fn count(&self) -> usize {
-        self.line.len()
+        self.queue.len()
     }
 
     pub fn is_full(&self, config: &ConsumerConfig) -> bool {
         self.count() as i64 >= config.max_waiting.min(WAITING_MAX)
     }
 
+    /// The total number of messages that the requests still wait for.
     pub fn wanted(&self) -> u64 {
-        self.line.iter().fold(0, |sum, pull| sum.saturating_add(pull.messages_left))
+        self.queue.iter().fold(0, |sum, pull| sum.saturating_add(pull.messages_left))
     }
 
     pub fn push(&mut self, pull: Pull) {
         self.due = earliest([self.due, pull.due()]);
-        (self.bytes, self.impatient) =
-            (self.bytes + pull.bytes(), self.impatient + usize::from(pull.no_wait));
-        self.line.push_back(pull);
+        self.bytes += pull.bytes();
+        self.no_wait_count += usize::from(pull.no_wait);
+        self.queue.push_back(pull);
     }
 
     pub fn pop(&mut self) -> Option<Pull> {
-        let pull = self.line.pop_front()?;
-        (self.bytes, self.impatient) =
-            (self.bytes - pull.bytes(), self.impatient - usize::from(pull.no_wait));
+        let pull = self.queue.pop_front()?;
+        self.bytes -= pull.bytes();
+        self.no_wait_count -= usize::from(pull.no_wait);
         Some(pull)
     }
 
-    /// Brings one to the front that can be sent something, if there is any.
-    pub fn find_taker(&mut self, account: &str, turn: &mut Turn<'_>) -> Reach {
+    /// Moves a request whose client can receive a message to the front, if there is one. Drops requests whose
+    /// client has unsubscribed.
+    pub fn find_ready(&mut self, account: &str, turn: &mut Turn<'_>) -> Reach {
         for _ in 0..self.count() {
-            match turn.reach(self.line[0].reply.within(account)) {
+            match turn.reach(self.queue[0].reply.within(account)) {
                 Reach::Ready => return Reach::Ready,
-                Reach::Full => self.line.rotate_left(1),
-                Reach::Nobody => drop(self.pop()),
+                Reach::Full => self.queue.rotate_left(1),
+                Reach::Nobody => _ = self.pop(),
             }
             if turn.budget.is_spent() {
                 break;
             }
         }
-        if self.line.is_empty() { Reach::Nobody } else { Reach::Full }
+        if self.queue.is_empty() { Reach::Nobody } else { Reach::Full }
     }
 
-    /// Like [`Pulls::find_taker`], for the pull with the lowest rank. One without a rank keeps waiting.
+    /// Like [`Pulls::find_ready`], but prefers the request with the lowest rank. A request without a rank
+    /// keeps waiting.
     pub fn find_ranked(
         &mut self,
         rank: impl Fn(&Pull) -> Option<i64>,
@@ -187,15 +207,17 @@ impl Pulls {
         let mut last_full = None;
         loop {
             turn.budget.charge(self.count() / 8);
-            let ranked = self.line.iter().enumerate().filter_map(|(place, pull)| Some((rank(pull)?, place)));
-            let Some(best @ (_, place)) = ranked.filter(|&own| Some(own) > last_full).min() else {
+            let ranked =
+                self.queue.iter().enumerate().filter_map(|(position, pull)| Some((rank(pull)?, position)));
+            let Some(best @ (_, position)) = ranked.filter(|&candidate| Some(candidate) > last_full).min()
+            else {
                 return last_full.map_or(Reach::Nobody, |_| Reach::Full);
             };
-            match turn.reach(self.line[place].reply.within(account)) {
+            match turn.reach(self.queue[position].reply.within(account)) {
                 Reach::Full => last_full = Some(best),
                 reach => {
-                    let pull = self.line.remove(place).expect("it was found there");
-                    self.line.push_front(pull);
+                    let pull = self.queue.remove(position).expect("the position is in the queue");
+                    self.queue.push_front(pull);
                     if reach == Reach::Ready {
                         return reach;
                     }
@@ -208,25 +230,27 @@ impl Pulls {
         }
     }
 
+    /// Ends the requests that `should_end` selects.
     pub fn end_if(
         &mut self,
-        ends: impl Fn(&Pull) -> bool,
+        should_end: impl Fn(&Pull) -> bool,
         status: &Status,
         account: &str,
         turn: &mut Turn<'_>,
     ) {
-        if !self.line.iter().any(&ends) {
+        if !self.queue.iter().any(&should_end) {
             return;
         }
         for _ in 0..self.count() {
-            match self.pop().expect("they were counted") {
-                pull if ends(&pull) => pull.end(status, account, turn),
+            match self.pop().expect("the queue has this many requests") {
+                pull if should_end(&pull) => pull.end(status, account, turn),
                 pull => self.push(pull),
             }
         }
     }
 
-    /// Ends those that have expired, need not wait or whose client has gone, and sends heartbeats.
+    /// Ends the requests that have expired or need not wait, drops those whose client has unsubscribed, and
+    /// sends the heartbeats that are due.
     pub fn sweep(&mut self, supply: Supply, heartbeat: &str, account: &str, turn: &mut Turn<'_>) {
         let now = turn.clock.now;
         self.due = None;
@@ -234,19 +258,19 @@ impl Pulls {
             let Some(mut pull) = self.pop() else { break };
             let to = pull.reply.within(account);
             let is_due = pull.due().is_some_and(|due| due <= now);
-            let is_dry = supply == Supply::Dry || supply == Supply::Blocked && is_due;
+            let has_no_messages = supply == Supply::Empty || (supply == Supply::Blocked && is_due);
             if pull.expires.is_some_and(|expires| expires <= now) {
                 pull.end(&Status::new(408, "Request Timeout"), account, turn);
-            } else if is_dry && pull.no_wait && (pull.has_got_some || pull.expires.is_none()) {
+            } else if has_no_messages && pull.no_wait && (pull.has_received || pull.expires.is_none()) {
                 turn.status(to, &Status::new(404, "No Messages"));
             } else if turn.reach(to) != Reach::Nobody {
                 if is_due {
                     turn.status_with(to, &Status::HEARTBEAT, format_args!("{heartbeat}"));
-                    pull.heard = now;
+                    pull.last_sent = now;
                 }
                 self.push(pull);
             }
         }
-        self.line.shrink_to(2 * self.line.len().max(2));
+        self.queue.shrink_to(2 * self.queue.len().max(2));
     }
 }

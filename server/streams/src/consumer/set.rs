@@ -1,4 +1,4 @@
-//! The consumers of one stream, by name and by the subjects they want.
+//! The consumers of one stream, indexed by name and by filter subject.
 
 use super::progress::Progress;
 use super::state::{Consumer, Definition};
@@ -13,23 +13,29 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Consumers {
     pub all: Slab<Box<Consumer>>,
+    /// Each consumer's key in `all`.
     pub names: BTreeMap<String, usize>,
-    /// Those whose filters have no wildcards, and the others, each of which is asked about every message.
+    /// The consumers whose filters have only literal subjects, by subject.
     by_subject: BTreeMap<String, BTreeSet<usize>>,
-    others: BTreeSet<usize>,
-    /// Bytes of their filters with wildcards.
+    /// The remaining consumers. Their filters are matched against every message.
+    with_wildcards: BTreeSet<usize>,
+    /// The total length of all filter subjects with wildcards.
     pub wildcard_bytes: usize,
+    /// The sum of [`Consumer::bytes`].
     pub bytes: usize,
-    /// How many feed a mirror or a source, and how many of those are unlisted.
+    /// The number of consumers that feed a mirror or a source.
     pub copiers: usize,
+    /// The number of those consumers that are hidden from consumer lists.
     pub direct: usize,
     pub scheduler: Scheduler<usize>,
-    /// Logged ones whose progress is not.
+    /// The logged consumers whose latest progress is not in the log yet.
     pub moved: BTreeSet<usize>,
-    /// Deliver subjects that came and went, for whoever watches interest.
+    /// Changes to deliver subjects, for the engine's interest tracking: the subject, the consumer's key, and
+    /// whether the subject was added or removed.
     pub bindings: Vec<(String, usize, bool)>,
-    /// A consumer has worked out which old messages it skips, so they may be released.
+    /// A last-per-subject consumer has determined which old messages it skips, so they may be released.
     pub need_fewer: bool,
+    /// A reused buffer for consumer keys.
     matching: Vec<usize>,
 }
 
@@ -38,24 +44,25 @@ impl Consumers {
         self.names.get(name).copied()
     }
 
-    /// Makes one, or changes the one of that name.
+    /// Creates a consumer, or updates the consumer with the same name. Returns its key.
     pub fn define(&mut self, definition: Definition, is_logged: bool) -> usize {
         let config = definition.config();
         let key = if let Some(key) = self.find(&config.name) {
-            self.list(key, false);
+            self.set_indexed(key, false);
             self.all[key].redefine(definition, config);
             key
         } else {
             self.names.insert(config.name.clone(), self.all.vacant_key());
             self.all.insert(Box::new(Consumer::new(definition, config)))
         };
-        if is_logged
-            && !std::mem::replace(&mut self.all[key].is_logged, true)
-            && self.all[key].progress.delivered.consumer_seq > 0
-        {
-            self.moved.insert(key);
+        let consumer = &mut self.all[key];
+        if is_logged && !consumer.is_logged {
+            consumer.is_logged = true;
+            if consumer.progress.delivered.consumer_seq > 0 {
+                self.moved.insert(key);
+            }
         }
-        self.list(key, true);
+        self.set_indexed(key, true);
         self.scheduler.wake(key);
         key
     }
@@ -69,25 +76,27 @@ impl Consumers {
 
     pub fn remove(&mut self, name: &str) -> Option<Box<Consumer>> {
         let key = self.names.remove(name)?;
-        self.list(key, false);
+        self.set_indexed(key, false);
         self.scheduler.forget(key);
         self.moved.remove(&key);
         Some(self.all.remove(key))
     }
 
-    fn list(&mut self, key: usize, is_there: bool) {
+    /// Adds a consumer to the subject index and the totals, or removes it from them.
+    fn set_indexed(&mut self, key: usize, is_indexed: bool) {
         let consumer = &self.all[key];
-        let mark = |set: &mut BTreeSet<usize>| if is_there { set.insert(key) } else { set.remove(&key) };
-        let count = |sum: &mut usize, own: usize| *sum = if is_there { *sum + own } else { *sum - own };
+        let mark = |set: &mut BTreeSet<usize>| if is_indexed { set.insert(key) } else { set.remove(&key) };
+        let count =
+            |sum: &mut usize, amount: usize| *sum = if is_indexed { *sum + amount } else { *sum - amount };
         count(&mut self.bytes, consumer.bytes());
         count(&mut self.direct, consumer.config.direct.into());
         count(&mut self.copiers, consumer.config.is_copier().into());
         count(&mut self.wildcard_bytes, consumer.filter.wildcards.iter().map(String::len).sum());
         if consumer.config.is_push() {
-            self.bindings.push((consumer.config.deliver_subject.clone(), key, is_there));
+            self.bindings.push((consumer.config.deliver_subject.clone(), key, is_indexed));
         }
         if !consumer.filter.is_literal() {
-            mark(&mut self.others);
+            mark(&mut self.with_wildcards);
             return;
         }
         for subject in &consumer.filter.literals {
@@ -98,6 +107,7 @@ impl Consumers {
         }
     }
 
+    /// Changes a consumer, and updates the totals and flags that depend on it.
     pub fn change<R>(&mut self, key: usize, change: impl FnOnce(&mut Consumer) -> R) -> R {
         let consumer = &mut self.all[key];
         self.bytes -= consumer.bytes();
@@ -105,39 +115,46 @@ impl Consumers {
         let result = change(consumer);
         self.need_fewer |= was_listing && !consumer.backlog.is_listing();
         self.bytes += consumer.bytes();
-        if std::mem::take(&mut consumer.has_moved) && consumer.is_logged {
+        if std::mem::take(&mut consumer.has_progress_changed) && consumer.is_logged {
             self.moved.insert(key);
         }
         result
     }
 
+    /// The keys of the consumers whose filter matches `subject`.
     pub fn matching(&self, subject: &str, budget: &mut Budget) -> impl Iterator<Item = usize> {
-        let named = self.by_subject.get(subject);
-        budget.charge(named.map_or(0, BTreeSet::len));
-        let others = self.others.iter().filter(move |&&key| {
+        let literal = self.by_subject.get(subject);
+        budget.charge(literal.map_or(0, BTreeSet::len));
+        let with_wildcards = self.with_wildcards.iter().filter(move |&&key| {
             budget.charge(self.all[key].filter.steps(subject));
             self.all[key].filter.matches(subject)
         });
-        named.into_iter().flatten().chain(others).copied()
+        literal.into_iter().flatten().chain(with_wildcards).copied()
     }
 
-    /// Tells those that match; `tell` returns whether that gives one something to do.
-    fn each(&mut self, subject: &str, budget: &mut Budget, tell: impl Fn(&mut Consumer) -> bool) {
+    /// Calls `notify` on each consumer whose filter matches, and wakes the consumer if it returns true.
+    fn notify_matching(
+        &mut self,
+        subject: &str,
+        budget: &mut Budget,
+        notify: impl Fn(&mut Consumer) -> bool,
+    ) {
         if self.all.is_empty() {
             return;
         }
         let mut keys = std::mem::take(&mut self.matching);
         keys.extend(self.matching(subject, budget));
         for key in keys.drain(..) {
-            if self.change(key, &tell) {
+            if self.change(key, &notify) {
                 self.scheduler.wake(key);
             }
         }
         self.matching = keys;
     }
 
+    /// Adds a newly stored message to the backlogs of the matching consumers.
     pub fn stored(&mut self, entry: Entry, subject: &str, budget: &mut Budget) {
-        self.each(subject, budget, |consumer| {
+        self.notify_matching(subject, budget, |consumer| {
             consumer.backlog.stored(entry);
             consumer.backlog.count() == 1 || consumer.config.priority_policy == PriorityPolicy::Overflow
         });
@@ -156,8 +173,9 @@ impl Consumers {
         self.change_all(|consumer| consumer.purged(first));
     }
 
+    /// Call this before a message is removed from the stream.
     pub fn removing(&mut self, entry: Entry, messages: &Messages, budget: &mut Budget) {
-        self.each(messages.subject(entry), budget, |consumer| {
+        self.notify_matching(messages.subject(entry), budget, |consumer| {
             consumer.removing(entry, messages);
             consumer.is_bound
                 || consumer.pulls.count() > 0
@@ -166,8 +184,8 @@ impl Consumers {
         });
     }
 
-    /// Whether one of them has yet to acknowledge a message.
-    /// It asks either the consumers that feed mirrors and sources, or the others.
+    /// Whether a consumer has yet to acknowledge the message. With `copiers`, only the consumers that feed
+    /// mirrors and sources count; without it, only the others.
     pub fn need(&self, entry: Entry, copiers: bool, messages: &Messages, budget: &mut Budget) -> bool {
         let needs = |consumer: &Consumer| {
             consumer.config.is_copier() == copiers

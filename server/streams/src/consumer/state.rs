@@ -1,12 +1,12 @@
-//! One consumer: what it is, which messages it wants, and how many of them there are.
+//! The state of one consumer: its definition, lifecycle and `CONSUMER.INFO` response.
 
 use super::backlog::Backlog;
+use super::flow_control::Window;
 use super::lanes::{GROUPS, Lanes};
+use super::priority_options::Pin;
 use super::progress::{Next, Pair, Pending, Progress};
 use super::pull::Pulls;
-use super::push::Window;
 use super::rate_limit::Bucket;
-use super::terms::Pin;
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use crate::base::json::without_empty;
@@ -23,15 +23,16 @@ use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
-/// What is logged of a consumer when it is made or changed.
+/// The log record that creates or updates a consumer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Definition {
-    /// JSON.
+    /// The [`ConsumerConfig`] as JSON.
     pub config: String,
+    /// Unix time in nanoseconds.
     pub created: u64,
-    /// The first sequence it may deliver.
+    /// The first sequence that the consumer may deliver.
     pub start: u64,
-    /// The sequence after the stream's last when it was made.
+    /// The stream's next sequence when the consumer was created.
     pub end: u64,
 }
 
@@ -40,12 +41,13 @@ pub struct Consumer {
     pub definition: Definition,
     pub config: ConsumerConfig,
     pub filter: Filter,
-    /// It outlives a restart.
+    /// The consumer is in the stream's log, so it survives a restart.
     pub is_logged: bool,
-    /// The working copy.
+    /// The working copy, which runs ahead of the log.
     pub progress: Progress,
+    /// The progress according to the applied commands.
     committed: Progress,
-    /// Its definition or committed progress changed since a checkpoint saved them.
+    /// The definition or the committed progress has changed since the last checkpoint.
     pub is_unsaved: bool,
     pub backlog: Backlog,
     pub pulls: Pulls,
@@ -53,51 +55,65 @@ pub struct Consumer {
     pub times: Times,
     pub(super) bucket: Bucket,
     pub(super) pin: Option<Box<Pin>>,
-    /// Only a durable group has them.
+    /// The priority lanes. Only the consumer of a durable group has them.
     pub(super) lanes: Option<Box<Lanes>>,
     /// Pending messages that were removed from the stream, until their advisories are published.
     pub(super) removed: VecDeque<(u64, Pending)>,
-    /// As of its last turn.
+    /// Whether the consumer was paused in its last turn.
     pub(super) is_paused: bool,
-    /// Its creation or reset is not answered yet, which shows it as it was before any delivery.
+    /// Deliveries wait for the response to a create or reset request, which must show the state before any
+    /// delivery.
     pub is_held: bool,
-    /// Somebody listens at its deliver subject.
+    /// The deliver subject has a subscriber.
     pub is_bound: bool,
-    /// An ordered consumer delivers through the node of its creator, so that its info cannot overtake its
-    /// messages. nats-py would conclude that a bucket is empty.
+    /// An ordered consumer delivers through its creator's node, so that its info cannot overtake its
+    /// messages. Otherwise nats-py would conclude that a bucket is empty.
     pub relay: Option<Box<Reply>>,
-    /// Its progress has changed since its set last looked.
-    pub has_moved: bool,
+    /// The working copy has changed. [`super::set::Consumers::change`] reads and clears this flag.
+    pub has_progress_changed: bool,
 }
 
+/// When the consumer last did each thing, in nanoseconds.
 #[derive(Debug, Default)]
 pub struct Times {
-    /// Of the last delivery and acknowledgement, by the wall clock.
+    /// The Unix time of the last delivery, or 0.
     pub delivered: u64,
+    /// The Unix time of the last acknowledgement, or 0.
     pub acknowledged: u64,
-    /// When it was last used; `None`: not since the start.
+    /// The monotonic time of the last use. `None` until the consumer's first turn on this node, and again
+    /// after an update.
     pub active: Option<u64>,
-    /// When it last sent something to its deliver subject, and last looked who listens.
+    /// The monotonic time of the last delivery or push heartbeat.
     pub sent: u64,
+    /// The monotonic time of the last check for receivers.
     pub looked: u64,
-    /// When it last delivered a message for the first time, and that one's stamp.
-    pub replayed: Option<(u64, u64)>,
+    pub replayed: Option<Replayed>,
+}
+
+/// The last message that was delivered for the first time. The replay policy `original` times the next
+/// delivery from it.
+#[derive(Clone, Copy, Debug)]
+pub struct Replayed {
+    /// Monotonic time.
+    pub delivered_at: u64,
+    /// The Unix time at which the message was stored.
+    pub timestamp: u64,
 }
 
 impl Definition {
     /// Below this sequence the consumer delivers only the last message of each subject.
-    fn lasts_end(&self, config: &ConsumerConfig) -> u64 {
+    fn last_per_subject_end(&self, config: &ConsumerConfig) -> u64 {
         if config.deliver_policy == DeliverPolicy::LastPerSubject { self.end } else { 0 }
     }
 
     pub fn config(&self) -> ConsumerConfig {
-        serde_json::from_str(&self.config).expect("it was written from one")
+        serde_json::from_str(&self.config).expect("the JSON is a serialized configuration")
     }
 }
 
 fn lanes_for(config: &ConsumerConfig) -> Option<Box<Lanes>> {
-    (config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit)
-        .then(Box::default)
+    let has_lanes = config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit;
+    has_lanes.then(Box::default)
 }
 
 impl Consumer {
@@ -108,7 +124,7 @@ impl Consumer {
             progress: Progress::new(definition.start),
             committed: Progress::new(definition.start),
             is_unsaved: true,
-            backlog: Backlog::new(definition.start, definition.lasts_end(&config), Tally::EMPTY),
+            backlog: Backlog::new(definition.start, definition.last_per_subject_end(&config), Tally::EMPTY),
             pulls: Pulls::default(),
             window: Window::default(),
             times: Times::default(),
@@ -120,25 +136,33 @@ impl Consumer {
             is_held: false,
             is_bound: false,
             relay: None,
-            has_moved: false,
+            has_progress_changed: false,
             definition,
             config,
         }
     }
 
+    /// Applies a configuration update. Pending messages are redelivered if the deliver subject changes, and
+    /// their timers move if the ack wait changes.
     pub fn redefine(&mut self, definition: Definition, config: ConsumerConfig) {
         let filter = Filter::new(config.patterns());
         if filter != self.filter {
             self.reset_backlog(Tally::EMPTY);
         }
         self.is_unsaved = true;
-        self.pin.take_if(|_| config.priority_policy != self.config.priority_policy);
+        if config.priority_policy != self.config.priority_policy {
+            self.pin = None;
+        }
         if config.deliver_subject != self.config.deliver_subject {
             let pending: Vec<u64> = self.progress.pending.keys().copied().collect();
-            pending.into_iter().for_each(|sequence| self.progress.line_up(sequence));
-        } else if (config.ack_wait, &config.backoff) != (self.config.ack_wait, &self.config.backoff) {
+            for sequence in pending {
+                self.progress.queue_redelivery(sequence);
+            }
+        } else if config.ack_wait != self.config.ack_wait || config.backoff != self.config.backoff {
             for (sequence, Pending { deliveries, next, not_before, .. }) in self.progress.pending.clone() {
-                if let (Next::Timer(due), 0) = (next, not_before) {
+                if let Next::Timer(due) = next
+                    && not_before == 0
+                {
                     let due = due
                         .saturating_add(config.wait(deliveries))
                         .saturating_sub(self.config.wait(deliveries));
@@ -146,24 +170,32 @@ impl Consumer {
                 }
             }
         }
-        (self.definition, self.config, self.filter, self.times.active) = (definition, config, filter, None);
+        self.definition = definition;
+        self.config = config;
+        self.filter = filter;
+        self.times.active = None;
     }
 
     fn reset_backlog(&mut self, tally: Tally) {
         let next = self.progress.delivered.stream_seq + 1;
-        self.backlog = Backlog::new(next, self.definition.lasts_end(&self.config), tally);
+        self.backlog = Backlog::new(next, self.definition.last_per_subject_end(&self.config), tally);
         self.lanes = lanes_for(&self.config);
     }
 
-    /// Forgets all deliveries of the working copy, and waits until that is answered.
+    /// Restarts the working copy at sequence `start`, and holds deliveries until the response to the reset is
+    /// sent.
     pub fn restart(&mut self, start: u64) {
-        (self.progress, self.window) = (Progress::new(start).working_copy(), Window::default());
-        (self.times.delivered, self.times.acknowledged, self.times.replayed) = (0, 0, None);
+        self.progress = Progress::new(start).working_copy();
+        self.window = Window::default();
+        self.times.delivered = 0;
+        self.times.acknowledged = 0;
+        self.times.replayed = None;
         self.is_held = true;
         self.reset_backlog(self.backlog.tally);
     }
 
-    /// A durable group delivers out of order, so its progress alone does not show the floor.
+    /// The ack floor to report. A durable group delivers out of order, so its floor must also stay below the
+    /// first pending or parked message.
     pub fn ack_floor(&self) -> Pair {
         let Progress { floor, pending, exhausted, .. } = &self.progress;
         let open = pending.keys().next().copied().into_iter().chain(exhausted.at_least(0));
@@ -186,18 +218,24 @@ impl Consumer {
         self.reset_backlog(self.backlog.tally);
     }
 
-    /// Ends the waiting pulls, because this node no longer serves. Returns whether the consumer is logged.
+    /// Ends the waiting pull requests, because this node no longer serves the stream. Returns whether the
+    /// consumer is logged.
     pub fn suspend(&mut self, status: &Status, account: &str, turn: &mut Turn<'_>) -> bool {
         while let Some(pull) = self.pulls.pop() {
             pull.end(status, account, turn);
         }
-        (self.is_held, self.is_bound, self.times.active) = (false, false, None);
-        (self.pin, self.removed, self.is_paused) = Default::default();
+        self.is_held = false;
+        self.is_bound = false;
+        self.times.active = None;
+        self.pin = None;
+        self.removed = VecDeque::new();
+        self.is_paused = false;
         self.is_logged
     }
 
+    /// An estimate of the consumer's memory use.
     pub fn bytes(&self) -> usize {
-        // A configuration is there as text, parsed, as a filter and in the index of filters.
+        // The configuration is held four times: as text, parsed, as a filter and in the index of filters.
         2 * size_of::<Consumer>()
             + 16 * self.definition.config.len()
             + self.progress.bytes()
@@ -207,6 +245,7 @@ impl Consumer {
             + self.lanes.as_ref().map_or(0, |lanes| lanes.bytes())
     }
 
+    /// The destination of a push consumer's deliveries.
     pub fn address<'a>(&'a self, account: &'a str) -> Destination<'a> {
         if let Some(relay) = &self.relay {
             return relay.within(account);
@@ -228,8 +267,10 @@ impl Consumer {
 
     #[cold]
     fn remove_open(&mut self, sequence: u64) {
-        // Neither a follower nor a recovery has been active.
-        if let (Some(&pending), Some(_)) = (self.progress.pending.get(&sequence), self.times.active) {
+        // Only a serving consumer publishes advisories. `active` is `None` on a follower and during recovery.
+        if let Some(&pending) = self.progress.pending.get(&sequence)
+            && self.times.active.is_some()
+        {
             self.removed.push_back((sequence, pending));
         }
         self.progress.settle(sequence);
@@ -243,24 +284,25 @@ impl Consumer {
         budget.take(4)
     }
 
-    /// A purge has left nothing below `first`.
+    /// Moves the consumer forward after a purge has removed all messages below `first`.
     pub fn purged(&mut self, first: u64) {
         if self.progress.floor.stream_seq < first - 1 {
             self.progress.purged(first);
             self.backlog.forget_below(first);
-            self.has_moved = true;
+            self.has_progress_changed = true;
         }
         if self.is_logged && self.committed.floor.stream_seq < first - 1 {
             self.committed_mut().purged(first);
         }
     }
 
+    /// Finishes counting the backlog.
     pub fn count(&mut self, messages: &Messages, budget: &mut Budget) -> Poll<()> {
         self.backlog.finish_counting(&self.filter, messages, budget)
     }
 
-    /// `is_alone`: it is not in a list.
-    pub fn info(&self, stream: &str, is_alone: bool, unix: u64) -> Value {
+    /// The `CONSUMER.INFO` response. `is_single` is false for an entry of a consumer list.
+    pub fn info(&self, stream: &str, is_single: bool, unix: u64) -> Value {
         let progress = &self.progress;
         let with_time = |mut pair: Value, time: u64| {
             if time > 0 {
@@ -268,12 +310,12 @@ impl Consumer {
             }
             pair
         };
-        let (exhausted, pause) =
-            (progress.exhausted.count() - self.parked(), self.config.pause_remaining(unix));
+        let exhausted = progress.exhausted.count() - self.parked();
+        let pause = self.config.pause_remaining(unix);
         let redelivered = if self.config.max_deliver == 1 { 0 } else { progress.redelivered + exhausted };
         let info = json!({
             "stream_name": stream, "name": self.config.name, "created": Time(self.definition.created),
-            "config": if is_alone { self.config.shown() } else { self.config.to_json() },
+            "config": if is_single { self.config.shown() } else { self.config.to_json() },
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
             "ack_floor": with_time(json!(self.ack_floor()), self.times.acknowledged),
             "num_ack_pending": progress.pending.len(), "num_redelivered": redelivered,
@@ -284,7 +326,7 @@ impl Consumer {
         without_empty(info, "num_ack_pending num_redelivered num_waiting num_pending")
     }
 
-    /// Recounts from the entries of all live messages.
+    /// Asserts the consumer's invariants. `entries` are the index entries of all live messages.
     pub fn check(&self, messages: &Messages, entries: &[Entry]) {
         self.progress.check();
         self.backlog

@@ -1,6 +1,6 @@
-//! A consumer's advisories and acknowledgement samples.
+//! Publishes a consumer's advisories and acknowledgement samples.
 
-use super::delivery::Origin;
+use super::delivery::{Origin, StreamName};
 use super::progress::{Next, Pending};
 use super::state::Consumer;
 use crate::base::delivery::Delivery;
@@ -17,17 +17,20 @@ impl Delivery {
 }
 
 impl Consumer {
-    pub fn advise(
+    /// Publishes a consumer advisory. `event` goes into its subject, and `kind` into its `type` field.
+    pub(super) fn advise(
         &self,
-        (event, kind): (&str, &str),
+        event: &str,
+        kind: &str,
         mut fields: Value,
-        (account, stream): (&str, &str),
+        stream: StreamName<'_>,
         turn: &mut Turn<'_>,
     ) {
         let name = &self.config.name;
         turn.budget.charge(16);
-        turn.advise(account, format_args!("CONSUMER.{event}.{stream}.{name}"), kind, || {
-            (fields["stream"], fields["consumer"]) = (json!(stream), json!(name));
+        turn.advise(stream.account, format_args!("CONSUMER.{event}.{}.{name}", stream.name), kind, || {
+            fields["stream"] = json!(stream.name);
+            fields["consumer"] = json!(name);
             without_empty(fields, "paused")
         });
     }
@@ -39,10 +42,10 @@ impl Consumer {
 
     pub fn advise_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
         self.is_paused = self.config.pause_remaining(turn.clock.unix) > 0;
-        self.advise(("PAUSE", "consumer_pause"), self.pause_info(turn.clock.unix), origin.names(), turn);
+        self.advise("PAUSE", "consumer_pause", self.pause_info(turn.clock.unix), origin.stream_name(), turn);
     }
 
-    pub(super) fn advise_end(
+    pub(super) fn advise_terminated(
         &self,
         delivery: Delivery,
         reason: &str,
@@ -51,21 +54,23 @@ impl Consumer {
     ) {
         let mut fields = delivery.fields();
         fields["reason"] = reason.into();
-        self.advise(("MSG_TERMINATED", "terminated"), fields, origin.names(), turn);
+        self.advise("MSG_TERMINATED", "terminated", fields, origin.stream_name(), turn);
     }
 
+    /// Publishes an advisory for each pending message that was removed from the stream.
     #[cold]
     pub(super) fn advise_removals(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         while let Some((sequence, Pending { deliveries, consumer_seq, .. })) = self.removed.pop_front() {
             let delivery = Delivery { deliveries, sequence, consumer_seq };
-            self.advise_end(delivery, "Unacknowledged message was deleted", origin, turn);
+            self.advise_terminated(delivery, "Unacknowledged message was deleted", origin, turn);
             ready!(turn.budget.take(1));
         }
         self.removed.shrink_to_fit();
         Poll::Ready(())
     }
 
-    /// Call this before an acknowledgement is applied.
+    /// Publishes an ack metric for the share of acknowledgements that `sample_freq` selects. Call this before
+    /// the acknowledgement is applied.
     #[cold]
     pub(super) fn sample(&self, delivery: Delivery, origin: &Origin<'_>, turn: &mut Turn<'_>) {
         let Some(pending) = self.progress.pending.get(&delivery.sequence) else { return };
@@ -73,12 +78,14 @@ impl Consumer {
             return;
         }
         // The delivery time follows from the redelivery timer, so that it need not be stored.
-        let left = if let Next::Timer(due) = pending.next { due.saturating_sub(turn.clock.now) } else { 0 };
+        let remaining =
+            if let Next::Timer(due) = pending.next { due.saturating_sub(turn.clock.now) } else { 0 };
         let subject = format!("$JS.EVENT.METRIC.CONSUMER.ACK.{}.{}", origin.name, self.config.name);
         turn.publish_event(origin.account, &subject, format_args!("metric.v1.consumer_ack"), || {
             let mut fields = delivery.fields();
-            (fields["stream"], fields["consumer"]) = (json!(origin.name), json!(self.config.name));
-            fields["ack_time"] = self.config.wait(pending.deliveries).saturating_sub(left).into();
+            fields["stream"] = json!(origin.name);
+            fields["consumer"] = json!(self.config.name);
+            fields["ack_time"] = self.config.wait(pending.deliveries).saturating_sub(remaining).into();
             fields
         });
     }
