@@ -1,19 +1,23 @@
-//! Keeps the ages of messages when the clock steps back, and when it returns.
+//! Keeps message ages correct when the wall clock steps back, and when it is corrected.
 //!
 //! A message ages from its timestamp, with two exceptions. After a step back, a message whose timestamp is in
-//! the future ages from the step. And messages that were stamped while the time was in *doubt* are shifted to
-//! the corrected time, as if no time had passed between the last of them and the correction.
+//! the future ages from the step. Messages that were stored while the clock was in *doubt* (possibly behind)
+//! are shifted to the corrected time, as if no time had passed between the last of them and the correction.
+//!
+//! All times are Unix times in nanoseconds.
 
 use super::command::Position;
 use super::state::Machine;
 use crate::base::time::SECOND;
 use crate::index::page::Entry;
 
-/// Timestamps keep rising while the clock is back by less than this. They follow a larger step.
+/// Timestamps keep increasing if the clock steps back by less than this. After a larger step, they follow the
+/// clock.
 pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
 /// The bookmark of a [`Doubt`]. Its sequence is 0 once the doubt has ended.
 const DOUBT: &str = " clock";
-/// The bookmark of the shifted messages: their first and last sequence, and the nanoseconds.
+/// The bookmark of the shifted messages. `created` is their first sequence, `sequence` their last, and `time`
+/// the shift in nanoseconds.
 const SHIFT: &str = " clock shift";
 /// The bookmark whose time is that of the latest shift.
 const SHIFTED_AT: &str = " clock shifted at";
@@ -21,19 +25,23 @@ const SHIFTED_AT: &str = " clock shifted at";
 /// A period in which the clock may be behind.
 #[derive(Clone, Copy, Debug)]
 pub struct Doubt {
-    /// The time at its start.
+    /// The time at which the period began.
     pub since: u64,
+    /// The stream's next sequence at that time.
     pub first_sequence: u64,
-    /// The time that the clock had reached before it stepped back.
+    /// The time that the clock had reached before it stepped back, or 0 if that is unknown.
     pub reached: u64,
 }
 
 /// The exceptions to ageing by timestamps.
 #[derive(Clone, Copy, Debug)]
 pub struct Ages {
-    /// The messages up to this sequence age from this time at the latest.
-    stepped: (u64, u64),
+    /// The messages up to this sequence age from `stepped_at` at the latest.
+    stepped_sequence: u64,
+    stepped_at: u64,
+    /// See [`SHIFT`].
     shift: Position,
+    /// The time of the latest shift, which no shifted timestamp exceeds.
     shifted_at: u64,
 }
 
@@ -42,7 +50,7 @@ impl Ages {
         (self.shift.created..=self.shift.sequence).contains(&sequence)
     }
 
-    /// The timestamp that a message would have got from the corrected clock. It never decreases.
+    /// The timestamp that the corrected clock would have given a message. Never less than `time`.
     pub fn shifted(&self, sequence: u64, time: u64) -> u64 {
         if !self.is_shifted(sequence) {
             return time;
@@ -52,7 +60,11 @@ impl Ages {
 
     /// The time from which a message with this timestamp ages.
     fn start(&self, sequence: u64, time: u64) -> u64 {
-        if sequence <= self.stepped.0 { self.shifted(sequence, time).min(self.stepped.1) } else { time }
+        if sequence <= self.stepped_sequence {
+            self.shifted(sequence, time).min(self.stepped_at)
+        } else {
+            time
+        }
     }
 
     /// The end of a message's TTL, and its sequence. After a step back, a TTL waits for the clock.
@@ -66,28 +78,32 @@ impl Ages {
 
     /// The time of the last step or correction.
     pub fn stepped_at(&self) -> u64 {
-        self.stepped.1
+        self.stepped_at
     }
 }
 
 impl Machine {
     pub fn ages(&self) -> Ages {
         let bookmark = |name| self.counters.positions.get(name).copied().unwrap_or_default();
-        Ages { stepped: self.counters.stepped, shift: bookmark(SHIFT), shifted_at: bookmark(SHIFTED_AT).time }
+        let (stepped_sequence, stepped_at) = self.counters.stepped;
+        Ages { stepped_sequence, stepped_at, shift: bookmark(SHIFT), shifted_at: bookmark(SHIFTED_AT).time }
     }
 
-    /// When a message with that timestamp reaches an age.
-    pub(super) fn aged(&self, (sequence, time): (u64, u64), age: i64) -> u64 {
-        let start = if sequence > self.counters.stepped.0 { time } else { self.ages().start(sequence, time) };
+    /// The time at which the message with this sequence and timestamp is `age` nanoseconds old.
+    pub(super) fn time_at_age(&self, sequence: u64, time: u64, age: i64) -> u64 {
+        let (stepped_sequence, _) = self.counters.stepped;
+        let start = if sequence > stepped_sequence { time } else { self.ages().start(sequence, time) };
         start.saturating_add(age as u64)
     }
 
-    /// Whether that time is long before the last message's.
+    /// Whether `time` is more than [`CLOCK_STEP_MAX`] before the last message, and that step is not recorded
+    /// yet.
     pub fn has_stepped_back(&self, time: u64) -> bool {
         self.counters.last_time > time + CLOCK_STEP_MAX
-            && self.aged((self.counters.last, self.counters.last_time), 0) > time + CLOCK_STEP_MAX
+            && self.time_at_age(self.counters.last, self.counters.last_time, 0) > time + CLOCK_STEP_MAX
     }
 
+    /// The current period of doubt, if there is one.
     pub fn doubt(&self) -> Option<Doubt> {
         let &Position { created, sequence, time } = self.counters.positions.get(DOUBT)?;
         (sequence > 0).then_some(Doubt { since: created, first_sequence: sequence, reached: time })
@@ -95,7 +111,8 @@ impl Machine {
 
     /// Whether a message may age from a step back instead of from its timestamp.
     pub fn has_stepped_messages(&self) -> bool {
-        self.counters.stepped.0 >= self.first()
+        let (stepped_sequence, _) = self.counters.stepped;
+        stepped_sequence >= self.first()
     }
 
     /// Whether a message is shifted, which a node without `Features::CLOCKS` would ignore.
@@ -109,10 +126,11 @@ impl Machine {
     }
 
     /// Applies `Command::Clock`.
-    pub(super) fn follow_clock(&mut self, time: u64, reached: Option<u64>) {
-        let (last, doubt) = (self.counters.last, self.doubt());
+    pub(super) fn apply_clock(&mut self, time: u64, reached: Option<u64>) {
+        let last = self.counters.last;
+        let doubt = self.doubt();
         if let Some(first) = doubt.map(|doubt| doubt.first_sequence).filter(|&first| first <= last) {
-            let nanos = time.saturating_sub(self.aged((last, self.counters.last_time), 0));
+            let nanos = time.saturating_sub(self.time_at_age(last, self.counters.last_time, 0));
             self.shift(Position { created: first, sequence: last, time: nanos }, time);
         }
         self.counters.stepped = (last, time);
@@ -126,7 +144,7 @@ impl Machine {
         self.counters.positions.insert(DOUBT.to_owned(), bookmark);
     }
 
-    /// One range covers all shifted messages. Merging ranges can only delay their expiry.
+    /// Records a shift. One range covers all shifted messages; merging ranges can only delay their expiry.
     fn shift(&mut self, mut new: Position, time: u64) {
         let Ages { shift: old, shifted_at, .. } = self.ages();
         let latest = Position { time: shifted_at.max(time), ..Position::default() };

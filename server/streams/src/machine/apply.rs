@@ -1,7 +1,8 @@
-//! Each command to its effect.
+//! Applies a logged command to the stream: dispatches on the command, then finishes the removals that it
+//! started.
 
 use super::command::{Command, Outcome, Purge};
-use super::state::{Chore, Counters, ERASURES, Machine};
+use super::state::{Cleanup, Counters, ERASURES, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Error;
 use crate::base::filter::Filter;
@@ -15,6 +16,8 @@ use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
 impl Machine {
+    /// Applies a command that was ordered at Unix time `time`. After `Pending`, call this again with the same
+    /// command.
     pub fn apply(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
         self.derived.clear();
         if self.outcome.is_none() {
@@ -25,13 +28,14 @@ impl Machine {
             self.outcome = Some(ready!(self.begin(time, command, budget)));
             self.cursor = None;
         }
-        ready!(self.do_chores(budget));
+        ready!(self.run_cleanup(budget));
         if matches!(command, Command::Purge(_)) {
             self.consumers.purged(self.first(), budget);
         }
-        Poll::Ready(self.outcome.take().expect("it was begun"))
+        Poll::Ready(self.outcome.take().expect("the command has an outcome"))
     }
 
+    /// Runs the command itself, without the removals that it leaves in [`Machine::cleanup`].
     fn begin(&mut self, time: u64, command: &Command<'_>, budget: &mut Budget) -> Poll<Outcome> {
         if self.is_deleted {
             return Poll::Ready(Outcome::Refused(crate::base::error::NO_STREAM));
@@ -39,32 +43,23 @@ impl Machine {
         match *command {
             Command::Publish(message) => return self.publish(time, message, budget),
             Command::Copy { origin, after, at, message } => {
-                return self.copy(time, origin, (after, at), message, budget);
+                return self.copy(time, origin, after, at, message, budget);
             }
             Command::Batch(messages) => return self.batch(time, messages, budget),
             Command::Append(batch, message) => return self.append(time, batch, message, budget),
             Command::ForgetBatch(batch) => self.forget_batch(batch),
             Command::Totals(ref totals) => self.set_totals(totals, budget),
             Command::Fire { schedule, fired_to, message } => {
-                ready!(self.fire(time, (schedule, fired_to), message, budget));
+                ready!(self.fire(time, schedule, fired_to, message, budget));
             }
             Command::Remove(sequence) => {
                 return self.messages.get(sequence).map(|entry| self.remove_one(sequence, entry, budget));
             }
             Command::Erase(sequence) => return self.erase(sequence, budget),
-            Command::Release(ref sequences) => {
-                for (place, &sequence) in sequences.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize)
-                {
-                    self.cursor = Some(place as u64);
-                    ready!(budget.take(1));
-                    ready!(self.messages.get(sequence))
-                        .into_iter()
-                        .for_each(|entry| self.remove(entry, budget));
-                }
-            }
+            Command::Release(ref sequences) => ready!(self.release(sequences, budget)),
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
-            Command::Expire => self.chore = Some(Chore::Expire(time)),
-            Command::Clock { reached } => self.follow_clock(time, reached),
+            Command::Expire => self.cleanup = Some(Cleanup::Expire(time)),
+            Command::Clock { reached } => self.apply_clock(time, reached),
             Command::Create(..) => {}
             Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),
@@ -90,7 +85,11 @@ impl Machine {
             Command::Handover(ref held, ref examined) => {
                 budget.charge(held.len() + 4 * examined.len());
                 let first = self.first();
-                held.iter().filter(|&&held| held >= first).for_each(|&held| self.handover.held.insert(held));
+                for &sequence in held {
+                    if sequence >= first {
+                        self.handover.held.insert(sequence);
+                    }
+                }
                 self.handover.examined.clone_from(examined);
             }
             Command::Copiers(ref patterns) => {
@@ -99,6 +98,17 @@ impl Machine {
             }
         }
         Poll::Ready(Outcome::Done)
+    }
+
+    fn release(&mut self, sequences: &[u64], budget: &mut Budget) -> Poll<()> {
+        for (position, &sequence) in sequences.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize) {
+            self.cursor = Some(position as u64);
+            ready!(budget.take(1));
+            if let Some(entry) = ready!(self.messages.get(sequence)) {
+                self.remove(entry, budget);
+            }
+        }
+        Poll::Ready(())
     }
 
     fn reset(&mut self, definition: &Definition, budget: &mut Budget) -> Outcome {
@@ -110,13 +120,21 @@ impl Machine {
     fn commit_progress(&mut self, key: usize, update: &Update, budget: &mut Budget) -> Poll<()> {
         let Machine { consumers, messages, cursor, counters, .. } = self;
         consumers.change(key, |consumer| {
-            let (progress, standings) = (consumer.committed_mut(), &update.standings);
+            let progress = consumer.committed_mut();
+            let standings = &update.standings;
+            // One cursor covers three phases: set each state, set the positions, check each message.
             for step in cursor.unwrap_or(0) as usize..=2 * standings.len() {
                 *cursor = Some(step as u64);
                 ready!(budget.take(2));
                 match step.checked_sub(standings.len()) {
-                    None => progress.set(standings[step].0, standings[step].1),
-                    Some(0) => (progress.delivered, progress.floor) = (update.delivered, update.floor),
+                    None => {
+                        let (sequence, standing) = standings[step];
+                        progress.set(sequence, standing);
+                    }
+                    Some(0) => {
+                        progress.delivered = update.delivered;
+                        progress.floor = update.floor;
+                    }
                     Some(checked) => {
                         let (sequence, standing) = standings[checked - 1];
                         let is_open = !matches!(standing, Standing::Settled) && sequence <= counters.last;
@@ -132,12 +150,14 @@ impl Machine {
 
     fn erase(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Outcome> {
         let entry = ready!(self.messages.get(sequence));
-        entry.inspect(|_| self.messages.erase(sequence));
-        if entry.is_some() && self.replication.base.is_some() {
-            self.counters.positions.entry(ERASURES.to_owned()).or_default().sequence += 1;
-        }
-        if entry.is_some() && sequence == self.counters.last && !self.counters.last_id.is_empty() {
-            self.counters.last_id = self.erased_id(&self.counters.last_id);
+        if entry.is_some() {
+            self.messages.erase(sequence);
+            if self.replication.base.is_some() {
+                self.counters.positions.entry(ERASURES.to_owned()).or_default().sequence += 1;
+            }
+            if sequence == self.counters.last && !self.counters.last_id.is_empty() {
+                self.counters.last_id = self.erased_id(&self.counters.last_id);
+            }
         }
         Poll::Ready(self.remove_one(sequence, entry, budget))
     }
@@ -148,7 +168,7 @@ impl Machine {
             None if sequence >= self.end() && self.config.storage == Storage::File => {
                 return Outcome::Refused(Error::new(codes::DELETE_FAILED, "stream store EOF"));
             }
-            None if self.write_off(&(sequence..sequence.saturating_add(1))) => {}
+            None if self.remove_from_lost(&(sequence..sequence.saturating_add(1))) => {}
             None if sequence < self.first() && self.config.storage == Storage::File => {
                 return Outcome::Refused(Error::new(codes::DELETE_FAILED, "no message found"));
             }
@@ -157,28 +177,36 @@ impl Machine {
         Outcome::Done
     }
 
+    /// Starts a purge. The cleanup adds the number of removed messages to the outcome.
     fn purge(&mut self, purge: &Purge) -> Outcome {
-        let (filter, end) =
-            (Filter::new([purge.filter.as_str()]), if purge.seq > 0 { purge.seq } else { self.end() });
+        let filter = Filter::new([purge.filter.as_str()]);
+        let end = if purge.seq > 0 { purge.seq } else { self.end() };
         if filter.is_all() && purge.keep == 0 {
             self.counters.last = self.counters.last.max(end - 1);
-            self.write_off(&(0..end));
-            self.chore = Some(Chore::Clear(end, 0));
+            self.remove_from_lost(&(0..end));
+            self.cleanup = Some(Cleanup::Clear { end, next_consumer: 0 });
             return Outcome::Purged(0);
         }
-        self.chore = Some(Chore::Purge(filter, 0..end, purge.keep));
+        self.cleanup = Some(Cleanup::Purge { filter, range: 0..end, keep: purge.keep });
         Outcome::Purged(0)
     }
 
     pub(super) fn configure(&mut self, text: &str, time: u64, budget: &mut Budget) {
         budget.charge(json::steps(text.len()));
-        let config: StreamConfig = serde_json::from_str(text).expect("it was written from one");
-        let is_thinner = (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
-        self.chore = Some(if is_thinner { Chore::Thin(0) } else { Chore::Expire(time) });
+        let config: StreamConfig =
+            serde_json::from_str(text).expect("the JSON is a serialized configuration");
+        let lowers_subject_limit =
+            (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
+        self.cleanup = Some(if lowers_subject_limit {
+            Cleanup::LimitSubjects { next_subject: 0 }
+        } else {
+            Cleanup::Expire(time)
+        });
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|origin, _| origin.starts_with(' ') || origins.contains(origin));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
         self.is_restoring = config.is_restoring();
-        (self.config, self.config_text) = (config, text.to_owned());
+        self.config = config;
+        self.config_text = text.to_owned();
     }
 }

@@ -11,21 +11,22 @@ use crate::config::stream::Discard;
 use std::ops::Bound;
 use std::task::{Poll, ready};
 
+/// The prefix of the bookmarks of fast batches that have stopped at a refused message.
 const STOPPED: &str = " batch ";
-/// A leader that crashes cannot remove its stopped batches. They are dropped at this age.
+/// A leader that crashes cannot remove the bookmarks of its stopped batches. They are dropped at this age.
 const STOPPED_NANOS: u64 = 3600 * SECOND;
 
 impl Machine {
     /// Checks all messages against the state before the batch, and then stores all of them.
     pub(super) fn batch(&mut self, time: u64, messages: &[u8], budget: &mut Budget) -> Poll<Outcome> {
-        let was_hiding = self.is_storing_batch();
+        let was_blocking_reads = self.is_storing_batch();
         let mut progress = self.batch.take().unwrap_or_default();
         let Poll::Ready(result) = self.advance_batch(time, messages, &mut progress, budget) else {
             self.batch = Some(progress);
             return Poll::Pending;
         };
-        if was_hiding {
-            // Readers have waited for this batch, and go before the next.
+        if was_blocking_reads {
+            // Readers have waited for this batch. Spend the budget, so that they run before the next batch.
             budget.0 = budget.0.min(0);
         }
         Poll::Ready(result.map_or_else(Outcome::Refused, |()| Outcome::Stored(self.counters.last, None)))
@@ -42,20 +43,23 @@ impl Machine {
             ready!(budget.take(0));
             ready!(self.check_batched(time, message, progress, budget))?;
             budget.charge(1 + message.headers.len() / 32);
-            (progress.checked_bytes, progress.searched_to) = (messages.len() - rest.len(), None);
+            progress.checked_bytes = messages.len() - rest.len();
+            progress.searched_to = None;
         }
         loop {
-            ready!(self.do_chores(budget));
+            ready!(self.run_cleanup(budget));
             let Some((message, rest)) = Message::take(&messages[progress.stored_bytes..]) else {
                 return Poll::Ready(Ok(()));
             };
             ready!(budget.take(0));
-            let place = (self.stamp(time), ready!(self.previous_for_republish(message.subject, budget)));
+            let stamp = self.stamp(time);
+            let previous = ready!(self.previous_for_republish(message.subject, budget));
             match progress.counted.get(progress.stored) {
-                Some(counted) => _ = self.accept_counted(place, message.subject, counted, budget),
-                None => self.accept_derived(place, message, budget),
+                Some(counted) => _ = self.accept_counted(stamp, previous, message.subject, counted, budget),
+                None => self.accept_derived(stamp, previous, message, budget),
             }
-            (progress.stored_bytes, progress.stored) = (messages.len() - rest.len(), progress.stored + 1);
+            progress.stored_bytes = messages.len() - rest.len();
+            progress.stored += 1;
         }
     }
 
@@ -66,50 +70,52 @@ impl Machine {
         progress: &mut BatchProgress,
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
-        let mut asked = Asked::read(message.headers);
-        asked.batch = None;
-        check_conditions(message, &asked, progress, self.counters.last)?;
+        let mut options = Asked::read(message.headers);
+        options.batch = None;
+        check_conditions(message, &options, progress, self.counters.last)?;
         let end = progress.searched_to.get_or_insert(self.end());
-        let is_duplicate = ready!(self.screen(time, message, &asked, end, budget))?.is_some();
+        let is_duplicate = ready!(self.validate(time, message, &options, end, budget))?.is_some();
         if self.config.allow_msg_schedules {
             ready!(self.check_cancelled(message, Some(progress), budget))?;
-            progress.schedules.insert(message.subject.to_owned(), asked.schedule.is_some());
+            progress.schedules.insert(message.subject.to_owned(), options.schedule.is_some());
         }
-        Poll::Ready(self.add_checked(message, &asked, is_duplicate, progress, budget))
+        Poll::Ready(self.add_checked(message, &options, is_duplicate, progress, budget))
     }
 
-    /// Makes the checks that depend on the batch's earlier messages.
+    /// Runs the checks that depend on the batch's earlier messages, and adds the message to `progress`.
     fn add_checked(
         &self,
         message: Message<'_>,
-        asked: &Asked<'_>,
+        options: &Asked<'_>,
         is_duplicate: bool,
         progress: &mut BatchProgress,
         budget: &mut Budget,
     ) -> Result<()> {
-        let (Message { subject, headers, payload }, config) = (message, &self.config);
+        let Message { subject, headers, payload } = message;
+        let config = &self.config;
         let earlier = match progress.subjects.get_mut(subject) {
             Some(count) => std::mem::replace(count, *count + 1),
             None => progress.subjects.insert(subject.into(), 1).unwrap_or(0),
         };
         let is_first = progress.checked_bytes == 0;
         refuse! {
-            is_duplicate || asked.id.is_some_and(|id| !progress.ids.insert(id.to_vec()))
+            is_duplicate || options.id.is_some_and(|id| !progress.ids.insert(id.to_vec()))
                 => 10201, "atomic publish batch contains duplicate message id";
-            asked.rolls_up(b"sub") && earlier > 0 => codes::ROLLUP_FAILED, "batch rollup sub invalid";
-            asked.rolls_up(b"all") && !is_first => codes::ROLLUP_FAILED, "batch rollup all invalid";
+            options.rolls_up(b"sub") && earlier > 0 => codes::ROLLUP_FAILED, "batch rollup sub invalid";
+            options.rolls_up(b"all") && !is_first => codes::ROLLUP_FAILED, "batch rollup all invalid";
         }
         if config.allow_msg_counter {
-            let counted = self.count(message, progress.totals.remove(subject).flatten(), budget)?;
+            let counted = self.add_to_total(message, progress.totals.remove(subject).flatten(), budget)?;
             progress.totals.insert(subject.to_owned(), Some(counted.total.clone()));
             progress.counted.push(counted);
         }
         if config.discard == Discard::New {
-            let replaces = self.count_of(subject) + earlier >= config.max_msgs_per_subject as u64;
+            let replaces =
+                self.subject_message_count(subject) + earlier >= config.max_msgs_per_subject as u64;
             progress.added += u64::from(!replaces);
             progress.added_bytes += self.messages.size(subject, true, headers.len() + payload.len());
             refuse! {
-                replaces && config.discard_new_per_subject && asked.rollup.is_none()
+                replaces && config.discard_new_per_subject && options.rollup.is_none()
                     => codes::STORE_FAILED, "maximum messages per subject exceeded";
                 !replaces && self.messages.count + progress.added > config.max_msgs as u64
                     => codes::STORE_FAILED, "maximum messages exceeded";
@@ -120,7 +126,8 @@ impl Machine {
         Ok(())
     }
 
-    /// When a message is refused, later ones may be in the log already. A bookmark makes them do nothing.
+    /// Stores a message of a fast batch. When a message is refused, later ones may be in the log already, so
+    /// a bookmark makes the stream ignore them.
     pub(super) fn append(
         &mut self,
         time: u64,
@@ -135,16 +142,18 @@ impl Machine {
         if matches!(outcome, Outcome::Refused(_)) {
             let positions = &mut self.counters.positions;
             budget.charge(positions.len());
-            positions.retain(|key, own| {
-                !key.starts_with(STOPPED) || time.saturating_sub(own.time) < STOPPED_NANOS
+            positions.retain(|key, bookmark| {
+                !key.starts_with(STOPPED) || time.saturating_sub(bookmark.time) < STOPPED_NANOS
             });
             positions.insert(format!("{STOPPED}{batch}"), Position { time, ..Position::default() });
         }
         Poll::Ready(outcome)
     }
 
+    /// Whether a message of this fast batch was refused.
     pub fn has_stopped(&self, batch: u64) -> bool {
         let positions = &self.counters.positions;
+        // Avoid formatting the key in the common case that no batch has stopped.
         let first = positions.range::<str, _>((Bound::Included(STOPPED), Bound::Unbounded)).next();
         first.is_some_and(|(key, _)| key.starts_with(STOPPED))
             && positions.contains_key(&format!("{STOPPED}{batch}"))
@@ -155,22 +164,23 @@ impl Machine {
     }
 }
 
-/// Refuses the conditions that the state before the batch cannot decide.
+/// Refuses the `Nats-Expected-*` headers that cannot be checked against the state before the batch.
 fn check_conditions(
     message: Message<'_>,
-    asked: &Asked<'_>,
+    options: &Asked<'_>,
     progress: &BatchProgress,
     last: u64,
 ) -> Result<()> {
-    if let Some(expected) = asked.last.filter(|_| progress.checked_bytes > 0) {
+    if let Some(expected) = options.expected_last.filter(|_| progress.checked_bytes > 0) {
         let last = (last + progress.subjects.values().sum::<u64>()).to_string();
         refuse! { expected != last.as_bytes() => codes::WRONG_SEQUENCE, "wrong last sequence: {last}"; }
         return Err(Error::new(codes::SEQUENCE_CONFLICT, "wrong last sequence"));
     }
-    let subject = || asked.subject.map_or(message.subject.into(), String::from_utf8_lossy);
+    let subject = || options.subject.map_or(message.subject.into(), String::from_utf8_lossy);
     refuse! {
-        asked.last_id.is_some() => 10177, "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id";
-        asked.last_of_subject.is_some() && progress.subjects.contains_key(&*subject())
+        options.expected_last_id.is_some()
+            => 10177, "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id";
+        options.last_of_subject.is_some() && progress.subjects.contains_key(&*subject())
             => codes::SEQUENCE_CONFLICT, "wrong last sequence";
     }
     Ok(())
@@ -200,7 +210,7 @@ mod tests {
         }
         for (sequence, payload) in (1..).zip([r#"{"val":"1"}"#, r#"{"val":"42"}"#, "x"]) {
             assert_eq!(
-                machine.messages.read(sequence, false).map(|own| own.parts().1),
+                machine.messages.read(sequence, false).map(|message| message.parts().1),
                 Ok(payload.as_bytes())
             );
         }

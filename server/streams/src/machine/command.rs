@@ -1,5 +1,7 @@
-//! What the log holds, each with the time at which it was ordered. The order of variants is part of the
-//! format.
+//! The commands in a stream's log, their outcomes and their decoding.
+//!
+//! Each command is stored with the Unix time at which it was ordered. The order of variants and fields is
+//! part of the storage format.
 
 use crate::base::counter::Totals;
 use crate::base::error::Error;
@@ -22,44 +24,51 @@ pub struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The first message of a batch, and the others.
+    /// Decodes the first message of an encoded batch. Also returns the remaining bytes.
     pub fn take(batch: &'a [u8]) -> Option<(Message<'a>, &'a [u8])> {
         postcard::take_from_bytes(batch).ok()
     }
 }
 
-/// What does not change while a stream lives.
+/// The properties of a stream that are fixed when it is created.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Birth {
     pub account: String,
+    /// Unix time in nanoseconds.
     pub created: u64,
-    /// Of its hashes; no client knows it.
+    /// The seed of the stream's hashes, which no client knows.
     pub seed: u64,
 }
 
 /// A stream that copies this one, and the key of that source in its configuration.
 pub type CopierId = (StreamId, String);
 
-/// A message of another stream, and when that stream was made.
+/// Identifies a message of another stream. Bookmarks reuse these fields with meanings of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
+    /// The Unix time at which that stream was created.
     pub created: u64,
     pub sequence: u64,
+    /// The message's timestamp.
     pub time: u64,
 }
 
+/// The body of a purge request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Purge {
     pub filter: String,
+    /// Only messages below this sequence are removed. 0 means no limit.
     pub seq: u64,
+    /// The number of newest matching messages to keep.
     pub keep: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Command<'a> {
     Publish(#[serde(borrow)] Message<'a>),
-    /// Of a mirror or source, if the one before it was stored.
+    /// Stores the message at position `at` of a mirror's or source's origin. Does nothing unless `after` is
+    /// the last position copied from that origin.
     Copy {
         origin: &'a str,
         after: Position,
@@ -67,16 +76,22 @@ pub enum Command<'a> {
         message: Message<'a>,
     },
     Remove(u64),
-    /// Messages that consumers are done with.
+    /// Removes messages that no consumer needs any longer.
     Release(Vec<u64>),
     Purge(Purge),
+    /// Removes the messages and message ids that have expired at the command's time.
     Expire,
-    /// With the configuration as JSON.
+    /// Creates the stream, with its configuration as JSON.
     Create(Birth, &'a str),
+    /// Replaces the configuration, given as JSON.
     Configure(&'a str),
+    /// Deletes the stream.
     Delete,
+    /// Creates or updates a consumer.
     Define(Definition),
+    /// Deletes the consumer with this name.
     Dismiss(&'a str),
+    /// Commits progress of the consumer with this name.
     Progress(&'a str, Update),
     /// Sets the subject patterns that mirrors and sources copy from this stream.
     Copiers(Vec<String>),
@@ -89,13 +104,14 @@ pub enum Command<'a> {
     Reset(Definition),
     /// The encoded messages of an atomic batch.
     Batch(&'a serde_bytes::Bytes),
-    /// A message of the fast batch with this token, unless one of its earlier messages was refused.
+    /// Stores a message of the fast batch with this token, unless an earlier message of the batch was
+    /// refused.
     Append(u64, Message<'a>),
-    /// No more messages of that fast batch follow.
+    /// Ends the fast batch with this token.
     ForgetBatch(u64),
     /// Begins an entry of a counter stream, with the totals of the subjects that it adds to.
     Totals(Totals),
-    /// The output of the schedule with this sequence.
+    /// Stores the output of the schedule with this sequence.
     Fire {
         schedule: u64,
         fired_to: Position,
@@ -103,14 +119,15 @@ pub enum Command<'a> {
     },
     /// Removes a message, and has each replica overwrite its bytes.
     Erase(u64),
-    /// The clock has stepped, or may have. `reached` is `None` if the clock now counts as right. Otherwise it
-    /// is the time before the step back, or 0 if that is unknown. Needs `Features::CLOCKS`.
+    /// The clock has stepped, or may have. `reached` is `None` if the clock now counts as correct. Otherwise
+    /// it is the time before the step back, or 0 if that is unknown. Needs `Features::CLOCKS`.
     Clock {
         reached: Option<u64>,
     },
 }
 
-/// The first two are replicated. The others are only in local entries, which Raft does not see.
+/// `Assign` and `Members` are replicated. The other commands occur only in local entries, which Raft does not
+/// see.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ClusterCommand<'a> {
     Assign(Assignment),
@@ -118,7 +135,7 @@ pub enum ClusterCommand<'a> {
     Rebase(Base, Members),
     /// Sequences that the leader no longer has.
     Gaps(Vec<std::ops::Range<u64>>),
-    /// Snapshot records of what the replica lacks.
+    /// Snapshot records with the state that this replica is missing.
     CatchUp(#[serde(borrow)] &'a serde_bytes::Bytes),
 }
 
@@ -128,16 +145,23 @@ impl<'a> From<ClusterCommand<'a>> for Command<'a> {
     }
 }
 
+/// The result of applying a command.
 #[derive(Debug)]
 pub enum Outcome {
     Done,
-    /// Its sequence, and if it is kept, that of the one before with the same subject.
+    /// The message's sequence, and the previous sequence with the same subject, which is 0 unless the stream
+    /// republishes. The latter is `None` for an atomic batch, and for a message that was dropped for lack of
+    /// interest.
     Stored(u64, Option<u64>),
-    /// Its sequence, and the counter's new total.
+    /// The message's sequence, and the counter's new total.
     Counted(u64, Box<str>),
+    /// The sequence of the earlier message with the same id.
     Duplicate(u64),
+    /// The number of messages removed.
     Purged(u64),
+    /// The key of the created or updated consumer.
     Defined(usize),
+    /// The deleted consumer.
     Dismissed(Box<Consumer>),
     Refused(Error),
 }
@@ -157,7 +181,7 @@ impl<'a> Command<'a> {
         self.message().is_some() || matches!(self, Command::Batch(_) | Command::Fire { .. })
     }
 
-    /// Whether the JSON that the command carries parses.
+    /// Whether the data nested in the command is valid: JSON configurations, members and encoded batches.
     pub fn is_well_formed(&self) -> bool {
         match self {
             Command::Create(_, config) | Command::Configure(config) => {
@@ -198,10 +222,12 @@ pub fn read_all(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
     std::iter::successors(try_read(commands), |(_, rest)| try_read(rest)).map(|((_, command), _)| command)
 }
 
+/// Whether any of the encoded commands may add messages to the stream.
 pub fn add_messages(commands: &[u8]) -> bool {
     read_all(commands).any(|command| command.stores_messages() || matches!(command, Command::Import(_)))
 }
 
+/// Whether the bytes consist entirely of well-formed commands.
 pub fn are_valid(mut commands: &[u8]) -> bool {
     while let Some((_, rest)) = try_read(commands) {
         commands = rest;

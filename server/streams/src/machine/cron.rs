@@ -1,4 +1,4 @@
-//! Rewrites the cron fields of nats-server in a form that `croner` reads the same way.
+//! Converts cron expressions from the syntax of nats-server to a form that `croner` interprets the same way.
 //!
 //! The two grammars disagree on which day fields are unrestricted, and on where a step through the weekdays
 //! ends. A field that nats-server refuses, such as `L` or `5#2`, is left to `croner`.
@@ -14,6 +14,7 @@ struct Field {
     names: &'static [&'static str],
 }
 
+/// Second, minute, hour, day of the month, month and weekday.
 const FIELDS: [Field; 6] = [
     Field { first: 0, last: 59, names: &[] },
     Field { first: 0, last: 59, names: &[] },
@@ -26,7 +27,7 @@ const FIELDS: [Field; 6] = [
 impl Field {
     fn value(&self, text: &str) -> Option<usize> {
         let named = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        let value = named.map(|place| self.first + place).or_else(|| text.parse().ok())?;
+        let value = named.map(|index| self.first + index).or_else(|| text.parse().ok())?;
         (self.first..=self.last).contains(&value).then_some(value)
     }
 
@@ -56,7 +57,7 @@ impl Field {
     }
 }
 
-/// `pattern` has six fields.
+/// Converts a pattern of six fields.
 pub fn normalise(pattern: &str) -> String {
     let fields = FIELDS.iter().zip(pattern.split_whitespace());
     let expanded = fields.map(|(field, text)| field.expand(text).unwrap_or_else(|| text.replace('?', "*")));

@@ -1,9 +1,9 @@
-//! Stores the messages that a stream makes itself: counter totals and the output of schedules.
+//! Stores the messages that a stream generates itself: counter totals and the output of schedules.
 
 use super::command::{Message, Outcome, Position};
 use super::publish::Asked;
 use super::schedule_headers;
-use super::state::{BatchProgress, Chore, Derived, Machine};
+use super::state::{BatchProgress, Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::codes;
 use crate::base::counter::{self, Counted, Total, Totals};
@@ -17,9 +17,15 @@ pub const SCHEDULES: &str = " schedules";
 
 impl Machine {
     /// Like [`Machine::accept`], for a message that the stream cannot republish from its command.
-    pub(super) fn accept_derived(&mut self, place: (u64, u64), message: Message<'_>, budget: &mut Budget) {
+    pub(super) fn accept_derived(
+        &mut self,
+        stamp: u64,
+        previous: u64,
+        message: Message<'_>,
+        budget: &mut Budget,
+    ) {
         if let Outcome::Stored(sequence, Some(before)) =
-            self.accept(place, message, &Asked::read(message.headers), budget)
+            self.accept(stamp, previous, message, &Asked::read(message.headers), budget)
             && self.config.republish.is_some()
         {
             budget.charge(16);
@@ -27,13 +33,14 @@ impl Machine {
                 subject: message.subject.to_owned(),
                 headers: message.headers.to_vec(),
                 payload: message.payload.to_vec(),
-                at: (sequence, place.0),
+                at: (sequence, stamp),
                 before,
             });
         }
     }
 
-    pub(super) fn count_of(&self, subject: &str) -> u64 {
+    /// The number of stored messages with this subject.
+    pub(super) fn subject_message_count(&self, subject: &str) -> u64 {
         self.messages.subjects.number(subject).map_or(0, |number| self.messages.occurrences(number).count())
     }
 
@@ -41,20 +48,24 @@ impl Machine {
         &self,
         increment: &[u8],
         message: Message<'_>,
-        asked: &Asked<'_>,
+        options: &Asked<'_>,
     ) -> Result<()> {
         counter::invalid().when(!counter::is_integer(increment))?;
         refuse! {
             !self.config.allow_msg_counter => 10168, "message counters is disabled";
             !message.payload.is_empty() => 10170, "message counter has payload";
         }
-        let Asked { rollup, stream, last, last_id, last_of_subject, subject, .. } = *asked;
-        counter::invalid()
-            .when(rollup.or(stream).or(last).or(last_id).or(last_of_subject).or(subject).is_some())
+        let has_incompatible_header = options.rollup.is_some()
+            || options.expected_stream.is_some()
+            || options.expected_last.is_some()
+            || options.expected_last_id.is_some()
+            || options.last_of_subject.is_some()
+            || options.subject.is_some();
+        counter::invalid().when(has_incompatible_header)
     }
 
-    /// Adds a message to `total`, or else to its subject's current total.
-    pub(super) fn count(
+    /// Adds a message's increment to `total`, or to its subject's current total if `total` is `None`.
+    pub(super) fn add_to_total(
         &self,
         message: Message<'_>,
         total: Option<Total>,
@@ -62,15 +73,17 @@ impl Machine {
     ) -> Result<Counted> {
         let total = match total {
             Some(total) => total,
-            None if self.count_of(message.subject) == 0 => Total::zero(),
+            None if self.subject_message_count(message.subject) == 0 => Total::zero(),
             None => self.totals.get(message.subject).ok_or(TOO_MANY)?.clone().ok_or_else(counter::broken)?,
         };
         let counted = total.add(message.headers, message.payload)?;
         let bytes = counted.headers.len() + counted.payload.len();
         budget.charge(8 + bytes / 4);
         refuse! {
-            bytes > self.config.max_msg_size as usize => codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed";
-            counted.headers.len() > u16::MAX.into() => codes::HEADERS_TOO_LARGE, "header size exceeds maximum allowed of 64k";
+            bytes > self.config.max_msg_size as usize
+                => codes::MESSAGE_TOO_LARGE, "message size exceeds maximum allowed";
+            counted.headers.len() > u16::MAX.into()
+                => codes::HEADERS_TOO_LARGE, "header size exceeds maximum allowed of 64k";
         }
         Ok(counted)
     }
@@ -80,54 +93,63 @@ impl Machine {
         self.totals.clone_from(totals);
     }
 
+    /// Applies an increment and stores the counter's new total.
     #[inline(never)]
     pub(super) fn increment(
         &mut self,
-        place: (u64, u64),
+        stamp: u64,
+        previous: u64,
         message: Message<'_>,
         budget: &mut Budget,
     ) -> Outcome {
-        match self.count(message, None, budget) {
-            Ok(counted) => self.accept_counted(place, message.subject, &counted, budget),
+        match self.add_to_total(message, None, budget) {
+            Ok(counted) => self.accept_counted(stamp, previous, message.subject, &counted, budget),
             Err(error) => Outcome::Refused(error),
         }
     }
 
     pub(super) fn accept_counted(
         &mut self,
-        place: (u64, u64),
+        stamp: u64,
+        previous: u64,
         subject: &str,
         Counted { total, headers, payload }: &Counted,
         budget: &mut Budget,
     ) -> Outcome {
-        self.accept_derived(place, Message { subject, headers, payload: payload.as_bytes() }, budget);
+        self.accept_derived(
+            stamp,
+            previous,
+            Message { subject, headers, payload: payload.as_bytes() },
+            budget,
+        );
         self.totals.insert(subject.to_owned(), Some(total.clone()));
         Outcome::Counted(self.counters.last, total.value.as_str().into())
     }
 
-    /// Schedules fire in the order of their due times and sequences. Those with a sequence below `created`
-    /// have fired up to this `time` and `sequence`.
+    /// How far the schedules have fired. Schedules fire in the order of their due times and sequences. The
+    /// schedules with a sequence below `created` have fired up to this `time` and `sequence`.
     pub fn fired_to(&self) -> Position {
         self.counters.positions.get(SCHEDULES).copied().unwrap_or_default()
     }
 
-    /// Whether the message exists and is the last of its subject, as that of an active schedule is.
+    /// Whether the message exists and is the last of its subject. A schedule is active only while this holds.
     fn is_last_of_subject(&self, sequence: u64, budget: &mut Budget) -> Poll<bool> {
         let Some(entry) = ready!(self.messages.get(sequence)) else { return Poll::Ready(false) };
         self.messages.last_of(self.messages.subject(entry), budget).map(|last| last == Some(sequence))
     }
 
-    /// Stores a schedule's output, unless the schedule has ended since the leader proposed that.
+    /// Stores a schedule's output, unless the schedule has ended since the leader proposed the command.
     pub(super) fn fire(
         &mut self,
         time: u64,
-        (schedule, fired_to): (u64, Position),
+        schedule: u64,
+        fired_to: Position,
         message: Message<'_>,
         budget: &mut Budget,
     ) -> Poll<()> {
         if !self.config.sealed && ready!(self.is_last_of_subject(schedule, budget)) {
             let previous = ready!(self.previous_for_republish(message.subject, budget));
-            self.accept_derived((self.stamp(time), previous), message, budget);
+            self.accept_derived(self.stamp(time), previous, message, budget);
         }
         self.counters.positions.insert(SCHEDULES.to_owned(), fired_to);
         Poll::Ready(())
@@ -142,27 +164,34 @@ impl Machine {
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
         let Some(subject) = schedule_headers::cancelled(message.headers) else { return Poll::Ready(Ok(())) };
-        let is_plain = if let Some(&is_schedule) = batch.and_then(|own| own.schedules.get(subject)) {
-            !is_schedule
-        } else if let Some(last) = ready!(self.messages.last_of(subject, budget)) {
-            ready!(self.messages.get(last)).is_none_or(|entry| entry.flags & IS_SCHEDULE == 0)
-        } else {
-            false
-        };
-        Poll::Ready(schedule_headers::bad_scheduler().when(is_plain))
+        let ends_with_other_message =
+            if let Some(&is_schedule) = batch.and_then(|batch| batch.schedules.get(subject)) {
+                !is_schedule
+            } else if let Some(last) = ready!(self.messages.last_of(subject, budget)) {
+                ready!(self.messages.get(last)).is_none_or(|entry| entry.flags & IS_SCHEDULE == 0)
+            } else {
+                false
+            };
+        Poll::Ready(schedule_headers::bad_scheduler().when(ends_with_other_message))
     }
 
-    /// Purges the schedule that the last stored message ends, along with what that message rolls up.
+    /// Purges the schedule that the last stored message cancels, in addition to any rollup by that message.
     #[inline(never)]
     pub(super) fn end_schedule(&mut self, headers: &[u8]) {
         let Some(subject) = schedule_headers::cancelled(headers) else { return };
-        match &mut self.chore {
-            Some(Chore::Purge(filter, ..)) if filter.is_all() => {}
-            Some(Chore::Purge(filter, ..)) => {
+        match &mut self.cleanup {
+            Some(Cleanup::Purge { filter, .. }) if filter.is_all() => {}
+            Some(Cleanup::Purge { filter, .. }) => {
                 filter.literals.push(subject.to_owned());
                 filter.literals.sort_unstable();
             }
-            chore => *chore = Some(Chore::Purge(Filter::only(subject), 0..self.counters.last, 0)),
+            cleanup => {
+                *cleanup = Some(Cleanup::Purge {
+                    filter: Filter::only(subject),
+                    range: 0..self.counters.last,
+                    keep: 0,
+                })
+            }
         }
     }
 }

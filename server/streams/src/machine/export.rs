@@ -1,7 +1,8 @@
-//! Yields the snapshot records of a stream that keeps changing.
+//! Exports the snapshot records of a stream while it keeps changing, for backups and replica catch-up.
 //!
-//! The exporter follows the messages with a cursor and reports removals behind it. Once it has caught up, the
-//! stream pauses between two entries for the counters and consumers. The snapshot is of that moment.
+//! The exporter follows the messages with a cursor and reports removals behind the cursor. Once it has caught
+//! up, the stream pauses between two log entries while the counters and consumers are exported. The snapshot
+//! shows the stream at that moment.
 
 use super::command::Message;
 use super::snapshot::{ITEMS_MAX, Record};
@@ -15,15 +16,18 @@ use std::task::{Poll, ready};
 
 /// A round exports the messages that existed when it began. After this many rounds the stream may grow at
 /// only half the speed of the export, so that the export ends.
-const FREE_ROUNDS: u32 = 3;
+const UNTHROTTLED_ROUNDS: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Begin,
+    /// Messages are exported while the stream keeps changing.
     Following,
+    /// The stream starts no new entry, and the remaining messages and ids are exported.
     CaughtUp,
+    /// The definition of the consumer with this key is next.
     Consumer(usize),
-    /// A consumer's deliveries from this sequence on.
+    /// The progress of the consumer with this key is next, from this sequence on.
     Progress(usize, u64),
     Done,
 }
@@ -31,14 +35,18 @@ enum Phase {
 #[derive(Debug)]
 pub struct Exporter {
     phase: Phase,
-    /// The next sequence whose message, and whose id, is to be exported.
+    /// The sequence of the next message to export.
     cursor: u64,
+    /// The sequence of the next message id to export.
     id_cursor: u64,
+    /// The sequence in the last [`Record::Trim`].
     trimmed: u64,
+    /// The number of completed rounds, up to [`UNTHROTTLED_ROUNDS`].
     rounds: u32,
+    /// The sequences of the current round.
     round: std::ops::Range<u64>,
     /// Whether to wait for a message that may become readable, instead of recording it as unreadable.
-    is_patient: bool,
+    retries_reads: bool,
 }
 
 impl Exporter {
@@ -54,13 +62,14 @@ impl Exporter {
             trimmed: 0,
             rounds: 0,
             round,
-            is_patient: false,
+            retries_reads: false,
         }
     }
 
-    /// For a replica that has the messages and ids below these sequences.
+    /// Like [`Exporter::new`], for a replica that already has the messages below `from` and the ids below
+    /// `id_cursor`.
     pub fn for_replica(machine: &mut Machine, [from, id_cursor]: [u64; 2]) -> Exporter {
-        Exporter { id_cursor, is_patient: true, ..Exporter::new(machine, from) }
+        Exporter { id_cursor, retries_reads: true, ..Exporter::new(machine, from) }
     }
 
     pub fn is_done(&self) -> bool {
@@ -70,12 +79,13 @@ impl Exporter {
     /// Whether the machine must not start another entry.
     pub fn pauses(&self, machine: &Machine) -> bool {
         let end_max = self.round.end + (self.cursor - self.round.start) / 2;
-        !matches!(self.phase, Phase::Begin | Phase::Following)
-            || self.rounds == FREE_ROUNDS && machine.end() > end_max
+        let has_caught_up = !matches!(self.phase, Phase::Begin | Phase::Following);
+        let is_throttled = self.rounds == UNTHROTTLED_ROUNDS && machine.end() > end_max;
+        has_caught_up || is_throttled
     }
 
-    /// Appends at most one record. Returns `Pending` while it waits for steps, for the disk, or for the end
-    /// of the entry that `is_applying`.
+    /// Appends at most one record. Returns `Pending` while it waits for budget, for the disk, or for the
+    /// machine to finish the current log entry (`is_applying`).
     pub fn step(
         &mut self,
         machine: &mut Machine,
@@ -95,18 +105,22 @@ impl Exporter {
                 append(&Record::End, out);
                 self.phase = Phase::Done;
             }
-            Phase::Consumer(key) => match machine.consumers.all.get(key).filter(|own| own.is_logged) {
-                Some(consumer) => {
-                    append(&Record::Consumer(consumer.definition.clone()), out);
-                    self.phase = Phase::Progress(key, 0);
+            Phase::Consumer(key) => {
+                match machine.consumers.all.get(key).filter(|consumer| consumer.is_logged) {
+                    Some(consumer) => {
+                        append(&Record::Consumer(consumer.definition.clone()), out);
+                        self.phase = Phase::Progress(key, 0);
+                    }
+                    None => self.phase = Phase::Consumer(key + 1),
                 }
-                None => self.phase = Phase::Consumer(key + 1),
-            },
+            }
             Phase::Progress(key, from) => {
                 let consumer = &machine.consumers.all[key];
                 let update = progress_from(consumer.committed(), from);
-                let last = update.standings.get(ITEMS_MAX - 1);
-                self.phase = last.map_or(Phase::Consumer(key + 1), |last| Phase::Progress(key, last.0 + 1));
+                self.phase = match update.standings.get(ITEMS_MAX - 1) {
+                    Some(&(last, _)) => Phase::Progress(key, last + 1),
+                    None => Phase::Consumer(key + 1),
+                };
                 budget.charge(2 * update.standings.len());
                 append(&Record::Progress(&consumer.config.name, update), out);
             }
@@ -116,6 +130,7 @@ impl Exporter {
         Poll::Ready(())
     }
 
+    /// Appends the next removal, batch of ids or message. When none is left, appends the stream's state.
     fn follow(&mut self, machine: &mut Machine, is_applying: bool, out: &mut Vec<u8>) -> Poll<()> {
         let first = machine.first().min(self.cursor);
         if first > self.trimmed {
@@ -127,7 +142,7 @@ impl Exporter {
         } else if self.id_cursor + ITEMS_MAX as u64 <= self.cursor {
             self.put_ids(machine, out);
         } else if let Some(entry) = ready!(machine.messages.at_least(self.cursor)) {
-            ready!(put_message(machine, entry, self.is_patient, out));
+            ready!(put_message(machine, entry, self.retries_reads, out));
             self.advance(machine, entry.sequence + 1);
         } else if self.cursor < machine.end() {
             self.advance(machine, machine.end());
@@ -138,9 +153,10 @@ impl Exporter {
         } else if self.id_cursor < self.cursor {
             self.put_ids(machine, out);
         } else {
-            let (config, counters) =
-                (&machine.config_text, Counters { index: 0, ..machine.counters.clone() });
-            let (messages, ids) = (machine.messages.count, machine.duplicates.count);
+            let config = &machine.config_text;
+            let counters = Counters { index: 0, ..machine.counters.clone() };
+            let messages = machine.messages.count;
+            let ids = machine.duplicates.count;
             append(&Record::State { config, counters, messages, ids }, out);
             self.phase = Phase::Consumer(0);
         }
@@ -148,14 +164,17 @@ impl Exporter {
     }
 
     fn advance(&mut self, machine: &mut Machine, cursor: u64) {
-        (self.cursor, machine.removals.below) = (cursor, cursor);
-        if cursor >= self.round.end && self.rounds < FREE_ROUNDS {
-            (self.rounds, self.round) = (self.rounds + 1, cursor..machine.end());
+        self.cursor = cursor;
+        machine.removals.below = cursor;
+        if cursor >= self.round.end && self.rounds < UNTHROTTLED_ROUNDS {
+            self.rounds += 1;
+            self.round = cursor..machine.end();
         }
     }
 
     fn put_ids(&mut self, machine: &Machine, out: &mut Vec<u8>) {
-        let (from, mut ids) = (std::mem::replace(&mut self.id_cursor, self.cursor), Vec::new());
+        let from = std::mem::replace(&mut self.id_cursor, self.cursor);
+        let mut ids = Vec::new();
         for (count, record @ [_, _, sequence, _]) in machine.duplicates.since(from).enumerate() {
             if count == ITEMS_MAX || sequence >= self.cursor {
                 self.id_cursor = sequence.clamp(from + 1, self.cursor);
@@ -169,7 +188,7 @@ impl Exporter {
     }
 }
 
-fn put_message(machine: &mut Machine, entry: Entry, is_patient: bool, out: &mut Vec<u8>) -> Poll<()> {
+fn put_message(machine: &mut Machine, entry: Entry, retries_reads: bool, out: &mut Vec<u8>) -> Poll<()> {
     let Entry { sequence, time, flags, ttl_seconds, .. } = entry;
     let record = match machine.messages.read(sequence, true) {
         Ok(stored) => {
@@ -178,19 +197,24 @@ fn put_message(machine: &mut Machine, entry: Entry, is_patient: bool, out: &mut 
             Record::Message { sequence, time, flags: flags & !HAS_HEADERS, ttl_seconds, message }
         }
         Err(Unread::Cold) => return Poll::Pending,
-        Err(Unread::Failing) if is_patient => return Poll::Pending,
+        Err(Unread::Failing) if retries_reads => return Poll::Pending,
         Err(Unread::Failing | Unread::Lost | Unread::Absent) => Record::Unreadable(sequence),
     };
     append(&record, out);
     Poll::Ready(())
 }
 
+/// The states of up to [`ITEMS_MAX`] open messages, from sequence `from` on.
 fn progress_from(progress: &Progress, from: u64) -> Update {
     let next = |from: u64| {
-        let pending = progress.pending.range(from..).next().map(|(&at, &own)| (at, Standing::Pending(own)));
-        let exhausted = progress.exhausted.at_least(from).map(|at| (at, Standing::Exhausted));
-        pending.into_iter().chain(exhausted).min_by_key(|&(at, _)| at)
+        let pending = progress
+            .pending
+            .range(from..)
+            .next()
+            .map(|(&sequence, &pending)| (sequence, Standing::Pending(pending)));
+        let exhausted = progress.exhausted.at_least(from).map(|sequence| (sequence, Standing::Exhausted));
+        pending.into_iter().chain(exhausted).min_by_key(|&(sequence, _)| sequence)
     };
-    let standings = std::iter::successors(next(from), |last| next(last.0 + 1)).take(ITEMS_MAX).collect();
+    let standings = std::iter::successors(next(from), |&(last, _)| next(last + 1)).take(ITEMS_MAX).collect();
     Update { delivered: progress.delivered, floor: progress.floor, standings }
 }

@@ -1,4 +1,4 @@
-//! Applies snapshot records to a stream that is being restored. A record that does not fit is refused.
+//! Imports snapshot records into a stream that is being restored. Inconsistent records are refused.
 
 use super::command::{Command, Message};
 use super::snapshot::{ITEMS_MAX, NUMBER_MAX, Record, invalid};
@@ -10,8 +10,8 @@ use crate::consumer::progress::Update;
 use crate::index::messages::Fresh;
 use std::task::{Poll, ready};
 
-fn require(holds: bool, otherwise: &str) -> Result<()> {
-    if holds { Ok(()) } else { Err(invalid(otherwise)) }
+fn require(condition: bool, reason: &str) -> Result<()> {
+    if condition { Ok(()) } else { Err(invalid(reason)) }
 }
 
 impl Machine {
@@ -22,9 +22,9 @@ impl Machine {
             self.cursor = Some((records.len() - rest.len()) as u64);
             ready!(budget.take(2));
             let record = Record::take(&mut rest)?;
-            let follows_consumers =
+            let may_follow_consumers =
                 matches!(record, Record::Consumer(_) | Record::Progress(..) | Record::End);
-            require(follows_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
+            require(may_follow_consumers || self.consumers.all.is_empty(), "consumers must come last")?;
             require(
                 self.counters.last == 0 || !matches!(record, Record::Begin { .. }),
                 "a stream begins twice",
@@ -37,7 +37,8 @@ impl Machine {
     pub(super) fn import_record(&mut self, record: Record<'_>, budget: &mut Budget) -> Poll<Result<()>> {
         match record {
             Record::Begin { birth, .. } => {
-                (self.birth.created, self.birth.seed) = (birth.created, birth.seed);
+                self.birth.created = birth.created;
+                self.birth.seed = birth.seed;
                 self.duplicates.seed = birth.seed;
             }
             Record::Message { sequence, time, flags, ttl_seconds, message } => {
@@ -99,14 +100,14 @@ impl Machine {
 
     fn forget_lost(&mut self, range: std::ops::Range<u64>, budget: &mut Budget) {
         budget.charge(self.counters.lost.len());
-        self.write_off(&range);
+        self.remove_from_lost(&range);
     }
 
     fn import_counters(&mut self, mut counters: Counters) -> Result<()> {
         counters.lost.extend(self.counters.lost.iter().cloned());
         let lost: u128 = counters.lost.iter().map(|lost| u128::from(lost.end - lost.start)).sum();
         require(counters.last >= self.counters.last && lost < NUMBER_MAX.into(), "the counters are wrong")?;
-        // The log's position and the streams that copy this one are this server's own.
+        // The log index and the patterns of copying streams belong to this server, so they are kept.
         self.set_counters(Counters {
             index: self.counters.index,
             copied: self.counters.copied.clone(),
@@ -117,14 +118,18 @@ impl Machine {
 
     fn import_progress(&mut self, name: &str, update: &Update, budget: &mut Budget) -> Result<()> {
         let key = self.consumers.find(name).ok_or_else(|| invalid("progress precedes its consumer"))?;
-        let (consumer, end) = (&self.consumers.all[key], self.end());
+        let consumer = &self.consumers.all[key];
+        let end = self.end();
         let allowed = consumer.committed().delivered.stream_seq..end.max(consumer.definition.start);
         require(allowed.contains(&update.delivered.stream_seq), "a consumer is outside its stream")?;
         budget.charge(4 * update.standings.len());
         self.consumers.change(key, |consumer| {
             let progress = consumer.committed_mut();
-            update.standings.iter().for_each(|&(sequence, standing)| progress.set(sequence, standing));
-            (progress.delivered, progress.floor) = (update.delivered, update.floor);
+            for &(sequence, standing) in &update.standings {
+                progress.set(sequence, standing);
+            }
+            progress.delivered = update.delivered;
+            progress.floor = update.floor;
             if update.standings.len() < ITEMS_MAX {
                 budget.charge(progress.pending.len());
                 consumer.resume();

@@ -1,7 +1,8 @@
-//! The state of a stream, and the commands that change it.
+//! The stream state machine: a stream's state, and the logged commands that change it.
 //!
-//! The result of a command depends only on that state and the command: not on a clock, a setting, another
-//! stream, what is cached or how many steps a turn has. A replay of the log therefore reaches the same state.
+//! The result of a command depends only on that state and the command. It does not depend on a clock, a
+//! setting, another stream, the cache or the budget of a turn. A replay of the log therefore reaches the same
+//! state.
 
 pub mod ages;
 mod apply;

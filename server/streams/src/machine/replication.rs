@@ -1,4 +1,4 @@
-//! Applies the commands that place a stream in a cluster, and those that catch a replica up in place.
+//! Applies cluster commands: changes of placement and membership, and the catch-up of an existing replica.
 
 use super::command::{ClusterCommand, Command};
 use super::snapshot::{Record, invalid};
@@ -14,27 +14,29 @@ impl Machine {
         command: &ClusterCommand<'_>,
         budget: &mut Budget,
     ) -> Poll<()> {
-        let own = &mut self.replication;
+        let replication = &mut self.replication;
         match command {
             ClusterCommand::Assign(assignment) => {
-                (own.revision, own.targets) = (assignment.revision, assignment.targets.clone());
+                replication.revision = assignment.revision;
+                replication.targets = assignment.targets.clone();
                 if assignment.config != self.config_text {
                     self.configure(&assignment.config, time, budget);
                 }
             }
-            ClusterCommand::Members(members) => own.members = members.clone(),
+            ClusterCommand::Members(members) => replication.members = members.clone(),
             ClusterCommand::Rebase(base, members) => {
-                if own.base.is_none() && base.is_partial {
+                if replication.base.is_none() && base.is_partial {
                     // An update may have changed `first_seq`.
                     self.counters.last = 0;
                 }
-                // A forced recovery declares this replica's state to be the right one.
-                own.is_lossy &= !members.has_quorum(|replica| replica == base.replica);
-                (own.base, own.members) = (Some(*base), members.clone());
+                // A forced recovery declares this replica's state authoritative.
+                replication.is_lossy &= !members.has_quorum(|replica| replica == base.replica);
+                replication.base = Some(*base);
+                replication.members = members.clone();
             }
             ClusterCommand::Gaps(gaps) => {
-                for (place, gap) in gaps.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize) {
-                    self.cursor = Some(place as u64);
+                for (position, gap) in gaps.iter().enumerate().skip(self.cursor.unwrap_or(0) as usize) {
+                    self.cursor = Some(position as u64);
                     ready!(budget.take(1));
                     while let Some(entry) =
                         ready!(self.messages.at_least(gap.start)).filter(|entry| entry.sequence < gap.end)
@@ -51,6 +53,8 @@ impl Machine {
         Poll::Ready(())
     }
 
+    /// Applies snapshot records from the leader. Fails if a record is invalid or the result differs from the
+    /// leader's state.
     fn catch_up(&mut self, records: &[u8], budget: &mut Budget) -> Poll<Result<()>> {
         let mut rest = &records[self.cursor.unwrap_or(0) as usize..];
         while !rest.is_empty() {
@@ -70,8 +74,9 @@ impl Machine {
                     self.messages.erase_all_removed(budget);
                 }
                 self.configure(config, 0, &mut Budget::unbounded());
-                (self.chore, self.handover, self.counters.copied) =
-                    (None, Handover::default(), counters.copied.clone());
+                self.cleanup = None;
+                self.handover = Handover::default();
+                self.counters.copied = counters.copied.clone();
             }
             ready!(self.import_record(record, budget))?;
         }

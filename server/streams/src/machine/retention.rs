@@ -1,7 +1,7 @@
-//! Purges, limits and expiry. They can remove many messages, so they may span turns.
+//! Removes messages for purges, stream limits, `max_age` and TTLs. This work may span several turns.
 
 use super::command::Outcome;
-use super::state::{Chore, Derived, Machine};
+use super::state::{Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
 use crate::base::time::{SECOND, duration_text};
@@ -10,44 +10,51 @@ use crate::index::messages::Fresh;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 use std::task::{Poll, ready};
 
-/// Ids that are too old to count only take memory: they are forgotten so much later, many at once.
-const IDS_GRACE: u64 = 10 * SECOND;
+/// Message ids outside the duplicate window only use memory, so their removal waits this long and handles
+/// many at once.
+const IDS_GRACE_NANOS: u64 = 10 * SECOND;
 
 impl Machine {
-    pub(super) fn do_chores(&mut self, budget: &mut Budget) -> Poll<()> {
+    /// Finishes the removals that the current command has started, and enforces the stream's limits.
+    pub(super) fn run_cleanup(&mut self, budget: &mut Budget) -> Poll<()> {
         if let Some(subject) = self.overfull_subject {
             ready!(self.remove_oldest(subject, budget));
             self.overfull_subject = None;
         }
-        // The limits of the whole come before a rollup, and before those of subjects.
-        if matches!(self.chore, Some(Chore::Purge(..) | Chore::Thin(_))) {
+        // The stream's limits are enforced before a rollup, and before a lowered limit per subject.
+        if matches!(self.cleanup, Some(Cleanup::Purge { .. } | Cleanup::LimitSubjects { .. })) {
             ready!(self.trim(budget));
         }
-        if let Some(mut chore) = self.chore.take()
-            && self.do_chore(&mut chore, budget).is_pending()
+        if let Some(mut cleanup) = self.cleanup.take()
+            && self.continue_cleanup(&mut cleanup, budget).is_pending()
         {
-            self.chore = Some(chore);
+            self.cleanup = Some(cleanup);
             return Poll::Pending;
         }
         self.trim(budget)
     }
 
+    /// Removes the oldest messages while the stream exceeds `max_msgs` or `max_bytes`.
     fn trim(&mut self, budget: &mut Budget) -> Poll<()> {
-        let (count_max, bytes_max) = (self.config.max_msgs as u64, self.config.max_bytes as u64);
+        let count_max = self.config.max_msgs as u64;
+        let bytes_max = self.config.max_bytes as u64;
         while self.config.discard == Discard::Old
             && (self.messages.count > count_max || self.messages.bytes > bytes_max)
             && !self.is_restoring
             && !self.replication.is_partial()
         {
             ready!(budget.take(1));
-            self.remove(ready!(self.messages.at_least(0)).expect("there are too many"), budget);
+            self.remove(
+                ready!(self.messages.at_least(0)).expect("a stream over its limit has messages"),
+                budget,
+            );
         }
         Poll::Ready(())
     }
 
-    fn do_chore(&mut self, chore: &mut Chore, budget: &mut Budget) -> Poll<()> {
-        match chore {
-            Chore::Purge(filter, range, keep) => {
+    fn continue_cleanup(&mut self, cleanup: &mut Cleanup, budget: &mut Budget) -> Poll<()> {
+        match cleanup {
+            Cleanup::Purge { filter, range, keep } => {
                 while *keep > 0 && ready!(self.messages.next_back(filter, range, budget)).is_some() {
                     *keep -= 1;
                     ready!(budget.take(1));
@@ -57,22 +64,23 @@ impl Machine {
                     self.count_purged(1);
                 }
             }
-            Chore::Clear(end, key) => return self.clear(*end, key, budget),
-            Chore::Thin(number) => {
-                while *number < self.messages.subjects.numbers() {
+            Cleanup::Clear { end, next_consumer } => return self.clear(*end, next_consumer, budget),
+            Cleanup::LimitSubjects { next_subject } => {
+                while *next_subject < self.messages.subjects.numbers() {
                     ready!(budget.take(1));
-                    if self.is_overfull(*number) {
-                        ready!(self.remove_oldest(*number, budget));
+                    if self.is_overfull(*next_subject) {
+                        ready!(self.remove_oldest(*next_subject, budget));
                     } else {
-                        *number += 1;
+                        *next_subject += 1;
                     }
                 }
             }
-            Chore::Expire(time) => return self.expire(*time, budget),
+            Cleanup::Expire(time) => return self.expire(*time, budget),
         }
         Poll::Ready(())
     }
 
+    /// Removes all messages below `end`. `key` is the next consumer to notify.
     fn clear(&mut self, end: u64, key: &mut usize, budget: &mut Budget) -> Poll<()> {
         while *key < self.consumers.all.capacity() {
             if self.consumers.all.contains(*key) {
@@ -97,12 +105,13 @@ impl Machine {
         Poll::Ready(())
     }
 
-    fn count_purged(&mut self, more: u64) {
+    fn count_purged(&mut self, removed: u64) {
         if let Some(Outcome::Purged(count)) = &mut self.outcome {
-            *count += more;
+            *count += removed;
         }
     }
 
+    /// Whether a subject has more than `max_msgs_per_subject` messages.
     pub(super) fn is_overfull(&self, subject: u32) -> bool {
         self.messages.occurrences(subject).count() > self.config.max_msgs_per_subject as u64
     }
@@ -113,34 +122,45 @@ impl Machine {
         Poll::Ready(())
     }
 
-    /// The message that `max_age` reaches next, and when.
-    fn aging(&self) -> Poll<Option<(u64, Entry)>> {
-        let next = if self.config.max_age > 0 { ready!(self.messages.at_least(self.aged_to)) } else { None };
+    /// The next message that `max_age` reaches, with its due time. An exempt message is due at once, so that
+    /// the caller skips it.
+    fn next_by_age(&self) -> Poll<Option<(u64, Entry)>> {
+        let next =
+            if self.config.max_age > 0 { ready!(self.messages.at_least(self.max_age_cursor)) } else { None };
         Poll::Ready(next.map(|entry| {
             let is_ageless = entry.flags & IS_AGELESS != 0;
-            (if is_ageless { 0 } else { self.aged((entry.sequence, entry.time), self.config.max_age) }, entry)
+            let due = if is_ageless {
+                0
+            } else {
+                self.time_at_age(entry.sequence, entry.time, self.config.max_age)
+            };
+            (due, entry)
         }))
     }
 
-    /// When `max_age` may next remove a message. If that needs a page, its arrival wakes the stream.
-    fn aging_due(&self) -> Option<u64> {
-        let first = self.messages.first().filter(|_| self.config.max_age > 0)?;
-        if self.aged_to <= first.0 {
-            return Some(self.aged(first, self.config.max_age));
+    /// When `max_age` may next remove a message. `None` also while an index page is being read; the completed
+    /// read wakes the stream.
+    fn max_age_due(&self) -> Option<u64> {
+        let (sequence, time) = self.messages.first().filter(|_| self.config.max_age > 0)?;
+        if self.max_age_cursor <= sequence {
+            return Some(self.time_at_age(sequence, time, self.config.max_age));
         }
-        if let Poll::Ready(Some((due, _))) = self.aging() { Some(due) } else { None }
+        if let Poll::Ready(Some((due, _))) = self.next_by_age() { Some(due) } else { None }
     }
 
-    fn oldest_id_ends(&self) -> Option<u64> {
-        self.duplicates.oldest().map(|id| self.aged(id, self.config.duplicate_window))
+    /// When the oldest message id leaves the duplicate window.
+    fn oldest_id_expiry(&self) -> Option<u64> {
+        self.duplicates
+            .oldest()
+            .map(|(sequence, time)| self.time_at_age(sequence, time, self.config.duplicate_window))
     }
 
-    /// When there is something to expire, by the wall clock.
+    /// The Unix time at which the next message or message id expires.
     pub fn expiry(&self) -> Option<u64> {
         earliest([
-            self.aging_due(),
+            self.max_age_due(),
             self.messages.chunks.deadlines.first().filter(|_| !self.config.sealed).map(|&(due, _)| due),
-            self.oldest_id_ends().map(|end| end.saturating_add(IDS_GRACE)),
+            self.oldest_id_expiry().map(|end| end.saturating_add(IDS_GRACE_NANOS)),
         ])
     }
 
@@ -148,8 +168,8 @@ impl Machine {
         let ages = self.ages();
         loop {
             ready!(budget.take(2));
-            if let Some((_, entry)) = ready!(self.aging()).filter(|&(due, _)| due <= time) {
-                self.aged_to = entry.sequence + 1;
+            if let Some((_, entry)) = ready!(self.next_by_age()).filter(|&(due, _)| due <= time) {
+                self.max_age_cursor = entry.sequence + 1;
                 if entry.flags & IS_AGELESS == 0 {
                     self.expire_one(entry, time, budget);
                 }
@@ -157,7 +177,7 @@ impl Machine {
                 && let Some(entry) = ready!(self.messages.expired(time, |entry| ages.deadline(entry), budget))
             {
                 self.expire_one(entry, time, budget);
-            } else if self.oldest_id_ends().is_some_and(|end| end <= time) {
+            } else if self.oldest_id_expiry().is_some_and(|end| end <= time) {
                 self.duplicates.forget_oldest();
             } else {
                 return Poll::Ready(());
@@ -165,6 +185,8 @@ impl Machine {
         }
     }
 
+    /// Removes an expired message. If it was the last of its subject, stores a delete marker where that is
+    /// configured.
     fn expire_one(&mut self, entry: Entry, time: u64, budget: &mut Budget) {
         let ttl = self.config.subject_delete_marker_ttl as u64;
         let leaves_marker =
@@ -183,11 +205,17 @@ impl Machine {
                 flags: IS_MARKER,
                 ttl_seconds: ttl / SECOND,
             };
-            let at = (self.end(), self.stamp(time));
-            if self.store(at.1, marker, budget) && self.config.republish.is_some() {
+            let sequence = self.end();
+            let stamp = self.stamp(time);
+            if self.store(stamp, marker, budget) && self.config.republish.is_some() {
                 budget.charge(16);
-                let (headers, payload) = (headers.into_bytes(), Vec::new());
-                self.derived.push(Derived { subject, headers, payload, at, before: entry.sequence });
+                self.derived.push(Derived {
+                    subject,
+                    headers: headers.into_bytes(),
+                    payload: Vec::new(),
+                    at: (sequence, stamp),
+                    before: entry.sequence,
+                });
             }
         }
     }

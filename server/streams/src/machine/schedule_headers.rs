@@ -1,4 +1,5 @@
-//! The `Nats-Schedule` headers: when a schedule is due, and the message that it produces.
+//! Message schedules: parses the `Nats-Schedule` headers, and computes when a schedule is due and which
+//! headers its output has.
 
 use super::cron;
 use crate::base::codes;
@@ -13,12 +14,14 @@ use jiff::tz::TimeZone;
 use ringbolt_protocol::{decimal, headers};
 
 const PATTERN_BYTES_MAX: usize = 1024;
-/// Every date recurs within this many years. The limit ends the search for one like 30 February.
+/// Every valid date recurs within this many years. The limit ends the search for a date like 30 February.
 const HORIZON_YEARS: i16 = 8;
 
 #[derive(Debug)]
 enum Pattern<'a> {
+    /// Once, at this Unix time in nanoseconds.
     At(u64),
+    /// At this interval in nanoseconds.
     Every(u64),
     Cron(&'a str, TimeZone),
 }
@@ -26,14 +29,15 @@ enum Pattern<'a> {
 #[derive(Debug)]
 pub struct Schedule<'a> {
     pattern: Pattern<'a>,
+    /// The subject on which the output is stored.
     pub target: &'a str,
-    /// The subject whose last message is sent in place of the schedule's own.
+    /// The subject whose last message is used instead of the schedule's own message.
     pub source: Option<&'a str>,
     ttl: Option<&'a str>,
     rollup: Option<&'a str>,
 }
 
-/// A value that is not UTF-8 reads as a blank, which is valid nowhere.
+/// Returns a non-empty header value. A value that is not UTF-8 becomes a space, which every check refuses.
 fn header<'a>(block: &'a [u8], name: &str) -> Option<&'a str> {
     let value = headers::find(block, name).filter(|value| !value.is_empty())?;
     Some(str::from_utf8(value).unwrap_or(" "))
@@ -84,13 +88,15 @@ impl<'a> Pattern<'a> {
             "@hourly" => "0 0 * * * *",
             fields => fields,
         };
-        (fields.len() <= PATTERN_BYTES_MAX && fields.is_ascii() && fields.split_whitespace().count() == 6)
-            .then(|| Pattern::Cron(fields, zone.unwrap_or(TimeZone::UTC)))
+        let is_cron =
+            fields.len() <= PATTERN_BYTES_MAX && fields.is_ascii() && fields.split_whitespace().count() == 6;
+        is_cron.then(|| Pattern::Cron(fields, zone.unwrap_or(TimeZone::UTC)))
     }
 }
 
 impl<'a> Schedule<'a> {
-    /// Reads a schedule in order to check it, for which any zone can stand in for `Local`.
+    /// Parses a schedule for validation, with UTC in place of the zone `Local`. `None` if the headers contain
+    /// no schedule.
     pub fn read(block: &'a [u8]) -> Result<Option<Schedule<'a>>> {
         Schedule::read_in(block, None)
     }
@@ -116,12 +122,13 @@ impl<'a> Schedule<'a> {
         !matches!(self.pattern, Pattern::At(_))
     }
 
-    /// The cost of reading it and finding one time.
+    /// The cost, in budget steps, of parsing the schedule and computing one due time.
     pub fn steps(&self) -> usize {
         if matches!(self.pattern, Pattern::Cron(..)) { 512 } else { 16 }
     }
 
-    /// The first time after `after` for a schedule that was stored at `stored`, or its only time.
+    /// The first due time after `after`, for a schedule that was stored at `stored`. An `@at` schedule always
+    /// returns its one time. All three are Unix times in nanoseconds.
     pub fn next(&self, stored: u64, after: u64) -> Option<u64> {
         match &self.pattern {
             Pattern::At(time) => Some(*time),
@@ -145,22 +152,27 @@ impl<'a> Schedule<'a> {
     pub fn admit(&self, subject: &str, block: &[u8], config: &StreamConfig, unix: u64) -> Result<Vec<u8>> {
         self.next(unix, unix).ok_or_else(bad_pattern)?;
         let is_usable = |other: &str| {
-            is_subject(other) && other != subject && config.subjects.iter().any(|own| covers(own, other))
+            is_subject(other)
+                && other != subject
+                && config.subjects.iter().any(|pattern| covers(pattern, other))
         };
-        let is_odd = |rollup: Option<&str>| rollup.is_some_and(|value| !value.eq_ignore_ascii_case("sub"));
+        let is_bad_rollup =
+            |rollup: Option<&str>| rollup.is_some_and(|value| !value.eq_ignore_ascii_case("sub"));
         refuse! {
             !self.ttl.is_none_or(is_ttl) => 10191, "message schedules invalid per-message TTL";
-            is_odd(self.rollup) => codes::SCHEDULE_ROLLUP, "message schedules invalid rollup";
+            is_bad_rollup(self.rollup) => codes::SCHEDULE_ROLLUP, "message schedules invalid rollup";
             self.ttl.is_some() && !config.allow_msg_ttl => codes::TTL_DISABLED, "per-message TTL is disabled";
             !is_usable(self.target) => 10190, "message schedules target is invalid";
             self.source.is_some_and(|source| source == self.target || !is_usable(source))
                 => 10203, "message schedules source is invalid";
-            is_odd(header(block, "Nats-Rollup")) => codes::SCHEDULE_ROLLUP, "message schedules invalid rollup";
+            is_bad_rollup(header(block, "Nats-Rollup"))
+                => codes::SCHEDULE_ROLLUP, "message schedules invalid rollup";
         }
         Ok(with_header(block, "Nats-Rollup", "sub"))
     }
 
-    /// The headers of the message that the schedule on `subject` produces from one with the headers `block`.
+    /// The headers of the output of the schedule on `subject`. `block` holds the headers of the message that
+    /// is copied, and `next` is the following due time.
     pub fn produce(&self, subject: &str, block: &[u8], next: Option<u64>) -> Vec<u8> {
         let dropped = ["Nats-Schedule", "Nats-Expected-", "Nats-Msg-Id:", "Nats-TTL:", "Nats-Rollup:"];
         let next = next.map_or("purge".to_owned(), |next| Time(next / SECOND * SECOND).to_string());
@@ -170,12 +182,17 @@ impl<'a> Schedule<'a> {
             ("Nats-TTL", self.ttl),
             ("Nats-Rollup", self.rollup),
         ];
-        let added = added.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        added.fold(without_headers(block, &dropped), |block, (name, value)| with_header(&block, name, value))
+        let mut output = without_headers(block, &dropped);
+        for (name, value) in added {
+            if let Some(value) = value {
+                output = with_header(&output, name, value);
+            }
+        }
+        output
     }
 }
 
-/// The subject whose schedule a message ends.
+/// The subject of the schedule that a message with these headers cancels.
 pub fn cancelled(block: &[u8]) -> Option<&str> {
     header(block, "Nats-Schedule-Next").filter(|&next| next == "purge")?;
     header(block, "Nats-Scheduler")
@@ -188,8 +205,8 @@ pub fn bad_scheduler() -> Error {
 /// A publisher may use the headers of a produced message only to cancel a schedule on another subject.
 pub fn check_cancellation(subject: &str, block: &[u8]) -> Result<()> {
     let is_attempted = header(block, "Nats-Schedule-Next").or(header(block, "Nats-Scheduler")).is_some();
-    bad_scheduler()
-        .when(is_attempted && !cancelled(block).is_some_and(|other| other != subject && is_subject(other)))
+    let is_allowed = |other: &str| other != subject && is_subject(other);
+    bad_scheduler().when(is_attempted && !cancelled(block).is_some_and(is_allowed))
 }
 
 #[cfg(test)]

@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 
 /// A batch of records ends with the one that reaches this size.
 pub const BATCH_BYTES: usize = 256 << 10;
-/// Fits the largest message.
+/// The limit on a batch of records, large enough for the largest message.
 pub const BATCH_BYTES_MAX: usize = 34 << 20;
 /// Message ids or deliveries per record.
 pub const ITEMS_MAX: usize = 512;
-/// Leaves room to count on from any imported number, and for streams that have passed [`SEQUENCE_MAX`].
+/// The limit on imported sequences, times and counts. It keeps later increments from overflowing, and admits
+/// streams that have passed [`SEQUENCE_MAX`].
 pub const NUMBER_MAX: u64 = SEQUENCE_MAX / 2 * 3;
 
 /// The order of variants and fields is part of the formats of backup files and of the log.
@@ -34,12 +35,13 @@ pub enum Record<'a> {
         ttl_seconds: u64,
         message: Message<'a>,
     },
-    /// Takes the place of a message that could not be read.
+    /// Stands in for the message with this sequence, which could not be read.
     Unreadable(u64),
     /// This message was removed after it was exported.
     Remove(u64),
     /// All messages below this sequence were removed.
     Trim(u64),
+    /// Message ids for duplicate detection, [`RECORD_BYTES`] each.
     Ids(&'a serde_bytes::Bytes),
     /// Follows all messages. Only the newest `ids` message ids are still remembered.
     State {
@@ -49,19 +51,20 @@ pub enum Record<'a> {
         ids: usize,
     },
     Consumer(Definition),
-    /// A consumer's last part has fewer than [`ITEMS_MAX`] standings.
+    /// A part of the named consumer's progress. The last part has fewer than [`ITEMS_MAX`] standings.
     Progress(&'a str, Update),
     End,
-    /// Takes the place of `End` if the stream was deleted during the export.
+    /// Replaces `End` if the stream was deleted during the export.
     Deleted,
 }
 
-pub fn invalid(why: &str) -> Error {
-    Error::new(codes::BAD_REQUEST, format!("invalid backup: {why}"))
+pub fn invalid(reason: &str) -> Error {
+    Error::new(codes::BAD_REQUEST, format!("invalid backup: {reason}"))
 }
 
 impl<'a> Record<'a> {
-    /// Takes the first record off untrusted bytes, and checks all that does not depend on other records.
+    /// Decodes the first record of untrusted bytes and advances past it. Runs all checks that do not depend
+    /// on other records.
     pub fn take(bytes: &mut &'a [u8]) -> Result<Record<'a>> {
         let (record, rest): (Record<'a>, _) =
             postcard::take_from_bytes(bytes).map_err(|_| invalid("a record cannot be decoded"))?;
@@ -71,7 +74,7 @@ impl<'a> Record<'a> {
 
     fn is_in_range(&self) -> bool {
         let fit = |numbers: &[u64]| numbers.iter().all(|&number| number < NUMBER_MAX);
-        let count = |numbers: &[u64]| fit(numbers) && !numbers.contains(&0);
+        let fit_nonzero = |numbers: &[u64]| fit(numbers) && !numbers.contains(&0);
         match self {
             Record::Begin { name, .. } => crate::config::shared::is_name(name),
             Record::Message { sequence, time, flags, message: Message { subject, .. }, .. } => {
@@ -89,12 +92,14 @@ impl<'a> Record<'a> {
                     && counters.positions.values().all(|position| fit(&[position.sequence]))
                     && counters.lost.iter().all(|lost| lost.start <= lost.end && fit(&[lost.end]))
             }
-            Record::Consumer(definition) => count(&[definition.start, definition.end]),
+            Record::Consumer(definition) => fit_nonzero(&[definition.start, definition.end]),
             Record::Progress(_, Update { delivered, floor, standings }) => {
                 let is_valid = |(sequence, standing): &(u64, Standing)| {
                     (1..=delivered.stream_seq).contains(sequence)
                         && match standing {
-                            Standing::Pending(own) => count(&[own.consumer_seq, own.deliveries]),
+                            Standing::Pending(pending) => {
+                                fit_nonzero(&[pending.consumer_seq, pending.deliveries])
+                            }
                             Standing::Exhausted | Standing::Settled => true,
                         }
                 };

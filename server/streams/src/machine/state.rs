@@ -1,4 +1,4 @@
-//! All that a stream is, and how it is shown.
+//! The state of a stream, its memory use and the `state` object of `STREAM.INFO`.
 
 use super::command::{Birth, CopierId, Outcome, Position};
 use crate::base::budget::Budget;
@@ -21,21 +21,26 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+/// The limit on the lost sequences that a stream's info lists.
 const LOST_SHOWN_MAX: usize = 1024;
 /// The bookmark whose sequence counts the secure erases of a replicated stream.
 pub(super) const ERASURES: &str = " erasures";
 
-/// What does not follow from the messages that are there.
+/// The persistent state that cannot be derived from the stored messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Entries of the log that were applied.
+    /// The number of log entries that were applied: the local index, not the Raft index.
     pub index: u64,
+    /// The last assigned sequence.
     pub last: u64,
+    /// The timestamp of that message, as Unix time in nanoseconds.
     pub last_time: u64,
+    /// The `Nats-Msg-Id` of that message, or empty.
     pub last_id: Vec<u8>,
     /// The last sequence before the clock stepped, and the time after the step. See [`super::ages`].
     pub stepped: (u64, u64),
-    /// What was last copied from each origin. Keys that begin with a space are the stream's own bookmarks.
+    /// The last message copied from each origin of a mirror or source. Keys that begin with a space are
+    /// *bookmarks*, in which the stream keeps other state of its own.
     pub positions: BTreeMap<String, Position>,
     /// Sequences whose entries or index could not be recovered.
     pub lost: Vec<Range<u64>>,
@@ -43,10 +48,10 @@ pub struct Counters {
     pub copied: Vec<String>,
 }
 
-/// What a work queue remembers about the streams that copy it.
+/// A work queue's record of the mirrors and sources (*copiers*) that copy it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Handover {
-    /// For each copier: below this sequence, its copies have had their effect on the queue.
+    /// For each copier, the sequence below which its copies have had their effect on the queue.
     pub examined: BTreeMap<CopierId, u64>,
     /// Messages that stay only because a copier needs them.
     pub held: Sequences,
@@ -58,44 +63,57 @@ pub struct Derived {
     pub subject: String,
     pub headers: Vec<u8>,
     pub payload: Vec<u8>,
-    /// Its sequence and stamp, and the previous sequence of its subject.
+    /// The message's sequence and timestamp.
     pub at: (u64, u64),
+    /// The previous sequence with the same subject, or 0.
     pub before: u64,
 }
 
-/// How far an atomic batch is checked and stored.
+/// The progress of checking and storing an atomic batch, which may take several turns.
 #[derive(Debug, Default)]
 pub struct BatchProgress {
     /// Whether the last checked message of each subject is a schedule.
     pub schedules: BTreeMap<String, bool>,
+    /// The offset of the next message to check in the encoded batch.
     pub checked_bytes: usize,
+    /// Where the backward search for the current message's `Nats-Expected-Last-Subject-Sequence` continues.
     pub searched_to: Option<u64>,
-    /// What the checked messages add to the stream.
+    /// The number of checked messages per subject.
     pub subjects: BTreeMap<CompactString, u64>,
+    /// The ids of the checked messages.
     pub ids: BTreeSet<Vec<u8>>,
+    /// The number of checked messages that replace no older message. Only counted under `discard: new`.
     pub added: u64,
+    /// The size of all checked messages. Only counted under `discard: new`.
     pub added_bytes: u64,
+    /// The counter totals after the checked messages.
     pub totals: Totals,
+    /// In a counter stream, what to store for each checked message.
     pub counted: Vec<Counted>,
+    /// The offset of the next message to store in the encoded batch.
     pub stored_bytes: usize,
+    /// The number of messages stored so far.
     pub stored: usize,
 }
 
-/// What a command leaves to be done before the next is applied.
+/// Removals that a command has started. They must finish before the next command is applied.
 #[derive(Debug)]
-pub enum Chore {
-    /// All that match in the range, but for the last so many.
-    Purge(Filter, Range<u64>, u64),
-    /// All below that sequence. Consumers from that one on are yet to be told, once and not of each message.
-    Clear(u64, usize),
-    /// Subjects from that number on may have too many messages.
-    Thin(u32),
+pub enum Cleanup {
+    /// Removes the matching messages in `range`, except for the last `keep`.
+    Purge { filter: Filter, range: Range<u64>, keep: u64 },
+    /// Removes all messages below `end`. Each consumer is notified once instead of per message;
+    /// `next_consumer` is the key of the next one to notify.
+    Clear { end: u64, next_consumer: usize },
+    /// Enforces a lowered `max_msgs_per_subject` on the subjects from this number on.
+    LimitSubjects { next_subject: u32 },
+    /// Removes the messages and ids that have expired at this Unix time.
     Expire(u64),
 }
 
 /// Messages removed behind an export's cursor, other than from the front of the stream.
 #[derive(Debug, Default)]
 pub struct Removals {
+    /// The export's cursor, or 0 if no export is running.
     pub below: u64,
     pub sequences: Sequences,
 }
@@ -104,7 +122,7 @@ pub struct Removals {
 pub struct Machine {
     pub birth: Birth,
     pub config: StreamConfig,
-    /// The same as JSON.
+    /// `config` as JSON.
     pub config_text: String,
     pub counters: Counters,
     /// The value of [`Counters::index`] that a checkpoint last saved.
@@ -115,31 +133,34 @@ pub struct Machine {
     pub duplicates: Duplicates,
     pub consumers: Consumers,
     pub is_deleted: bool,
-    /// Only imports change the stream, and nothing reads it.
+    /// A backup is being restored. Only imports change the stream, and nothing reads it.
     pub is_restoring: bool,
     pub removals: Removals,
     /// An index page is lost. Commands could have different results without it, so none may be applied.
     pub is_broken: bool,
-    /// Those that the last call of `apply` has stored, if they are to be republished.
+    /// The derived messages that the last call of [`Machine::apply`] stored, if the stream republishes.
     pub derived: Vec<Derived>,
-    /// The counters that the current entry adds to.
+    /// The totals of the counters that the current log entry adds to.
     pub(super) totals: Totals,
     pub(super) batch: Option<Box<BatchProgress>>,
-    /// Of the command that is being applied: its outcome once that is known, and what is left to do.
+    /// The outcome of the current command, once it is known.
     pub(super) outcome: Option<Outcome>,
-    pub(super) chore: Option<Chore>,
+    /// The removals that the current command has yet to finish.
+    pub(super) cleanup: Option<Cleanup>,
+    /// Where the current command continues after it has returned `Pending`. The unit depends on the command.
     pub(super) cursor: Option<u64>,
     /// The subject of the message just stored, if it now exceeds its limit.
     pub(super) overfull_subject: Option<u32>,
     /// [`Counters::copied`] as a filter, unless it is empty.
     pub(super) copied: Option<Filter>,
-    /// All messages below are ageless.
-    pub(super) aged_to: u64,
+    /// All remaining messages below this sequence are exempt from `max_age`.
+    pub(super) max_age_cursor: u64,
 }
 
 impl Machine {
     pub fn new(birth: Birth, config_text: &str, chunk_bytes: usize) -> Machine {
-        let config: StreamConfig = serde_json::from_str(config_text).expect("it was written from one");
+        let config: StreamConfig =
+            serde_json::from_str(config_text).expect("the JSON is a serialized configuration");
         let mut messages = Messages::new(config.storage, birth.seed, chunk_bytes);
         messages.set_subject_limit(config.max_msgs_per_subject);
         Machine {
@@ -156,11 +177,11 @@ impl Machine {
             totals: Totals::new(),
             batch: None,
             outcome: None,
-            chore: None,
+            cleanup: None,
             cursor: None,
             overfull_subject: None,
             copied: None,
-            aged_to: 0,
+            max_age_cursor: 0,
             handover: Handover::default(),
             saved_index: 0,
             replication: Replication::default(),
@@ -169,7 +190,7 @@ impl Machine {
         }
     }
 
-    /// Keeps a new machine on disk, as a replicated stream is even with memory storage.
+    /// Makes a new stream durable. A replicated stream is kept on disk even with memory storage.
     pub fn on_disk(mut self) -> Machine {
         self.messages.chunks.is_durable = true;
         self
@@ -181,10 +202,12 @@ impl Machine {
         self.counters = counters;
     }
 
-    /// Gives up a chunk whose page cannot be read. Returns the message for the operator.
+    /// Marks the messages of a chunk as lost, because its index page cannot be read. Returns the text to log.
     pub fn lose(&mut self, page: Load, index_file: impl std::fmt::Display) -> String {
         self.counters.lost.push(self.messages.lose(page));
-        (self.is_broken, self.chore, self.batch) = (true, None, None);
+        self.is_broken = true;
+        self.cleanup = None;
+        self.batch = None;
         self.consumers.change_all(|consumer| consumer.backlog.tally = Tally::EMPTY);
         format!(
             "stream {:?} has lost messages: neither {index_file} nor its segment can be read",
@@ -192,17 +215,17 @@ impl Machine {
         )
     }
 
-    /// Whether a purge is removing messages without telling the consumers about each.
+    /// Whether a purge is removing messages without notifying the consumers of each one.
     pub fn is_clearing(&self) -> bool {
-        matches!(self.chore, Some(Chore::Clear(..)))
+        matches!(self.cleanup, Some(Cleanup::Clear { .. }))
     }
 
-    /// Whether a part of an atomic batch is stored. Nothing may read the stream then.
+    /// Whether an atomic batch is partly stored. Nothing may read the stream until the batch is complete.
     pub fn is_storing_batch(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.stored > 0)
     }
 
-    /// Like [`Machine::end`], without that part.
+    /// Like [`Machine::end`], but excludes a partly stored batch.
     pub fn visible_end(&self) -> u64 {
         self.end() - self.batch.as_ref().map_or(0, |batch| batch.stored as u64)
     }
@@ -212,17 +235,17 @@ impl Machine {
         self.counters.last + 1
     }
 
-    /// That of the first; the next, if there is none.
+    /// The sequence of the first message, or [`Machine::end`] if the stream is empty.
     pub fn first(&self) -> u64 {
         self.messages.first().map_or(self.end(), |(sequence, _)| sequence)
     }
 
-    /// Memory that eviction does not free.
+    /// The memory that cache eviction cannot free.
     pub fn held_bytes(&self) -> usize {
         self.resident_bytes() + self.messages.chunks.weight[1]
     }
 
-    /// Memory that a checkpoint does not free either.
+    /// The memory that neither cache eviction nor a checkpoint can free.
     pub fn resident_bytes(&self) -> usize {
         16 * self.config_text.len()
             + self.messages.resident_bytes()
@@ -240,23 +263,25 @@ impl Machine {
         self.handover.held.remove(entry.sequence);
     }
 
-    /// Takes a sequence out of those that are reported as lost. Returns whether it was one.
-    pub(super) fn write_off(&mut self, gone: &Range<u64>) -> bool {
-        let parts =
-            |lost: &Range<u64>| [lost.start..lost.end.min(gone.start), lost.start.max(gone.end)..lost.end];
-        let left: Vec<Range<u64>> =
+    /// Stops reporting the sequences in `removed` as lost. Returns whether any of them was lost.
+    pub(super) fn remove_from_lost(&mut self, removed: &Range<u64>) -> bool {
+        let parts = |lost: &Range<u64>| {
+            [lost.start..lost.end.min(removed.start), lost.start.max(removed.end)..lost.end]
+        };
+        let remaining: Vec<Range<u64>> =
             self.counters.lost.iter().flat_map(parts).filter(|part| !part.is_empty()).collect();
-        std::mem::replace(&mut self.counters.lost, left) != self.counters.lost
+        std::mem::replace(&mut self.counters.lost, remaining) != self.counters.lost
     }
 
+    /// The number of messages that are lost or unreadable.
     pub fn lost(&self) -> u64 {
         self.messages.unreadable.count()
             + self.counters.lost.iter().map(|range| range.end - range.start).sum::<u64>()
     }
 
-    /// `state` of a stream's info.
+    /// The `state` object of the stream's info.
     pub fn state(&self) -> Value {
-        let (messages, counters) = (&self.messages, &self.counters);
+        let Machine { messages, counters, .. } = self;
         let mut state = json!({
             "messages": messages.count, "bytes": messages.bytes,
             "first_seq": if counters.last == 0 && self.config.first_seq != 1 { 0 } else { self.first() },
@@ -281,13 +306,18 @@ impl Machine {
         without_empty(state, "messages bytes first_seq last_seq consumer_count")
     }
 
-    /// Recomputes every total. `entries` are those of all live messages, if they are available.
+    /// Asserts that every total is correct. `entries` are the index entries of all live messages, if they are
+    /// available.
     pub fn check(&self, entries: Option<&[Entry]>) {
         self.messages.chunks.check();
         let ages = self.ages();
-        entries.inspect(|entries| self.messages.check(entries, |entry| ages.deadline(entry)));
+        if let Some(entries) = entries {
+            self.messages.check(entries, |entry| ages.deadline(entry));
+        }
         for (_, consumer) in &self.consumers.all {
-            entries.inspect(|entries| consumer.check(&self.messages, entries));
+            if let Some(entries) = entries {
+                consumer.check(&self.messages, entries);
+            }
             assert!(
                 consumer.progress.delivered.stream_seq < self.end().max(consumer.definition.start),
                 "no consumer is ahead of its stream"

@@ -1,4 +1,4 @@
-//! Finds the commands and options of a later version in another node's entries.
+//! Detects commands and options of a newer server version in the log entries from another node.
 
 use super::command::{ClusterCommand, Command, try_read};
 use super::snapshot::Record;
@@ -6,7 +6,7 @@ use crate::base::json;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 
-/// Checks the commands of another node. The error names what this version cannot carry out.
+/// Checks the commands from another node. The error names what this version does not support.
 pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {
     while !commands.is_empty() {
         let ((_, command), rest) = try_read(commands).ok_or("a log command")?;
@@ -41,16 +41,16 @@ impl Command<'_> {
     }
 }
 
-/// Like [`Command::unknown_option`], for snapshot records. Applying them refuses those that do not decode.
+/// Like [`Command::unknown_option`], for snapshot records. Stops at a record that does not decode, which is
+/// refused when it is applied.
 fn unknown_option_in(mut records: &[u8]) -> Option<String> {
-    std::iter::from_fn(|| {
-        postcard::take_from_bytes(records).ok().map(|(record, rest)| {
-            records = rest;
-            record
-        })
-    })
-    .find_map(|record| match record {
-        Record::Consumer(definition) => json::unknown_member::<ConsumerConfig>(&definition.config),
-        _ => None,
-    })
+    while let Ok((record, rest)) = postcard::take_from_bytes(records) {
+        records = rest;
+        if let Record::Consumer(definition) = record
+            && let Some(option) = json::unknown_member::<ConsumerConfig>(&definition.config)
+        {
+            return Some(option);
+        }
+    }
+    None
 }
