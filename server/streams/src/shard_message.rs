@@ -212,7 +212,7 @@ impl Inboxes {
         } else if let Some([subject, headers, payload]) = &self.request {
             let [reply, _] = &self.subjects;
             let whole = format!("{headers}{payload}");
-            turn.request(&self.account, (subject, reply), headers.len(), whole.as_bytes());
+            turn.request(&self.account, subject, reply, headers.len(), whole.as_bytes());
         }
     }
 }

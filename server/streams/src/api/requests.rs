@@ -5,7 +5,9 @@ use super::consumer_control::Control;
 use super::restore::{self, ABORT_KIND, BEGIN_KIND};
 use super::subjects::{Verb, first};
 use crate::base::codes;
-use crate::base::error::{BAD_REQUEST, Error, NOT_CLUSTERED, OTHER_NAME, REPLICATED, Result, refuse};
+use crate::base::error::{
+    BAD_REQUEST, Error, NOT_CLUSTERED, REPLICAS_NEED_CLUSTER, Result, STREAM_NAME_MISMATCH, refuse,
+};
 use crate::base::json::{self, parse, parse_optional};
 use crate::base::time::Time;
 use crate::config::consumer::ConsumerConfig;
@@ -17,8 +19,8 @@ use crate::machine::command::Purge;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub const NAMES_A_PAGE: usize = 1024;
-pub const INFOS_A_PAGE: usize = 256;
+pub const NAMES_PER_PAGE: usize = 1024;
+pub const INFOS_PER_PAGE: usize = 256;
 /// A page with this many bytes of configurations ends early and reports a lower `limit`.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
@@ -190,19 +192,19 @@ impl Get {
 
 impl Call {
     pub fn answer(&self, result: Result<Value>, turn: &mut Turn<'_>) {
-        self.answer_with(result, ("", ""), turn);
+        self.answer_with(result, "", "", turn);
     }
 
     /// See [`Turn::answer_with`].
-    pub fn answer_with(&self, result: Result<Value>, (after, inserted): (&str, &str), turn: &mut Turn<'_>) {
+    pub fn answer_with(&self, result: Result<Value>, after: &str, inserted: &str, turn: &mut Turn<'_>) {
         let (kind, result) = restore::response(&self.kind, result);
         turn.answer_with(self.address(), kind, result, after, inserted);
     }
 
     /// Counts the call, and returns the response without sending it.
-    pub fn counted_answer(&self, result: Result<Value>, turn: &mut Turn<'_>) -> Value {
+    pub fn count_and_build_response(&self, result: Result<Value>, turn: &mut Turn<'_>) -> Value {
         let (kind, result) = restore::response(&self.kind, result);
-        turn.counted_answer(self.address(), kind, result)
+        turn.count_and_build_response(self.address(), kind, result)
     }
 
     pub fn address(&self) -> Destination<'_> {
@@ -272,7 +274,7 @@ impl Call {
                     }),
                     None => parse(text, strict)?,
                 })?;
-                REPLICATED.when(define.config.num_replicas > 1 && !is_clustered)?;
+                REPLICAS_NEED_CLUSTER.when(define.config.num_replicas > 1 && !is_clustered)?;
                 Request::Define(define)
             }
             Verb::ConsumerNames | Verb::ConsumerList => Request::Consumers(parse_optional(text, strict)?),
@@ -293,7 +295,7 @@ impl Call {
     /// Checks a consumer's names and filter against the request's subject, because permissions apply to the
     /// subject. Also takes the consumer's name from the subject.
     fn match_subject(&self, mut define: Box<Define>) -> Result<Box<Define>> {
-        OTHER_NAME.when(define.stream_name != self.stream)?;
+        STREAM_NAME_MISMATCH.when(define.stream_name != self.stream)?;
         let (name, filter) = first(&self.rest);
         let config = &mut define.config;
         let is_durable = !config.durable_name.is_empty();
@@ -325,7 +327,7 @@ mod tests {
 
     #[test]
     fn page_truncated_by_size_reports_its_length_as_the_limit() {
-        let (answer, items) = Page::default().of(0..10, INFOS_A_PAGE, |_| PAGE_BYTES_MAX / 4);
+        let (answer, items) = Page::default().of(0..10, INFOS_PER_PAGE, |_| PAGE_BYTES_MAX / 4);
         assert_eq!((items.len(), &answer["limit"]), (4, &json!(4)));
     }
 }

@@ -4,7 +4,7 @@
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
 use crate::api::backup::{Answer, FINISH, Request};
-use crate::base::error::{NO_STREAM, REPLICATED};
+use crate::base::error::{NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
 use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention};
@@ -186,7 +186,7 @@ fn create_with_options(
 ) -> Result<(), String> {
     options.apply(section);
     match create(server, section) {
-        Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICATED.description) => {
+        Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
             section.config.num_replicas = 1;
             create(server, section)
         }

@@ -65,7 +65,7 @@ impl Total {
     }
 
     /// Reads the total from the header block and payload of a stored message.
-    pub fn read((block, payload): (&[u8], &[u8])) -> Option<Total> {
+    pub fn read(block: &[u8], payload: &[u8]) -> Option<Total> {
         let sources = headers::find(block, SOURCES).map(serde_json::from_slice).transpose().ok()?;
         Some(Total { value: value_of(payload)?.to_owned(), sources: sources.unwrap_or_default() })
     }

@@ -26,22 +26,22 @@ pub const NO_CONSUMER: Error = constant(codes::NO_CONSUMER, "consumer not found"
 pub const SERVER_FULL: Error = constant(codes::NO_RESOURCES, "insufficient resources");
 pub const NO_MESSAGE: Error = constant(codes::NO_MESSAGE, "no message found");
 pub const NOT_ENABLED: Error = constant(codes::NOT_ENABLED, "JetStream not enabled for account");
-pub const OTHER_NAME: Error = constant(10056, "stream name in subject does not match request");
+pub const STREAM_NAME_MISMATCH: Error = constant(10056, "stream name in subject does not match request");
 pub const NO_STREAM: Error = constant(codes::NO_STREAM, "stream not found");
-pub const REPLICATED: Error =
+pub const REPLICAS_NEED_CLUSTER: Error =
     constant(codes::REPLICAS_NOT_SUPPORTED, "replicas > 1 not supported in non-clustered mode");
 pub const DISK_FULL: Error = constant(codes::STORE_FAILED, "no space left on device");
 pub const READ_ONLY: Error = constant(codes::STORE_FAILED, "the store is read-only after a disk fault");
 pub const LOST: Error = constant(codes::STORE_FAILED, "the message cannot be read from disk");
 pub const RESTORING: Error = constant(codes::STORE_FAILED, "the stream is being restored");
 pub const SEALED: Error = constant(10109, "invalid operation on sealed stream");
-pub const TOO_MANY: Error = constant(codes::TOO_MANY_REQUESTS, "too many requests");
+pub const TOO_MANY_REQUESTS: Error = constant(codes::TOO_MANY_REQUESTS, "too many requests");
 
 /// Returns the value of [`Error::code`] for an `err_code`.
 const fn status(err_code: u16) -> u16 {
     match err_code {
         codes::NO_CONSUMER | codes::NO_MESSAGE | codes::NO_STREAM => 404,
-        codes::API_LEVEL => 412,
+        codes::API_LEVEL_UNSUPPORTED => 412,
         codes::TOO_MANY_REQUESTS | codes::ATOMIC_LIMIT | codes::FAST_BATCH_LIMIT => 429,
         codes::CONSUMER_INVALID
         | codes::MEMORY_LIMIT

@@ -17,7 +17,7 @@ pub enum SyncPolicy {
 
 impl SyncPolicy {
     /// How many nanoseconds written data may remain unsynced. `None` means no limit.
-    pub(crate) fn patience(self) -> Option<u64> {
+    pub(crate) fn unsynced_nanos_max(self) -> Option<u64> {
         match self {
             // This applies to streams with `persist_mode: async`.
             SyncPolicy::Always => Some(SECOND),

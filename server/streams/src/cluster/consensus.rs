@@ -87,7 +87,7 @@ impl RaftMessage<'_> {
         self.is(MessageType::MsgHeartbeat)
     }
 
-    pub fn answers_heartbeat(&self) -> bool {
+    pub fn is_heartbeat_response(&self) -> bool {
         self.is(MessageType::MsgHeartbeatResponse)
     }
 
@@ -138,7 +138,8 @@ impl Consensus {
     /// `entries` are the terms and commands of the entries after `applied`. With `is_eager`, followers learn
     /// of each commit at once.
     pub fn new<'a>(
-        (id, is_eager): (ReplicaId, bool),
+        id: ReplicaId,
+        is_eager: bool,
         members: Members,
         state: HardState,
         applied: Point,
@@ -215,7 +216,7 @@ impl Consensus {
     }
 
     /// Whether this replica is the leader and is not transferring its leadership.
-    pub fn takes_proposals(&self) -> bool {
+    pub fn accepts_proposals(&self) -> bool {
         self.is_leader() && self.node.raft.lead_transferee.is_none()
     }
 
@@ -439,7 +440,7 @@ impl Consensus {
         // A step that adds nothing to wait for is merged into the previous one.
         match self.unsynced.back_mut() {
             Some(last) if last.vote == vote && last.index == index && messages.is_empty() => {
-                last.number = ready.number()
+                last.number = ready.number();
             }
             _ => self.unsynced.push_back(Unsynced {
                 number: ready.number(),
@@ -477,7 +478,7 @@ mod tests {
         let voters = voters.iter().map(|&id| (id, NodeId(id))).collect();
         let members = Members { voters, ..Members::default() };
         let state = HardState { term: 1, vote: 0, commit: 1 };
-        Consensus::new((1, false), members, state, Point { term: 1, index: 1 }, [(1, &[][..])].into_iter())
+        Consensus::new(1, false, members, state, Point { term: 1, index: 1 }, [(1, &[][..])].into_iter())
     }
 
     #[test]

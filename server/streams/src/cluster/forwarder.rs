@@ -2,7 +2,7 @@
 
 use super::forward_queue::{ForwardQueue, Leader, POLL_NANOS, WINDOW_BYTES};
 use super::wire::{Message, Request};
-use crate::base::error::{Error, NO_LEADER, NO_STREAM, TOO_MANY};
+use crate::base::error::{Error, NO_LEADER, NO_STREAM, TOO_MANY_REQUESTS};
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::scheduler::{Scheduler, earliest};
@@ -36,7 +36,7 @@ impl Forwarder {
             return Some((request, NO_LEADER));
         }
         if queue.bytes() > turn.overflow_bytes().max(2 * WINDOW_BYTES) {
-            return Some((request, TOO_MANY));
+            return Some((request, TOO_MANY_REQUESTS));
         }
         match leader {
             Some(leader) => queue.send(leader, group, request, turn),

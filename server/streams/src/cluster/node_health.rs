@@ -71,13 +71,13 @@ impl Peer {
     }
 
     /// Whether a heartbeat was received from the peer recently.
-    pub fn is_heard(&self) -> bool {
+    pub fn has_recent_heartbeat(&self) -> bool {
         self.missed <= MISSED_MAX
     }
 
     /// The value of [`Beat::echo`] for the next heartbeat to this peer.
     pub fn echo(&self, now: u64) -> Option<u64> {
-        self.is_heard().then(|| self.beat.time.saturating_add(now - self.heard_at))
+        self.has_recent_heartbeat().then(|| self.beat.time.saturating_add(now - self.heard_at))
     }
 
     /// Whether the peer belongs to a different cluster.
@@ -86,14 +86,15 @@ impl Peer {
     }
 
     pub fn update_reachability(&mut self, cluster: u64) {
-        let is_reachable = self.is_heard() && self.beat.echo.is_some() && !self.is_foreign(cluster);
+        let is_reachable =
+            self.has_recent_heartbeat() && self.beat.echo.is_some() && !self.is_foreign(cluster);
         if is_reachable != self.is_reachable {
             self.is_reachable = is_reachable;
             self.changes += 1;
         }
     }
 
-    pub fn takes_replicas(&self) -> bool {
+    pub fn accepts_replicas(&self) -> bool {
         self.is_reachable && !self.beat.has_disk_fault && !self.beat.is_leaving
     }
 

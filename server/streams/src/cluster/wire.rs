@@ -248,7 +248,7 @@ impl<'a> Message<'a> {
         if node == turn.common.network.node {
             return 0;
         }
-        let bytes = turn.common.network.push((node, lane), group, self, turn.host);
+        let bytes = turn.common.network.push(node, lane, group, self, turn.host);
         turn.budget.charge_bytes(bytes);
         bytes
     }
@@ -264,11 +264,12 @@ impl Beat {
     pub fn send(self, advertisement: Option<&Advertisement>, node: NodeId, turn: &mut Turn<'_>) {
         let message = Message::Beat(Box::new(self));
         let network = &mut turn.common.network;
-        let to = (node, Lane::Control);
         let bytes = match advertisement {
             _ if node == network.node => 0,
-            Some(advertisement) => network.push(to, METADATA, &(message, advertisement), turn.host),
-            None => network.push(to, METADATA, &message, turn.host),
+            Some(advertisement) => {
+                network.push(node, Lane::Control, METADATA, &(message, advertisement), turn.host)
+            }
+            None => network.push(node, Lane::Control, METADATA, &message, turn.host),
         };
         turn.budget.charge_bytes(bytes);
     }

@@ -136,7 +136,8 @@ impl ConsumerConfig {
     pub fn normalise(
         &mut self,
         stream: &StreamConfig,
-        (settings, account): (&Settings, AccountLimits),
+        settings: &Settings,
+        account: AccountLimits,
         pedantic: bool,
     ) -> Result<()> {
         let ceilings = [
@@ -330,7 +331,7 @@ impl ConsumerConfig {
     }
 
     /// Checks that an update may replace `old` with this configuration.
-    pub fn succeed(&self, old: &ConsumerConfig) -> Result<()> {
+    pub fn check_update(&self, old: &ConsumerConfig) -> Result<()> {
         refuse! {
             self.deliver_policy != old.deliver_policy
                 => codes::CONSUMER_INVALID, "deliver policy can not be updated";

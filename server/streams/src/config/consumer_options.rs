@@ -24,7 +24,7 @@ pub fn check_group_name(name: &str) -> Result<()> {
 
 impl ConsumerConfig {
     /// Whether the consumer feeds a mirror or a source.
-    pub fn is_copier(&self) -> bool {
+    pub fn feeds_mirror_or_source(&self) -> bool {
         self.direct || self.sourcing
     }
 

@@ -386,7 +386,7 @@ impl StreamConfig {
 
     /// Checks that an update may replace `old` with this configuration, and sets the options that sealing
     /// implies.
-    pub fn succeed(&mut self, old: &StreamConfig) -> Result<()> {
+    pub fn check_update(&mut self, old: &StreamConfig) -> Result<()> {
         let cannot = "stream configuration update can not";
         let is_queue = |config: &StreamConfig| config.retention == Retention::WorkQueue;
         refuse! {

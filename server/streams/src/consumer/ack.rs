@@ -1,6 +1,6 @@
 //! Handles client input to a consumer: acknowledgements, flow control replies and new pull requests.
 
-use super::delivery::Origin;
+use super::delivery::StreamView;
 use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
 use super::state::Consumer;
@@ -23,7 +23,7 @@ impl Consumer {
         delivery: Delivery,
         payload: &[u8],
         reply: &Reply,
-        origin: &mut Origin<'_>,
+        origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
         let sequence = delivery.sequence;
@@ -37,7 +37,7 @@ impl Consumer {
             return true;
         }
         // nats-server ignores `+ACK` and `+WPI` with an argument. Members of a group may add their load.
-        let is_group = self.is_of_group();
+        let is_group = self.is_durable_group();
         let ack =
             parse_ack(if is_group { payload.trim_ascii() } else { payload }).filter(|(kind, argument)| {
                 is_group || argument.is_empty() || !matches!(kind, AckKind::Ack | AckKind::Progress)
@@ -61,7 +61,7 @@ impl Consumer {
                 self.progress.reschedule(sequence, Next::Timer(now + self.config.wait(pending.deliveries)));
             }
             (Some((AckKind::Nak(delay), _)), Some(pending)) => {
-                self.on_nak(delivery, delay, pending, origin, turn)
+                self.on_nak(delivery, delay, pending, origin, turn);
             }
             (Some((AckKind::Term, reason)), _) => {
                 if self.has_dead_letters() {
@@ -77,7 +77,12 @@ impl Consumer {
     }
 
     /// Settles a dead-lettered message now that another stream has stored it.
-    pub fn confirm_dead_letter(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn confirm_dead_letter(
+        &mut self,
+        delivery: Delivery,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         if self.progress.pending.get(&delivery.sequence).is_some_and(|pending| pending.death.is_some()) {
             self.times.active = Some(turn.clock.now);
             self.settle(delivery, origin, turn);
@@ -87,7 +92,7 @@ impl Consumer {
     /// Handles the reply to a flow control request. Under the flow control ack policy, the reply also
     /// acknowledges all messages up to the last one that the receiver has stored.
     #[inline(never)]
-    pub fn answer_flow(&mut self, input: Input<'_>, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn on_flow_reply(&mut self, input: Input<'_>, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         let number = |name| headers::find(input.headers, name).and_then(|text| decimal::parse(text, 19));
         if self.window.on_reply(input.subject)
             && self.config.ack_policy == AckPolicy::FlowControl
@@ -99,7 +104,7 @@ impl Consumer {
         }
     }
 
-    fn on_ack(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    fn on_ack(&mut self, delivery: Delivery, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         if !self.config.sample_freq.is_empty() {
             self.sample(delivery, origin, turn);
         }
@@ -107,7 +112,7 @@ impl Consumer {
     }
 
     /// Settles a message. Under a cumulative ack policy, also settles all earlier pending messages.
-    fn settle(&mut self, delivery: Delivery, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    fn settle(&mut self, delivery: Delivery, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         let last = delivery.sequence;
         let floor = self.progress.floor;
         self.times.acknowledged = turn.clock.unix;
@@ -130,11 +135,11 @@ impl Consumer {
 
     /// At the memory limit, at most two pull requests may wait.
     fn has_capacity_for_pull(&self, turn: &Turn<'_>) -> bool {
-        !self.pulls.is_full(&self.config) && (!turn.common.is_tight || self.pulls.count() <= 1)
+        !self.pulls.is_full(&self.config) && (!turn.common.is_out_of_memory || self.pulls.count() <= 1)
     }
 
     /// Queues a pull request, or replies with a status if the request is refused or need not wait.
-    pub fn pull(&mut self, payload: &[u8], reply: Reply, origin: &mut Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn pull(&mut self, payload: &[u8], reply: Reply, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         if reply.subject.is_empty() {
             return;
         }
@@ -143,7 +148,7 @@ impl Consumer {
             Ok(pull) => pull,
             Err(status) => return turn.status(to, &status),
         };
-        if turn.common.is_leaving {
+        if turn.common.is_shutting_down {
             return pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
         }
         self.times.active = Some(turn.clock.now);

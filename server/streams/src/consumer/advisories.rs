@@ -1,6 +1,6 @@
 //! Publishes a consumer's advisories and acknowledgement samples.
 
-use super::delivery::{Origin, StreamName};
+use super::delivery::{StreamName, StreamView};
 use super::progress::{Next, Pending};
 use super::state::Consumer;
 use crate::base::delivery::Delivery;
@@ -40,7 +40,7 @@ impl Consumer {
         json!({ "paused": until.0 > unix, "pause_until": until })
     }
 
-    pub fn advise_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn advise_pause(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         self.is_paused = self.config.pause_remaining(turn.clock.unix) > 0;
         self.advise("PAUSE", "consumer_pause", self.pause_info(turn.clock.unix), origin.stream_name(), turn);
     }
@@ -49,7 +49,7 @@ impl Consumer {
         &self,
         delivery: Delivery,
         reason: &str,
-        origin: &Origin<'_>,
+        origin: &StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
         let mut fields = delivery.fields();
@@ -59,7 +59,7 @@ impl Consumer {
 
     /// Publishes an advisory for each pending message that was removed from the stream.
     #[cold]
-    pub(super) fn advise_removals(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+    pub(super) fn advise_removals(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         while let Some((sequence, Pending { deliveries, consumer_seq, .. })) = self.removed.pop_front() {
             let delivery = Delivery { deliveries, sequence, consumer_seq };
             self.advise_terminated(delivery, "Unacknowledged message was deleted", origin, turn);
@@ -72,7 +72,7 @@ impl Consumer {
     /// Publishes an ack metric for the share of acknowledgements that `sample_freq` selects. Call this before
     /// the acknowledgement is applied.
     #[cold]
-    pub(super) fn sample(&self, delivery: Delivery, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn sample(&self, delivery: Delivery, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         let Some(pending) = self.progress.pending.get(&delivery.sequence) else { return };
         if turn.random() % 100 >= self.config.sample_percent().unwrap_or(0) {
             return;

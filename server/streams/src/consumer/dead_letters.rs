@@ -1,7 +1,7 @@
 //! Sends a consumer's failed messages to the dead-letter stream. A message stays pending until that stream
 //! acknowledges it.
 
-use super::delivery::{Origin, write_ack_subject};
+use super::delivery::{StreamView, write_ack_subject};
 use super::lanes::GROUPS;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
@@ -10,7 +10,7 @@ use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::context::content::Content;
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
-use crate::index::messages::{Stored, Unread};
+use crate::index::messages::{ReadError, Stored};
 use ringbolt_protocol::headers::{
     ACCEPTED, CLASS, DEADLINE, DELIVERED, DELIVERIES, MESSAGE_ID, REASON, SUBJECT,
 };
@@ -27,12 +27,12 @@ impl Death {
 
 impl Consumer {
     /// Whether the consumer belongs to a durable group.
-    pub fn is_of_group(&self) -> bool {
+    pub fn is_durable_group(&self) -> bool {
         self.config.deliver_subject.starts_with(GROUPS)
     }
 
     pub fn has_dead_letters(&self) -> bool {
-        self.is_of_group() || self.config.wants_dead_letters()
+        self.is_durable_group() || self.config.wants_dead_letters()
     }
 
     /// Marks a message as a dead letter, if it is pending. Its timer is then due at once, and sends it.
@@ -45,7 +45,7 @@ impl Consumer {
     }
 
     /// Has the host create the account's dead-letter stream, if the configuration asks for dead letters.
-    pub fn prepare_dead_letters(&self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn prepare_dead_letters(&self, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         if self.config.wants_dead_letters() {
             turn.host.prepare_dead_letters(origin.account, origin.config.num_replicas as u8);
         }
@@ -57,7 +57,7 @@ impl Consumer {
         &mut self,
         sequence: u64,
         death: Death,
-        origin: &mut Origin<'_>,
+        origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) -> u64 {
         let pending = self.progress.pending[&sequence];
@@ -67,16 +67,16 @@ impl Consumer {
         }
         let message = match origin.messages.read(sequence, false) {
             Ok(message) => message,
-            Err(Unread::Cold) => return MILLISECOND,
+            Err(ReadError::Cold) => return MILLISECOND,
             // The message was removed after the consumer's filter had changed.
-            Err(Unread::Absent) => {
+            Err(ReadError::Absent) => {
                 self.has_progress_changed |= self.progress.settle(sequence);
                 return 0;
             }
             Err(_) => return 60 * SECOND,
         };
         // In a copy of the dead-letter stream, each failure would otherwise cause another.
-        if message.subject.starts_with("$DLQ.") && !self.is_of_group() {
+        if message.subject.starts_with("$DLQ.") && !self.is_durable_group() {
             self.progress.set(sequence, Standing::Exhausted);
             self.has_progress_changed = true;
             return 0;
@@ -84,8 +84,11 @@ impl Consumer {
         write_ack_subject(&mut reply, self.delivery_info(origin.name, message, pending.deliveries));
         let (reason, _) = death.reason_and_class();
         let subject = format!("$DLQ.{reason}.{}", message.subject);
-        let owner =
-            if self.is_of_group() { origin.name } else { &format!("{}.{}", origin.name, self.config.name) };
+        let owner = if self.is_durable_group() {
+            origin.name
+        } else {
+            &format!("{}.{}", origin.name, self.config.name)
+        };
         let id = format!("{owner}:{sequence}:{}:{}", message.time, self.definition.created);
         turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
             write_dead_letter(message, &id, pending, death, out)

@@ -15,7 +15,7 @@ use crate::config::stream::StreamConfig;
 use crate::context::content::{Content, DeliveryInfo, Status};
 use crate::context::host::{Outgoing, Reach};
 use crate::context::turn::Turn;
-use crate::index::messages::{Messages, Stored, Unread};
+use crate::index::messages::{Messages, ReadError, Stored};
 use ringbolt_protocol::decimal;
 use std::task::{Poll, ready};
 
@@ -27,7 +27,7 @@ const PENDING_LOW_MEMORY_MAX: usize = 16;
 const RECEIVER_CHECK_NANOS: u64 = SECOND;
 
 /// The parts of a stream that its consumers use.
-pub struct Origin<'a> {
+pub struct StreamView<'a> {
     pub account: &'a str,
     pub name: &'a str,
     pub config: &'a StreamConfig,
@@ -40,14 +40,14 @@ pub struct Origin<'a> {
     pub settled: &'a mut Vec<u64>,
 }
 
-/// A stream's account and name. Unlike [`Origin`], this can be passed along with a borrowed message.
+/// A stream's account and name. Unlike [`StreamView`], this can be passed along with a borrowed message.
 #[derive(Clone, Copy)]
 pub(super) struct StreamName<'a> {
     pub account: &'a str,
     pub name: &'a str,
 }
 
-impl<'a> Origin<'a> {
+impl<'a> StreamView<'a> {
     pub(super) fn stream_name(&self) -> StreamName<'a> {
         StreamName { account: self.account, name: self.name }
     }
@@ -55,28 +55,28 @@ impl<'a> Origin<'a> {
 
 /// Why delivery has stopped for now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Halt {
+pub enum StopReason {
     /// There are no more messages for the waiting receivers.
-    Dry,
+    NoMessages,
     /// Delivery waits for an event, such as an acknowledgement or a pull request.
     Blocked,
     /// The next message must be read from disk first.
-    Cold,
+    AwaitingDisk,
     /// Delivery may continue at this monotonic time.
     Until(u64),
 }
 
 impl Consumer {
     /// Runs the consumer's timers and delivers messages, until it must stop or the budget is spent.
-    pub fn serve(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<Halt> {
+    pub fn serve(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<StopReason> {
         let now = turn.clock.now;
         self.times.active.get_or_insert(now);
         if origin.is_clearing && !self.backlog.is_counted() {
-            return Poll::Ready(Halt::Blocked);
+            return Poll::Ready(StopReason::Blocked);
         }
         ready!(self.count(origin.messages, &mut turn.budget));
-        if self.is_held || turn.common.is_leaving {
-            return Poll::Ready(Halt::Blocked);
+        if self.is_held || turn.common.is_shutting_down {
+            return Poll::Ready(StopReason::Blocked);
         }
         let needs_check = self.config.is_push()
             || self.pulls.due.is_some_and(|due| due <= now)
@@ -89,7 +89,7 @@ impl Consumer {
         self.deliver_all(origin, turn)
     }
 
-    fn deliver_all(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<Halt> {
+    fn deliver_all(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<StopReason> {
         if !self.removed.is_empty() {
             ready!(self.advise_removals(origin, turn));
         }
@@ -101,7 +101,7 @@ impl Consumer {
         if self.config.pause_until.is_some()
             && let Some(due) = self.update_pause(origin, turn)
         {
-            return Poll::Ready(Halt::Until(due));
+            return Poll::Ready(StopReason::Until(due));
         }
         let mut reply = Vec::new();
         let halt = loop {
@@ -110,7 +110,7 @@ impl Consumer {
             }
             ready!(turn.budget.take(2));
         };
-        if halt == Halt::Dry && self.pulls.no_wait_count > 0 {
+        if halt == StopReason::NoMessages && self.pulls.no_wait_count > 0 {
             self.pulls.sweep(Supply::Empty, &self.heartbeat_headers(), origin.account, turn);
         }
         Poll::Ready(halt)
@@ -118,7 +118,7 @@ impl Consumer {
 
     /// Ends a pause that has run out. While the consumer is paused, returns when to check again.
     #[cold]
-    fn update_pause(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Option<u64> {
+    fn update_pause(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Option<u64> {
         let now = turn.clock.now;
         let remaining = self.config.pause_remaining(turn.clock.unix);
         let was_paused = self.is_paused;
@@ -184,7 +184,7 @@ impl Consumer {
 
     /// Checks which receivers are still subscribed, ends expired pull requests and sends the heartbeats that
     /// are due.
-    pub fn look(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn look(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         let now = turn.clock.now;
         let account = origin.account;
         self.times.looked = now;
@@ -223,9 +223,9 @@ impl Consumer {
     fn deliver_one(
         &mut self,
         reply: &mut Vec<u8>,
-        origin: &mut Origin<'_>,
+        origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
-    ) -> Poll<Option<Halt>> {
+    ) -> Poll<Option<StopReason>> {
         let sequence = match ready!(self.choose(origin, turn)) {
             Ok(sequence) => sequence,
             Err(halt) => return Poll::Ready(Some(halt)),
@@ -244,8 +244,8 @@ impl Consumer {
             self.find_preferred(is_new, origin.account, turn)
         };
         match reach {
-            Reach::Nobody => return Poll::Ready(Some(Halt::Dry)),
-            Reach::Full => return Poll::Ready(Some(Halt::Until(retry_time(self.times.sent, now)))),
+            Reach::Nobody => return Poll::Ready(Some(StopReason::NoMessages)),
+            Reach::Full => return Poll::Ready(Some(StopReason::Until(retry_time(self.times.sent, now)))),
             Reach::Ready => {}
         }
         let stream = origin.stream_name();
@@ -254,18 +254,18 @@ impl Consumer {
                 if self.config.rate_limit_bps > 0
                     && let Err(due) = self.charge_rate_limit(message, reply, origin.config, turn)
                 {
-                    return Poll::Ready(Some(Halt::Until(due)));
+                    return Poll::Ready(Some(StopReason::Until(due)));
                 }
                 self.deliver(message, reply, stream, origin.settled, turn);
             }
-            Err(Unread::Cold | Unread::Failing) => return Poll::Ready(Some(Halt::Cold)),
+            Err(ReadError::Cold | ReadError::Failing) => return Poll::Ready(Some(StopReason::AwaitingDisk)),
             // A lost message is reported as lost and stays in the stream, but does not block the consumer.
-            Err(Unread::Lost) => {
+            Err(ReadError::Lost) => {
                 self.advance_past(sequence);
                 self.progress.set(sequence, Standing::Exhausted);
             }
             // The message was removed after the consumer's filter had changed.
-            Err(Unread::Absent) => self.progress.set(sequence, Standing::Settled),
+            Err(ReadError::Absent) => self.progress.set(sequence, Standing::Settled),
         }
         Poll::Ready(None)
     }
@@ -302,25 +302,27 @@ impl Consumer {
     }
 
     /// Returns the sequence to deliver next. Redeliveries come before new messages.
-    fn choose(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) -> Poll<Result<u64, Halt>> {
+    fn choose(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Poll<Result<u64, StopReason>> {
         if self.window.is_closed() || (!self.is_bound && self.pulls.count() == 0) {
-            return Poll::Ready(Err(Halt::Blocked));
+            return Poll::Ready(Err(StopReason::Blocked));
         }
         if let Some(sequence) = self.progress.redeliveries().next() {
             return Poll::Ready(Ok(sequence));
         }
         if self.is_saturated() {
-            return Poll::Ready(Err(Halt::Blocked));
+            return Poll::Ready(Err(StopReason::Blocked));
         }
-        if turn.common.is_tight && self.progress.pending.len() >= PENDING_LOW_MEMORY_MAX {
-            return Poll::Ready(Err(Halt::Until(turn.clock.now + SECOND)));
+        if turn.common.is_out_of_memory && self.progress.pending.len() >= PENDING_LOW_MEMORY_MAX {
+            return Poll::Ready(Err(StopReason::Until(turn.clock.now + SECOND)));
         }
         let first = self.backlog.first(&self.filter, origin.messages, origin.end, &mut turn.budget);
         if let Some(lanes) = &mut self.lanes {
             let unparked = ready!(first).map(|entry| entry.sequence);
-            return lanes.choose(unparked, &self.progress, turn).map(|next| next.ok_or(Halt::Dry));
+            return lanes
+                .choose(unparked, &self.progress, turn)
+                .map(|next| next.ok_or(StopReason::NoMessages));
         }
-        let Some(entry) = ready!(first) else { return Poll::Ready(Err(Halt::Dry)) };
+        let Some(entry) = ready!(first) else { return Poll::Ready(Err(StopReason::NoMessages)) };
         let keeps_original_timing =
             self.config.replay_policy == ReplayPolicy::Original && entry.sequence < self.definition.end;
         let due = match self.times.replayed {
@@ -329,7 +331,7 @@ impl Consumer {
             }
             _ => 0,
         };
-        Poll::Ready(if due > turn.clock.now { Err(Halt::Until(due)) } else { Ok(entry.sequence) })
+        Poll::Ready(if due > turn.clock.now { Err(StopReason::Until(due)) } else { Ok(entry.sequence) })
     }
 
     /// Takes a message out of the lanes and the backlog.

@@ -6,7 +6,7 @@
 //! because it dead-letters the messages that reach `max_deliver`. The lanes only index the open messages, and
 //! are rebuilt after a restart.
 
-use super::delivery::Origin;
+use super::delivery::StreamView;
 use super::lanes::{DEFAULT_URGENCY, Lanes, Urgency, urgency_of};
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
@@ -26,7 +26,7 @@ impl Consumer {
 
     /// Sorts new messages into the lanes and dead-letters the expired ones.
     #[inline(never)]
-    pub(super) fn update_lanes(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+    pub(super) fn update_lanes(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(()) };
         let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
             && self.scan(&mut lanes, origin, &mut turn.budget).is_ready()
@@ -37,7 +37,7 @@ impl Consumer {
 
     /// Searches the backlog for messages with a priority or a deadline, and parks all messages up to each
     /// one.
-    fn scan(&mut self, lanes: &mut Lanes, origin: &mut Origin<'_>, budget: &mut Budget) -> Poll<()> {
+    fn scan(&mut self, lanes: &mut Lanes, origin: &mut StreamView<'_>, budget: &mut Budget) -> Poll<()> {
         loop {
             while let Some((last, urgency)) = lanes.found
                 && let Some(entry) =

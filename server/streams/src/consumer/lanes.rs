@@ -3,7 +3,7 @@
 use super::progress::Progress;
 use crate::base::budget::Budget;
 use crate::context::turn::Turn;
-use crate::index::messages::{Messages, Unread};
+use crate::index::messages::{Messages, ReadError};
 use crate::index::page::HAS_HEADERS;
 use crate::index::sequences::Sequences;
 use jiff::Timestamp;
@@ -87,7 +87,7 @@ pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -
     }
     let block = match messages.read(sequence, true) {
         Ok(message) => message.parts().0,
-        Err(Unread::Cold) => return Poll::Pending,
+        Err(ReadError::Cold) => return Poll::Pending,
         Err(_) => return Poll::Ready(DEFAULT_URGENCY),
     };
     budget.charge(2 + block.len() / 32);

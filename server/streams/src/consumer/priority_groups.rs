@@ -2,7 +2,7 @@
 //!
 //! Like the pull requests, a pin exists only on the serving node. After a failover the old id is refused.
 
-use super::delivery::{Origin, StreamName};
+use super::delivery::{StreamName, StreamView};
 use super::priority_options::{LOWEST_PRIORITY, Pin, PriorityOptions};
 use super::pull::Pull;
 use super::state::Consumer;
@@ -69,7 +69,7 @@ impl Consumer {
         options.pin_id.clone()
     }
 
-    pub fn unpin(&mut self, group: &str, reason: &str, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub fn unpin(&mut self, group: &str, reason: &str, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         self.pin = None;
         let fields = json!({ "account": origin.account, "group": group, "reason": reason });
         self.advise("UNPINNED", "consumer_group_unpinned", fields, origin.stream_name(), turn);
@@ -80,7 +80,7 @@ impl Consumer {
         self.pin.as_ref().map(|pin| pin.renewed.saturating_add(self.config.priority_timeout as u64))
     }
 
-    pub(super) fn expire_pin(&mut self, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn expire_pin(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         if self.pin_due().is_some_and(|due| due <= turn.clock.now)
             && let Some(pin) = self.pin.take()
         {

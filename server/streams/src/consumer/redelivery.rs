@@ -3,7 +3,7 @@
 //! Each pending message either has a timer or is in the redelivery queue (see [`Next`]). This file moves
 //! messages into that queue, which the delivery loop empties before it sends new messages.
 
-use super::delivery::Origin;
+use super::delivery::StreamView;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
 use crate::base::delivery::Delivery;
@@ -13,7 +13,11 @@ use std::task::{Poll, ready};
 
 impl Consumer {
     /// Handles the timers that are due: ack timeouts, NAK delays and attempts to store a dead letter.
-    pub(super) fn handle_ack_timeouts(&mut self, origin: &mut Origin<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+    pub(super) fn handle_ack_timeouts(
+        &mut self,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Poll<()> {
         let now = turn.clock.now;
         while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= now) {
             ready!(turn.budget.take(8));
@@ -40,7 +44,7 @@ impl Consumer {
         delivery: Delivery,
         delay: Option<u64>,
         pending: Pending,
-        origin: &Origin<'_>,
+        origin: &StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
         let sequence = delivery.sequence;
@@ -65,7 +69,12 @@ impl Consumer {
 
     /// Queues a pending message for redelivery. After `max_deliver` deliveries, dead-letters the message or
     /// marks it as exhausted instead.
-    pub(super) fn redeliver_or_give_up(&mut self, sequence: u64, origin: &Origin<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn redeliver_or_give_up(
+        &mut self,
+        sequence: u64,
+        origin: &StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let deliveries = self.progress.pending[&sequence].deliveries;
         if deliveries < self.config.max_deliver as u64 {
             self.progress.queue_redelivery(sequence);

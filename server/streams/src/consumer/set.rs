@@ -34,7 +34,7 @@ pub struct Consumers {
     /// whether the subject was added or removed.
     pub bindings: Vec<(String, usize, bool)>,
     /// A last-per-subject consumer has determined which old messages it skips, so they may be released.
-    pub need_fewer: bool,
+    pub may_release_skipped: bool,
     /// A reused buffer for consumer keys.
     matching: Vec<usize>,
 }
@@ -90,7 +90,7 @@ impl Consumers {
             |sum: &mut usize, amount: usize| *sum = if is_indexed { *sum + amount } else { *sum - amount };
         count(&mut self.bytes, consumer.bytes());
         count(&mut self.direct, consumer.config.direct.into());
-        count(&mut self.copiers, consumer.config.is_copier().into());
+        count(&mut self.copiers, consumer.config.feeds_mirror_or_source().into());
         count(&mut self.wildcard_bytes, consumer.filter.wildcards.iter().map(String::len).sum());
         if consumer.config.is_push() {
             self.bindings.push((consumer.config.deliver_subject.clone(), key, is_indexed));
@@ -113,7 +113,7 @@ impl Consumers {
         self.bytes -= consumer.bytes();
         let was_listing = consumer.backlog.is_listing();
         let result = change(consumer);
-        self.need_fewer |= was_listing && !consumer.backlog.is_listing();
+        self.may_release_skipped |= was_listing && !consumer.backlog.is_listing();
         self.bytes += consumer.bytes();
         if std::mem::take(&mut consumer.has_progress_changed) && consumer.is_logged {
             self.moved.insert(key);
@@ -188,7 +188,7 @@ impl Consumers {
     /// mirrors and sources count; without it, only the others.
     pub fn need(&self, entry: Entry, copiers: bool, messages: &Messages, budget: &mut Budget) -> bool {
         let needs = |consumer: &Consumer| {
-            consumer.config.is_copier() == copiers
+            consumer.config.feeds_mirror_or_source() == copiers
                 && (consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence))
         };
         self.matching(messages.subject(entry), budget).any(|key| needs(&self.all[key]))

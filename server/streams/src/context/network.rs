@@ -154,14 +154,15 @@ impl Network {
     /// length of the encoded value.
     pub fn push(
         &mut self,
-        to: (NodeId, Lane),
+        node: NodeId,
+        lane: Lane,
         group: GroupId,
         value: &impl Serialize,
         host: &mut dyn Host,
     ) -> usize {
         let frame = self
             .frames
-            .entry(to)
+            .entry((node, lane))
             .or_insert_with(|| [&[VERSION][..], &self.view.cluster.to_le_bytes()].concat());
         // The last four bytes are zero until the length is known.
         frame.extend_from_slice(&u128::from(group).to_le_bytes()[..ITEM_HEAD_BYTES]);
@@ -170,9 +171,8 @@ impl Network {
         let length = frame.len() - start;
         frame[start - 4..start].copy_from_slice(&(length as u32).to_le_bytes());
         if frame.len() >= FRAME_BYTES
-            && let Some(frame) = self.frames.remove(&to)
+            && let Some(frame) = self.frames.remove(&(node, lane))
         {
-            let (node, lane) = to;
             host.send_to_node(node, lane, frame);
         }
         length

@@ -29,18 +29,28 @@ impl Tier {
     }
 }
 
-/// Returns the limits for a stream of this tier, and the tier if the account has tiers.
-pub fn limits_of(account: &str, tier: Tier, turn: &mut Turn<'_>) -> Result<(AccountLimits, Option<Tier>)> {
-    let overall = turn.host.allowance(account).ok_or(NOT_ENABLED)?;
-    match turn.host.tiers(account).map(|tiers| tiers.get(&tier.replicas())) {
-        None => Ok((overall, None)),
-        Some(Some(&limits)) => Ok((limits, Some(tier))),
-        Some(None) => Err(Error::new(10120, "no JetStream default or applicable tiered limit present")),
-    }
+/// The limits of an account that apply to one stream.
+#[derive(Clone, Copy, Debug)]
+pub struct TierLimits {
+    pub limits: AccountLimits,
+    /// `None` if the account has no tiers.
+    pub tier: Option<Tier>,
 }
 
-/// Returns the limit on the bytes of all replicas together, or `None` if there is no limit. A tier's limit is
-/// that of one replica. `kind` is 0 for memory streams and 1 for file streams.
-pub fn bytes_max((limits, tier): (AccountLimits, Option<Tier>), kind: usize) -> Option<u64> {
-    Some(limits.stored_bytes_max()[kind]?.saturating_mul(tier.unwrap_or_default().replicas().into()))
+impl TierLimits {
+    pub fn of(account: &str, tier: Tier, turn: &mut Turn<'_>) -> Result<TierLimits> {
+        let overall = turn.host.allowance(account).ok_or(NOT_ENABLED)?;
+        match turn.host.tiers(account).map(|tiers| tiers.get(&tier.replicas())) {
+            None => Ok(TierLimits { limits: overall, tier: None }),
+            Some(Some(&limits)) => Ok(TierLimits { limits, tier: Some(tier) }),
+            Some(None) => Err(Error::new(10120, "no JetStream default or applicable tiered limit present")),
+        }
+    }
+
+    /// Returns the limit on the bytes of all replicas together, or `None` if there is no limit. A tier's
+    /// limit is that of one replica. `kind` is 0 for memory streams and 1 for file streams.
+    pub fn bytes_max(self, kind: usize) -> Option<u64> {
+        let replicas = self.tier.unwrap_or_default().replicas();
+        Some(self.limits.stored_bytes_max()[kind]?.saturating_mul(replicas.into()))
+    }
 }

@@ -41,9 +41,9 @@ pub struct Common {
     /// The buffer that [`Turn::compose`] reuses.
     pub scratch: Vec<u8>,
     /// The account being served, or the server as a whole, has no memory left for streams.
-    pub is_tight: bool,
+    pub is_out_of_memory: bool,
     /// The server is shutting down, so consumers deliver no more messages.
-    pub is_leaving: bool,
+    pub is_shutting_down: bool,
     /// The last checkpoint is being written.
     pub is_stopping: bool,
     pub network: Network,
@@ -148,7 +148,7 @@ impl Turn<'_> {
 
     #[inline(never)]
     fn send_remote(&mut self, node: NodeId, to: Address<'_>, message: Outgoing<'_>, content: Content<'_>) {
-        let bytes = self.common.network.push((node, Lane::Data), OUTPUT, &(to, message, content), self.host);
+        let bytes = self.common.network.push(node, Lane::Data, OUTPUT, &(to, message, content), self.host);
         self.budget.charge_bytes(bytes);
     }
 
@@ -201,13 +201,7 @@ impl Turn<'_> {
     }
 
     /// Publishes to a subject, with a reply subject, for a mirror or source.
-    pub fn request(
-        &mut self,
-        account: &str,
-        (subject, reply): (&str, &str),
-        header_bytes: usize,
-        whole: &[u8],
-    ) {
+    pub fn request(&mut self, account: &str, subject: &str, reply: &str, header_bytes: usize, whole: &[u8]) {
         let message = Outgoing { shown: "", reply: reply.as_bytes(), header_bytes, whole };
         self.host.request(Address::new(account, subject), message);
         self.budget.charge(self.host.steps());
@@ -279,13 +273,18 @@ impl Turn<'_> {
         after: &str,
         inserted: &str,
     ) {
-        let value = self.counted_answer(to, kind, result);
+        let value = self.count_and_build_response(to, kind, result);
         self.send_json(to, &value, after, inserted);
     }
 
     /// Counts an API request in its account's statistics, and returns the response without sending it.
     /// Internal requests and successful message gets are not counted.
-    pub fn counted_answer(&mut self, to: Destination<'_>, kind: &str, result: Result<Value>) -> Value {
+    pub fn count_and_build_response(
+        &mut self,
+        to: Destination<'_>,
+        kind: &str,
+        result: Result<Value>,
+    ) -> Value {
         if !to.client.is_some_and(|client| self.is_internal(client)) {
             let [total, errors] = self.common.calls.entry(to.account.to_owned()).or_default();
             *total += u64::from(result.is_err() || kind != "stream_msg_get");
@@ -309,7 +308,7 @@ impl Turn<'_> {
     }
 
     /// Publishes an advisory about the servers in the system account.
-    pub fn advise_operator(&mut self, subject: &str, kind: &str, mut fields: Value) {
+    pub fn advise_system_account(&mut self, subject: &str, kind: &str, mut fields: Value) {
         if let Some(system) = self.host.system_account() {
             fields["cluster"] = json!(self.common.network.settings.name);
             self.advise(&system, format_args!("{subject}"), kind, || fields);
@@ -343,7 +342,7 @@ impl Turn<'_> {
     }
 
     /// Reports to the host that a limit caused a refusal in the stream `name`, and returns the error.
-    pub fn refusal(&mut self, account: &str, name: &str, error: Error) -> Error {
+    pub fn report_refusal(&mut self, account: &str, name: &str, error: Error) -> Error {
         self.host.report(
             Incident::Refused,
             format_args!("stream {name:.255?} of account {account:?}: {}", error.description),

@@ -5,11 +5,11 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::base::error::{Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::members::METADATA;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
-use crate::context::tiers::{self, Tier};
+use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Footprint;
 use crate::stream::conditions::Conditions;
@@ -111,7 +111,7 @@ impl Engine {
         // written.
         let is_behind = stream.log.bytes > LOG_BACKLOG_BYTES_MAX.min(limit / 2)
             || amounts.pending() > 0 && self.usage.all.here.pending() > limit;
-        is_behind && (!stream.is_on_disk() || self.volumes[&id.volume].takes_messages().is_ok())
+        is_behind && (!stream.is_on_disk() || self.volumes[&id.volume].check_accepts_messages().is_ok())
     }
 
     /// The memory that an account may still retain. Messages leave a reserve for the consumers that remove
@@ -138,13 +138,13 @@ impl Engine {
         let mut conditions = Conditions::default();
         let Some((stream, _)) = self.streams.get(&id) else { return conditions };
         let Some(volume) = self.volumes.get(&id.volume) else { return conditions };
-        conditions.takes_own_messages = (stream.machine.config.allow_msg_schedules
+        conditions.allows_internal_messages = (stream.machine.config.allow_msg_schedules
             || stream.copies.has_sessions)
             && self.check_capacity(id, 0, turn).is_ok()
             && !self.is_backlogged(id, turn.common);
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
-            conditions.is_disk_cramped = volume.is_cramped(turn.common.settings.sizes);
+            conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);
         }
         if turn.common.network.is_enabled {
             conditions.is_node_full =
@@ -178,20 +178,21 @@ impl Engine {
     fn admit(&self, id: StreamId, bytes: usize, retains_nothing: bool, turn: &mut Turn<'_>) -> Result<()> {
         let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
         let kind = stream.machine.config.storage as usize;
-        let (limits, tier) =
-            tiers::limits_of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
+        let applicable =
+            TierLimits::of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
+        let tier = applicable.tier;
         let AccountMemory { bytes_left, is_exhausted } = self.memory_for(stream.account(), turn);
         if stream.is_on_disk() {
-            self.volumes[&id.volume].takes_messages()?;
+            self.volumes[&id.volume].check_accepts_messages()?;
             SERVER_FULL.when(is_exhausted || bytes_left == 0 && !retains_nothing)?;
-            SERVER_FULL.when(stream.group().is_some_and(|group| !group.has_room()))?;
-            TOO_MANY.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
+            SERVER_FULL.when(stream.group().is_some_and(|group| !group.has_capacity()))?;
+            TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
         } else {
             // Full memory streams leave file streams some memory for their indexes.
             SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > bytes_left)?;
         }
         let server_max = turn.common.settings.stored_bytes_max[kind];
-        let account_max = tiers::bytes_max((limits, tier), kind);
+        let account_max = applicable.bytes_max(kind);
         let staged = stream.publishing.as_ref().map_or(0, |publishing| publishing.staged_bytes);
         let stored_bytes = stream.machine.messages.size("", false, bytes + staged);
         self.usage.admit(stream.account(), tier, kind, stored_bytes, server_max, account_max)

@@ -63,7 +63,7 @@ impl Engine {
     ) -> Result<()> {
         let conditions = self.conditions(id, turn);
         let (stream, _) = &self.streams[&id];
-        let (records, bytes) = stream.screen_import(records, conditions, turn)?;
+        let (records, bytes) = stream.validate_import(records, conditions, turn)?;
         if bytes > 0 {
             // `check_capacity` adds the overhead of one message.
             self.check_capacity(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;

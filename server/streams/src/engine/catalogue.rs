@@ -2,18 +2,19 @@
 
 use super::account_info;
 use super::directory::Directory;
-use crate::api::requests::{Call, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::requests::{Call, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::restore;
 use crate::api::subjects::Verb;
 use crate::base::error::{
-    NO_STREAM, NOT_ENABLED, OTHER_NAME, READ_ONLY, REPLICATED, Result, SERVER_FULL, TOO_MANY, refuse,
+    NO_STREAM, NOT_ENABLED, READ_ONLY, REPLICAS_NEED_CLUSTER, Result, SERVER_FULL, STREAM_NAME_MISMATCH,
+    TOO_MANY_REQUESTS, refuse,
 };
 use crate::base::filter::overlap;
 use crate::base::{codes, json};
 use crate::config::native::NativeBody;
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::context::host::StreamId;
-use crate::context::tiers;
+use crate::context::tiers::TierLimits;
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::{Listing, ShardMessage, Survey};
 use serde_json::{Value, json};
@@ -98,9 +99,9 @@ impl Catalogue {
     pub fn take(&mut self, call: Call, turn: &mut Turn<'_>) {
         let queue = self.queues.entry(call.account.clone()).or_default();
         if queue.bytes > turn.requests_overflow_bytes().saturating_sub(self.bytes) {
-            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            let error = turn.report_refusal(&call.account, &call.stream, TOO_MANY_REQUESTS);
             let fields = json!({ "server": turn.common.settings.server_name, "dropped": 1 });
-            turn.advise_operator("API.LIMIT_REACHED", "api_limit_reached", fields);
+            turn.advise_system_account("API.LIMIT_REACHED", "api_limit_reached", fields);
             return call.answer(Err(error), turn);
         }
         if queue.calls.is_empty() {
@@ -198,7 +199,7 @@ impl Catalogue {
                     return Poll::Pending;
                 } else {
                     self.check_limits(&listing, directory, turn)
-                        .map_err(|error| turn.refusal(&call.account, &call.stream, error))?;
+                        .map_err(|error| turn.report_refusal(&call.account, &call.stream, error))?;
                 }
                 let id = listing.id;
                 self.changing.insert(listing);
@@ -227,7 +228,7 @@ impl Catalogue {
             None => json::parse(&call.payload, turn.common.settings.strict)?,
         };
         if call.verb == Verb::Create {
-            OTHER_NAME.when(config.name != call.stream)?;
+            STREAM_NAME_MISMATCH.when(config.name != call.stream)?;
             refuse! {
                 config.name.contains(['/', '\\']) => 10128, "Stream name can not contain path separators";
                 config.sealed => codes::STREAM_INVALID, "stream configuration for create can not be sealed";
@@ -237,12 +238,12 @@ impl Catalogue {
         }
         turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
         config.normalise(&turn.common.settings)?;
-        OTHER_NAME.when(config.name != call.stream)?;
+        STREAM_NAME_MISMATCH.when(config.name != call.stream)?;
         let known = directory.get(&call.account, &call.stream).map(|known| known.id);
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
         let is_clustered = turn.common.network.is_enabled;
         let is_replicated = config.num_replicas > 1;
-        REPLICATED.when(is_replicated && !is_clustered)?;
+        REPLICAS_NEED_CLUSTER.when(is_replicated && !is_clustered)?;
         refuse! {
             is_replicated && config.persist_mode == PersistMode::Async
                 => codes::STREAM_INVALID, "async persist mode is not supported on replicated streams";
@@ -337,7 +338,8 @@ impl Catalogue {
 
     /// Checks a new or updated stream against the limits of its account and of the server.
     fn check_limits(&self, listing: &Listing, directory: &Directory, turn: &mut Turn<'_>) -> Result<()> {
-        let (limits, tier) = tiers::limits_of(&listing.account, listing.tier, turn)?;
+        let applicable = TierLimits::of(&listing.account, listing.tier, turn)?;
+        let TierLimits { limits, tier } = applicable;
         let kind = listing.storage as usize;
         let before = directory.get(&listing.account, &listing.name);
         let all = self.others(listing, directory).chain([listing]);
@@ -359,7 +361,7 @@ impl Catalogue {
         }
         let sums = [
             (of_server, server_max),
-            (reserved(all.clone(), listing.storage).into(), tiers::bytes_max((limits, tier), kind)),
+            (reserved(all.clone(), listing.storage).into(), applicable.bytes_max(kind)),
         ];
         let is_over = sums.into_iter().any(|(sum, limit)| {
             limit.is_some_and(|limit| added > 0 && sum > limit.into() || limit == 0 && counted.is_none())
@@ -410,12 +412,12 @@ fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()>
         };
         let selected = all.filter(is_selected).collect::<Vec<&Listing>>().into_iter();
         if call.verb == Verb::Names {
-            let (mut answer, names) = page.of(selected.map(|listing| &listing.name), NAMES_A_PAGE, |_| 0);
+            let (mut answer, names) = page.of(selected.map(|listing| &listing.name), NAMES_PER_PAGE, |_| 0);
             answer["streams"] = if names.is_empty() { Value::Null } else { json!(names) };
             call.answer(Ok(answer), turn);
             return Ok(());
         }
-        page.of(selected, INFOS_A_PAGE, |listing| listing.config_bytes)
+        page.of(selected, INFOS_PER_PAGE, |listing| listing.config_bytes)
     };
     let infos = listed.iter().map(|listing| (listing.name.clone(), None)).collect();
     // This pays for the work of the other shards, which handle the survey without a budget check.

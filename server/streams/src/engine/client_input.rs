@@ -113,7 +113,7 @@ impl Engine {
                 turn.slow_down(input.client, call.bytes());
             }
             let is_enabled = verb == Verb::Operate || is_allowed(&call, turn);
-            let checked = Error::new(codes::API_LEVEL, "JetStream minimum api level required")
+            let checked = Error::new(codes::API_LEVEL_UNSUPPORTED, "JetStream minimum api level required")
                 .when(input.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
                 .and_then(|()| prepare(&mut call, turn));
@@ -125,11 +125,11 @@ impl Engine {
         }
         match self.directory.serving(input.account, target) {
             Some(listing) if is_clustered => {
-                self.send_to_leader(listing.key.number, Request::Direct(input), turn)
+                self.send_to_leader(listing.key.number, Request::Direct(input), turn);
             }
             Some(listing) => self.serve_request(listing.id, target, input, turn),
             None if matches!(target.kind, RequestKind::Backup) => {
-                self.backup_request(target.stream, input, turn)
+                self.backup_request(target.stream, input, turn);
             }
             // The stream may be beyond a leaf connection.
             None if matches!(target.kind, RequestKind::Transfer) => {}
@@ -140,7 +140,7 @@ impl Engine {
     /// Handles an ack, a pull, a direct get, or a backup or transfer request for a stream of this shard.
     pub fn serve_request(&mut self, id: StreamId, target: Target<'_>, input: Input<'_>, turn: &mut Turn<'_>) {
         self.settle_credit();
-        turn.common.is_tight = self.memory_for(input.account, turn).is_exhausted;
+        turn.common.is_out_of_memory = self.memory_for(input.account, turn).is_exhausted;
         if matches!(target.kind, RequestKind::Backup) {
             return self.backup_request(target.stream, input, turn);
         }
@@ -148,7 +148,7 @@ impl Engine {
             self.throttle_requester(id, input.client, input.bytes(), turn);
         }
         if matches!(target.kind, RequestKind::Transfer) {
-            self.update_and_wake(id, |stream| stream.take_transfer(target.rest, input, turn));
+            self.update_and_wake(id, |stream| stream.on_transfer_message(target.rest, input, turn));
             return;
         }
         let is_open = turn.host.allowance(input.account).is_some() && self.has_stream(id);

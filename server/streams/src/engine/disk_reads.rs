@@ -102,9 +102,8 @@ impl Engine {
             }
             (Ok(bytes), Location::Bodies { .. }) => {
                 let wanted = self.streams[&id].0.machine.messages.bodies_of(load);
-                let (_, page, span) = &wanted;
-                if !page.block_ends.is_empty() {
-                    turn.budget.charge_bytes(2 * span.len());
+                if !wanted.page.block_ends.is_empty() {
+                    turn.budget.charge_bytes(2 * wanted.span.len());
                 }
                 let bytes = bodies::decode(&self.volumes[&id.volume].root, wanted, bytes);
                 self.change(id, |stream| {

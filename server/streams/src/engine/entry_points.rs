@@ -171,7 +171,7 @@ impl Streams {
         act: impl FnOnce(&mut Engine, &mut Turn<'_>),
     ) -> usize {
         self.engine.settle_credit();
-        self.common.is_tight = self.engine.retained_bytes() > self.common.retained_bytes_max();
+        self.common.is_out_of_memory = self.engine.retained_bytes() > self.common.retained_bytes_max();
         let mut turn = Turn { host, common: &mut self.common, clock, budget: Budget(steps) };
         match turn.common.wall_clock.read(clock) {
             Some(corrected) => turn.clock = corrected,
@@ -337,7 +337,7 @@ impl Streams {
 
     /// Begins a shutdown: ends the waiting pull requests with status 409, and stops delivering messages.
     pub fn leave(&mut self, host: &mut dyn Host, clock: Clock) {
-        self.common.is_leaving = true;
+        self.common.is_shutting_down = true;
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             for id in engine.streams.keys().copied().collect::<Vec<StreamId>>() {
                 engine.update_and_wake(id, |stream| {
@@ -357,7 +357,7 @@ impl Streams {
     /// once, such as a leadership transfer.
     pub fn is_busy(&self) -> bool {
         let is_transferring = self.common.network.is_enabled
-            && self.common.is_leaving
+            && self.common.is_shutting_down
             && self.engine.scheduler.due() == Some(0);
         is_transferring
             || self.engine.cluster.forwarder.has_requests()
@@ -371,7 +371,7 @@ impl Streams {
         if !std::mem::replace(&mut self.common.is_stopping, true) {
             self.due = Some(0);
         }
-        self.due != Some(0) && self.engine.volumes.values().all(|volume| volume.is_at_rest())
+        self.due != Some(0) && self.engine.volumes.values().all(|volume| volume.can_stop())
     }
 
     /// The memory that this shard's streams use, including the cache and the Raft entries in memory.

@@ -32,23 +32,23 @@ impl Engine {
         {
             return Some(volume.wal.sync(&volume.root, now));
         }
-        volume.wal.starving = None;
+        volume.wal.needed_file_bytes = None;
         while let Some(&first) = volume.waiting.front() {
             let stream =
                 self.streams.get_mut(&StreamId { volume: number, number: first }).map(|(stream, _)| stream);
             let Some((record, _, has_messages)) = stream.as_ref().and_then(|stream| stream.log.offered())
             else {
                 if let Some(stream) = stream {
-                    stream.is_lined_up = false;
+                    stream.is_queued_for_flush = false;
                 }
                 volume.waiting.pop_front();
                 continue;
             };
             let needed = length_with(OVERHEAD_BYTES, record);
             if volume.wal.room(&volume.root, settings.sizes, has_messages) < needed {
-                let sync = volume.wal.move_on(&volume.root, settings.sizes, needed, now);
-                if sync.is_some() || volume.wal.starving.is_some() {
-                    volume.wal.vouch_due = None;
+                let sync = volume.wal.switch_file(&volume.root, settings.sizes, needed, now);
+                if sync.is_some() || volume.wal.needed_file_bytes.is_some() {
+                    volume.wal.sync_marker_due = None;
                     return sync;
                 }
             }
@@ -56,11 +56,11 @@ impl Engine {
         }
         // No stream has a record. An empty flush may be due, except on a full disk, where the log's space is
         // kept for commands that free space.
-        volume.wal.vouch_due.take_if(|due| *due <= now).filter(|_| !volume.is_full)?;
+        volume.wal.sync_marker_due.take_if(|due| *due <= now).filter(|_| !volume.is_full)?;
         if volume.wal.room(&volume.root, settings.sizes, false) == 0 {
-            let sync = volume.wal.move_on(&volume.root, settings.sizes, BLOCK_BYTES as u64, now);
-            if sync.is_some() || volume.wal.starving.is_some() {
-                volume.wal.vouch_later(now);
+            let sync = volume.wal.switch_file(&volume.root, settings.sizes, BLOCK_BYTES as u64, now);
+            if sync.is_some() || volume.wal.needed_file_bytes.is_some() {
+                volume.wal.schedule_sync_marker(now);
                 return sync;
             }
         }
@@ -95,8 +95,8 @@ impl Engine {
                     taken.push(next);
                 }
                 // Streams take turns, one record each.
-                stream.is_lined_up = stream.log.offered().is_some();
-                if stream.is_lined_up {
+                stream.is_queued_for_flush = stream.log.offered().is_some();
+                if stream.is_queued_for_flush {
                     volume.waiting.push_back(next);
                 }
             }
@@ -109,7 +109,7 @@ impl Engine {
             volume.witnesses.pop_front();
         }
         turn.budget.charge_bytes(bytes.len());
-        Some(volume.wal.write(&volume.root, bytes, (taken, sync), turn.clock.now))
+        Some(volume.wal.write(&volume.root, bytes, taken, sync, turn.clock.now))
     }
 
     /// Handles the result of a write or sync of the write-ahead log.
@@ -122,7 +122,7 @@ impl Engine {
                 for stream in streams {
                     self.volume(number).changed_since.get_or_insert(now);
                     self.update_and_wake(StreamId { volume: number, number: stream }, |stream| {
-                        stream.log.flushed()
+                        stream.log.flushed();
                     });
                 }
             }
@@ -143,10 +143,10 @@ impl Engine {
             volume.unsaved.clear();
             volume.relocating.clear();
         }
-        let Err(error) = volume.takes_messages() else { return };
+        let Err(error) = volume.check_accepts_messages() else { return };
         if error == DISK_FULL {
             let fields = serde_json::json!({ "server": turn.common.settings.server_name });
-            turn.advise_operator("SERVER.OUT_OF_STORAGE", "server_out_of_space", fields);
+            turn.advise_system_account("SERVER.OUT_OF_STORAGE", "server_out_of_space", fields);
         }
         for id in ids {
             self.update_and_wake(id, |stream| {

@@ -19,7 +19,7 @@ impl Streams {
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
             let admission = engine.check_capacity(id, input.bytes(), turn);
             engine.update_and_wake(id, |stream| {
-                stream.copies.on_message(input, admission, (id, &stream.machine), &mut stream.log, turn);
+                stream.copies.on_message(input, admission, id, &stream.machine, &mut stream.log, turn);
             });
         })
     }

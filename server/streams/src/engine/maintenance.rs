@@ -21,7 +21,7 @@ impl Engine {
         if is_last {
             volume.scrub.stop(now);
         }
-        if (!volume.scrub.holds_log() || volume.wal.is_stuck)
+        if (!volume.scrub.blocks_flushes() || volume.wal.is_stuck)
             && let Some(operation) = self.flush(number, is_last, turn)
         {
             let volume = self.volume(number);
@@ -74,14 +74,14 @@ impl Engine {
         else {
             return;
         };
-        if !std::mem::take(&mut volume.wants_room) {
+        if !std::mem::take(&mut volume.should_punch_holes) {
             return;
         }
         let is_dead = |(stream, Retired { sequences, .. }): &mut (u64, Retired)| {
             let stream = self.streams.get(&StreamId { volume: number, number: *stream });
             let next =
                 stream.and_then(|(stream, _)| stream.machine.messages.chunks.at_least(sequences.start));
-            next.is_none_or(|(_, chunk)| chunk.summary.first.0 >= sequences.end)
+            next.is_none_or(|(_, chunk)| chunk.summary.first_sequence() >= sequences.end)
                 && stream.is_none_or(|(stream, _)| stream.log.is_commit_written())
         };
         for (&segment, retired) in &mut volume.retired {
@@ -92,7 +92,7 @@ impl Engine {
             for run in holes.chunk_by(|(offset, bytes), (next, _)| offset + bytes == *next) {
                 let punch =
                     Action::Punch { offset: run[0].0, bytes: run.iter().map(|(_, bytes)| bytes).sum() };
-                volume.tidying.push_back((FileKind::Segment.named(number, segment), punch));
+                volume.cleanup_queue.push_back((FileKind::Segment.named(number, segment), punch));
             }
         }
     }
@@ -107,10 +107,10 @@ impl Engine {
             Err(text) => self.report_disk_failure(number, &text, turn),
             Ok(None) => {}
             Ok(Some(chunks)) => {
-                for Written { stream, page, places } in chunks {
+                for Written { stream, page, bodies_at, page_at } in chunks {
                     let id = StreamId { volume: number, number: stream };
                     for part in self
-                        .change(id, |stream| stream.machine.messages.written(page, places))
+                        .change(id, |stream| stream.machine.messages.written(page, bodies_at, page_at))
                         .unwrap_or_default()
                     {
                         turn.budget.charge(2);
@@ -119,7 +119,7 @@ impl Engine {
                 }
                 self.begin_compaction(number);
                 let volume = self.volume(number);
-                if volume.is_converting && !volume.has_plain_files() && !volume.scrub.is_owed() {
+                if volume.is_converting && !volume.has_plain_files() && !volume.scrub.needs_scrub_at_start() {
                     volume.is_converting = false;
                     turn.host.log(false, format_args!("volume {number} is now fully encrypted"));
                 }

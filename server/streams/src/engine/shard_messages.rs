@@ -5,7 +5,7 @@ use super::state::Engine;
 use super::usage::{Amount, add_to};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
-use crate::base::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY};
+use crate::base::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::json;
 use crate::base::members::METADATA;
 use crate::base::time::MILLISECOND;
@@ -84,7 +84,7 @@ impl Engine {
         let admission = self.check_capacity(id, bytes, turn);
         self.update_and_wake(id, |stream| match admission.and(fetched) {
             Ok(fetched) => {
-                stream.copies.take(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
+                stream.copies.on_fetched(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
             }
             Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
         });
@@ -111,13 +111,13 @@ impl Engine {
     pub fn call(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
         self.throttle_requester(id, call.reply.client, call.bytes(), turn);
         if is_new && let Err(error) = self.create_stream(id, &call, turn) {
-            let error = turn.refusal(&call.account, &call.stream, error);
+            let error = turn.report_refusal(&call.account, &call.stream, error);
             return ShardMessage::Settled(call, None, Err(error)).send_to_all_shards(turn);
         }
         let (stream, _) = self.streams.get(&id).expect("nothing is passed on behind a deletion");
-        let limit = if turn.common.is_tight { 64 << 10 } else { turn.requests_overflow_bytes() };
+        let limit = if turn.common.is_out_of_memory { 64 << 10 } else { turn.requests_overflow_bytes() };
         if stream.calls_bytes > limit && !call.verb.is_change() {
-            let error = turn.refusal(&call.account, &call.stream, TOO_MANY);
+            let error = turn.report_refusal(&call.account, &call.stream, TOO_MANY_REQUESTS);
             return call.answer(Err(error), turn);
         }
         if stream.cluster.is_some() && call.verb == Verb::Info {
@@ -135,7 +135,7 @@ impl Engine {
         let machine =
             Machine::new(birth, &String::from_utf8_lossy(&call.payload), settings.sizes.chunk_bytes);
         if machine.config.storage == Storage::File {
-            self.volume(id.volume).takes_messages()?;
+            self.volume(id.volume).check_accepts_messages()?;
         }
         self.add(Stream::new(id, machine, settings.sizes, &settings.domain));
         Ok(())
@@ -233,7 +233,7 @@ impl Engine {
             answer["streams"] = json!([]);
         }
         let infos = infos.into_iter().filter_map(|(_, info)| info).collect::<Vec<String>>().join(",");
-        call.answer_with(Ok(answer), (r#""streams":["#, &infos), turn);
+        call.answer_with(Ok(answer), r#""streams":["#, &infos, turn);
     }
 
     /// Reports this shard's usage to the other shards if a report is due. Returns when a delayed one is due.

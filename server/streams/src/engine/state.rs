@@ -70,10 +70,10 @@ impl Engine {
     /// turn.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let Some((stream, _)) = self.streams.get(&id) else { return };
-        turn.common.is_tight = self.memory_for(stream.account(), turn).is_exhausted;
+        turn.common.is_out_of_memory = self.memory_for(stream.account(), turn).is_exhausted;
         let conditions = self.conditions(id, turn);
         let is_clustered = turn.common.network.is_enabled;
-        let has_memory = !turn.common.is_leaving && self.may_compact(turn);
+        let has_memory = !turn.common.is_shutting_down && self.may_compact(turn);
         let Some((stream, _)) = self.streams.get_mut(&id) else { return };
         let Some(volume) = self.volumes.get_mut(&id.volume) else { return };
         let due = if is_clustered {

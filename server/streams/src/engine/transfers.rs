@@ -25,7 +25,7 @@ impl Engine {
     fn advance_transfers(&mut self, id: StreamId, turn: &mut Turn<'_>) -> Option<u64> {
         let is_backlogged = self.is_backlogged(id, turn.common);
         let (stream, _) = self.streams.get_mut(&id)?;
-        if stream.machine.is_deleted || !stream.is_serving() || turn.common.is_leaving {
+        if stream.machine.is_deleted || !stream.is_serving() || turn.common.is_shutting_down {
             stream.end_transfers(turn);
             return None;
         }
@@ -33,7 +33,7 @@ impl Engine {
         if is_backlogged {
             return Some(turn.clock.now + 2 * MILLISECOND);
         }
-        if turn.common.is_tight {
+        if turn.common.is_out_of_memory {
             session.fail("insufficient memory");
         }
         let Some(records) = turn.share(SHARE_STEPS, |turn| session.decode(turn)) else {

@@ -9,7 +9,7 @@ use crate::base::error::{Result, refuse};
 use crate::base::filter::is_literal;
 use crate::base::headers::with_header;
 use crate::context::input::Input;
-use crate::machine::Asked;
+use crate::machine::HeaderOptions;
 use crate::stream::state::Stream;
 
 /// Whether the message needs [`review`]. A wildcard has an effect only together with headers.
@@ -26,11 +26,11 @@ pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
     if is_literal(subject) {
         return Ok(None);
     }
-    let asked = Asked::read(input.headers);
+    let asked = HeaderOptions::read(input.headers);
     let config = &stream.machine.config;
     refuse! {
         asked.schedule.is_some() && config.allow_msg_schedules
-            => codes::SCHEDULE_ROLLUP,
+            => codes::SCHEDULE_ROLLUP_INVALID,
             "the subject of a schedule cannot have wildcards, but {subject:.255?} has";
         asked.rolls_up(b"sub") && config.allow_rollup_hdrs
             => codes::ROLLUP_FAILED,

@@ -7,6 +7,7 @@ use super::sequences::{bit, first_bit, last_bit};
 use super::subject_filter::SubjectFilter;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::ops::Range;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
@@ -25,6 +26,15 @@ pub struct BodiesPlace {
     pub segment: u64,
     pub offset: u64,
     pub encoding: Encoding,
+}
+
+/// Some of a chunk's bodies on disk.
+#[derive(Debug)]
+pub struct BodiesSpan<'a> {
+    pub place: BodiesPlace,
+    pub page: &'a Page,
+    /// The byte range within the decoded bodies of the chunk.
+    pub span: Range<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ const LISTED_MAX: usize = 128;
 
 /// A message to be stored.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Fresh<'a> {
+pub struct NewMessage<'a> {
     pub subject: &'a str,
     pub headers: &'a [u8],
     pub payload: &'a [u8],
@@ -50,7 +50,7 @@ impl<'a> Stored<'a> {
 
 /// Why a message cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unread {
+pub enum ReadError {
     /// No message has this sequence.
     Absent,
     /// The message is being loaded from disk.
@@ -205,15 +205,15 @@ impl Messages {
     }
 
     /// Appends a message, whose sequence must be above all others.
-    pub fn push(&mut self, sequence: u64, time: u64, message: Fresh<'_>, budget: &mut Budget) -> Entry {
-        let Fresh { subject, headers, payload, ttl_seconds, .. } = message;
+    pub fn push(&mut self, sequence: u64, time: u64, message: NewMessage<'_>, budget: &mut Budget) -> Entry {
+        let NewMessage { subject, headers, payload, ttl_seconds, .. } = message;
         let flags = message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS };
         let bytes = headers.len() + payload.len();
         budget.charge_bytes(bytes + subject.len());
         let key = self.open_chunk(sequence, bytes, budget);
         let entry =
             Entry { sequence, time, subject: self.subjects.intern(subject), flags, bytes, ttl_seconds };
-        self.count_in(entry);
+        self.add_to_totals(entry);
         self.versions += 1;
         self.chunks.change(key, |chunk| {
             chunk.push(entry, self.block_size, |out| chunk::write_body(entry, headers, payload, out));
@@ -224,7 +224,7 @@ impl Messages {
     }
 
     /// Adds a message to the totals of its subject and of the stream.
-    pub fn count_in(&mut self, entry: Entry) {
+    pub fn add_to_totals(&mut self, entry: Entry) {
         self.subjects
             .change(entry.subject, |subject| subject.occurrences.push(entry.sequence, self.listed_max));
         self.count += 1;

@@ -1,7 +1,7 @@
 //! Moves index pages and bodies between disk and memory. The engine performs the reads.
 
-use super::chunk::{self, Block, BodiesPlace, Chunk, Encoding, PagePlace, Recency, Resident};
-use super::messages::{Messages, Stored, Unread};
+use super::chunk::{self, Block, BodiesPlace, BodiesSpan, Chunk, Encoding, PagePlace, Recency, Resident};
+use super::messages::{Messages, ReadError, Stored};
 use super::page::Page;
 use super::pager::{Load, Location, Part};
 use super::subject_filter::SubjectFilter;
@@ -20,24 +20,24 @@ impl Messages {
     }
 
     /// The error for a message whose body is damaged.
-    fn damaged_error(&self) -> Unread {
-        if self.has_intact_replica { Unread::Failing } else { Unread::Lost }
+    fn damaged_error(&self) -> ReadError {
+        if self.has_intact_replica { ReadError::Failing } else { ReadError::Lost }
     }
 
     /// Reads a message, or requests it from disk. With `read_ahead`, the following messages are prefetched.
-    pub fn read(&mut self, sequence: u64, read_ahead: bool) -> Result<Stored<'_>, Unread> {
-        let Poll::Ready(found) = self.pager.find(&self.chunks, sequence) else { return Err(Unread::Cold) };
-        let (key, chunk, row) = found.ok_or(Unread::Absent)?;
+    pub fn read(&mut self, sequence: u64, read_ahead: bool) -> Result<Stored<'_>, ReadError> {
+        let Poll::Ready(found) = self.pager.find(&self.chunks, sequence) else { return Err(ReadError::Cold) };
+        let (key, chunk, row) = found.ok_or(ReadError::Absent)?;
         if self.unreadable.contains(sequence) {
             return Err(self.damaged_error());
         }
-        let Poll::Ready(page) = self.pager.page(key, chunk) else { return Err(Unread::Cold) };
+        let Poll::Ready(page) = self.pager.page(key, chunk) else { return Err(ReadError::Cold) };
         let resident = chunk.loaded();
         let span = page.span(row);
         let number = span.start / self.block_size;
         let block = resident.block(number).ok_or_else(|| {
             let is_loading = self.pager.request(Load::new(key, chunk, Part::Block(number)), true);
-            if is_loading { Unread::Cold } else { Unread::Failing }
+            if is_loading { ReadError::Cold } else { ReadError::Failing }
         })?;
         block.recency.set(Recency::Used);
         if read_ahead && span.start == block.offset {
@@ -100,7 +100,7 @@ impl Messages {
         let span = match (load.part, encoding) {
             (Part::Block(number), Encoding::Plain) => self.block_span(&chunk.loaded().page, number),
             (Part::Block(_), Encoding::Blocks { .. }) => {
-                let (_, page, span) = self.bodies_of(load);
+                let BodiesSpan { page, span, .. } = self.bodies_of(load);
                 page.blocks_of(span).map(|[_, stored]| stored).reduce(|first, last| first.start..last.end)?
             }
             _ => 0..chunk.summary.stored_bytes() as usize,
@@ -108,15 +108,15 @@ impl Messages {
         Some(Location::Bodies { segment, offset: offset + span.start as u64, bytes: span.len() })
     }
 
-    /// The disk location, the page and the byte range of the bodies that a load requests.
-    /// [`Messages::locate`] must have succeeded for the load.
-    pub fn bodies_of(&self, load: Load) -> (BodiesPlace, &Page, Range<usize>) {
+    /// The bodies that a load requests. [`Messages::locate`] must have succeeded for the load.
+    pub fn bodies_of(&self, load: Load) -> BodiesSpan<'_> {
         let chunk = &self.chunks.all()[&load.key];
         let span = match load.part {
             Part::Block(number) => self.block_span(&chunk.loaded().page, number),
             Part::Page | Part::Bodies => 0..chunk.summary.bytes as usize,
         };
-        (chunk.summary.bodies_at.expect("the load was located"), &chunk.loaded().page, span)
+        let place = chunk.summary.bodies_at.expect("the load was located");
+        BodiesSpan { place, page: &chunk.loaded().page, span }
     }
 
     /// Completes a load of a page. `is_degraded` means that one of its two copies was unreadable, so the next
@@ -165,8 +165,7 @@ impl Messages {
     }
 
     /// Records where a checkpoint has written a chunk. Returns the parts that can now be evicted.
-    pub fn written(&mut self, page: Load, places: (BodiesPlace, PagePlace)) -> Vec<Load> {
-        let (bodies_at, page_at) = places;
+    pub fn written(&mut self, page: Load, bodies_at: BodiesPlace, page_at: PagePlace) -> Vec<Load> {
         let Some(chunk) = self.current_chunk(page) else { return Vec::new() };
         let blocks = if chunk.summary.bodies_at.is_none() { chunk.loaded().blocks.len() } else { 0 };
         self.chunks.change(page.key, |chunk| {

@@ -1,7 +1,7 @@
 //! Applies atomic batches, and the messages of fast batches that stop at their first failure.
 
 use super::command::{Message, Outcome, Position};
-use super::publish::Asked;
+use super::publish::HeaderOptions;
 use super::state::{BatchProgress, Machine};
 use crate::base::budget::Budget;
 use crate::base::codes;
@@ -70,7 +70,7 @@ impl Machine {
         progress: &mut BatchProgress,
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
-        let mut options = Asked::read(message.headers);
+        let mut options = HeaderOptions::read(message.headers);
         options.batch = None;
         check_conditions(message, &options, progress, self.counters.last)?;
         let end = progress.searched_to.get_or_insert(self.end());
@@ -86,7 +86,7 @@ impl Machine {
     fn add_checked(
         &self,
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
         is_duplicate: bool,
         progress: &mut BatchProgress,
         budget: &mut Budget,
@@ -167,7 +167,7 @@ impl Machine {
 /// Refuses the `Nats-Expected-*` headers that cannot be checked against the state before the batch.
 fn check_conditions(
     message: Message<'_>,
-    options: &Asked<'_>,
+    options: &HeaderOptions<'_>,
     progress: &BatchProgress,
     last: u64,
 ) -> Result<()> {

@@ -223,7 +223,7 @@ pub fn read_all(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
 }
 
 /// Whether any of the encoded commands may add messages to the stream.
-pub fn add_messages(commands: &[u8]) -> bool {
+pub fn may_add_messages(commands: &[u8]) -> bool {
     read_all(commands).any(|command| command.stores_messages() || matches!(command, Command::Import(_)))
 }
 

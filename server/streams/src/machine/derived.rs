@@ -1,13 +1,13 @@
 //! Stores the messages that a stream generates itself: counter totals and the output of schedules.
 
 use super::command::{Message, Outcome, Position};
-use super::publish::Asked;
+use super::publish::HeaderOptions;
 use super::schedule_headers;
 use super::state::{BatchProgress, Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::codes;
 use crate::base::counter::{self, Counted, Total, Totals};
-use crate::base::error::{Result, TOO_MANY, refuse};
+use crate::base::error::{Result, TOO_MANY_REQUESTS, refuse};
 use crate::base::filter::Filter;
 use crate::index::page::IS_SCHEDULE;
 use std::task::{Poll, ready};
@@ -25,7 +25,7 @@ impl Machine {
         budget: &mut Budget,
     ) {
         if let Outcome::Stored(sequence, Some(before)) =
-            self.accept(stamp, previous, message, &Asked::read(message.headers), budget)
+            self.accept(stamp, previous, message, &HeaderOptions::read(message.headers), budget)
             && self.config.republish.is_some()
         {
             budget.charge(16);
@@ -48,7 +48,7 @@ impl Machine {
         &self,
         increment: &[u8],
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
     ) -> Result<()> {
         counter::invalid().when(!counter::is_integer(increment))?;
         refuse! {
@@ -74,7 +74,12 @@ impl Machine {
         let total = match total {
             Some(total) => total,
             None if self.subject_message_count(message.subject) == 0 => Total::zero(),
-            None => self.totals.get(message.subject).ok_or(TOO_MANY)?.clone().ok_or_else(counter::broken)?,
+            None => self
+                .totals
+                .get(message.subject)
+                .ok_or(TOO_MANY_REQUESTS)?
+                .clone()
+                .ok_or_else(counter::broken)?,
         };
         let counted = total.add(message.headers, message.payload)?;
         let bytes = counted.headers.len() + counted.payload.len();
@@ -190,7 +195,7 @@ impl Machine {
                     filter: Filter::only(subject),
                     range: 0..self.counters.last,
                     keep: 0,
-                })
+                });
             }
         }
     }

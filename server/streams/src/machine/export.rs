@@ -10,7 +10,7 @@ use super::state::{Counters, Machine, Removals};
 use crate::base::budget::Budget;
 use crate::base::frame::append;
 use crate::consumer::progress::{Progress, Standing, Update};
-use crate::index::messages::Unread;
+use crate::index::messages::ReadError;
 use crate::index::page::{Entry, HAS_HEADERS};
 use std::task::{Poll, ready};
 
@@ -68,7 +68,7 @@ impl Exporter {
 
     /// Like [`Exporter::new`], for a replica that already has the messages below `from` and the ids below
     /// `id_cursor`.
-    pub fn for_replica(machine: &mut Machine, [from, id_cursor]: [u64; 2]) -> Exporter {
+    pub fn for_replica(machine: &mut Machine, from: u64, id_cursor: u64) -> Exporter {
         Exporter { id_cursor, retries_reads: true, ..Exporter::new(machine, from) }
     }
 
@@ -196,9 +196,9 @@ fn put_message(machine: &mut Machine, entry: Entry, retries_reads: bool, out: &m
             let message = Message { subject: stored.subject, headers, payload };
             Record::Message { sequence, time, flags: flags & !HAS_HEADERS, ttl_seconds, message }
         }
-        Err(Unread::Cold) => return Poll::Pending,
-        Err(Unread::Failing) if retries_reads => return Poll::Pending,
-        Err(Unread::Failing | Unread::Lost | Unread::Absent) => Record::Unreadable(sequence),
+        Err(ReadError::Cold) => return Poll::Pending,
+        Err(ReadError::Failing) if retries_reads => return Poll::Pending,
+        Err(ReadError::Failing | ReadError::Lost | ReadError::Absent) => Record::Unreadable(sequence),
     };
     append(&record, out);
     Poll::Ready(())

@@ -7,7 +7,7 @@ use crate::base::budget::Budget;
 use crate::base::error::Result;
 use crate::base::json;
 use crate::consumer::progress::Update;
-use crate::index::messages::Fresh;
+use crate::index::messages::NewMessage;
 use std::task::{Poll, ready};
 
 fn require(condition: bool, reason: &str) -> Result<()> {
@@ -44,7 +44,7 @@ impl Machine {
             Record::Message { sequence, time, flags, ttl_seconds, message } => {
                 self.skip_to(sequence)?;
                 let Message { subject, headers, payload } = message;
-                let fresh = Fresh { subject, headers, payload, flags, ttl_seconds };
+                let fresh = NewMessage { subject, headers, payload, flags, ttl_seconds };
                 let entry = self.messages.push(sequence, time, fresh, budget);
                 self.consumers.stored(entry, subject, budget);
             }

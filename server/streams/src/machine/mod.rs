@@ -21,4 +21,4 @@ pub mod state;
 pub mod supported;
 
 pub use derived::SCHEDULES;
-pub use publish::{Asked, Screened, flags_and_ttl};
+pub use publish::{HeaderOptions, Validation, flags_and_ttl};

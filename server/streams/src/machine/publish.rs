@@ -11,7 +11,7 @@ use crate::base::headers::{put_headers, without_headers};
 use crate::base::time::{SECOND, parse_duration};
 use crate::base::{codes, counter};
 use crate::config::stream::{Discard, Retention};
-use crate::index::messages::Fresh;
+use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER, IS_SCHEDULE};
 use std::task::{Poll, ready};
 
@@ -21,7 +21,7 @@ const ERASED: &[u8] = b"\n";
 /// The values of the headers that control how a stream stores a message. If a header is repeated, its first
 /// non-empty value counts.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Asked<'a> {
+pub struct HeaderOptions<'a> {
     /// `Nats-Msg-Id`.
     pub id: Option<&'a [u8]>,
     pub expected_stream: Option<&'a [u8]>,
@@ -40,9 +40,9 @@ pub struct Asked<'a> {
     pub schedule: Option<&'a [u8]>,
 }
 
-impl<'a> Asked<'a> {
-    pub fn read(block: &'a [u8]) -> Asked<'a> {
-        let mut options = Asked::default();
+impl<'a> HeaderOptions<'a> {
+    pub fn read(block: &'a [u8]) -> HeaderOptions<'a> {
+        let mut options = HeaderOptions::default();
         if block.is_empty() {
             return options;
         }
@@ -105,24 +105,24 @@ fn number(text: &[u8]) -> Option<u64> {
 
 /// The flags and the TTL in seconds of a message that another server has stored.
 pub fn flags_and_ttl(headers: &[u8], config: &crate::config::stream::StreamConfig) -> (u8, u64) {
-    let options = Asked::read(headers);
+    let options = HeaderOptions::read(headers);
     let (flags, seconds) = options.parse_ttl().filter(|_| config.allow_msg_ttl).unwrap_or_default();
     (flags | options.kind_flags(), seconds)
 }
 
 /// The result of validating a message. `Ok(Some(sequence))` means that it duplicates the message with that
 /// sequence.
-pub type Screened = Result<Option<u64>>;
+pub type Validation = Result<Option<u64>>;
 
 impl Machine {
     /// Validates a message against the current state without storing it. `Pending` if that needs more than a
     /// few steps, or a disk read.
-    pub fn precheck(&self, time: u64, message: Message<'_>) -> Poll<Screened> {
-        self.validate(time, message, &Asked::read(message.headers), &mut self.end(), &mut Budget(16))
+    pub fn precheck(&self, time: u64, message: Message<'_>) -> Poll<Validation> {
+        self.validate(time, message, &HeaderOptions::read(message.headers), &mut self.end(), &mut Budget(16))
     }
 
     pub(super) fn publish(&mut self, time: u64, message: Message<'_>, budget: &mut Budget) -> Poll<Outcome> {
-        let options = Asked::read(message.headers);
+        let options = HeaderOptions::read(message.headers);
         let mut end = self.cursor.unwrap_or(self.end());
         let validation = self.validate(time, message, &options, &mut end, budget);
         budget.charge(message.headers.len() / 32);
@@ -151,10 +151,10 @@ impl Machine {
         &self,
         time: u64,
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
         end: &mut u64,
         budget: &mut Budget,
-    ) -> Poll<Screened> {
+    ) -> Poll<Validation> {
         let config = &self.config;
         let is_plain = message.headers.is_empty() && message.payload.len() <= config.max_msg_size as usize;
         if is_plain && !config.sealed && !config.allow_msg_counter && config.discard == Discard::Old {
@@ -182,7 +182,7 @@ impl Machine {
     }
 
     /// The sequence of an earlier message with the same id, if that message is within the duplicate window.
-    fn duplicate_of(&self, options: &Asked<'_>, time: u64) -> Option<u64> {
+    fn duplicate_of(&self, options: &HeaderOptions<'_>, time: u64) -> Option<u64> {
         let (sequence, stamp) = self.duplicates.find(options.id?)?;
         (time < self.time_at_age(sequence, stamp, self.config.duplicate_window)).then_some(sequence)
     }
@@ -190,7 +190,7 @@ impl Machine {
     fn check_expectations(
         &self,
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
         last_of_subject: u64,
     ) -> Result<()> {
         SEALED.when(self.config.sealed)?;
@@ -229,7 +229,7 @@ impl Machine {
         [ERASED, self.duplicates.hash(id).map(u64::to_le_bytes).as_flattened()].concat()
     }
 
-    fn check_headers(&self, message: Message<'_>, options: &Asked<'_>) -> Result<()> {
+    fn check_headers(&self, message: Message<'_>, options: &HeaderOptions<'_>) -> Result<()> {
         if options.expected_last_id.is_some() || options.rollup.is_some() {
             let last = &self.counters.last_id[..];
             let shown = if last.starts_with(ERASED) { &[][..] } else { last };
@@ -258,7 +258,7 @@ impl Machine {
     fn check_capacity(
         &self,
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
         budget: &mut Budget,
     ) -> Poll<Result<()>> {
         let Machine { config, messages, .. } = self;
@@ -276,7 +276,12 @@ impl Machine {
     }
 
     /// `replaced` is the message that `max_msgs_per_subject` would remove in exchange for this one.
-    fn check_limits(&self, message: Message<'_>, options: &Asked<'_>, replaced: Option<Entry>) -> Result<()> {
+    fn check_limits(
+        &self,
+        message: Message<'_>,
+        options: &HeaderOptions<'_>,
+        replaced: Option<Entry>,
+    ) -> Result<()> {
         let Machine { config, messages, .. } = self;
         let replaces = replaced.is_some();
         let freed = replaced.map_or(0, |entry| messages.size_of(entry));
@@ -323,12 +328,12 @@ impl Machine {
 
     /// Raises a TTL that is shorter than `subject_delete_marker_ttl`. Returns the new headers and the TTL in
     /// seconds, or `None` if the message stays as it is.
-    pub fn with_longer_life(&self, headers: &[u8]) -> Option<(Vec<u8>, u64)> {
+    pub fn with_raised_ttl(&self, headers: &[u8]) -> Option<(Vec<u8>, u64)> {
         let seconds = self.config.subject_delete_marker_ttl as u64 / SECOND;
         if seconds == 0 || self.config.max_msgs_per_subject == 1 {
             return None;
         }
-        let (_, ttl_seconds) = Asked::read(headers).parse_ttl()?;
+        let (_, ttl_seconds) = HeaderOptions::read(headers).parse_ttl()?;
         if !(1..seconds).contains(&ttl_seconds) {
             return None;
         }
@@ -348,7 +353,7 @@ impl Machine {
         stamp: u64,
         previous: u64,
         message: Message<'_>,
-        options: &Asked<'_>,
+        options: &HeaderOptions<'_>,
         budget: &mut Budget,
     ) -> Outcome {
         let Message { subject, mut headers, payload } = message;
@@ -356,12 +361,12 @@ impl Machine {
         let (mut flags, mut ttl_seconds) =
             options.parse_ttl().filter(|_| self.config.allow_msg_ttl).unwrap_or_default();
         flags |= options.kind_flags();
-        let raised = self.with_longer_life(headers);
+        let raised = self.with_raised_ttl(headers);
         if let Some((raised, seconds)) = &raised {
             headers = raised;
             ttl_seconds = *seconds;
         }
-        let is_kept = self.store(stamp, Fresh { subject, headers, payload, flags, ttl_seconds }, budget);
+        let is_kept = self.store(stamp, NewMessage { subject, headers, payload, flags, ttl_seconds }, budget);
         if let Some(id) = options.id {
             self.counters.last_id = id.to_vec();
             if self.config.duplicate_window > 0 {
@@ -380,7 +385,7 @@ impl Machine {
 
     /// Assigns the next sequence to a message and stores it. Returns false if interest retention drops the
     /// message.
-    pub(super) fn store(&mut self, stamp: u64, message: Fresh<'_>, budget: &mut Budget) -> bool {
+    pub(super) fn store(&mut self, stamp: u64, message: NewMessage<'_>, budget: &mut Budget) -> bool {
         self.counters.last = self.end();
         self.counters.last_time = stamp;
         self.counters.last_id = Vec::new();
@@ -404,7 +409,7 @@ impl Machine {
         message: Message<'_>,
         budget: &mut Budget,
     ) -> Poll<Outcome> {
-        let options = Asked::read(message.headers);
+        let options = HeaderOptions::read(message.headers);
         let is_mirror = self.config.mirror.is_some();
         if self.counters.positions.get(origin).copied().unwrap_or_default() != after {
             return Poll::Ready(Outcome::Done);

@@ -6,7 +6,7 @@ use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
 use crate::base::time::{SECOND, duration_text};
 use crate::config::stream::Discard;
-use crate::index::messages::Fresh;
+use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 use std::task::{Poll, ready};
 
@@ -198,7 +198,7 @@ impl Machine {
             let headers = format!(
                 "NATS/1.0\r\nNats-Marker-Reason: MaxAge\r\nNats-TTL: {text}\r\nNats-Rollup: sub\r\n\r\n"
             );
-            let marker = Fresh {
+            let marker = NewMessage {
                 subject: &subject,
                 headers: headers.as_bytes(),
                 payload: b"",

@@ -9,6 +9,7 @@ use crate::base::members::Replication;
 use crate::base::time::Time;
 use crate::config::stream::StreamConfig;
 use crate::consumer::set::Consumers;
+use crate::index::chunk::UNWRITTEN;
 use crate::index::duplicates::Duplicates;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
@@ -242,7 +243,7 @@ impl Machine {
 
     /// The memory that cache eviction cannot free.
     pub fn held_bytes(&self) -> usize {
-        self.resident_bytes() + self.messages.chunks.weight[1]
+        self.resident_bytes() + self.messages.chunks.weight[UNWRITTEN]
     }
 
     /// The memory that neither cache eviction nor a checkpoint can free.

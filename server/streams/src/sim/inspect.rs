@@ -5,7 +5,7 @@ use crate::base::disk::{Action, FileKind, FileName, Operation};
 use crate::base::frame;
 use crate::context::host::StreamId;
 use crate::engine::Streams;
-use crate::index::chunk::{Chunk, PagePlace};
+use crate::index::chunk::{BodiesSpan, Chunk, PagePlace};
 use crate::index::page::{Entry, Page};
 use crate::index::pager::Location;
 use crate::machine::state::Counters;
@@ -62,7 +62,7 @@ fn read_bodies(root: &Root, id: StreamId, chunk: &Chunk, page: &Page, disk: &Dis
     let segment = &disk.files[&FileKind::Segment.named(id.volume, place.segment)];
     let rest = &segment.seen[place.offset as usize..];
     let stored = rest[..rest.len().min(chunk.summary.stored_bytes() as usize)].to_vec();
-    bodies::decode(root, (place, page, 0..chunk.summary.bytes as usize), stored)
+    bodies::decode(root, BodiesSpan { place, page, span: 0..chunk.summary.bytes as usize }, stored)
 }
 
 fn entries(streams: &Streams, stream: &Stream, disk: &Disk) -> Vec<Entry> {

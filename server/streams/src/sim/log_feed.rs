@@ -16,7 +16,7 @@ pub fn feed_record(streams: &mut Streams, id: StreamId, record: Record<'_>) -> b
     streams.due = Some(0);
     let engine = &mut streams.engine;
     let settings = &streams.common.settings;
-    if engine.volumes.get(&id.volume).is_none_or(|volume| volume.takes_messages().is_err()) {
+    if engine.volumes.get(&id.volume).is_none_or(|volume| volume.check_accepts_messages().is_err()) {
         return false;
     }
     if !engine.streams.contains_key(&id)

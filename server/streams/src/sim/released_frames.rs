@@ -93,7 +93,7 @@ fn released_raft_kinds_keep_their_numbers() {
     };
     assert_eq!(numbers(|message| message.is_append()), [0]);
     assert_eq!(numbers(|message| message.is_heartbeat()), [2]);
-    assert_eq!(numbers(|message| message.answers_heartbeat()), [3]);
+    assert_eq!(numbers(|message| message.is_heartbeat_response()), [3]);
     assert_eq!(numbers(|message| message.is_campaign()), [4, 6]);
 }
 
@@ -140,7 +140,7 @@ fn released_frame_keeps_its_head_and_items() {
     let mut network = Network::default();
     let mut frames = Frames::default();
     network.view.cluster = 0x102;
-    network.push((NodeId(1), Lane::Control), GROUP, &message, &mut frames);
+    network.push(NodeId(1), Lane::Control, GROUP, &message, &mut frames);
     network.flush(&mut frames);
     assert_eq!(frames.0, [&released[..]]);
 

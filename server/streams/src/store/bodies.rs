@@ -5,9 +5,7 @@ use super::root::Root;
 use crate::base::budget::Budget;
 use crate::base::disk::FileKind;
 use crate::base::frame;
-use crate::index::chunk::{BodiesPlace, Chunk, Encoding};
-use crate::index::page::Page;
-use std::ops::Range;
+use crate::index::chunk::{BodiesPlace, BodiesSpan, Chunk, Encoding};
 use std::sync::Arc;
 
 pub type Blocks = Vec<Arc<Vec<u8>>>;
@@ -61,11 +59,7 @@ pub fn write(root: &Root, chunk: &mut Chunk, compressed: Option<Blocks>, file: &
 
 /// Decrypts and decompresses the bytes that were read for a span of bodies. A damaged block becomes zeros,
 /// which fail the checksums of its messages.
-pub fn decode(
-    root: &Root,
-    (place, page, span): (BodiesPlace, &Page, Range<usize>),
-    read: Vec<u8>,
-) -> Vec<u8> {
+pub fn decode(root: &Root, BodiesSpan { place, page, span }: BodiesSpan<'_>, read: Vec<u8>) -> Vec<u8> {
     if place.encoding == Encoding::Plain {
         return read;
     }

@@ -57,7 +57,8 @@ impl Cursor {
 pub struct Written {
     pub stream: u64,
     pub page: Load,
-    pub places: (BodiesPlace, PagePlace),
+    pub bodies_at: BodiesPlace,
+    pub page_at: PagePlace,
 }
 
 #[derive(Debug)]
@@ -313,11 +314,7 @@ impl Checkpoint {
         file.push(&page);
         index.push(&page);
         budget.charge_bytes(page.len());
-        self.written.push(Written {
-            stream,
-            page: Load::new(key, chunk, Part::Page),
-            places: (bodies_at, page_at),
-        });
+        self.written.push(Written { stream, page: Load::new(key, chunk, Part::Page), bodies_at, page_at });
         let mut summary = chunk.summary.clone();
         summary.bodies_at = Some(bodies_at);
         summary.page_at = Some(page_at);
@@ -386,7 +383,7 @@ impl Checkpoint {
     }
 
     /// Updates a root to refer to this checkpoint.
-    pub fn enter_in(&self, root: &mut Root) {
+    pub fn record_in_root(&self, root: &mut Root) {
         root.state = self.root.state;
         root.checkpoint = self.root.checkpoint;
         root.checkpointed = self.root.checkpointed;

@@ -101,7 +101,7 @@ impl Scrub {
     }
 
     /// Whether the next start would have to scrub if the server stopped now.
-    pub fn is_owed(&self) -> bool {
+    pub fn needs_scrub_at_start(&self) -> bool {
         self.is_active() || self.is_incomplete
     }
 
@@ -180,14 +180,14 @@ impl Scrub {
     }
 
     /// Whether flushes must wait, because a part of the log is being overwritten.
-    pub fn holds_log(&self) -> bool {
+    pub fn blocks_flushes(&self) -> bool {
         (self.blocks.is_some() || self.is_writing)
             && self.step.as_ref().is_some_and(|(file, _)| file.kind == FileKind::Wal)
     }
 
     /// The write that follows a step's read. A write to a log file waits until no flush is in flight.
     pub fn next_write(&mut self, is_log_idle: bool) -> Option<(FileName, Action)> {
-        let (file, gap) = self.step.as_ref().filter(|_| is_log_idle || !self.holds_log())?;
+        let (file, gap) = self.step.as_ref().filter(|_| is_log_idle || !self.blocks_flushes())?;
         let write = Action::Write { offset: block_start(gap.start), bytes: self.blocks.take()?, sync: true };
         self.is_writing = true;
         Some((*file, write))

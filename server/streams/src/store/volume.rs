@@ -54,7 +54,7 @@ pub struct Volume {
     /// The disk is full. Messages are refused until a checkpoint succeeds.
     pub is_full: bool,
     /// The space of removed messages should be freed by punching holes, without waiting for a checkpoint.
-    pub wants_room: bool,
+    pub should_punch_holes: bool,
     /// After a failure: when to retry.
     pub retry_at: Option<u64>,
     /// The time of the oldest change that no checkpoint covers. `Some(0)` requests a checkpoint soon.
@@ -83,7 +83,7 @@ pub struct Volume {
     retired_bytes: u64,
     /// Queued cleanup operations, such as removing files and punching holes. No other work depends on their
     /// success.
-    pub tidying: VecDeque<(FileName, Action)>,
+    pub cleanup_queue: VecDeque<(FileName, Action)>,
     pub scrub: Scrub,
     /// Makes scrub reads alternate with other background operations.
     has_just_scrubbed: bool,
@@ -131,25 +131,25 @@ impl Volume {
         if self.scrub.is_requested() || file.number <= self.root.plain_checkpoint() || self.scrub.has(file) {
             self.scrub.shred(file);
         } else {
-            self.tidying.push_back((file, Action::Remove));
+            self.cleanup_queue.push_back((file, Action::Remove));
         }
     }
 
     /// Returns the error for publishers if the volume refuses messages.
-    pub fn takes_messages(&self) -> Result<()> {
+    pub fn check_accepts_messages(&self) -> Result<()> {
         READ_ONLY.when(self.has_failed)?;
         DISK_FULL.when(self.is_full)
     }
 
     /// Whether the disk is full and the rest of the log is reserved for purges and deletes.
-    pub fn is_cramped(&self, sizes: Sizes) -> bool {
+    pub fn is_log_reserved(&self, sizes: Sizes) -> bool {
         self.is_full
             && self.wal.room(&self.root, sizes, true) == 0
             && self.wal.room(&self.root, sizes, false) <= sizes.wal_bytes / 4
     }
 
     /// Whether the server may stop: everything is in a checkpoint, or a failure prevents that.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn can_stop(&self) -> bool {
         let is_saved = self.changed_since.is_none()
             && self.checkpoint.is_none()
             && self.waiting.is_empty()
@@ -162,14 +162,14 @@ impl Volume {
     /// When the unsynced flushes must be synced. On a full disk that is at once.
     pub fn sync_due(&self, policy: SyncPolicy) -> Option<u64> {
         let since = self.wal.unsynced_since?;
-        let delay = if self.is_full { 0 } else { policy.patience()? };
+        let delay = if self.is_full { 0 } else { policy.unsynced_nanos_max()? };
         Some(since + delay)
     }
 
     /// When the volume next has timed work.
     pub fn due(&self, policy: SyncPolicy) -> Option<u64> {
-        let log_due = earliest([self.wal.vouch_due, self.sync_due(policy)])
-            .filter(|_| self.wal.is_idle() && !self.scrub.holds_log());
+        let log_due = earliest([self.wal.sync_marker_due, self.sync_due(policy)])
+            .filter(|_| self.wal.is_idle() && !self.scrub.blocks_flushes());
         let checkpoint_due = self.checkpoint_due().filter(|_| self.checkpoint.is_none());
         earliest([log_due, self.retry_at.or(checkpoint_due), self.shrink_due()]).filter(|_| !self.has_failed)
     }
@@ -181,7 +181,7 @@ impl Volume {
 
     /// Removes the last file of an idle log. Requests a checkpoint first if some flush is not in one yet.
     pub fn shrink_log(&mut self, now: u64) {
-        let is_busy = self.pending_root.is_some() || self.growth.is_some() || !self.tidying.is_empty();
+        let is_busy = self.pending_root.is_some() || self.growth.is_some() || !self.cleanup_queue.is_empty();
         if is_busy || self.shrink_due().is_none_or(|due| due > now) {
             return;
         }
@@ -209,7 +209,8 @@ impl Volume {
         let is_due = (self.changed_since.is_some() && (is_urgent || is_large))
             || self.checkpoint_due().is_some_and(|due| due <= now);
         // A flush waits for a file and the log may not grow, so only a checkpoint can free one.
-        let frees_log = self.wal.starving.is_some() && self.wal.next_file_bytes(&self.root, sizes).is_none();
+        let frees_log =
+            self.wal.needed_file_bytes.is_some() && self.wal.next_file_bytes(&self.root, sizes).is_none();
         self.checkpoint.is_none() && self.retry_at.is_none() && (is_due || frees_log || self.is_full)
     }
 
@@ -250,7 +251,7 @@ impl Volume {
             return None;
         }
         // Cleanup comes first, because a file to remove may have the same name as the next file to create.
-        let (job, (file, action)) = match self.tidying.pop_front() {
+        let (job, (file, action)) = match self.cleanup_queue.pop_front() {
             Some(step) => (Job::Cleanup, step),
             None if self.scrub.is_active() => self.next_while_scrubbing(sizes, now)?,
             None if self.retry_at.is_some() => return None,
@@ -313,7 +314,7 @@ impl Volume {
                 return Some((Job::Checkpoint, step?));
             }
             root = self.root.clone();
-            checkpoint.enter_in(&mut root);
+            checkpoint.record_in_root(&mut root);
         }
         self.begin_root(root);
         self.next_step(sizes)
@@ -322,7 +323,7 @@ impl Volume {
     fn begin_root(&mut self, mut root: Root) {
         root.generation += 1;
         root.durable = self.wal.durable;
-        root.needs_scrub = self.scrub.is_owed();
+        root.needs_scrub = self.scrub.needs_scrub_at_start();
         self.pending_root = Some(PendingRoot { root, copy: 0 });
     }
 
@@ -353,11 +354,11 @@ impl Volume {
             }
             Job::Growth => {
                 self.growth = None;
-                self.tidying.push_back((file, Action::Remove));
+                self.cleanup_queue.push_back((file, Action::Remove));
             }
             Job::Checkpoint => {
                 let checkpoint = self.checkpoint.take().expect("it was being written");
-                self.tidying.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
+                self.cleanup_queue.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
                 self.scrub.checkpoint_failed();
                 // The streams have already marked their changes as saved, so the next checkpoint must be a
                 // full one.
@@ -378,7 +379,7 @@ impl Volume {
             Failure::Broken(_) => self.has_failed = true,
             Failure::Full => {
                 self.is_full = true;
-                self.wants_room = true;
+                self.should_punch_holes = true;
             }
             Failure::Busy => return format!("{failure}; the store will retry"),
         }
@@ -399,14 +400,14 @@ impl Volume {
             return None;
         }
         let before = std::mem::replace(&mut self.root, root);
-        self.wal.starving = None;
+        self.wal.needed_file_bytes = None;
         if self.growth.take().is_some() {
             self.wal.last_flushes.push(0);
             return None;
         }
         if self.root.wal.len() < before.wal.len() {
             let file = FileKind::Wal.named(before.volume, self.root.wal.len() as u64);
-            self.tidying.extend([(file, Action::Remove), (file, Action::SyncDirectory)]);
+            self.cleanup_queue.extend([(file, Action::Remove), (file, Action::SyncDirectory)]);
             return None;
         }
         let mut checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");

@@ -50,9 +50,9 @@ pub struct Wal {
     /// When the oldest record that is not synced yet was written.
     pub unsynced_since: Option<u64>,
     /// When the next sync marker is due. See [`SYNC_MARKER_NANOS`].
-    pub vouch_due: Option<u64>,
+    pub sync_marker_due: Option<u64>,
     /// Set while a flush waits for a free file: the bytes that the file must have.
-    pub starving: Option<u64>,
+    pub needed_file_bytes: Option<u64>,
     in_flight: Option<InFlight>,
     /// The operation in flight failed because the disk was full or busy, and must be repeated.
     pub is_stuck: bool,
@@ -87,12 +87,12 @@ impl Wal {
 
     /// Switches to a spare file with room for `bytes`, or records that one is needed. If the current file has
     /// to be synced first, this returns the sync, and the caller calls again once that has completed.
-    pub fn move_on(&mut self, root: &Root, sizes: Sizes, bytes: u64, now: u64) -> Option<Operation> {
+    pub fn switch_file(&mut self, root: &Root, sizes: Sizes, bytes: u64, now: u64) -> Option<Operation> {
         let bytes = bytes + sizes.wal_bytes / 2;
         match self.spare_file(root).filter(|&file| root.wal[file] >= bytes) {
             Some(_) if self.durable < self.written.number => return Some(self.sync(root, now)),
             Some(file) => self.position = Some(Position { file, offset: 0 }),
-            None => self.starving = Some(bytes),
+            None => self.needed_file_bytes = Some(bytes),
         }
         None
     }
@@ -102,7 +102,7 @@ impl Wal {
         let is_half_full =
             self.position.is_some_and(|Position { file, offset }| 2 * offset >= root.wal[file]);
         let needs_spare = is_half_full && self.spare_file(root).is_none();
-        let needed = self.starving.or(needs_spare.then_some(0))?;
+        let needed = self.needed_file_bytes.or(needs_spare.then_some(0))?;
         let may_grow = root.wal.iter().sum::<u64>() < 8 * sizes.checkpoint_bytes
             || root.wal.iter().filter(|&&bytes| bytes >= needed).count() < 2;
         if !may_grow {
@@ -114,7 +114,8 @@ impl Wal {
 
     /// When the last file may be removed, if the log stays idle.
     pub fn shrink_due(&self) -> Option<u64> {
-        let can_shrink = self.last_flushes.len() > FILES_MIN && self.is_idle() && self.starving.is_none();
+        let can_shrink =
+            self.last_flushes.len() > FILES_MIN && self.is_idle() && self.needed_file_bytes.is_none();
         can_shrink.then_some(self.last_used + IDLE_NANOS)
     }
 
@@ -124,7 +125,7 @@ impl Wal {
         if self.position.take_if(|position| position.file == self.last_flushes.len()).is_some() {
             self.durable = self.written.number;
             self.unsynced_since = None;
-            self.vouch_due = None;
+            self.sync_marker_due = None;
         }
     }
 
@@ -175,7 +176,8 @@ impl Wal {
         &mut self,
         root: &Root,
         mut bytes: Vec<u8>,
-        (streams, sync): (Vec<u64>, bool),
+        streams: Vec<u64>,
+        sync: bool,
         now: u64,
     ) -> Operation {
         let Position { file, offset } = self.position.expect("there is room");
@@ -188,7 +190,7 @@ impl Wal {
         self.position = Some(Position { file, offset: offset + bytes.len() as u64 });
         self.last_flushes[file] = self.written.number + 1;
         self.bytes += bytes.len() as u64;
-        self.vouch_due = None;
+        self.sync_marker_due = None;
         self.start_operation(root, Action::Write { offset, bytes, sync }, streams, now)
     }
 
@@ -211,8 +213,8 @@ impl Wal {
     }
 
     /// Schedules a sync marker.
-    pub fn vouch_later(&mut self, now: u64) {
-        self.vouch_due = Some(now + SYNC_MARKER_NANOS);
+    pub fn schedule_sync_marker(&mut self, now: u64) {
+        self.sync_marker_due = Some(now + SYNC_MARKER_NANOS);
     }
 
     /// Returns the operation in flight again if it has to be repeated: the same bytes at the same offset.
@@ -245,7 +247,7 @@ impl Wal {
         if has_synced {
             self.durable = self.written.number;
             self.unsynced_since = None;
-            self.vouch_later(now);
+            self.schedule_sync_marker(now);
         } else if !streams.is_empty() {
             self.unsynced_since.get_or_insert(now);
         }

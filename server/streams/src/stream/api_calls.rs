@@ -64,7 +64,7 @@ impl Stream {
             Step::Logged => unreachable!("it waits for its outcome"),
             Step::Waiting => self.begin_call(conditions, turn)?,
             Step::FindingStart(define, range) => {
-                ready!(self.find_consumer_start(&define.config, range, conditions, turn))?
+                ready!(self.find_consumer_start(&define.config, range, conditions, turn))?;
             }
             Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, conditions, turn))?,
             Step::ConsumerInfo(key) => {
@@ -82,7 +82,7 @@ impl Stream {
                 self.add_alternates(&mut info, turn);
                 let members = scan.finish(&mut info);
                 let call = self.take_call();
-                call.answer_with(Ok(info), (r#""state":{"#, &members), turn);
+                call.answer_with(Ok(info), r#""state":{"#, &members, turn);
             }
         }
         Poll::Ready(Ok(()))
@@ -141,7 +141,7 @@ impl Stream {
             Request::Consumers(page) => self.step = Step::Listing(page),
             Request::ConsumerInfo => self.step = Step::ConsumerInfo(consumer.ok_or(NO_CONSUMER)?),
             Request::Control(control) => {
-                self.control_consumer(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?
+                self.control_consumer(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?;
             }
             Request::Dismiss => self.delete_consumer(consumer.ok_or(NO_CONSUMER)?, conditions, turn)?,
         }
@@ -157,7 +157,7 @@ impl Stream {
     ) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL
-            .when(conditions.is_disk_cramped && !matches!(command, Command::Purge(_) | Command::Delete))?;
+            .when(conditions.is_wal_reserve_low && !matches!(command, Command::Purge(_) | Command::Delete))?;
         self.log.propose(turn.clock.unix, command, Waiter::Caller);
         self.step = Step::Logged;
         Ok(())
@@ -169,7 +169,7 @@ impl Stream {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        config.succeed(&self.machine.config)?;
+        config.check_update(&self.machine.config)?;
         let limits = config.consumer_limits;
         let consumers = &self.machine.consumers;
         let text = config.to_json().to_string();
@@ -182,7 +182,8 @@ impl Stream {
         });
         let over = over.map(|consumer| consumer.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
         refuse! { !over.is_empty() => codes::UPDATE_FAILED, "change to limits violates consumers: {over}"; }
-        SERVER_FULL.when(turn.common.is_tight && text.len() > self.machine.config_text.len() + 256)?;
+        SERVER_FULL
+            .when(turn.common.is_out_of_memory && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;
         if self.cluster.is_some() {
             // The stream only validates the update. The metadata group records it and then assigns it.

@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conditions {
     /// The limits and the disk allow more messages from schedules and external origins.
-    pub takes_own_messages: bool,
+    pub allows_internal_messages: bool,
     /// The stream's disk is full. The stream logs only commands that free space.
     pub is_disk_full: bool,
     /// The reserve of the write-ahead log is nearly used up too. The stream logs only purges and deletions.
-    pub is_disk_cramped: bool,
+    pub is_wal_reserve_low: bool,
     /// In a cluster: this node's disk or memory is too full for more messages.
     pub is_node_full: bool,
     /// In a cluster: the disk must write pending entries before the replica takes more.

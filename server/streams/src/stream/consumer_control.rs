@@ -125,7 +125,7 @@ impl Stream {
         let Define { config, identity, .. } = define;
         let actual = self.identity();
         refuse! {
-            config.is_copier() && !identity.is_empty() && *identity != actual
+            config.feeds_mirror_or_source() && !identity.is_empty() && *identity != actual
                 => codes::STREAM_IDENTITY, "consumer's stream identity does not match: {actual}";
         }
         if config.name.is_empty() {
@@ -166,7 +166,7 @@ impl Stream {
         if !result.as_ref().is_ok_and(has_identity) {
             return call.answer(result, turn);
         }
-        let answer = call.counted_answer(result, turn);
+        let answer = call.count_and_build_response(result, turn);
         turn.budget.charge(json::steps(call.payload.len()));
         turn.compose(call.address(), b"", Content::response(&answer), |out| {
             put_headers(out, b"", format_args!("{STREAM_IDENTITY}: {}", self.identity()));

@@ -2,7 +2,7 @@
 
 use super::conditions::Conditions;
 use super::state::{Step, Stream};
-use crate::api::requests::{Action, Call, Define, INFOS_A_PAGE, NAMES_A_PAGE, Page};
+use crate::api::requests::{Action, Call, Define, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::subjects::Verb;
 use crate::base::codes;
 use crate::base::error::{Result, SERVER_FULL, refuse};
@@ -14,7 +14,7 @@ use crate::consumer::state::{Consumer, Definition};
 use crate::context::content::Status;
 use crate::context::host::Reach;
 use crate::context::reply::Reply;
-use crate::context::tiers::{self, Tier};
+use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use serde_json::{Value, json};
@@ -38,9 +38,10 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         self.complete_definition(&mut define, turn)?;
-        let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
+        let TierLimits { limits, .. } =
+            TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         let config = &mut define.config;
-        config.normalise(&self.machine.config, (&turn.common.settings, limits), define.pedantic)?;
+        config.normalise(&self.machine.config, &turn.common.settings, limits, define.pedantic)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
@@ -52,7 +53,8 @@ impl Stream {
             .filter(|&limit| limit > 0)
             .fold(CONSUMERS_MAX, i64::min);
         let is_full = consumers.all.len() as i64 >= CONSUMERS_MAX
-            || !config.is_copier() && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
+            || !config.feeds_mirror_or_source()
+                && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let wildcard_bytes: usize = Filter::new(config.patterns()).wildcards.iter().map(String::len).sum();
         refuse! {
@@ -63,23 +65,23 @@ impl Stream {
                 => codes::CONSUMER_LIMIT, "the consumers of this stream have too many filters with wildcards";
         }
         // Under memory pressure a stream still accepts a few consumers, because they may empty it.
-        if turn.common.is_tight && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
-            return Err(turn.refusal(self.account(), &self.machine.config.name, SERVER_FULL));
+        if turn.common.is_out_of_memory && consumers.bytes + 16 * self.first_call().bytes() > 64 << 10 {
+            return Err(turn.report_refusal(self.account(), &self.machine.config.name, SERVER_FULL));
         }
-        if self.machine.config.retention == Retention::WorkQueue && !config.is_copier() {
+        if self.machine.config.retention == Retention::WorkQueue && !config.feeds_mirror_or_source() {
             self.check_work_queue_consumer(config, old.is_none(), turn)?;
         }
         let Some((key, old)) = old else {
             self.step = Step::FindingStart(define, 0..self.machine.end());
             return Ok(());
         };
-        config.succeed(&old.config)?;
+        config.check_update(&old.config)?;
         turn.budget.charge(8 * old.progress.pending.len());
         let changes_subject = config.deliver_subject != old.config.deliver_subject;
         let is_bound = changes_subject && turn.reach(old.address(self.account())) != Reach::Nobody;
         refuse! {
             is_bound => 10013, "consumer name already in use";
-            old.is_of_group() != config.deliver_subject.starts_with(GROUPS)
+            old.is_durable_group() != config.deliver_subject.starts_with(GROUPS)
                 => codes::CONSUMER_INVALID, "a consumer can not be moved into or out of a durable group";
         }
         let definition = Definition { config: config.to_json().to_string(), ..old.definition };
@@ -107,7 +109,7 @@ impl Stream {
                 .all
                 .iter()
                 .map(|(_, other)| &other.config)
-                .filter(|other| other.name != config.name && !other.is_copier())
+                .filter(|other| other.name != config.name && !other.feeds_mirror_or_source())
         };
         let compared = config.patterns().count()
             * others().flat_map(ConsumerConfig::patterns).map(str::len).sum::<usize>();
@@ -262,12 +264,13 @@ impl Stream {
             .filter(|&(_, &key)| consumers.direct == 0 || !consumers.all[key].config.direct);
         let listed = listed.collect::<Vec<_>>().into_iter();
         if self.first_call().verb == Verb::ConsumerNames {
-            let (mut answer, names) = page.of(listed.map(|(name, _)| name), NAMES_A_PAGE, |_| 0);
+            let (mut answer, names) = page.of(listed.map(|(name, _)| name), NAMES_PER_PAGE, |_| 0);
             answer["consumers"] = json!(names);
             return Poll::Ready(answer);
         }
-        let (mut answer, keys) = page
-            .of(listed.map(|(_, &key)| key), INFOS_A_PAGE, |&key| consumers.all[key].definition.config.len());
+        let (mut answer, keys) = page.of(listed.map(|(_, &key)| key), INFOS_PER_PAGE, |&key| {
+            consumers.all[key].definition.config.len()
+        });
         for &key in &keys {
             ready!(self.count_pending(key, turn));
         }

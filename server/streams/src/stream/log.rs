@@ -32,7 +32,11 @@ pub enum Waiter {
     /// The publisher that commits an atomic batch.
     Committer(Box<Committer>),
     /// The publisher of a fast batch: the batch's token, and the message's sequence and operation in it.
-    Appender((u64, u64, u8)),
+    Appender {
+        token: u64,
+        sequence: u64,
+        operation: u8,
+    },
     /// The stream's message schedules, of which one has fired.
     Scheduler,
 }
@@ -65,7 +69,7 @@ impl Waiter {
                 | Waiter::Copier(_)
                 | Waiter::Importer(_)
                 | Waiter::Committer(_)
-                | Waiter::Appender(_)
+                | Waiter::Appender { .. }
                 | Waiter::Scheduler
         )
     }
@@ -183,7 +187,7 @@ impl Log {
 
     fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
         let bytes = commands.len();
-        let has_messages = !self.uses_reserve && command::add_messages(&commands);
+        let has_messages = !self.uses_reserve && command::may_add_messages(&commands);
         self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
@@ -281,7 +285,7 @@ impl Log {
     }
 
     pub fn has_sealed_messages(&self) -> bool {
-        self.batches.range(..self.sealed()).any(|batch| command::add_messages(&batch.commands))
+        self.batches.range(..self.sealed()).any(|batch| command::may_add_messages(&batch.commands))
     }
 
     /// How many batches may be handed to a flush.

@@ -41,7 +41,7 @@ impl Stream {
             self.log_due_progress(conditions, turn);
             progress_due = self.progress_due.or(conditions.is_disk_full.then_some(now + SECOND));
         }
-        if turn.common.is_leaving {
+        if turn.common.is_shutting_down {
             return releases;
         }
         let may_expire = self.log.has_applied(self.expiry_command) && !turn.common.wall_clock.is_unknown();
@@ -63,14 +63,14 @@ impl Stream {
         if self.record().is_some_and(|record| record.phase == Phase::Creating) {
             return None;
         }
-        let has_room = conditions.takes_own_messages;
-        self.copies.request(self.id, self.key, &self.machine, &self.log, has_room, turn)
+        let has_capacity = conditions.allows_internal_messages;
+        self.copies.request(self.id, self.key, &self.machine, &self.log, has_capacity, turn)
     }
 
     /// Returns whether to skip maintenance because the disk is full. Maintenance then runs once per second,
     /// and stops when the reserve of the write-ahead log is nearly used up.
     fn defer_on_full_disk(&mut self, conditions: Conditions, now: u64) -> bool {
-        if !conditions.is_disk_cramped && now >= self.full_disk_maintenance_at + SECOND {
+        if !conditions.is_wal_reserve_low && now >= self.full_disk_maintenance_at + SECOND {
             self.full_disk_maintenance_at = now;
             return false;
         }
@@ -95,11 +95,11 @@ impl Stream {
 
     /// Proposes the removal of the messages that no consumer, mirror or source needs any more.
     fn propose_releases(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
-        if std::mem::take(&mut self.machine.consumers.need_fewer) {
+        if std::mem::take(&mut self.machine.consumers.may_release_skipped) {
             self.releases.restart_sweep();
         }
         // A sweep waits for its earlier releases, so that it cannot fill the log.
-        let may_sweep = self.log.has_applied(self.sweep_after_command) && !turn.common.is_leaving;
+        let may_sweep = self.log.has_applied(self.sweep_after_command) && !turn.common.is_shutting_down;
         let mut unneeded = Vec::new();
         let settled = self.releases.examine_settled(&self.machine, &mut unneeded, &mut turn.budget);
         let before = unneeded.len();
@@ -140,7 +140,7 @@ impl Stream {
         // A full disk leaves the write-ahead log to the commands that free space.
         let may_wait = !is_needed || self.machine.consumers.moved.is_empty() || conditions.is_disk_full;
         self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
-        let is_awaited = !self.acknowledgers.is_empty() || turn.common.is_leaving;
+        let is_awaited = !self.acknowledgers.is_empty() || turn.common.is_shutting_down;
         if is_needed && is_awaited || self.progress_due.is_some_and(|due| due <= now) {
             self.log_progress(turn);
         }

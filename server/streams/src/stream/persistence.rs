@@ -32,7 +32,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     volume
         .witnesses
         .extend(stream.witnesses.drain(..).map(|(index, last)| (number, Record::Witness { index, last })));
-    if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_lined_up, true) {
+    if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_queued_for_flush, true) {
         volume.waiting.push_back(number);
     }
     is_compacting || is_erasing || is_saving
@@ -43,7 +43,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
 #[cold]
 fn erase(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
     let now = turn.clock.now;
-    let may_load = has_memory || turn.common.is_leaving;
+    let may_load = has_memory || turn.common.is_shutting_down;
     if stream.machine.is_deleted || !may_load {
         // The scrub's checkpoint frees memory and wakes the stream.
         volume.scrub.request(now);

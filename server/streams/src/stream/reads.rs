@@ -3,19 +3,19 @@
 
 use crate::api::requests::Get;
 use crate::base::budget::Budget;
-use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY};
+use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY_REQUESTS};
 use crate::base::filter::Filter;
 use crate::base::headers::{put, put_headers};
 use crate::base::json::without_empty;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::Time;
-use crate::consumer::delivery::{Halt, retry_time};
+use crate::consumer::delivery::{StopReason, retry_time};
 use crate::context::content::{Content, Status};
 use crate::context::host::Reach;
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
-use crate::index::messages::{Messages, Stored, Unread};
+use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::search::SubjectCursor;
 use crate::index::tally::Tally;
 use crate::machine::state::Machine;
@@ -112,12 +112,13 @@ impl Reads {
     /// Queues a read. A client that does not read its replies may hold at most as many bytes as it leaves
     /// free for other clients.
     pub fn push(&mut self, read: Read, turn: &mut Turn<'_>) -> Result<(), Error> {
-        let limit = if turn.common.is_tight { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
+        let limit =
+            if turn.common.is_out_of_memory { 0 } else { turn.common.settings.backlog_bytes_max() / 2 };
         if let Some(&client_bytes) = self.by_client.get(&read.client()) {
             turn.slow_down(read.reply.client, read.bytes());
-            TOO_MANY.when(client_bytes > limit.saturating_sub(self.blocked_bytes))?;
+            TOO_MANY_REQUESTS.when(client_bytes > limit.saturating_sub(self.blocked_bytes))?;
         }
-        TOO_MANY.when(self.bytes > turn.requests_overflow_bytes())?;
+        TOO_MANY_REQUESTS.when(self.bytes > turn.requests_overflow_bytes())?;
         self.bytes += read.bytes();
         self.ready.push_back(read);
         Ok(())
@@ -180,9 +181,9 @@ impl Reads {
             match read.serve(machine, turn) {
                 Poll::Pending if machine.messages.take_miss() => self.cold.push(read),
                 Poll::Pending => self.ready.push_back(read),
-                Poll::Ready(Halt::Cold) => self.cold.push(read),
-                Poll::Ready(Halt::Until(due)) => self.block(read, due),
-                Poll::Ready(Halt::Dry | Halt::Blocked) => self.remove_bytes(&read),
+                Poll::Ready(StopReason::AwaitingDisk) => self.cold.push(read),
+                Poll::Ready(StopReason::Until(due)) => self.block(read, due),
+                Poll::Ready(StopReason::NoMessages | StopReason::Blocked) => self.remove_bytes(&read),
             }
         }
         if self.bytes == 0 && self.ready.capacity() > 1024 {
@@ -258,7 +259,7 @@ impl Read {
             + self.batch.map_or(0, |_| 8 * LASTS_MAX)
     }
 
-    fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<Halt> {
+    fn serve(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<StopReason> {
         if let Some(Time(nanos)) = self.start_time {
             self.range.start = ready!(machine.messages.since(nanos)).unwrap_or(machine.end());
             self.start_time = None;
@@ -274,20 +275,20 @@ impl Read {
             };
             let to = self.reply.within(&machine.birth.account);
             match turn.reach(to) {
-                Reach::Nobody => return Poll::Ready(Halt::Blocked),
+                Reach::Nobody => return Poll::Ready(StopReason::Blocked),
                 Reach::Full => {
                     if self.sent_at == 0 {
                         self.sent_at = turn.clock.now;
                     }
-                    return Poll::Ready(Halt::Until(retry_time(self.sent_at, turn.clock.now)));
+                    return Poll::Ready(StopReason::Until(retry_time(self.sent_at, turn.clock.now)));
                 }
                 Reach::Ready => {}
             }
             let message = match machine.messages.read(sequence, self.batch.is_some() && self.filter.is_all())
             {
                 Ok(message) => message,
-                Err(Unread::Cold) => return Poll::Ready(Halt::Cold),
-                Err(Unread::Lost | Unread::Failing | Unread::Absent) => {
+                Err(ReadError::Cold) => return Poll::Ready(StopReason::AwaitingDisk),
+                Err(ReadError::Lost | ReadError::Failing | ReadError::Absent) => {
                     break Status::new(500, "Message Unreadable");
                 }
             };
@@ -296,7 +297,7 @@ impl Read {
             self.last_sent = sequence;
             self.range.start = sequence + 1;
             self.sent_at = turn.clock.now;
-            let Some(batch) = &mut self.batch else { return Poll::Ready(Halt::Dry) };
+            let Some(batch) = &mut self.batch else { return Poll::Ready(StopReason::NoMessages) };
             batch.messages -= 1;
             batch.bytes -= (message.subject.len() + message.whole.len()) as i64;
             if batch.messages == 0 || batch.bytes <= 0 {
@@ -304,7 +305,7 @@ impl Read {
             }
         };
         self.end(&status, machine, turn);
-        Poll::Ready(Halt::Dry)
+        Poll::Ready(StopReason::NoMessages)
     }
 
     /// Returns the next sequence to send. It returns the same one until that message is sent.

@@ -47,10 +47,10 @@ impl Stream {
                 }
             }
             RequestKind::Next if more.is_empty() => {
-                self.with_consumer(key, |consumer, origin| consumer.pull(input.payload, reply, origin, turn))
+                self.with_consumer(key, |consumer, origin| consumer.pull(input.payload, reply, origin, turn));
             }
             RequestKind::Flow => {
-                self.with_consumer(key, |consumer, origin| consumer.answer_flow(input, origin, turn))
+                self.with_consumer(key, |consumer, origin| consumer.on_flow_reply(input, origin, turn));
             }
             _ => return false,
         }
@@ -82,7 +82,7 @@ impl Stream {
             return Err(Status::new(408, "Bad Request"));
         }
         if let Err(error) = self.reads.push(Read::new(&get, reply, true, &self.machine), turn) {
-            turn.refusal(input.account, &self.machine.config.name, error);
+            turn.report_refusal(input.account, &self.machine.config.name, error);
             return Err(Status::new(429, "Too Many Requests"));
         }
         Ok(())

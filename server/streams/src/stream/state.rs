@@ -16,7 +16,7 @@ use crate::base::settings::Sizes;
 use crate::base::time::Time;
 use crate::base::transform::Transform;
 use crate::config::metadata_records::StreamRecord;
-use crate::consumer::delivery::Origin;
+use crate::consumer::delivery::StreamView;
 use crate::consumer::state::Consumer;
 use crate::context::host::StreamId;
 use crate::context::reply::Reply;
@@ -136,7 +136,7 @@ pub struct Stream {
     /// When the stream last logged maintenance commands on a full disk, in monotonic nanoseconds.
     pub(super) full_disk_maintenance_at: u64,
     /// The stream is in its volume's queue for the next flush.
-    pub is_lined_up: bool,
+    pub is_queued_for_flush: bool,
     /// The stream was deleted and its teardown is complete, so the engine can drop it.
     pub is_gone: bool,
 }
@@ -176,7 +176,7 @@ impl Stream {
             cold_consumers: BTreeSet::new(),
             is_read_only: false,
             full_disk_maintenance_at: 0,
-            is_lined_up: false,
+            is_queued_for_flush: false,
             is_gone: false,
             machine,
         });
@@ -228,7 +228,7 @@ impl Stream {
     pub fn is_busy(&self) -> bool {
         let has_work = !self.log.is_empty() || !self.calls.is_empty();
         self.group()
-            .map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.takes_proposals()))
+            .map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.accepts_proposals()))
     }
 
     /// The memory held by the stream's unfinished work.
@@ -246,13 +246,13 @@ impl Stream {
     pub fn with_consumer<R>(
         &mut self,
         key: usize,
-        act: impl FnOnce(&mut Consumer, &mut Origin<'_>) -> R,
+        act: impl FnOnce(&mut Consumer, &mut StreamView<'_>) -> R,
     ) -> R {
         let end = self.machine.end();
         let is_clearing = self.machine.is_clearing();
         let settled = &mut self.releases.settled;
         let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
-        let mut origin = Origin {
+        let mut origin = StreamView {
             account: &birth.account,
             name: &config.name,
             config,

@@ -10,7 +10,7 @@ use crate::api::subjects::is_request;
 use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
-use crate::consumer::delivery::Halt;
+use crate::consumer::delivery::StopReason;
 use crate::context::content::Content;
 use crate::context::host::Incident;
 use crate::context::reply::{Destination, Reply};
@@ -168,7 +168,7 @@ impl Stream {
                 );
             }
             (Waiter::Committer(committer), outcome) => self.confirm_batch(&committer, outcome, turn),
-            (Waiter::Appender((token, sequence, operation)), outcome) => {
+            (Waiter::Appender { token, sequence, operation }, outcome) => {
                 self.on_fast_outcome(token, sequence, operation, outcome, turn);
             }
             (Waiter::Scheduler, Outcome::Refused(_)) => self.restart_schedules(),
@@ -220,7 +220,7 @@ impl Stream {
             return;
         }
         let config = &self.machine.config;
-        let raised = self.machine.with_longer_life(message.headers);
+        let raised = self.machine.with_raised_ttl(message.headers);
         let headers = raised.as_ref().map_or(message.headers, |(headers, _)| headers);
         let stored =
             Stored { sequence, time, subject: message.subject, header_bytes: headers.len(), whole: headers };
@@ -273,12 +273,14 @@ impl Stream {
                 // The completed read wakes the consumer. An overdue timer must not make it spin until then.
                 Poll::Pending if is_cold => None,
                 Poll::Pending => Some(now),
-                _ if consumer.is_held || turn.common.is_leaving => None,
+                _ if consumer.is_held || turn.common.is_shutting_down => None,
                 _ if consumer.expires().is_some_and(|due| due <= now) => {
                     self.expire_consumer(key);
                     None
                 }
-                Poll::Ready(Halt::Until(due)) => earliest([Some(due), consumer.due(), consumer.expires()]),
+                Poll::Ready(StopReason::Until(due)) => {
+                    earliest([Some(due), consumer.due(), consumer.expires()])
+                }
                 Poll::Ready(_) => earliest([consumer.due(), consumer.expires()]),
             };
             if is_cold {

@@ -13,7 +13,8 @@ pub fn queue_config() -> Value {
 }
 
 pub fn worker_config() -> Value {
-    json!({ "max_deliver": 1, "ack_wait": 500 * MILLISECOND, "metadata": { "ringbolt.dead_letters": "true" } })
+    let metadata = json!({ "ringbolt.dead_letters": "true" });
+    json!({ "max_deliver": 1, "ack_wait": 500 * MILLISECOND, "metadata": metadata })
 }
 
 pub fn dead_letters_config(config: Value) -> Value {

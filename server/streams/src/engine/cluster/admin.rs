@@ -30,7 +30,7 @@ impl Engine {
             ("RECOVER", name) => match self.directory.get(&call.account, name) {
                 Some(listing) => {
                     ShardMessage::Cluster(ClusterMessage::Recover(listing.key.number, call.clone()))
-                        .send(listing.id.shard(turn.common.shards), turn)
+                        .send(listing.id.shard(turn.common.shards), turn);
                 }
                 None => answer(call, Err(NO_STREAM), turn),
             },

@@ -62,7 +62,7 @@ impl Engine {
             match released {
                 Released::Serve(bytes) => self.accept(group, Request::decode_own(&bytes), turn),
                 Released::Refuse(bytes, error) => {
-                    self.refuse(group, Request::decode_own(&bytes), error, turn)
+                    self.refuse(group, Request::decode_own(&bytes), error, turn);
                 }
             }
         }

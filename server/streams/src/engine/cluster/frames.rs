@@ -28,7 +28,7 @@ impl Engine {
                 }
                 _ => match Message::decode(&item[ITEM_HEAD_BYTES..]) {
                     Some((message, advertisement)) => {
-                        self.on_node_message(from, cluster, group, message, advertisement, turn)
+                        self.on_node_message(from, cluster, group, message, advertisement, turn);
                     }
                     None if is_foreign => turn.common.network.gauges.invalid_frames += 1,
                     None => self.refuse_input(from, Some(group), format_args!("a message"), turn),

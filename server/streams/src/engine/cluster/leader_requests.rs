@@ -2,7 +2,7 @@
 //! flow-control credit to the nodes that forward to it.
 
 use crate::api::subjects::{self, RequestKind};
-use crate::base::error::{Error, NO_LEADER, TOO_MANY};
+use crate::base::error::{Error, NO_LEADER, TOO_MANY_REQUESTS};
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -44,7 +44,7 @@ impl Engine {
             return self.execute(group, request, turn);
         };
         if cluster.reads_bytes > turn.requests_overflow_bytes().max(WINDOW_BYTES) {
-            return self.refuse(group, request, TOO_MANY, turn);
+            return self.refuse(group, request, TOO_MANY_REQUESTS, turn);
         }
         let leading = &mut cluster.group.as_mut().expect("it is replicated").leading;
         let bytes = frame::encode(&request);
@@ -132,7 +132,7 @@ impl Engine {
         match request {
             Request::Publish(input) => {
                 let name = self.cluster.records.get(&group).map_or("", |record| &record.name);
-                let error = turn.refusal(input.account, name, error);
+                let error = turn.report_refusal(input.account, name, error);
                 if !self.directory.get(input.account, name).is_some_and(|listing| listing.no_ack) {
                     refuse_publish(input.reply().within(input.account), name, &error, turn);
                 }

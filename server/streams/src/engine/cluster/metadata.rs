@@ -7,7 +7,7 @@ use crate::base::members::METADATA;
 use crate::config::metadata_records::{MetadataRecord, NodeState, Phase};
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
-use crate::index::messages::Unread;
+use crate::index::messages::ReadError;
 use crate::shard_message::{ClusterMessage, Listing, ShardMessage};
 use crate::stream::state::Stream;
 use std::task::{Poll, ready};
@@ -72,8 +72,8 @@ impl Engine {
             .map_or(machine.counters.last, |entry| entry.sequence);
         let record = match machine.messages.read(sequence, true) {
             Ok(message) => Some(postcard::from_bytes(message.whole).map_err(|_| message.subject.to_owned())),
-            Err(Unread::Cold | Unread::Failing) => return Poll::Pending,
-            Err(Unread::Absent | Unread::Lost) => None,
+            Err(ReadError::Cold | ReadError::Failing) => return Poll::Pending,
+            Err(ReadError::Absent | ReadError::Lost) => None,
         };
         let metadata = &mut self.cluster.metadata;
         metadata.read = sequence;

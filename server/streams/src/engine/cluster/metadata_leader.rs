@@ -47,7 +47,7 @@ impl Engine {
                 call.answer(result.map(|()| json!({ "success": true })), turn);
             }
             request if has_controller => {
-                self.with_controller(|controller| controller.on_request(request, turn))
+                self.with_controller(|controller| controller.on_request(request, turn));
             }
             _ => {}
         }

@@ -27,7 +27,7 @@ impl Engine {
         let cluster = self.cluster_id();
         let members = records.iter().filter(|(_, record)| record.state == NodeState::Member);
         let joining = self.cluster.nodes.peers.iter().filter(|(node, peer)| {
-            peer.is_heard() && !peer.is_foreign(cluster) && !records.contains_key(node)
+            peer.has_recent_heartbeat() && !peer.is_foreign(cluster) && !records.contains_key(node)
         });
         members.map(|(&node, _)| node).chain(joining.map(|(&node, _)| node)).collect()
     }
@@ -56,7 +56,7 @@ impl Engine {
         others.remove(&network.node);
         let peers = others.iter().filter_map(|node| self.cluster.nodes.peers.get(node));
         let reports: Vec<ClockReport> =
-            peers.filter(|peer| peer.is_heard()).filter_map(|peer| peer.clock).collect();
+            peers.filter(|peer| peer.has_recent_heartbeat()).filter_map(|peer| peer.clock).collect();
         // Without the metadata, the size of a majority is unknown.
         let nodes = if self.cluster.metadata.is_loaded { others.len() + 1 } else { usize::MAX };
         let mut agreement = agree(network.view.clock, own_epoch, &reports, nodes);

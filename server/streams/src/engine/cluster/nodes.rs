@@ -88,7 +88,7 @@ impl Engine {
             applied: self.cluster.metadata.applied,
             load: nodes.load,
             has_disk_fault: !self.catalogue.failed.is_empty(),
-            is_leaving: common.is_leaving,
+            is_leaving: common.is_shutting_down,
             stored_bytes_max: common.settings.stored_bytes_max,
             leaders: nodes.counts.values().map(|[leaders, _]| leaders).sum(),
             replicas: nodes.counts.values().map(|[_, replicas]| replicas).sum(),
@@ -122,7 +122,7 @@ impl Engine {
         let is_new =
             (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
         let affects_view = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
-        let is_first = !peer.is_heard() || peer.beat.boot != beat.boot;
+        let is_first = !peer.has_recent_heartbeat() || peer.beat.boot != beat.boot;
         peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
         self.cluster.nodes.is_view_stale |= affects_view;
         let name = &peer.beat.profile.name;
@@ -153,10 +153,9 @@ impl Engine {
         let nodes = &self.cluster.nodes;
         let this_node = turn.common.network.node;
         let is_empty = |node| {
-            nodes
-                .peers
-                .get(node)
-                .is_some_and(|peer| peer.is_heard() && peer.beat.stored == 0 && peer.beat.founder.is_some())
+            nodes.peers.get(node).is_some_and(|peer| {
+                peer.has_recent_heartbeat() && peer.beat.stored == 0 && peer.beat.founder.is_some()
+            })
         };
         let is_present = |node| node == this_node || nodes.linked.contains(&node);
         let members = self.metadata_stream().map(|stream| &stream.machine.replication.members);
@@ -260,7 +259,7 @@ impl Engine {
                 is_silent && !nodes.detector.as_ref().is_some_and(|detector| detector.is_alive(node));
             let is_down = !is_reachable && (is_dead || state.is_some_and(|state| state != NodeState::Member));
             view.available_nodes += usize::from(
-                state == Some(NodeState::Member) && peer.is_some_and(|peer| peer.takes_replicas()),
+                state == Some(NodeState::Member) && peer.is_some_and(|peer| peer.accepts_replicas()),
             );
             view.nodes.insert(
                 node,

@@ -1,7 +1,7 @@
 //! Creates this shard's replicas, passes them their records and messages, and counts them.
 
 use super::homes::key_of;
-use crate::base::error::{Result, SERVER_FULL, TOO_MANY};
+use crate::base::error::{Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::{frame, json};
@@ -56,7 +56,7 @@ impl Engine {
             for (name, sources) in &copier.sources {
                 let Some(&origin) = ids.get(&(&copier.account, name)) else { continue };
                 self.update_and_wake(origin, |stream| {
-                    stream.releases.set_copiers(key_of(group), sources.clone())
+                    stream.releases.set_copiers(key_of(group), sources.clone());
                 });
                 self.cluster.unlisted_copiers.entry(group).or_default().push(origin);
             }
@@ -77,7 +77,7 @@ impl Engine {
         SERVER_FULL
             .when(group != METADATA && self.memory_for(&machine.birth.account, turn).bytes_left == 0)?;
         // An earlier replica with the same id must be gone, and its reads complete.
-        TOO_MANY.when(
+        TOO_MANY_REQUESTS.when(
             self.streams.contains_key(&id)
                 || self.reads.in_flight.iter().any(|(_, (read, _))| read.stream == id),
         )?;
@@ -95,7 +95,7 @@ impl Engine {
             &settings.domain,
         );
         if stream.is_on_disk() {
-            self.volume(id.volume).takes_messages()?;
+            self.volume(id.volume).check_accepts_messages()?;
         }
         self.add_to_cluster(stream, None);
         self.find_copiers(id);
@@ -113,7 +113,7 @@ impl Engine {
     ) {
         for origin in self.cluster.unlisted_copiers.remove(&group).unwrap_or_default() {
             self.update_and_wake(origin, |stream| {
-                stream.releases.set_copiers(key_of(group), BTreeMap::new())
+                stream.releases.set_copiers(key_of(group), BTreeMap::new());
             });
         }
         let listed = self.directory.get(&record.account, &record.name);

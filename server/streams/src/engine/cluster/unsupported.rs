@@ -19,7 +19,7 @@ impl Engine {
         let until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
         if let Some(group) = group {
             self.update_and_wake(self.cluster.homes.id(group), |stream| {
-                stream.clustered().unsupported_until = until
+                stream.clustered().unsupported_until = until;
             });
         }
     }

@@ -59,7 +59,7 @@ pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) 
     match (mode, recovery.recovered.is_damaged()) {
         (Mode::Check, _) | (Mode::Serve, true) => {}
         (Mode::Repair, _) if !recovery.recovered.findings.is_empty() => {
-            recovery.write_repaired(log.highest_number)?
+            recovery.write_repaired(log.highest_number)?;
         }
         (Mode::Serve | Mode::Repair, _) => recovery.resume(&log.unsynced)?,
     }
@@ -143,7 +143,7 @@ impl Recovery<'_> {
                     let finding = format!("{file} is removed without being overwritten: {error}");
                     self.recovered.findings.push(finding);
                 }
-                store.tidying.push_back((file, Action::Remove));
+                store.cleanup_queue.push_back((file, Action::Remove));
             }
         }
     }
@@ -175,8 +175,8 @@ impl Recovery<'_> {
         }
         checkpoint.complete(&store.segments);
         write(&mut checkpoint)?;
-        checkpoint.enter_in(&mut store.root);
-        store.root.needs_scrub = store.scrub.is_owed();
+        checkpoint.record_in_root(&mut store.root);
+        store.root.needs_scrub = store.scrub.needs_scrub_at_start();
         store.root.epoch = mark.epoch;
         store.root.wal = Vec::new();
         store.root.commit(self.files)?;

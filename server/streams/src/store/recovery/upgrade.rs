@@ -34,7 +34,7 @@ fn convert_chunk(extent: &Extent, mut index: &[u8], messages: &mut Messages) -> 
         let is_live = extent.removed.get(row as usize / 64)? & bit(row.into()) == 0;
         if is_live {
             entry.subject = messages.subjects.intern(&subject);
-            messages.count_in(entry);
+            messages.add_to_totals(entry);
             chunk.push_row(entry);
         } else {
             chunk.push_row(entry);

@@ -91,7 +91,7 @@ impl Recovery<'_> {
                     chunk.summary.live().map(|row| chunk.loaded().page.entry(row)).collect();
                 messages.count -= entries.len() as u64;
                 for entry in entries {
-                    messages.count_in(entry);
+                    messages.add_to_totals(entry);
                 }
             }
         }

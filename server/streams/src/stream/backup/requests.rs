@@ -10,7 +10,7 @@ use crate::base::{codes, frame, json};
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::context::reply::Reply;
-use crate::context::tiers::{self, Tier};
+use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::Turn;
 use crate::machine::command::Message;
 use crate::machine::export::Exporter;
@@ -103,7 +103,7 @@ impl Stream {
         if session.reply.is_none() {
             let deadline =
                 session.answered_at + if was_paused { PAUSED_IDLE_TIMEOUT_NANOS } else { IDLE_TIMEOUT_NANOS };
-            if now < deadline && !session.exporter.is_done() && !turn.common.is_leaving {
+            if now < deadline && !session.exporter.is_done() && !turn.common.is_shutting_down {
                 return Some(deadline);
             }
             self.end_export(turn);
@@ -132,7 +132,7 @@ impl Stream {
 
     /// Checks untrusted records before they enter the log. Returns them with normalised consumers, and the
     /// size of their messages as limits count it.
-    pub fn screen_import(
+    pub fn validate_import(
         &self,
         records: &[u8],
         conditions: Conditions,
@@ -141,7 +141,7 @@ impl Stream {
         refuse! { !self.machine.is_restoring => codes::BAD_REQUEST, "the stream is not being restored"; }
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL.when(conditions.is_disk_full)?;
-        SERVER_FULL.when(turn.common.is_tight)?;
+        SERVER_FULL.when(turn.common.is_out_of_memory)?;
         let mut rest = records;
         let mut screened = Vec::with_capacity(records.len());
         let mut bytes = 0;
@@ -159,7 +159,7 @@ impl Stream {
                     bytes += self.machine.messages.size(subject, !headers.is_empty(), length);
                 }
                 Record::Consumer(consumer) => {
-                    consumer.config = self.screen_consumer(&consumer.config, &mut totals, turn)?
+                    consumer.config = self.screen_consumer(&consumer.config, &mut totals, turn)?;
                 }
                 _ => {}
             }
@@ -177,14 +177,15 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<String> {
         turn.budget.charge(json::steps(text.len()));
-        let (limits, _) = tiers::limits_of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
+        let TierLimits { limits, .. } =
+            TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         // The stream's own rules may have changed since the consumer was created, so they do not apply.
         let mut lenient = StreamConfig::default();
         lenient.num_replicas = self.machine.config.num_replicas;
         let mut config: ConsumerConfig = json::parse(text.as_bytes(), false)?;
         // The stream may have been scaled down, or be restored with fewer replicas than it was saved with.
         config.num_replicas = config.num_replicas.min(lenient.num_replicas);
-        config.normalise(&lenient, (&turn.common.settings, limits), false)?;
+        config.normalise(&lenient, &turn.common.settings, limits, false)?;
         totals.count += 1;
         totals.wildcard_bytes +=
             Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();

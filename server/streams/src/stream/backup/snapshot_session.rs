@@ -13,7 +13,7 @@ use crate::context::content::{Content, Response, Status};
 use crate::context::host::{Outgoing, Reach};
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
-use crate::index::messages::Unread;
+use crate::index::messages::ReadError;
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
 use serde_json::json;
@@ -251,7 +251,7 @@ impl SnapshotSession {
         };
         match machine.messages.read(sequence, true) {
             Ok(message) => entries::write_message(message, self.plain.tail()),
-            Err(Unread::Cold) => return Poll::Pending,
+            Err(ReadError::Cold) => return Poll::Pending,
             Err(_) => Err(Status::owned(500, format!("message {sequence} cannot be read from disk")))?,
         }
         self.remaining.start = sequence + 1;

@@ -23,7 +23,7 @@ impl Stream {
         let name = self.machine.config.name.clone();
         refuse! {
             !filter::is_valid(subject) || !filter::is_literal(subject) => 10015, "deliver subject not valid";
-            self.snapshots.len() >= if turn.common.is_tight { 1 } else { SNAPSHOTS_MAX }
+            self.snapshots.len() >= if turn.common.is_out_of_memory { 1 } else { SNAPSHOTS_MAX }
                 => codes::SNAPSHOT_FAILED,
                 "snapshot failed: too many snapshots of this stream are in progress";
             request.jsck && self.machine.lost() > 0
@@ -73,7 +73,7 @@ impl Stream {
     }
 
     /// Handles a chunk of a restore, or the acknowledgement of a snapshot's chunk.
-    pub fn take_transfer(&mut self, rest: &str, input: Input<'_>, turn: &mut Turn<'_>) {
+    pub fn on_transfer_message(&mut self, rest: &str, input: Input<'_>, turn: &mut Turn<'_>) {
         if !input.subject.starts_with(CHUNKS) {
             let (id, _) = first(rest);
             for session in &mut self.snapshots {

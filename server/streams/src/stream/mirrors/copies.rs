@@ -17,7 +17,7 @@ use crate::config::stream::{Retention, StreamConfig};
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use crate::index::messages::Unread;
+use crate::index::messages::ReadError;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::state::Machine;
 use crate::shard_message::{Copied, Fetch, Fetched, ShardMessage};
@@ -124,7 +124,7 @@ impl Copier {
         last_ticket: &mut u64,
         machine: &Machine,
         log: &Log,
-        has_room: bool,
+        has_capacity: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
         let session = self.session.as_mut()?;
@@ -141,7 +141,7 @@ impl Copier {
             self.position = position;
             session.connect(Target { position, ..target }, turn);
         }
-        session.acknowledge(&machine.birth.account, log, has_room, turn)
+        session.acknowledge(&machine.birth.account, log, has_capacity, turn)
     }
 }
 
@@ -202,7 +202,8 @@ impl Copies {
         &mut self,
         input: Input<'_>,
         room: Result<()>,
-        (id, machine): (StreamId, &Machine),
+        id: StreamId,
+        machine: &Machine,
         log: &mut Log,
         turn: &mut Turn<'_>,
     ) {
@@ -282,21 +283,21 @@ impl Copies {
     }
 
     /// Sends the fetches that are due, and serves the sessions. Returns when to run again. `id` and `target`
-    /// are this stream's `id` and `key`. Without `has_room`, sessions send no flow control replies.
+    /// are this stream's `id` and `key`. Without `has_capacity`, sessions send no flow control replies.
     pub fn request(
         &mut self,
         id: StreamId,
         target: StreamId,
         machine: &Machine,
         log: &Log,
-        has_room: bool,
+        has_capacity: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
         let mut due = None;
         for copier in &mut self.copiers {
             if copier.session.is_some() {
                 let session_due =
-                    copier.serve_session(id, &mut self.last_ticket, machine, log, has_room, turn);
+                    copier.serve_session(id, &mut self.last_ticket, machine, log, has_capacity, turn);
                 due = earliest([due, session_due]);
                 continue;
             }
@@ -340,7 +341,7 @@ impl Copies {
     }
 
     /// Proposes the messages in the reply to a fetch.
-    pub fn take(
+    pub fn on_fetched(
         &mut self,
         ticket: u64,
         fetched: Fetched,
@@ -518,11 +519,11 @@ impl IncomingFetch {
                         whole: message.whole.to_vec().into(),
                     });
                 }
-                Err(Unread::Cold | Unread::Failing) => {
+                Err(ReadError::Cold | ReadError::Failing) => {
                     self.fetch.from = entry.sequence;
                     return Poll::Pending;
                 }
-                Err(Unread::Lost | Unread::Absent) => {}
+                Err(ReadError::Lost | ReadError::Absent) => {}
             }
         }
         Poll::Ready(Ok(()))

@@ -271,14 +271,14 @@ impl Session {
         &mut self,
         account: &str,
         log: &Log,
-        has_room: bool,
+        has_capacity: bool,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
-        if let Some(flow) = self.flow.take_if(|flow| has_room && log.has_applied(flow.command)) {
+        if let Some(flow) = self.flow.take_if(|flow| has_capacity && log.has_applied(flow.command)) {
             let Delivered { consumer, stream } = flow.delivered;
             let block =
                 format!("NATS/1.0\r\nNats-Last-Consumer: {consumer}\r\nNats-Last-Stream: {stream}\r\n\r\n");
-            turn.request(account, (&flow.subject, ""), block.len(), block.as_bytes());
+            turn.request(account, &flow.subject, "", block.len(), block.as_bytes());
             self.failures = 0;
         }
         if self.flow.is_some() {

@@ -38,9 +38,9 @@ impl Stream {
             }
             Err(error) => {
                 match error.err_code {
-                    codes::ATOMIC_DISABLED | codes::ATOMIC_SEQUENCE => {}
-                    codes::ATOMIC_COMMIT => drop(self.publishing().take_atomic(id)),
-                    codes::API_LEVEL => self.abandon_batch(id, "unsupported", turn),
+                    codes::ATOMIC_DISABLED | codes::ATOMIC_SEQUENCE_MISSING => {}
+                    codes::ATOMIC_COMMIT_INVALID => drop(self.publishing().take_atomic(id)),
+                    codes::API_LEVEL_UNSUPPORTED => self.abandon_batch(id, "unsupported", turn),
                     codes::ATOMIC_TOO_LARGE => self.abandon_batch(id, "large", turn),
                     _ => self.abandon_batch(id, "incomplete", turn),
                 }
@@ -63,7 +63,7 @@ impl Stream {
         }
         let sequence = headers::find(input.headers, "Nats-Batch-Sequence")
             .and_then(|text| decimal::parse(text, 19))
-            .ok_or(Error::new(codes::ATOMIC_SEQUENCE, "atomic publish sequence is missing"))?;
+            .ok_or(Error::new(codes::ATOMIC_SEQUENCE_MISSING, "atomic publish sequence is missing"))?;
         let publishing = self.publishing();
         let limits = turn.common.batch_limits;
         let shares = &turn.common.atomic_batches;
@@ -90,8 +90,8 @@ impl Stream {
         let bytes_before = batch.messages.len();
         refuse! {
             !matches!(commit, None | Some(b"1" | b"eob"))
-                => codes::ATOMIC_COMMIT, "atomic publish batch commit is invalid";
-            input.is_too_new() => codes::API_LEVEL, "JetStream minimum api level required";
+                => codes::ATOMIC_COMMIT_INVALID, "atomic publish batch commit is invalid";
+            input.is_too_new() => codes::API_LEVEL_UNSUPPORTED, "JetStream minimum api level required";
             sequence != batch.count + 1 || is_end_marker && sequence == 1
                 => codes::ATOMIC_INCOMPLETE, "atomic publish batch is incomplete";
             sequence - u64::from(is_end_marker) > messages_max

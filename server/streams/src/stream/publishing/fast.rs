@@ -166,7 +166,7 @@ impl Stream {
                 return self.on_fast_outcome(token, sequence, operation, Outcome::Refused(error), turn);
             }
         };
-        self.log.propose(turn.clock.unix, &command, Waiter::Appender((token, sequence, operation)));
+        self.log.propose(turn.clock.unix, &command, Waiter::Appender { token, sequence, operation });
     }
 
     /// Returns the token of the message's batch and its parsed reply subject. The first message opens the
@@ -184,7 +184,7 @@ impl Stream {
             if let Some(&token) = publishing.tokens.get(control.id) {
                 self.close_fast(token);
             }
-            return Err(Error::new(codes::API_LEVEL, "JetStream minimum api level required"));
+            return Err(Error::new(codes::API_LEVEL_UNSUPPORTED, "JetStream minimum api level required"));
         }
         if let Some(&token) = publishing.tokens.get(control.id) {
             return Ok((token, control));

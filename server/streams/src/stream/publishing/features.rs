@@ -83,7 +83,7 @@ impl Stream {
         let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
         refuse! {
             schedule_headers::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
-                => codes::SCHEDULE_ZONE,
+                => codes::SCHEDULE_ZONE_INVALID,
                 "message schedules time zone Local needs all servers of the cluster to be upgraded";
         }
         turn.budget.charge(schedule.steps() + config.subjects.len());

@@ -1,13 +1,13 @@
 //! Proposes a published message, and acknowledges or refuses it.
 
 use crate::base::codes;
-use crate::base::error::{Error, RESTORING, Result, TOO_MANY};
+use crate::base::error::{Error, RESTORING, Result, TOO_MANY_REQUESTS};
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
-use crate::machine::Screened;
+use crate::machine::Validation;
 use crate::machine::command::{Command, Message};
 use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
@@ -20,11 +20,11 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// Sends a publish ack with an error.
 pub fn refuse_publish(to: Destination<'_>, stream: &str, error: &Error, turn: &mut Turn<'_>) {
-    let description = if *error == TOO_MANY { "Too Many Requests" } else { &error.description };
+    let description = if *error == TOO_MANY_REQUESTS { "Too Many Requests" } else { &error.description };
     let response =
         Response { status: error.code, error: error.err_code, description, stream, ..Response::default() };
     turn.compose(to, b"", Content::Response(response), |out| {
-        let headers = if *error == TOO_MANY { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
+        let headers = if *error == TOO_MANY_REQUESTS { "NATS/1.0 429 Too Many Requests\r\n\r\n" } else { "" };
         let error = serde_json::to_string(&error).unwrap_or_default();
         let name = json!(stream);
         put(out, format_args!(r#"{headers}{{"error":{error},"stream":{name},"seq":0}}"#));
@@ -41,7 +41,7 @@ impl Stream {
         let fits =
             Error::new(codes::STORE_FAILED, "message too large").when(input.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
-            let error = turn.refusal(self.account(), &self.machine.config.name, error);
+            let error = turn.report_refusal(self.account(), &self.machine.config.name, error);
             return self.publish_with_features(&input, Err(error), turn);
         }
         if input.has_stored_subject {
@@ -86,7 +86,7 @@ impl Stream {
     }
 
     /// Sends the publish ack. Some clients' parsers depend on exactly these bytes.
-    pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Screened, turn: &mut Turn<'_>) {
+    pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Validation, turn: &mut Turn<'_>) {
         let stream = &self.machine.config.name;
         let to = reply.within(self.account());
         let (sequence, duplicate) = match screened {

@@ -5,7 +5,7 @@
 //! that mirrors use stores the message and moves the bookmark in one step, on replicas of every version.
 
 use crate::base::codes;
-use crate::base::error::{Error, TOO_MANY};
+use crate::base::error::{Error, TOO_MANY_REQUESTS};
 use crate::context::host::Incoming;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
@@ -89,6 +89,6 @@ impl Stream {
     pub fn confirm_replay(&self, reply: &Reply, turn: &mut Turn<'_>) {
         let Some((key, at)) = bookmark(&reply.subject) else { return };
         let is_duplicate = self.machine.counters.positions.get(&key) == Some(&at);
-        self.confirm(reply, 0, &if is_duplicate { Ok(Some(0)) } else { Err(TOO_MANY) }, turn);
+        self.confirm(reply, 0, &if is_duplicate { Ok(Some(0)) } else { Err(TOO_MANY_REQUESTS) }, turn);
     }
 }

@@ -6,7 +6,7 @@ use crate::base::filter::Filter;
 use crate::base::time::SECOND;
 use crate::base::wall_clock::RETURN_NANOS_MAX;
 use crate::context::turn::Turn;
-use crate::index::messages::{Messages, Stored, Unread};
+use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::page::{Entry, HAS_HEADERS};
 use crate::index::search::SubjectCursor;
 use crate::machine::ages::Ages;
@@ -28,7 +28,7 @@ struct Output {
 
 fn read(messages: &mut Messages, sequence: u64) -> Poll<Option<Stored<'_>>> {
     match messages.read(sequence, false) {
-        Err(Unread::Cold | Unread::Failing) => Poll::Pending,
+        Err(ReadError::Cold | ReadError::Failing) => Poll::Pending,
         result => Poll::Ready(result.ok()),
     }
 }
@@ -104,7 +104,8 @@ impl Stream {
         let config = &self.machine.config;
         let now = turn.clock.now;
         let unix = turn.clock.unix;
-        if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_leaving {
+        if !config.allow_msg_schedules || config.sealed || !self.is_serving() || turn.common.is_shutting_down
+        {
             return None;
         }
         if turn.common.wall_clock.is_unknown() {
@@ -141,7 +142,7 @@ impl Stream {
     fn fire_due(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
         let unix = turn.clock.unix;
         while let Some((timer @ (_, schedule), subject)) = self.publishing().timetable.first_due(unix) {
-            if !conditions.takes_own_messages {
+            if !conditions.allows_internal_messages {
                 return Poll::Pending;
             }
             ready!(turn.budget.take(4));

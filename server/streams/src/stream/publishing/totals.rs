@@ -8,7 +8,7 @@ use crate::base::budget::Budget;
 use crate::base::counter::Total;
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
-use crate::index::messages::{Messages, Unread};
+use crate::index::messages::{Messages, ReadError};
 use crate::machine::command::{self, Command, Message};
 use crate::stream::state::Stream;
 use std::task::{Poll, ready};
@@ -62,10 +62,11 @@ impl TotalsLookup {
                 Ok(message) => {
                     budget.charge(8 + message.whole.len() / 16);
                     self.bytes += subject.len() + message.whole.len();
-                    Total::read(message.parts())
+                    let (block, payload) = message.parts();
+                    Total::read(block, payload)
                 }
-                Err(Unread::Cold) => return Poll::Pending,
-                Err(Unread::Failing | Unread::Lost | Unread::Absent) => None,
+                Err(ReadError::Cold) => return Poll::Pending,
+                Err(ReadError::Failing | ReadError::Lost | ReadError::Absent) => None,
             };
             self.totals.insert(subject.to_owned(), total);
         }

@@ -12,7 +12,7 @@ impl Stream {
             turn.host.log(false, format_args!("this node now leads the cluster's metadata"));
             let cluster_info = self.with_cluster(json!({}), turn)["cluster"].take();
             let fields = json!({ "leader": cluster_info["leader"], "replicas": cluster_info["replicas"] });
-            turn.advise_operator("DOMAIN.LEADER_ELECTED", "domain_leader_elected", fields);
+            turn.advise_system_account("DOMAIN.LEADER_ELECTED", "domain_leader_elected", fields);
         } else if self.group().is_some() {
             self.announce_change(Change::Elected, turn);
         }
@@ -33,7 +33,7 @@ impl Stream {
         if group.consensus.leader().is_some() {
             cluster.had_quorum = true;
         } else if cluster.had_quorum
-            && !turn.common.is_leaving
+            && !turn.common.is_shutting_down
             && !group.consensus.members.has_quorum(|replica| group.is_reachable(replica, view))
         {
             cluster.had_quorum = false;

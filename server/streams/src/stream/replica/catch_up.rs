@@ -66,7 +66,7 @@ impl Replicator<'_> {
         if group.leading.catch_up.is_some()
             || group.leading.catch_up_at > turn.clock.now
             || self.is_exporting
-            || !group.consensus.takes_proposals()
+            || !group.consensus.accepts_proposals()
         {
             return;
         }
@@ -229,7 +229,8 @@ impl Replicator<'_> {
         };
         let Some(CatchUpStart { lacks, .. }) = session.start.filter(is_ready) else { return false };
         if session.exporter.is_none() {
-            session.exporter = Some(Exporter::for_replica(self.machine, lacks));
+            let [first_message, first_id] = lacks;
+            session.exporter = Some(Exporter::for_replica(self.machine, first_message, first_id));
             session.unchecked = 0..lacks[0];
         }
         let checked = session.unchecked.start;

@@ -66,7 +66,7 @@ impl Replicator<'_> {
         group.ticks += 1;
         group.idle_ticks += 1;
         group.leading.needs_review = true;
-        if group.ticks % SLOW_TICKS == 0 {
+        if group.ticks.is_multiple_of(SLOW_TICKS) {
             let members = &group.consensus.members;
             group.contacts.retain(|&replica, contact| {
                 members.node_of(replica).is_some() || now < contact.received_at + CONTACT_NANOS
@@ -80,7 +80,7 @@ impl Replicator<'_> {
                 && group.id != METADATA
                 && is_stuck
                 && self.log.has_sealed_messages()
-                && !group.has_room()
+                && !group.has_capacity()
             {
                 group.consensus.follow(group.consensus.term(), 0);
                 group.abstains_until = group.ticks + 8 * SLOW_TICKS;
@@ -109,7 +109,7 @@ impl Replicator<'_> {
 
     /// Whether this replica may campaign for leadership: it is complete, and its node is not shutting down.
     fn is_eligible(&self, turn: &Turn<'_>) -> bool {
-        self.has_applied_base() && !self.group.base.is_partial && !turn.common.is_leaving
+        self.has_applied_base() && !self.group.base.is_partial && !turn.common.is_shutting_down
     }
 
     /// Chooses a successor if this leader is no longer a voter (`is_outgoing`), or if another voter is

@@ -127,7 +127,7 @@ impl Replicator<'_> {
         if message.is_append() && message.log.index > group.consensus.last().index {
             group.is_confirmed = false;
         }
-        if !message.answers_heartbeat() {
+        if !message.is_heartbeat_response() {
             group.wake(turn.clock.now);
         }
         if message.is_campaign() && message.log > group.consensus.last() {
@@ -137,7 +137,7 @@ impl Replicator<'_> {
         let lacks_capacity = conditions.is_behind_disk && self.log.is_draining()
             || conditions.is_node_full
                 && group.id != METADATA
-                && entries.any(|&(_, commands)| command::add_messages(commands));
+                && entries.any(|&(_, commands)| command::may_add_messages(commands));
         if message.is_append() && (group.base.is_partial || lacks_capacity) {
             return;
         }
@@ -159,7 +159,7 @@ impl Replicator<'_> {
     /// the last entry may stay open for more commands.
     pub fn propose(&mut self, all: bool, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
-        while group.consensus.takes_proposals() {
+        while group.consensus.accepts_proposals() {
             let may_wait = !all && group.consensus.last().index >= group.consensus.commit() + UNCOMMITTED_MAX;
             let Some(commands) = self.log.seal(group.consensus.term(), may_wait) else { break };
             turn.budget.charge_bytes(commands.len());

@@ -147,7 +147,7 @@ impl Stream {
 
     fn check_health(&mut self, conditions: Conditions, turn: &Turn<'_>) {
         let is_full = conditions.is_disk_full || self.key.number != METADATA && conditions.is_node_full;
-        let is_unable = turn.common.is_leaving
+        let is_unable = turn.common.is_shutting_down
             || turn.common.wall_clock.error().is_some()
             || conditions.avoids_leading
             || self.clustered().is_unsupported(turn.clock.now);
@@ -204,7 +204,7 @@ impl Stream {
 
     fn may_serve(&self, turn: &Turn<'_>) -> bool {
         let leads = match self.group() {
-            Some(group) => group.is_leader() && group.consensus.takes_proposals(),
+            Some(group) => group.is_leader() && group.consensus.accepts_proposals(),
             None => {
                 !self.machine.replication.is_lossy
                     && self.machine.counters.index > 0

@@ -174,7 +174,7 @@ impl Group {
         let state = HardState { commit: base.to_raft(stored.hard_state.commit), ..stored.hard_state };
         let entries = stored.tail.iter().map(|(term, commands)| (*term, &commands[..]));
         let members = machine.replication.members.clone();
-        Group::new(id, base, Consensus::new((base.replica, id == METADATA), members, state, applied, entries))
+        Group::new(id, base, Consensus::new(base.replica, id == METADATA, members, state, applied, entries))
     }
 
     /// Logs `commands` and a new [`Base`] in a local entry, and starts Raft from that base.
@@ -194,7 +194,7 @@ impl Group {
         Group::new(
             id,
             base,
-            Consensus::new((replica, id == METADATA), members, state, point, std::iter::empty()),
+            Consensus::new(replica, id == METADATA, members, state, point, std::iter::empty()),
         )
     }
 
@@ -234,12 +234,12 @@ impl Group {
     }
 
     /// On the leader: whether enough replicas have the capacity for new messages to commit them.
-    pub fn has_room(&self) -> bool {
-        let takes_messages = |replica| {
+    pub fn has_capacity(&self) -> bool {
+        let check_accepts_messages = |replica| {
             replica == self.base.replica || !matches!(self.health_of(replica), Health::Full | Health::Partial)
         };
         self.contacts.values().all(|contact| contact.health != Health::Full)
-            || self.consensus.members.has_quorum(takes_messages)
+            || self.consensus.members.has_quorum(check_accepts_messages)
     }
 
     pub fn is_reachable(&self, replica: ReplicaId, view: &View) -> bool {

@@ -38,7 +38,7 @@ impl Controller<'_> {
     pub fn on_request(&mut self, request: Request<'_>, turn: &mut Turn<'_>) {
         match request {
             Request::Call(call, _) if matches!(call.verb, Verb::Operate | Verb::RemovePeer) => {
-                self.remove(*call, turn)
+                self.remove(*call, turn);
             }
             Request::Call(call, _) => self.take_once_loaded(*call, turn),
             Request::Adopt(group, node, record) if group > METADATA => self.adopt(group, node, *record, turn),
@@ -69,8 +69,8 @@ impl Controller<'_> {
         self.state.changes.push(Change { call, group: METADATA, stage: Stage::Loading, deadline });
     }
 
-    /// Takes a change that the catalogue has allowed. Returns a request for the stream's leader, if the change
-    /// needs one.
+    /// Takes a change that the catalogue has allowed. Returns a request for the stream's leader, if the
+    /// change needs one.
     pub fn begin_change(
         &mut self,
         id: StreamId,

@@ -35,7 +35,9 @@ impl Controller<'_> {
                 continue;
             }
             let holder = records.iter().find(|(other, record)| **other != node && has_name(record));
-            if holder.is_some_and(|(other, _)| self.peers.get(other).is_some_and(|peer| peer.is_heard())) {
+            if holder.is_some_and(|(other, _)| {
+                self.peers.get(other).is_some_and(|peer| peer.has_recent_heartbeat())
+            }) {
                 continue;
             }
             updates.push((node, NodeRecord { profile: profile.clone(), state: NodeState::Member }));

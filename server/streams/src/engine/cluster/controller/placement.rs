@@ -27,7 +27,7 @@ impl<'a> Controller<'a> {
             candidates.push(Candidate {
                 node,
                 profile: &record.profile,
-                is_available: peer.is_some_and(|peer| peer.takes_replicas()),
+                is_available: peer.is_some_and(|peer| peer.accepts_replicas()),
                 is_healthy: peer.is_some_and(|peer| !peer.is_unhealthy),
                 assigned,
             });

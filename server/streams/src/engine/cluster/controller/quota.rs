@@ -5,7 +5,7 @@ use crate::base::error::{Error, Result};
 use crate::base::time::SECOND;
 use crate::base::{codes, json};
 use crate::config::stream::{Storage, StreamConfig};
-use crate::context::tiers::{self, Tier};
+use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::Turn;
 use serde::Deserialize;
 
@@ -48,13 +48,14 @@ impl Controller<'_> {
             return Ok(());
         }
         let Size { stored_bytes } = json::parse(checked.as_bytes(), false)?;
-        let (limits, tier) = tiers::limits_of(account, after, turn)?;
+        let applicable = TierLimits::of(account, after, turn)?;
+        let tier = applicable.tier;
         let kind = new.storage as usize;
         let now = turn.clock.now;
         // If the limits are per tier, all replicas of the stream are new to the tier that it moves to.
         let counted_replicas = if tier.is_some() { 0 } else { before.replicas() };
         let added = stored_bytes.saturating_mul(after.replicas().saturating_sub(counted_replicas).into());
-        let Some(limit) = tiers::bytes_max((limits, tier), kind).filter(|_| added > 0) else { return Ok(()) };
+        let Some(limit) = applicable.bytes_max(kind).filter(|_| added > 0) else { return Ok(()) };
 
         let counted_bytes = stored_bytes.saturating_mul(counted_replicas.into());
         let reported = self.reported_bytes(account, tier, kind).max(counted_bytes);
@@ -65,7 +66,7 @@ impl Controller<'_> {
         let earlier = expected.get(&key).copied().unwrap_or_default();
         let bytes = reported.max(earlier.bytes).saturating_add(added);
         if bytes > limit {
-            return Err(turn.refusal(account, &new.name, over_limit(new, bytes, limit)));
+            return Err(turn.report_refusal(account, &new.name, over_limit(new, bytes, limit)));
         }
         let copying = (added / COPIED_BYTES_PER_SECOND).saturating_mul(SECOND);
         let until = earlier.until.max(now + REPORT_NANOS).saturating_add(copying);

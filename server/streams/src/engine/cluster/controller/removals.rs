@@ -49,9 +49,10 @@ impl Controller<'_> {
     fn remove_node(&mut self, removal: &Removal, turn: &mut Turn<'_>) -> Result<u64> {
         let named = self.metadata.members().find(|(node, record)| removal.names(*node, &record.profile.name));
         let (node, record) = named.ok_or(Error::new(10044, "server is not a member of the cluster"))?;
-        refuse! { self.metadata.members().count() == 1 => codes::BAD_REQUEST, "the last server cannot be removed"; }
+        let is_last = self.metadata.members().count() == 1;
+        refuse! { is_last => codes::BAD_REQUEST, "the last server cannot be removed"; }
         let fields = json!({ "server": record.profile.name, "server_id": node.to_string() });
-        turn.advise_operator("SERVER.REMOVED", "server_removed", fields);
+        turn.advise_system_account("SERVER.REMOVED", "server_removed", fields);
         Ok(self.write_node(node, NodeRecord { state: NodeState::Removed, ..record.clone() }, turn))
     }
 
