@@ -3,6 +3,7 @@
 use crate::support::{Finished, command, short_run};
 use ringbolt_loadgen::find_max::cut_short;
 use ringbolt_loadgen::result::{RunResult, decode};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -45,19 +46,23 @@ impl Running {
 
     /// Servers it started, by pid.
     fn servers(&self) -> Vec<String> {
-        let pid = self.child.id().to_string();
-        let children = Command::new("pgrep").args(["-P", &pid]).output().expect("pgrep runs").stdout;
+        let parent = format!("\nPPid:\t{}\n", self.child.id());
+        let is_child = |pid: &String| {
+            std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|text| text.contains(&parent))
+        };
+        let entries = std::fs::read_dir("/proc").expect("/proc is mounted").flatten();
         let children: Vec<String> =
-            String::from_utf8(children).expect("UTF-8").lines().map(str::to_owned).collect();
+            entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(is_child).collect();
         assert!(!children.is_empty(), "it started a server");
         children
     }
 
     /// To it and then to its process group, as timeout(1) does. A terminal's Ctrl-C is the latter.
-    fn signal(&self, signal: &str) {
-        let pid = self.child.id();
+    fn signal(&self, signal: Signal) {
+        let pid = Pid::from_child(&self.child);
         // It may have ended.
-        let _ = Command::new("kill").args([signal, "--", &pid.to_string(), &format!("-{pid}")]).output();
+        let _ = kill_process(pid, signal);
+        let _ = kill_process_group(pid, signal);
     }
 
     fn end(mut self) -> Finished {
@@ -90,7 +95,7 @@ fn has_measured(running: &Running) -> bool {
 
 #[test]
 fn an_interrupted_run_reports_and_writes_what_it_measured() {
-    for signal in ["-INT", "-TERM", "-HUP"] {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let (folder, out) = folder();
         let mut running = Running::start(&["-d", "2m", "--warm-up", "100ms", "-r", "1k", "--out", &out]);
         running.wait_until(has_measured);
@@ -127,7 +132,7 @@ fn a_second_signal_ends_it_at_once_and_leaves_no_server_behind() {
     running.wait_until(has_measured);
     let servers = running.servers();
     while running.child.try_wait().expect("its state").is_none() {
-        running.signal("-INT");
+        running.signal(Signal::INT);
         sleep(LOOK);
     }
     assert_eq!(running.end().code, INTERRUPTED);
@@ -147,7 +152,7 @@ fn what_had_finished_before_a_signal_is_kept_by_every_command() {
         let (folder, out) = folder();
         let mut running = Running::start(&[arguments, &["-d", "1s", "--out", &out]].concat());
         running.wait_until(|running| (running.said("stdout") + &running.said("stderr")).contains(words));
-        running.signal("-INT");
+        running.signal(Signal::INT);
         let finished = running.end();
         assert_eq!(finished.code, INTERRUPTED, "{arguments:?}\n{}", finished.stderr);
         for file in kept {
@@ -161,7 +166,7 @@ fn an_interrupted_search_names_the_best_rate_so_far() {
     let search = ["--find-max", "--slo", "1m", "-r", "1k", "-d", "1s", "--warm-up", "100ms"];
     let mut running = Running::start(&search);
     running.wait_until(|running| running.said("stderr").contains("holds"));
-    running.signal("-INT");
+    running.signal(Signal::INT);
     let finished = running.end();
     assert_eq!(finished.code, INTERRUPTED, "{}", finished.stderr);
     assert!(finished.stdout.contains("interrupted before a higher rate"), "{}", finished.stdout);

@@ -1,9 +1,8 @@
 //! `ringbolt-server cluster`.
 
 use crate::harness::raw_nats::RawNats;
-use crate::harness::server::await_some;
+use crate::harness::server::{await_some, send_signal};
 use crate::identity::wire::Place;
-use std::process::Command;
 
 struct Local(Place);
 
@@ -27,7 +26,7 @@ fn local_cluster_starts_restarts_a_dead_node_and_stops() {
     assert!(!place.run("cluster status").0);
     let table = place.must("cluster start 3 --port 0 -- --cluster-name own");
     assert_eq!(column(&table, 5), ["2"; 3], "{table}");
-    assert!(Command::new("kill").args(["-9", &column(&table, 1)[0]]).status().expect("it runs").success());
+    send_signal(column(&table, 1)[0].parse().expect("a process id"), "KILL");
     await_some("the node to stop", || {
         (column(&place.must("cluster status"), 1)[0] == "stopped").then_some(())
     });

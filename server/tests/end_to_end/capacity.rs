@@ -19,8 +19,9 @@ const BYTES_AN_IDLE_CLIENT_MAX: u64 = 1 << 10;
 
 /// Descriptors this process may have; tests that need more say so and pass.
 fn may_open(descriptors: u64) -> bool {
+    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let limit = ringbolt_ring::descriptor_limit();
-    let enough = ringbolt_ring::raise_descriptor_limit().is_ok() && u64::from(limit) >= descriptors;
+    let enough = u64::from(limit) >= descriptors;
     if !enough {
         ringbolt_testkit::skip(format!("{descriptors} open files are needed, and the hard limit is {limit}"));
     }

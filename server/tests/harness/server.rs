@@ -2,6 +2,7 @@
 
 use super::http;
 use super::native::Client;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -177,8 +178,7 @@ impl Server {
     }
 
     pub fn signal(&self, name: &str) {
-        let status = Command::new("kill").args([&format!("-{name}"), &self.pid().to_string()]).status();
-        assert!(status.expect("kill runs").success(), "{name} is sent");
+        send_signal(self.pid(), name);
     }
 
     pub fn await_exit(&mut self) -> ExitStatus {
@@ -193,6 +193,23 @@ impl Drop for Running {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// Sends the signal of that name, such as `TERM`. A minimal system has no kill(1).
+pub fn send_signal(pid: u32, name: &str) {
+    let signal = match name {
+        "CONT" => Signal::CONT,
+        "HUP" => Signal::HUP,
+        "INT" => Signal::INT,
+        "KILL" => Signal::KILL,
+        "STOP" => Signal::STOP,
+        "TERM" => Signal::TERM,
+        "USR1" => Signal::USR1,
+        "USR2" => Signal::USR2,
+        _ => panic!("add the signal {name} to this list"),
+    };
+    let pid = Pid::from_raw(pid.cast_signed()).expect("a process id");
+    kill_process(pid, signal).unwrap_or_else(|error| panic!("cannot send {name}: {error}"));
 }
 
 /// Starts a server and waits for the JSON file that lists its addresses.

@@ -22,7 +22,7 @@ fn values<'r>(rules: &'r str, key: &str) -> Vec<&'r str> {
 }
 
 #[test]
-fn each_alert_fires_only_beyond_its_threshold_and_has_a_runbook() {
+fn each_alert_has_a_test_a_runbook_and_documented_metrics() {
     let (rules, tests) = (read("alerts.yml"), read("alerts.test.yml"));
     let (alerts, runbooks) = (values(&rules, "- alert: "), values(&rules, "runbook: "));
     assert!(!alerts.is_empty() && alerts.len() == runbooks.len());
@@ -37,6 +37,10 @@ fn each_alert_fires_only_beyond_its_threshold_and_has_a_runbook() {
     for name in rules.split([' ', '\n', '(', ')', '[', '{']).filter(|word| word.starts_with("ringbolt_")) {
         assert!(reference.contains(&format!("`{}`", name.trim_end_matches("_bucket"))), "{name}");
     }
+}
+
+#[test]
+fn promtool_finds_that_each_alert_fires_only_beyond_its_threshold() {
     let Some(promtool) = tool("promtool") else { return };
     for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
         let output = Command::new(&promtool).args(arguments).current_dir(FILES).output().expect("it runs");
@@ -45,14 +49,20 @@ fn each_alert_fires_only_beyond_its_threshold_and_has_a_runbook() {
 }
 
 #[test]
-fn metrics_follow_the_accept_header_and_promtools_conventions() {
+fn metrics_follow_the_accept_header() {
     let server = Server::start(&[]);
     let scrape = |accept| http::request(&server.admin, "GET /metrics", &[accept]);
     assert!(scrape("Accept: */*").head.contains("Content-Type: application/openmetrics-text"));
     let plain = scrape("Accept: text/plain");
     assert!(plain.head.contains("Content-Type: text/plain; version=0.0.4"), "{}", plain.head);
     assert!(plain.body.contains("\n# TYPE ringbolt_messages_in_total counter\n"));
+}
+
+#[test]
+fn promtool_accepts_the_metrics() {
     let Some(promtool) = tool("promtool") else { return };
+    let server = Server::start(&[]);
+    let plain = http::request(&server.admin, "GET /metrics", &["Accept: text/plain"]);
     let path = server.folder.path().join("metrics");
     fs::write(&path, plain.body).expect("a writable directory");
     let input = File::open(path).expect("it was written");
