@@ -138,9 +138,10 @@ def main() -> None:
 
     print(f"Running {len(jobs)} jobs. Their complete output is in {arguments.logs}.", flush=True)
     background = start_lane(computing, arguments.logs)
-    start_lane(exclusive, arguments.logs).join()
-    for lane in [start_lane(process, arguments.logs), start_lane(waiting, arguments.logs), background]:
+    for lane in [start_lane(process, arguments.logs), start_lane(waiting, arguments.logs)]:
         lane.join()
+    start_lane(exclusive, arguments.logs).join()
+    background.join()
     print("\nThe slowest jobs, and those that failed:")
     for rank, job in enumerate(sorted(jobs, key=lambda job: -job.seconds)):
         if rank < 8 or not job.has_passed:
