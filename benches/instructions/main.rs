@@ -6,11 +6,10 @@
 //! The allocator is the C library's: mimalloc, which the server has, draws addresses at random.
 //!
 //! ```text
-//! cargo bench --profile dist --package ringbolt-instructions              # print
-//! cargo bench --profile dist --package ringbolt-instructions -- --check   # compare with instructions.toml
-//! cargo bench --profile dist --package ringbolt-instructions -- --bless   # write it anew
-//! # a case by source file:
-//! cargo bench --profile dist --package ringbolt-instructions -- --files 'nats request, 64 B'
+//! cargo bench --package ringbolt-instructions              # print
+//! cargo bench --package ringbolt-instructions -- --check   # compare with instructions.toml
+//! cargo bench --package ringbolt-instructions -- --bless   # write it anew
+//! cargo bench --package ringbolt-instructions -- --files 'nats request, 64 B'   # a case by source file
 //! ```
 
 mod baseline;
