@@ -2,9 +2,10 @@
 
 One process publishes on one connection and receives on another. It sends a window of messages, reads them
 all, and compares each payload. Cases alternate in each round, and the table shows medians. The server and
-this process are pinned to different cores. Install release builds first:
+this process are pinned to different cores. Build and install them first:
 
-    cargo build --release && pip install ./protocol/python nats-py
+    cargo build --profile dist
+    MATURIN_PEP517_ARGS="--profile dist" pip install ./protocol/python nats-py
 """
 
 import argparse
@@ -107,7 +108,7 @@ def start_server(program: Path) -> Iterator[tuple[str, str, str]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--server", type=Path, default=Path("target/release/ringbolt-server"))
+    parser.add_argument("--server", type=Path, default=Path("target/dist/ringbolt-server"))
     parser.add_argument("--messages", type=int, default=500_000, help="per case and round (%(default)s)")
     parser.add_argument("--window", type=int, default=2000, help="messages in flight (%(default)s)")
     parser.add_argument("--payload", type=int, default=64, help="bytes (%(default)s)")

@@ -81,7 +81,7 @@ def measure(command: list[str], seconds: float) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default="target/release/ringbolt-server")
+    parser.add_argument("--server", default="target/dist/ringbolt-server")
     parser.add_argument("--nats-server", default=os.environ.get("RINGBOLT_NATS_SERVER", "nats-server"))
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=2)
