@@ -11,10 +11,14 @@ fn cargo(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
-fn published_packages() -> Vec<Value> {
+fn all_packages() -> Vec<Value> {
     let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
     let metadata: Value = serde_json::from_str(&metadata).expect("JSON");
-    let mut packages = metadata["packages"].as_array().expect("packages").clone();
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+fn published_packages() -> Vec<Value> {
+    let mut packages = all_packages();
     packages.retain(|package| package["publish"].is_null());
     for program in ["ringbolt-server", "ringbolt-cli", "ringbolt-mcp", "ringbolt-loadgen", "ringbolt-tune"] {
         assert!(packages.iter().any(|package| package["name"] == program), "{program} is not publishable");
@@ -22,13 +26,15 @@ fn published_packages() -> Vec<Value> {
     packages
 }
 
+/// `cargo package --workspace` also packages the crates that are not published, so the rule covers them too.
 #[test]
 fn path_dependencies_have_versions_and_are_published() {
-    let packages = published_packages();
+    let published = published_packages();
+    let packages = all_packages();
     for dependency in packages.iter().flat_map(|package| package["dependencies"].as_array()).flatten() {
         if dependency["path"].is_string() && dependency["kind"] != "dev" {
             assert_eq!(dependency["req"], concat!("^", env!("CARGO_PKG_VERSION")), "{dependency}");
-            assert!(packages.iter().any(|package| package["name"] == dependency["name"]), "{dependency}");
+            assert!(published.iter().any(|package| package["name"] == dependency["name"]), "{dependency}");
         }
     }
 }
