@@ -4,8 +4,7 @@ One process publishes on one connection and receives on another. It sends a wind
 all, and compares each payload. Cases alternate in each round, and the table shows medians. The server and
 this process are pinned to different cores. Build and install them first:
 
-    cargo build --profile dist
-    MATURIN_PEP517_ARGS="--profile dist" pip install ./protocol/python nats-py
+    cargo build --profile dist && pip install ./protocol/python nats-py
 """
 
 import argparse
