@@ -17,8 +17,9 @@ pub(super) fn other_programs() -> Result<(), String> {
         return Ok(());
     }
     let mut command = Command::new(cargo);
-    // The whole workspace resolves the same features as `cargo build --release`.
-    command.args(["build", "--workspace", "--bins", "--manifest-path"]).arg(manifest);
+    // Selecting the whole workspace resolves the same features as `cargo build --release`.
+    command.args(["build", "--workspace", "--bin=ringbolt-server", "--bin=ringbolt-tune"]);
+    command.arg("--manifest-path").arg(manifest);
     command.args((!cfg!(debug_assertions)).then_some("--release"));
     for (name, _) in env::vars_os() {
         if PACKAGE_VARIABLES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {

@@ -128,5 +128,6 @@ fn cargo_demo_compiles_nothing_after_a_release_build() {
     let mut needed = units(alias.split(' ').take_while(|&word| word != "--"));
     needed.extend(units(read(directory.path().join("arguments")).lines()));
     assert!(needed.iter().any(|unit| unit.contains("server/src/main.rs")));
+    assert!(!needed.iter().any(|unit| unit.contains("protocol/cli/")), "the demo needs no client");
     assert_eq!(needed.difference(&units([])).next(), None);
 }
