@@ -302,7 +302,9 @@ impl Run {
                 if world.dice.one_in(2) {
                     world.bus.flying.clear();
                 }
-                world.dice.pick(&[World::kill, World::lose_power, World::lose_power])(world);
+                world.dice.pick::<fn(&mut World)>(&[World::kill, World::lose_power, World::lose_power])(
+                    world,
+                );
                 self.start(World::lose_power);
                 self.compare();
             }

@@ -13,7 +13,7 @@ fn prepare(cluster: &mut Cluster, node: usize, name: &str) -> Messages {
     cluster.consume(name, json!({}));
     let (stored, deliveries) = (cluster.fill(node, name, 60), cluster.pull(node, name, 1));
     assert!(cluster.acknowledge(node, &deliveries[0]));
-    cluster.env.dice.pick(&[Cluster::stop, Cluster::lose_power])(cluster, node);
+    cluster.env.dice.pick::<fn(&mut Cluster, usize)>(&[Cluster::stop, Cluster::lose_power])(cluster, node);
     stored
 }
 

@@ -15,7 +15,10 @@ fn a_replica_that_missed_an_erase_overwrites_the_message_after_its_catch_up() {
         let sequence = cluster.publish(leader, "S.secret", "", "secret")["seq"].take();
         stored.extend(cluster.fill(leader, "S", 20));
         cluster.pass(SECOND);
-        cluster.env.dice.pick(&[Cluster::stop, Cluster::lose_power])(&mut cluster, laggard);
+        cluster.env.dice.pick::<fn(&mut Cluster, usize)>(&[Cluster::stop, Cluster::lose_power])(
+            &mut cluster,
+            laggard,
+        );
         assert_ne!(files_with(&cluster.nodes[laggard].disk, "secret"), []);
         cluster.must(leader, "STREAM.MSG.DELETE.S", json!({ "seq": sequence }));
         stored.extend(cluster.fill(leader, "S", 5));
