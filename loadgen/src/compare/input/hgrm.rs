@@ -62,8 +62,10 @@ pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Res
     let unit = table.unit(options).map_err(|error| format!("{name}: {error}"))?;
     let mut notes = Vec::new();
     if table.unit.or(options.unit).is_none() {
-        notes.push(format!("{name} states no unit and is read as µs, as ringbolt-loadgen 0.2 wrote it. If another tool wrote \
-             it, give its unit with --unit"));
+        notes.push(format!(
+            "{name} states no unit and is read as µs, as ringbolt-loadgen 0.2 wrote it. If another tool \
+             wrote it, give its unit with --unit"
+        ));
     }
     let latency = table.distribution(samples, unit);
     Ok((Round { latency, interrupted: table.interrupted, notes, ..Round::default() }, unit))
