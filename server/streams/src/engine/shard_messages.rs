@@ -97,9 +97,20 @@ impl Engine {
                 return Some(turn.clock.now + MILLISECOND);
             }
             let message = self.postponed.pop_front()?;
-            self.on_shard_message(message, turn);
+            if self.must_stay_postponed(&message, turn) {
+                self.postponed.push_back(message);
+            } else {
+                self.on_shard_message(message, turn);
+            }
         }
         None
+    }
+
+    /// A retry may pass through the stream's forward queue, which schedules another turn at once. Retrying
+    /// while the stream is backlogged would therefore keep the shard busy.
+    fn must_stay_postponed(&self, message: &ShardMessage, turn: &Turn<'_>) -> bool {
+        let ShardMessage::Fetched(key, ..) = message else { return false };
+        turn.common.network.is_enabled && self.is_backlogged(self.cluster.homes.id(key.number), turn.common)
     }
 
     /// Whether this shard has the stream and it is not deleted.

@@ -153,6 +153,12 @@ fn random_faults_break_no_promise_of_replication() {
     assert!(runs < 20 || answers > runs * 10, "too few requests succeed to test anything");
 }
 
+/// In this seed a backlogged mirror's leader still has unconfirmed requests for the previous leader.
+#[test]
+fn a_postponed_fetch_does_not_keep_a_new_leader_busy() {
+    run(&mut cluster_for(4986));
+}
+
 #[test]
 fn a_seed_determines_every_frame_and_answer() {
     each_seed(4, |seed| {
