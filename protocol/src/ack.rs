@@ -1,6 +1,7 @@
 //! The payload of a JetStream acknowledgement, as stream consumers and `;ack` queue groups read it.
 
 use crate::duration::parse_duration;
+use crate::headers::{self, ACK, ACK_RESULT};
 
 /// The parser ignores the payload beyond this length.
 pub const ACK_BYTES_MAX: usize = 1024;
@@ -34,6 +35,14 @@ pub fn parse_ack(payload: &[u8]) -> Option<(AckKind, &[u8])> {
     // nats-server matches the other verbs by prefix.
     let needs_space = matches!(kind, AckKind::Ack | AckKind::Progress);
     (!needs_space || argument.first().is_none_or(u8::is_ascii_whitespace)).then_some((kind, argument))
+}
+
+/// Whether a message on the ack subject of an ack group is the job's result, and not an acknowledgement verb.
+/// `block` is its header block, which may be empty.
+pub fn is_result(block: &[u8], payload: &[u8]) -> bool {
+    let start = payload[..payload.len().min(ACK_BYTES_MAX)].trim_ascii_start();
+    let is_verb = parse_ack(start).is_some() && (!start.is_empty() || payload.len() <= ACK_BYTES_MAX);
+    !is_verb || !block.is_empty() && headers::find(block, ACK) == Some(ACK_RESULT)
 }
 
 /// Reads `{"delay": nanoseconds}` or a duration such as `5s`.

@@ -46,6 +46,14 @@ pub const GATHERED: &str = "Ringbolt-Gathered";
 pub const DELIVERIES: &str = "Ringbolt-Deliveries";
 /// The publisher's reply subject, in a delivery whose own reply subject is used for the acknowledgement.
 pub const REPLY: &str = "Ringbolt-Reply";
+/// The subject on which the server publishes the result or the failure of a job.
+pub const RESULT: &str = "Ringbolt-Result";
+/// With the value [`ACK_RESULT`], marks a message on an ack subject as a result, whatever its payload.
+pub const ACK: &str = "Ringbolt-Ack";
+/// The value of [`ACK`] that marks a result.
+pub const ACK_RESULT: &[u8] = b"result";
+/// Identifies the publisher of a job to other servers. Members of ack groups do not receive it.
+pub const PUBLISHER: &str = "Ringbolt-Publisher";
 /// The original subject of a dead letter.
 pub const SUBJECT: &str = "Ringbolt-Subject";
 /// Why the message became a dead letter.
@@ -60,8 +68,19 @@ pub const DELIVERED: &str = "Ringbolt-Delivered";
 pub const ERROR: &str = "Ringbolt-Error";
 
 /// Headers that only the server may set. It removes them from published messages.
-const OWNED: [&str; 10] =
-    [DELIVERIES, REPLY, SUBJECT, REASON, CLASS, ACCEPTED, DELIVERED, ERROR, GATHERED, REQUEST_INFO];
+const OWNED: [&str; 11] = [
+    DELIVERIES,
+    REPLY,
+    SUBJECT,
+    REASON,
+    CLASS,
+    ACCEPTED,
+    DELIVERED,
+    ERROR,
+    GATHERED,
+    REQUEST_INFO,
+    PUBLISHER,
+];
 /// Each name in `OWNED` has one of these words before a dash. Both end in `t`, which the search checks first.
 const OWNED_WORDS: [&[u8]; 2] = [b"ringbolt", b"nats-request"];
 

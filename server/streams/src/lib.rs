@@ -49,6 +49,8 @@ pub use base::headers::without_headers;
 pub use base::node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, NodeId, NodeLoad};
 pub use base::settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use base::time::{Clock, Time, parse_duration};
+#[doc(hidden)]
+pub use base::{balance, breaker};
 pub use config::native::NativeBody;
 pub use config::shared::is_name;
 pub use consumer::lanes::GROUPS;

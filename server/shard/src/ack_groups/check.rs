@@ -4,6 +4,7 @@ use super::group::Group;
 use super::members::RetainedMemory;
 use super::usage::Usage;
 use super::{AckGroups, breaker};
+use crate::base::ids::Nanos;
 use crate::delivery::Delivery;
 use crate::message::retained::State;
 use std::collections::BTreeMap;
@@ -82,7 +83,8 @@ impl AckGroups {
         for (group, members) in self.groups.iter().map(|(key, group)| (key, &group.members)) {
             for (key, member) in members.keyed() {
                 if let breaker::State::Open(until) = member.breaker.state() {
-                    assert!(self.breakers.contains(&(until, group, key)), "the open breaker is indexed");
+                    let is_indexed = self.breakers.contains(&(Nanos(until), group, key));
+                    assert!(is_indexed, "the open breaker is indexed");
                     open += 1;
                 }
             }

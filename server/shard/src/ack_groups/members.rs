@@ -1,6 +1,5 @@
 //! The members of an ack group, their rotation and their unacknowledged messages.
 
-use super::breaker::{Breaker, FAILURES_TO_OPEN, State};
 use super::outbox_waits::WaitId;
 use crate::base::ids::{ConnectionId, HashSeed};
 use crate::base::lanes::Lane;
@@ -14,6 +13,7 @@ use crate::queue_groups::balance::{Balance, Load};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_streams::breaker::{Breaker, FAILURES_TO_OPEN, State};
 use slab::Slab;
 use std::collections::BTreeSet;
 

@@ -5,7 +5,6 @@
 
 pub mod ack_format;
 pub mod acks;
-mod breaker;
 mod check;
 pub mod dead_letters;
 mod deduplication;
@@ -41,6 +40,7 @@ use members::{Refused, RetainedMemory};
 use offers::Offers;
 use outbox_waits::OutboxWaits;
 use relocation::Relocations;
+use ringbolt_streams::breaker;
 use std::collections::{BTreeMap, BTreeSet};
 use stranded::Stranded;
 use usage::Usage;
@@ -206,7 +206,7 @@ impl AckGroups {
         let Some(left) = self.groups[key].members.get_mut(member) else { return };
         let connection = left.connection;
         if let breaker::State::Open(until) = left.breaker.state() {
-            let known = self.breakers.remove(&(until, key, member));
+            let known = self.breakers.remove(&(Nanos(until), key, member));
             debug_assert!(known, "the open breaker is indexed");
         }
         if !left.held.is_empty() {
@@ -450,7 +450,7 @@ impl AckGroups {
     fn breaker_changed(&mut self, group: Key, key: Key, turn: &mut Turn<'_>) {
         let Some(member) = self.groups[group].members.get_mut(key) else { return };
         if let breaker::State::Open(until) = member.breaker.state() {
-            self.breakers.insert((until, group, key));
+            self.breakers.insert((Nanos(until), group, key));
         }
         let (connection, pattern) = (member.connection, member.pattern.clone());
         let change = BreakerChange { group, connection, pattern, state: member.breaker.state().name() };

@@ -28,7 +28,7 @@ impl AckGroups {
                 let weight = if failure == Failure::TimedOut { breaker::FAILURES_TO_OPEN } else { 1 };
                 member.failures = member.failures.saturating_add(weight);
                 self.relocations.failing.insert(task.group);
-                if group.options.breaker && member.breaker.failed(turn.now) {
+                if group.options.breaker && member.breaker.failed(turn.now.0) {
                     self.breaker_changed(task.group, key, turn);
                 }
             }
@@ -123,7 +123,7 @@ impl AckGroups {
         self.breakers.remove(&(until, group, key));
         let member = self.groups.get_mut(group).and_then(|group| group.members.get_mut(key));
         debug_assert!(member.is_some(), "the breaker's member exists");
-        if member.is_some_and(|member| member.breaker.tick(turn.now)) {
+        if member.is_some_and(|member| member.breaker.tick(turn.now.0)) {
             self.breaker_changed(group, key, turn);
         }
         true

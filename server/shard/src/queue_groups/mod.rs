@@ -1,4 +1,5 @@
 //! The options in the name of a queue group, and the strategies that choose a member.
 
-pub mod balance;
 pub mod options;
+
+pub use ringbolt_streams::balance;

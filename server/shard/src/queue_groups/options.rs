@@ -15,8 +15,10 @@ pub struct AckOptions {
     pub wait_nanos: u64,
     /// Deliveries of one message, the first included.
     pub deliveries_max: u16,
-    /// Deliveries that a member may have unacknowledged.
+    /// Deliveries that may be unacknowledged: per member in memory, and in total in a durable group.
     pub in_flight_max: u32,
+    /// Deliveries that a member may have unacknowledged. In memory, `in_flight_max` includes this limit.
+    pub prefetch: Option<u32>,
     /// Limit on the backlog per shard.
     pub pending_max: u32,
     /// In-flight slots per shard reserved for critical messages.
@@ -38,6 +40,7 @@ impl Default for AckOptions {
             wait_nanos: 30_000_000_000,
             deliveries_max: 5,
             in_flight_max: 64,
+            prefetch: None,
             pending_max: 65_536,
             reserve: 0,
             backoff_nanos: (100_000_000, 30_000_000_000),
@@ -51,6 +54,8 @@ impl Default for AckOptions {
 
 const WAIT_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 const PENDING_MAX: u32 = 1 << 20;
+/// The default of `inflight` in a durable group that limits its members with `prefetch`.
+const DURABLE_IN_FLIGHT_MAX: u32 = 1 << 16;
 
 /// An invalid option.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,6 +112,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     let parts = text[name.len()..].split(';').skip(2);
     let mut options = AckOptions::default();
     let is_durable = parts.clone().any(|part| part == "durable");
+    let mut in_flight_max = None;
     for part in parts {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         let understood = match key {
@@ -120,7 +126,8 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             "replicas" => number(value, 1, 5).map(|count| options.replicas = count as u8),
             "wait" => time(value).map(|nanos| options.wait_nanos = nanos),
             "max" => number(value, 1, u16::MAX.into()).map(|most| options.deliveries_max = most as u16),
-            "inflight" => number(value, 1, PENDING_MAX).map(|most| options.in_flight_max = most),
+            "inflight" => number(value, 1, PENDING_MAX).map(|most| in_flight_max = Some(most)),
+            "prefetch" => number(value, 1, PENDING_MAX).map(|most| options.prefetch = Some(most)),
             "pending" => number(value, 1, PENDING_MAX).map(|most| options.pending_max = most),
             "reserve" => number(value, 0, PENDING_MAX).map(|slots| options.reserve = slots),
             "poison" => number(value, 1, u8::MAX.into()).map(|most| options.poison_members = most as u8),
@@ -138,12 +145,18 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
         };
         if understood.is_none() {
             return Err(OptionError(format!(
-                "'{part}' is not a valid group option: use wait=TIME, max=N, inflight=N, pending=N, \
-                 reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
+                "'{part}' is not a valid group option: use wait=TIME, max=N, prefetch=N, inflight=N, \
+                 pending=N, reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
                  key=HEADER, breaker=off, replicas=1..5 or durable"
             )));
         }
     }
+    options.in_flight_max = match (in_flight_max, options.prefetch) {
+        (Some(most), Some(prefetch)) if !is_durable => most.min(prefetch),
+        (Some(most), _) => most,
+        (None, Some(_)) if is_durable => DURABLE_IN_FLIGHT_MAX,
+        (None, prefetch) => prefetch.unwrap_or(options.in_flight_max),
+    };
     let (_, name) = group_name(text);
     debug_assert_eq!(base_name(&name), base_name(text), "the base name is preserved");
     debug_assert!(options.backoff_nanos.0 <= options.backoff_nanos.1, "inverted backoff range");
@@ -155,7 +168,7 @@ pub fn resembles_options(text: &str) -> bool {
     const KEYS: [&str; 10] =
         ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
     text.split(';').skip(1).any(|part| match part.split_once('=') {
-        Some((key, _)) => KEYS.contains(&key) || key == "replicas",
+        Some((key, _)) => KEYS.contains(&key) || matches!(key, "replicas" | "prefetch"),
         None => matches!(part, "ack" | "durable"),
     })
 }
@@ -208,6 +221,7 @@ mod tests {
             wait_nanos: 250_000_000,
             deliveries_max: 3,
             in_flight_max: 1,
+            prefetch: None,
             pending_max: 10,
             reserve: 3,
             backoff_nanos: (1_000_000, 2_000_000_000),
@@ -225,6 +239,20 @@ mod tests {
         assert_eq!((base_name("w;acknowledge"), key_header("w;ack")), ("w;acknowledge", None));
         for plain in ["workers", "a;b", "a;", ";ack", "", "a;acknowledge"] {
             assert_eq!(parse_group(plain), Ok((plain.into(), None)), "{plain}");
+        }
+    }
+
+    #[test]
+    fn prefetch_limits_each_member_and_inflight_keeps_its_meaning() {
+        for (text, in_flight_max) in [
+            ("w;ack;prefetch=100", 100),
+            ("w;ack;prefetch=100;inflight=3", 3),
+            ("w;ack;inflight=100;prefetch=3", 3),
+            ("w;ack;durable;prefetch=3", DURABLE_IN_FLIGHT_MAX),
+            ("w;ack;durable;prefetch=3;inflight=100", 100),
+        ] {
+            let options = parse_group(text).expect(text).1.expect(text);
+            assert_eq!(options.in_flight_max, in_flight_max, "{text}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Types and functions that depend on nothing else in the crate: errors, time, ids, encodings and settings.
 
+pub mod balance;
+pub mod breaker;
 pub mod budget;
 pub mod codes;
 pub mod counter;

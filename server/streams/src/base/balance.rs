@@ -1,4 +1,4 @@
-//! Load balancing between the members of an ack group.
+//! Load balancing between the members of an ack group, in memory or durable.
 
 /// How far above the mean a member's load may be, in percent, before a key goes to the next on the ring.
 const LOAD_PERCENT_MAX: u64 = 125;
@@ -120,13 +120,14 @@ impl Balance {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::random::Random;
+    use twox_hash::XxHash3_64;
 
     fn shares(balance: &Balance, loads: &[Load], messages: usize) -> Vec<usize> {
-        let (mut counts, mut random) = (vec![0; loads.len()], Random::new(1));
+        let mut counts = vec![0; loads.len()];
         for turn in 0..messages {
             let home = None::<std::iter::Empty<usize>>;
-            let choice = Choice { count: loads.len(), turn, random: random.number(), home };
+            let random = XxHash3_64::oneshot(&turn.to_le_bytes());
+            let choice = Choice { count: loads.len(), turn, random, home };
             let place = balance.choose(choice, |place| Some(loads[place])).expect("a member");
             counts[place] += 1;
         }

@@ -1,7 +1,5 @@
 //! A circuit breaker per member, which suspends deliveries after failures and then probes.
 
-use crate::Nanos;
-
 /// Consecutive failures that open the breaker.
 pub const FAILURES_TO_OPEN: u8 = 3;
 /// Consecutive successes that close the breaker.
@@ -23,8 +21,8 @@ pub enum State {
     /// Messages go to the member.
     #[default]
     Closed,
-    /// No deliveries until this time.
-    Open(Nanos),
+    /// No deliveries until this monotonic time, in nanoseconds.
+    Open(u64),
     /// One probe delivery at a time.
     HalfOpen,
 }
@@ -45,7 +43,7 @@ pub struct Breaker {
     failures_in_row: u8,
     successes_in_row: u8,
     /// Recent results, newest in the lowest bit. A set bit is a failure.
-    follow_ups: u32,
+    outcomes: u32,
     outcomes_seen: u32,
     /// Openings since the breaker last closed.
     openings: u32,
@@ -78,13 +76,13 @@ impl Breaker {
     }
 
     /// A delivery failed. Returns whether the state changed.
-    pub fn failed(&mut self, now: Nanos) -> bool {
+    pub fn failed(&mut self, now: u64) -> bool {
         self.note(true);
         self.successes_in_row = 0;
         self.failures_in_row = self.failures_in_row.saturating_add(1);
         let opens = match self.state {
             State::Closed => {
-                let failures = (self.follow_ups & ((1 << WINDOW) - 1)).count_ones();
+                let failures = (self.outcomes & ((1 << WINDOW) - 1)).count_ones();
                 let often = self.outcomes_seen >= WINDOW && failures >= WINDOW_FAILURES_TO_OPEN;
                 self.failures_in_row >= FAILURES_TO_OPEN || often
             }
@@ -96,13 +94,13 @@ impl Breaker {
         if opens {
             let nanos = OPEN_NANOS.saturating_mul(1 << self.openings.min(16)).min(OPEN_NANOS_MAX);
             self.openings += 1;
-            self.state = State::Open(Nanos(now.0 + nanos));
+            self.state = State::Open(now + nanos);
         }
         opens
     }
 
     /// Moves from open to half-open when due. Returns whether the state changed.
-    pub fn tick(&mut self, now: Nanos) -> bool {
+    pub fn tick(&mut self, now: u64) -> bool {
         let over = matches!(self.state, State::Open(until) if until <= now);
         if over {
             debug_assert!(self.openings > 0, "opening count");
@@ -115,7 +113,7 @@ impl Breaker {
     fn note(&mut self, failure: bool) {
         let ended = self.failures_in_row == 0 || self.successes_in_row == 0;
         debug_assert!(ended, "only one streak at a time");
-        self.follow_ups = self.follow_ups << 1 | u32::from(failure);
+        self.outcomes = self.outcomes << 1 | u32::from(failure);
         self.outcomes_seen = self.outcomes_seen.saturating_add(1);
     }
 }
@@ -124,8 +122,8 @@ impl Breaker {
 mod tests {
     use super::*;
 
-    fn at(millis: u64) -> Nanos {
-        Nanos(millis * 1_000_000)
+    fn at(millis: u64) -> u64 {
+        millis * 1_000_000
     }
 
     #[test]
