@@ -123,6 +123,22 @@ fn value(text: &[u8]) -> &[u8] {
     text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
 }
 
+/// The first two values of [`RESULT`]. The name counts anywhere in a line, because removing another header can
+/// move it to the start of one.
+#[doc(hidden)]
+pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
+    const NAME: &[u8] = b"Ringbolt-Result:";
+    let after = |text: &[u8]| {
+        let start = match text.len() > BY_LINE_BYTES_MAX {
+            true => memmem::find(text, NAME),
+            false => places(text, b'R').find(|&place| text[place..].starts_with(NAME)),
+        };
+        start.map(|start| start + NAME.len())
+    };
+    let rest = &block[after(block)?..];
+    Some((value(rest), after(rest).map(|start| value(&rest[start..]))))
+}
+
 /// Removes the headers that only the server may set. Returns `None` if the block has none.
 pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     let begins_owned = |dash: usize| {

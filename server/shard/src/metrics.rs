@@ -208,6 +208,8 @@ counters! {
         Counter "duplicates",
             "Messages that an ack group dropped because of a repeated message ID." => Duplicates;
         Counter "redeliveries", "Ack group messages delivered again." => Redeliveries;
+        Counter "work_hand_overs", "Waiting ack group messages taken over by a member with a free slot." =>
+            WorkHandOvers;
         Counter "acknowledgements", "Acknowledgements received from ack group members, by kind." =>
             AcknowledgementsAck by "ack": "The message was processed.",
             AcknowledgementsNak by "nak": "The member asked for redelivery.",

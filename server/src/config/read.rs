@@ -33,7 +33,9 @@ impl Config {
     }
 
     fn read(read: &mut Reader<'_>, sources: &Sources, (cores, placement): (Vec<usize>, Placement)) -> Config {
-        let ([native, nats, admin], native_unix, websocket, links, tls) = listeners(read, sources);
+        let ([native, nats, admin], native_unix, websocket, mut links, tls) = listeners(read, sources);
+        let labels = read.labels();
+        links.settings.zone.clone_from(&labels.zone);
         Config {
             cores,
             placement,
@@ -55,7 +57,7 @@ impl Config {
             trust: Default::default(),
             rates: read.rates(),
             server_name: read.server_name(&links),
-            labels: read.labels(),
+            labels,
             streams: streams(read, &links),
             links,
             file: ConfigFile::default(),

@@ -1,55 +1,79 @@
 //! Applies acknowledgements: ack, NAK, in progress and terminate.
 
 use super::ack_format::{self, Verb};
+use super::relocation::Move;
 use super::{AckGroups, Failure};
 use crate::auth::Permissions;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
-use crate::message::retained::{State, TaskId};
+use crate::message::retained::{State, Task, TaskId};
 use ringbolt_protocol::headers;
 
 /// The connection, account and permissions of an ack's sender.
 pub type AckSender<'c> = (ConnectionId, AccountId, Option<&'c Permissions>);
 
 impl AckGroups {
+    /// The message with this id, if the sender may acknowledge it. Any earlier recipient may, even after
+    /// redelivery, while it is still permitted to receive the message.
+    pub fn acknowledgeable(
+        &mut self,
+        id: TaskId,
+        (connection, account, permissions): AckSender<'_>,
+    ) -> Option<&mut Task> {
+        let task = self.tasks.get_mut(&id).filter(|task| task.tried.contains(&connection))?;
+        let may = task.is_held_by(connection)
+            || self.groups[task.group].is_for(account, permissions, &task.subject);
+        may.then_some(&mut **task)
+    }
+
+    /// The same for a message that has moved to another shard.
+    pub fn acknowledgeable_move(
+        &mut self,
+        id: TaskId,
+        (connection, account, permissions): AckSender<'_>,
+    ) -> Option<&mut Move> {
+        let moved = self.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
+        self.groups.get(moved.group)?.is_for(account, permissions, &moved.subject).then_some(moved)
+    }
+
     /// Applies an ack. Returns its verb if the sender was entitled to it.
     pub fn settle(
         &mut self,
         id: TaskId,
-        (connection, account, permissions): AckSender<'_>,
+        sender: AckSender<'_>,
         payload: &[u8],
         bytes_max: usize,
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
-        // Any earlier recipient may ack, even after redelivery, while it is still permitted to receive the
-        // message. Payloads from other clients are not parsed.
-        let task = self.tasks.get_mut(&id).filter(|task| task.tried.contains(&connection))?;
-        if !task.is_held_by(connection)
-            && !self.groups[task.group].is_for(account, permissions, &task.subject)
-        {
-            return None;
-        }
+        // Payloads from other clients are not parsed.
+        let task = self.acknowledgeable(id, sender)?;
+        let (connection, state, group, delivered) = (sender.0, task.state, task.group, task.delivered);
         let (verb, words) = ack_format::read(payload)?;
         if verb == Verb::Ack {
-            if let State::InFlight { member: key, .. } = task.state
-                && let Some(member) = self.groups[task.group].members.get_mut(key)
+            if let State::InFlight { member: key, .. } = state
+                && let Some(member) = self.groups[group].members.get_mut(key)
                 && member.connection == connection
             {
                 debug_assert!(member.held.contains(&id), "the member holds the message");
-                member.load.acknowledged_after(turn.now.since(task.delivered));
+                member.load.acknowledged_after(turn.now.since(delivered));
                 let reported = ack_format::load_in(words);
                 member.load.reported_percent = reported.unwrap_or(member.load.reported_percent);
                 member.failures = 0;
                 if member.breaker.succeeded() {
-                    let group = task.group;
                     self.breaker_changed(group, key, turn);
                 }
             }
-            self.finish(id);
+            self.groups[group].reviews.count_ack();
+            if let Some(address) =
+                self.finish(id).filter(|task| task.owes_outcome).and_then(|task| task.result_address())
+            {
+                turn.follow_ups.push(FollowUp::EmptyResult(Box::new(address)));
+            }
             return Some(verb);
         }
-        let State::InFlight { member, connection: holder, timer } = task.state else { return Some(verb) };
+        let State::InFlight { member, connection: holder, timer } = state else { return Some(verb) };
         if holder != connection {
             return Some(verb);
         }

@@ -35,6 +35,8 @@ impl AckGroups {
         let groups = || self.groups.iter().map(|(_, group)| group);
         assert_eq!(self.interest_bytes, groups().map(Group::interest_bytes).sum::<usize>(), "member memory");
         self.groups.check();
+        self.sharing.directory.check();
+        assert!(self.sharing.offers.len() <= self.offers.open(), "the offer is outstanding");
         self.dead_letters.check();
         self.unpublished.check();
         self.check_states();

@@ -39,9 +39,9 @@ impl Rewritten {
     }
 }
 
-/// Whether the next delivery of a message adds headers.
+/// Whether the next delivery of a message changes its headers.
 pub fn is_needed(task: &Task) -> bool {
-    task.attempts > 0 || task.reply.is_some()
+    task.attempts > 0 || task.reply.is_some() || task.has_origin
 }
 
 /// Appends the message for its next delivery. Returns the header length.
@@ -50,7 +50,8 @@ pub fn append_to(task: &Task, out: &mut Vec<u8>) -> u32 {
     let count = (task.attempts > 0).then(|| task.attempts.saturating_add(1).to_string());
     let reply = task.reply.as_deref().map(|reply| (headers::REPLY, reply));
     let count = count.as_ref().map(|count| (headers::DELIVERIES, count.as_bytes()));
-    let lines: SmallVec<[(&str, &[u8]); 2]> = reply.into_iter().chain(count).collect();
+    let origin = task.has_origin.then_some((headers::PUBLISHER, &b""[..]));
+    let lines: SmallVec<[(&str, &[u8]); 3]> = reply.into_iter().chain(count).chain(origin).collect();
     headers::with(block, &lines, out);
     let header_bytes = out.len() as u32;
     out.reserve_exact(rest.len());

@@ -1,6 +1,7 @@
 //! One ack group on one shard: its members and its backlog.
 
 use super::members::{Member, Members, TABLES_BYTES};
+use super::sharing::Reviews;
 use super::stranded::Search;
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed};
@@ -11,6 +12,7 @@ use crate::collections::segmented_map::SegmentedMap;
 use crate::collections::slot_map::{Key, SlotMap};
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
+use crate::limits::Shares;
 use crate::message::retained::{Envelope, Task, TaskId};
 use crate::message::{parsed_prefix, steps_of_header_parsing};
 use crate::queue_groups::balance::{Balance, Choice, Load};
@@ -76,6 +78,7 @@ pub struct Group {
     pub changes_elsewhere: u64,
     /// The shard's next message id when the group last had a member.
     pub left_before: TaskId,
+    pub reviews: Reviews,
 }
 
 /// Fixed memory per group, excluding members and strings.
@@ -125,6 +128,7 @@ impl Group {
             search: Search::default(),
             changes_elsewhere: 0,
             left_before: 0,
+            reviews: Reviews::default(),
         }
     }
 
@@ -321,6 +325,33 @@ impl Group {
         { ahead }.find_map(chosen)
     }
 
+    /// Finds the most urgent message for which `find` returns a destination. It counts as served, but stays in
+    /// the backlog.
+    pub fn next_to_share<T>(
+        &mut self,
+        shares: Shares,
+        mut find: impl FnMut(TaskId) -> Option<T>,
+    ) -> Option<T> {
+        let heads = self.waiting.each_ref().map(|lane| usize::from(!lane.is_empty()));
+        let first = self.scheduler.next(&heads)?;
+        std::iter::once(first).chain(Lane::ALL.into_iter().filter(|&lane| lane != first)).find_map(|lane| {
+            let found = self.waiting[lane as usize].iter().take(LOOK_AHEAD).find_map(|&(_, id)| find(id))?;
+            let waits =
+                std::array::from_fn(|own| self.waiting[own].len() > usize::from(own == lane as usize));
+            self.scheduler.served(lane, 1, waits, shares);
+            Some(found)
+        })
+    }
+
+    /// Whether a member could receive a message at once. Charges a step per member examined.
+    pub fn has_slot_for(&self, task: &Task, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
+        let asked = SearchState::default();
+        let has_slot =
+            (task.lane() as usize) < self.lanes_served() && self.choose(task, delivery, 0, &asked).is_some();
+        turn.charge(asked.steps.get());
+        has_slot
+    }
+
     /// Whether a deliverable message is waiting.
     pub fn keeps_waiting(&self, tasks: &Tasks, delivery: &Delivery) -> bool {
         let (mut lanes, asked) = (Lane::ALL.into_iter().take(self.lanes_served()), SearchState::default());
@@ -328,7 +359,7 @@ impl Group {
     }
 
     /// Whether all members are at their in-flight limit. This is the fast check for a growing backlog.
-    fn is_taken(&self) -> bool {
+    pub fn is_taken(&self) -> bool {
         let most = self.options.in_flight_max as usize;
         !self.members.some_are_leaving() && self.in_flight() >= self.members.connections() * most
     }
@@ -345,9 +376,20 @@ impl Group {
         if all.saturating_sub(self.in_flight()) > reserved { LANES } else { 1 }
     }
 
+    /// Whether only critical messages may take the free slots.
+    pub fn is_reserved(&self) -> bool {
+        self.lanes_served() < LANES
+    }
+
     fn is_free(&self, member: &Member) -> bool {
-        let (held, most) = (self.members.held_with(member), self.options.in_flight_max);
-        held < most && (!self.options.breaker || held < member.breaker.admits(most))
+        self.free_slots_of(member) > 0
+    }
+
+    /// The further messages that a member may have in flight. A connection's members share their slots.
+    pub fn free_slots_of(&self, member: &Member) -> u32 {
+        let most = self.options.in_flight_max;
+        let admitted = if self.options.breaker { member.breaker.admits(most) } else { most };
+        admitted.min(most).saturating_sub(self.members.held_with(member))
     }
 
     /// Chooses a free member by the group's strategy, preferring one that has not had the message.

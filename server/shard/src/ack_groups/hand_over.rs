@@ -141,6 +141,7 @@ impl AckGroups {
     /// Handles the answer to an offer. The message may have been acknowledged meanwhile.
     pub fn offer_answered(&mut self, from: ShardId, id: TaskId, answer: OfferAnswer) {
         let group = self.tasks.get(&id).map(|task| task.group);
+        self.close_open_offer(id, answer == OfferAnswer::Taken);
         if self.offers.answered(from, group, answer) {
             self.stranded.tick();
             self.unsettled |= !self.stranded.is_settled();
@@ -161,7 +162,7 @@ impl AckGroups {
                 task.declined.push(from);
                 self.wait(id);
             }
-            OfferAnswer::Full => self.wait(id),
+            OfferAnswer::Full | OfferAnswer::Busy => self.wait(id),
         }
     }
 

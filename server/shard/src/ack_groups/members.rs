@@ -1,5 +1,6 @@
 //! The members of an ack group, their rotation and their unacknowledged messages.
 
+use super::capacity::FAST_NANOS;
 use super::outbox_waits::WaitId;
 use crate::base::ids::{ConnectionId, HashSeed};
 use crate::base::lanes::Lane;
@@ -427,6 +428,11 @@ impl Members {
     /// Member positions in ring order, starting at a hash.
     pub fn along_ring(&self, hash: u64) -> impl Iterator<Item = usize> {
         self.ring.from(hash).filter_map(|index| self.table.at(index).place).map(|place| place as usize)
+    }
+
+    /// Whether any member has been acknowledging quickly.
+    pub fn has_fast(&self) -> bool {
+        self.iter().any(|member| (1..FAST_NANOS).contains(&member.load.latency_nanos))
     }
 
     /// The rotating start of the search.

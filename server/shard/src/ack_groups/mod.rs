@@ -5,10 +5,12 @@
 
 pub mod ack_format;
 pub mod acks;
+pub mod capacity;
 mod check;
 pub mod dead_letters;
 mod deduplication;
 pub mod delivery_headers;
+pub mod directory;
 mod eviction;
 pub mod group;
 pub mod hand_over;
@@ -18,6 +20,7 @@ mod offers;
 mod outbox_waits;
 pub mod redelivery;
 mod relocation;
+pub mod sharing;
 mod stranded;
 mod usage;
 
@@ -41,6 +44,7 @@ use offers::Offers;
 use outbox_waits::OutboxWaits;
 use relocation::Relocations;
 use ringbolt_streams::breaker;
+use sharing::Sharing;
 use std::collections::{BTreeMap, BTreeSet};
 use stranded::Stranded;
 use usage::Usage;
@@ -97,6 +101,7 @@ pub struct AckGroups {
     pub stranded: Stranded,
     pub offers: Offers,
     pub relocations: Relocations,
+    pub sharing: Sharing,
     /// Connections that changed which messages they accept, and the subscriptions being rechecked.
     pub changed: BTreeSet<ConnectionId>,
     pub changing: Vec<Key>,
@@ -144,6 +149,7 @@ impl AckGroups {
             stranded: Stranded::default(),
             offers: Offers::default(),
             relocations: Relocations::default(),
+            sharing: Sharing::default(),
             changed: BTreeSet::new(),
             changing: Vec::new(),
             seen: DedupWindow::new(hash_seed),
@@ -264,6 +270,7 @@ impl AckGroups {
         debug_assert!(self.bytes <= bytes_max, "memory limit exceeded");
         let group = &mut self.groups[key];
         group.tasks += 1;
+        group.reviews.has_arrivals = true;
         group.put(id, &task);
         let all = group.bytes + bytes;
         self.usage.resize(key, group, all);

@@ -54,7 +54,7 @@ impl Offers {
                 self.narrow.insert((group, shard), None);
                 self.spent.insert((group, shard));
             }
-            (OfferAnswer::Taken | OfferAnswer::Unwanted, Some(Some(credit))) => {
+            (OfferAnswer::Taken | OfferAnswer::Unwanted | OfferAnswer::Busy, Some(Some(credit))) => {
                 resumes |= *credit == 0;
                 *credit += if answer == OfferAnswer::Taken { 2 } else { 1 };
                 if *credit >= OPEN_MAX {

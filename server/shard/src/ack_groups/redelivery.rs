@@ -64,6 +64,7 @@ impl AckGroups {
         self.outbox_waits.tick();
         self.offers.tick();
         self.stranded.tick();
+        self.review_watched();
         self.unsettled |= !self.outbox_waits.is_settled() || !self.stranded.is_settled();
     }
 
@@ -72,6 +73,7 @@ impl AckGroups {
     pub fn is_behind(&self) -> bool {
         self.is_behind
             || self.hands_over
+            || self.sharing.has_due()
             || !self.changing.is_empty()
             || !self.ready_later.is_empty()
             || !self.outboxes_later.is_empty()
@@ -89,6 +91,7 @@ impl AckGroups {
         let has_changed = self.stranded.begin_turn();
         self.unsettled |=
             !self.ready.is_empty() || !self.outbox_waits.is_settled() || !self.stranded.is_settled();
+        self.unsettled |= self.sharing.has_due();
         let done = (0..DUE_AT_ONCE).take_while(|&number| self.do_next(number, turn)).count();
         self.is_behind = done == DUE_AT_ONCE || has_changed;
         turn.charge(done * RETAIN_STEPS);

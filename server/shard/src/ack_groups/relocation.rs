@@ -3,6 +3,7 @@
 use crate::base::ids::{ConnectionId, ShardId};
 use crate::collections::slot_map::Key;
 use crate::limits::Limits;
+use crate::message::result_address::ResultAddress;
 use crate::message::retained::{Cause, Task, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +29,11 @@ pub struct Move {
     pub group: Key,
     pub subject: Box<str>,
     pub tried: Box<[ConnectionId]>,
+    /// Where the result goes. `None` once it was sent.
+    pub result: Option<ResultAddress>,
+    /// Memory when the record was made, with its share of a half-full B-tree node.
+    bytes: usize,
     to: (ShardId, TaskId),
-}
-
-impl Move {
-    /// Includes its share of a half-full B-tree node.
-    fn bytes(&self) -> usize {
-        2 * size_of::<(TaskId, Move)>() + self.subject.len() + size_of_val(&*self.tried)
-    }
 }
 
 impl Relocations {
@@ -47,25 +45,28 @@ impl Relocations {
         if task.attempts == 0 {
             return;
         }
-        let record =
-            Move { group: task.group, subject: task.subject.clone(), tried: task.tried[..].into(), to };
-        self.moves_bytes += record.bytes();
+        let (subject, tried, result) = (task.subject.clone(), task.tried[..].into(), task.result_address());
+        let own_bytes =
+            subject.len() + size_of_val(&task.tried[..]) + result.as_ref().map_or(0, ResultAddress::bytes);
+        let bytes = 2 * size_of::<(TaskId, Move)>() + own_bytes;
+        let record = Move { group: task.group, subject, tried, result, bytes, to };
+        self.moves_bytes += record.bytes;
         self.moves.insert(id, record);
         while self.moves_bytes > limits.work_bytes_max / MOVES_MEMORY_DIVISOR
             && let Some((_, oldest)) = self.moves.pop_first()
         {
-            self.moves_bytes -= oldest.bytes();
+            self.moves_bytes -= oldest.bytes;
         }
     }
 
-    pub fn find_move(&self, id: TaskId) -> Option<&Move> {
-        self.moves.get(&id)
+    pub fn find_move(&mut self, id: TaskId) -> Option<&mut Move> {
+        self.moves.get_mut(&id)
     }
 
     /// Drops the record of a move. Returns the message's new shard and id.
     pub fn take_move(&mut self, id: TaskId) -> Option<(ShardId, TaskId)> {
         let record = self.moves.remove(&id)?;
-        self.moves_bytes -= record.bytes();
+        self.moves_bytes -= record.bytes;
         Some(record.to)
     }
 

@@ -215,7 +215,21 @@ impl Sinks {
             return self.serve_in_turn(ready, left, turn);
         }
         for group in ready {
-            self.serve(group, &mut left, turn);
+            self.serve_and_review(group, &mut left, turn);
+        }
+    }
+
+    fn serve_and_review(&mut self, group: Key, left: &mut usize, turn: &mut Turn<'_>) {
+        self.serve(group, left, turn);
+        if !self.is_alone() {
+            self.ack_groups.review_if_changed(group, turn.now);
+        }
+    }
+
+    /// Schedules a review of a group whose members have changed.
+    pub(super) fn review_members(&mut self, group: Key) {
+        if !self.is_alone() {
+            self.ack_groups.review(group);
         }
     }
 
@@ -226,7 +240,7 @@ impl Sinks {
         groups.rotate_left(had_their_turn);
         for group in groups {
             let is_served = left > 0;
-            self.serve(group, &mut left, turn);
+            self.serve_and_review(group, &mut left, turn);
             if is_served && left == 0 {
                 self.ack_groups.served_last = group;
             }
@@ -244,7 +258,7 @@ impl Sinks {
             *left -= 1;
             let waited = self.ack_groups.ask_again(group, connection);
             assert!(waited, "outbox waits match refusals");
-            self.serve(group, left, turn);
+            self.serve_and_review(group, left, turn);
             let members = self.ack_groups.groups.get(group).map(|group| &group.members);
             if members.is_some_and(|members| members.refused_by(connection).is_some()) {
                 break;
@@ -304,17 +318,16 @@ impl Sinks {
         task.is_some_and(|task| self.ack_groups.groups[task.group].is_stranded(task, &self.delivery, turn))
     }
 
-    /// Handles a publish to an ack subject. Returns false for any other subject.
+    /// Handles an acknowledgement verb for the message `task`.
     #[cold]
     pub fn acknowledge(
         &mut self,
         client: AckSender<'_>,
-        subject: &[u8],
+        task: TaskId,
         payload: &[u8],
         reply: Option<&[u8]>,
         turn: &mut Turn<'_>,
-    ) -> bool {
-        let Some(task) = ack_format::task_of(subject) else { return false };
+    ) {
         let before = self.ack_groups.unpublished.bytes();
         let known = self.ack_groups.settle(task, client, payload, self.limits.work_bytes_max, turn);
         let known = known.or_else(|| self.settle_moved(task, client, payload, turn));
@@ -328,7 +341,6 @@ impl Sinks {
         if self.ack_groups.unpublished.bytes() > before {
             self.pause_for_dead_letters(client, turn);
         }
-        true
     }
 
     /// Handles a late reply for a message that has moved to another shard. Only an ack has any effect.
@@ -336,17 +348,16 @@ impl Sinks {
     fn settle_moved(
         &mut self,
         id: TaskId,
-        (connection, account, permissions): AckSender<'_>,
+        sender: AckSender<'_>,
         payload: &[u8],
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
-        let moved =
-            self.ack_groups.relocations.find_move(id).filter(|moved| moved.tried.contains(&connection))?;
-        if !self.ack_groups.groups.get(moved.group)?.is_for(account, permissions, &moved.subject) {
-            return None;
-        }
+        let moved = self.ack_groups.acknowledgeable_move(id, sender)?;
         let (verb, _) = ack_format::read(payload)?;
         if verb == Verb::Ack {
+            if let Some(address) = moved.result.take().filter(|address| address.is_named) {
+                turn.follow_ups.push(FollowUp::EmptyResult(Box::new(address)));
+            }
             let to = self.ack_groups.relocations.take_move(id)?;
             self.forward_ack(to, turn);
         }
@@ -365,7 +376,7 @@ impl Sinks {
             turn.charge(self.ack_groups.changing.len());
         }
         self.ack_groups.tick();
-        if self.limits.shards > 1 || self.links.is_enabled {
+        if !self.is_alone() {
             self.ack_groups.schedule_probes();
         }
         self.run_due_work(turn);
@@ -416,6 +427,9 @@ fn deliver_task(
     let message = Message { subject: &task.subject, publication: &publication };
     // Ignore memory pressure: the message is already retained, and delivering it leads to its release.
     let taken = delivery.deliver_within(limits.outbox_bytes_max, target, &message, turn);
+    if taken && let Some(reply) = &task.reply {
+        delivery.expect_response(target, reply, turn.now);
+    }
     turn.counters.add(Counter::Redeliveries, u64::from(taken && again));
     taken
 }

@@ -17,6 +17,7 @@ use crate::message::mesh_batch::{
 };
 use crate::message::retained::{Cause, Envelope, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Publication};
+use crate::metrics::Counter;
 use crate::router::GroupMatch;
 use ringbolt_protocol::subject::Subject;
 use serde::{Deserialize, Serialize};
@@ -80,10 +81,7 @@ impl Bus {
         let waiting = ack_groups.tasks.get(&id).filter(|task| task.state == State::Waiting);
         let Some(cause) = waiting.and_then(|task| task.relocation) else { return };
         let mut task = ack_groups.tasks.remove(&id).expect("the task was just found");
-        let taker = if !ack_groups.accepts_acks
-            || self.sinks.limits.shards == 1 && !self.sinks.links.is_enabled
-            || !self.accounts.has(task.account)
-        {
+        let taker = if !ack_groups.accepts_acks || self.sinks.is_alone() || !self.accounts.has(task.account) {
             Taker::Nobody
         } else if turn.left() > until {
             self.offer_relocation(id, &task, cause, turn)
@@ -109,7 +107,7 @@ impl Bus {
 
     fn offer_relocation(&mut self, id: TaskId, task: &Task, cause: Cause, turn: &mut Turn<'_>) -> Taker {
         turn.charge(RETAIN_STEPS);
-        let Sinks { ack_groups, delivery, mesh, limits, own, seed, .. } = &mut self.sinks;
+        let Sinks { ack_groups, delivery, limits, seed, .. } = &mut self.sinks;
         let group = &ack_groups.groups[task.group];
         let is_suitable = |member: &Member| {
             !member.is_failing() && (cause == Cause::Backlog || !task.tried.contains(&member.connection))
@@ -145,14 +143,7 @@ impl Bus {
             return fan_out.offer_to_peer(peers, (id, task.group, Some(cause)), &message, turn);
         }
         let Taker::Shard(shard) = taker else { return taker };
-        let tried_here = task.tried.iter().map(|&connection| (*own, connection));
-        let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
-        let record = Record::Relocation { bytes: &Request::Offer { id, cause, tried }.encode() };
-        let publication = &Publication { deliveries: task.attempts, ..publication };
-        let way =
-            Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(&group.name)), hops: 0 };
-        let offer = Forward { message: &Message { subject: &task.subject, publication }, way };
-        if mesh.offer(shard, &record, &offer, turn) { taker } else { Taker::Later }
+        if self.sinks.offer_to_shard(shard, (id, task), cause, turn) { taker } else { Taker::Later }
     }
 
     /// Handles a [`Record::Relocation`] from another shard.
@@ -204,10 +195,9 @@ impl Bus {
     ) -> Result<TaskId, OfferAnswer> {
         let Sinks { ack_groups, delivery, own, .. } = &self.sinks;
         let account = offer.publication.account;
+        let refusal = if cause == Cause::Idle { OfferAnswer::Busy } else { OfferAnswer::Unwanted };
         let key = offer.way.group().and_then(|name| ack_groups.names.get(&(account, name.into())));
-        let &key = key
-            .filter(|_| ack_groups.accepts_acks && self.accounts.has(account))
-            .ok_or(OfferAnswer::Unwanted)?;
+        let &key = key.filter(|_| ack_groups.accepts_acks && self.accounts.has(account)).ok_or(refusal)?;
         let headers = &offer.publication.payload.bytes()[..offer.publication.header_bytes as usize];
         let header_options = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
         let subject = str::from_utf8(offer.subject).expect("another shard validated the subject");
@@ -216,7 +206,8 @@ impl Bus {
             !member.is_failing() || cause == Cause::Retry && !tried.contains(&(*own, member.connection))
         };
         let group = &ack_groups.groups[key];
-        if !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
+        if cause != Cause::Idle
+            && !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
             || cause == Cause::Backlog && group.waiting() >= BACKLOG_MAX
         {
             return Err(OfferAnswer::Unwanted);
@@ -225,11 +216,55 @@ impl Bus {
         let mut task = Task::of(&message, key, turn.now);
         task.tried = here.into_iter().map(|(_, connection)| connection).collect();
         task.tried_elsewhere = elsewhere.into();
+        if cause == Cause::Idle {
+            return self.sinks.take_over_for_idle(task, turn);
+        }
         self.sinks.take_over(task, turn).ok_or(OfferAnswer::Full)
     }
 }
 
 impl Sinks {
+    /// Offers a message with its history. Returns whether the link had space.
+    pub(super) fn offer_to_shard(
+        &mut self,
+        shard: ShardId,
+        (id, task): (TaskId, &Task),
+        cause: Cause,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let tried_here = task.tried.iter().map(|&connection| (self.own, connection));
+        let tried = tried_here.chain(task.tried_elsewhere.iter().copied()).collect();
+        let record = Record::Relocation { bytes: &Request::Offer { id, cause, tried }.encode() };
+        let header_options = task.header_options();
+        let publication = task.publication(&header_options, task.content(&self.limits), task.header_bytes);
+        let publication = &Publication { deliveries: task.attempts, ..publication };
+        // The receiver finds the group by its name, and so needs no hash of the subject.
+        let recipient = Some(Recipient::Group(&self.ack_groups.groups[task.group].name));
+        let way = Routing { subject_hash: 0, plain: false, recipient, hops: 0 };
+        let offer = Forward { message: &Message { subject: &task.subject, publication }, way };
+        self.mesh.offer(shard, &record, &offer, turn)
+    }
+
+    /// Takes a message only if a member can receive it at once.
+    fn take_over_for_idle(&mut self, task: Task, turn: &mut Turn<'_>) -> Result<TaskId, OfferAnswer> {
+        let key = task.group;
+        let has_slot = self.ack_groups.groups[key].has_slot_for(&task, &self.delivery, turn);
+        if has_slot && let Some(id) = self.take_over(task, turn) {
+            turn.counters.add(Counter::WorkHandOvers, 1);
+            return Ok(id);
+        }
+        // The sender offers the message again after the next announcement, so a change must cause one.
+        let reviews = &mut self.ack_groups.groups[key].reviews;
+        if has_slot {
+            reviews.must_announce = true;
+            self.ack_groups.watch(key);
+            return Err(OfferAnswer::Full);
+        }
+        reviews.has_declined = true;
+        self.ack_groups.review(key);
+        Err(OfferAnswer::Busy)
+    }
+
     fn send_request(&mut self, shard: ShardId, request: &Request, turn: &mut Turn<'_>) {
         self.mesh.push(shard, &Record::Relocation { bytes: &request.encode() }, turn);
     }

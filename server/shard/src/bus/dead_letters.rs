@@ -25,6 +25,9 @@ impl Bus {
     /// Queues a message for publishing as a dead letter.
     pub fn dead_letter(&mut self, reason: DeadLetterReason, task: Box<Task>, turn: &mut Turn<'_>) {
         turn.counters.add(reason.counter(), 1);
+        if task.owes_outcome {
+            self.publish_failure(reason, &task, turn);
+        }
         if reason == DeadLetterReason::Poison {
             self.warn_of_poison(&task, turn);
         }

@@ -250,7 +250,8 @@ impl FanOut<'_> {
         taken
     }
 
-    /// Sends to one member of a queue group, chosen uniformly over all shards.
+    /// Sends to one member of a queue group. The shard is chosen uniformly by member or, for an ack group, by
+    /// capacity.
     pub fn member(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
         turn.charge(MEMBER_STEPS);
         let mut home = None;
@@ -267,7 +268,17 @@ impl FanOut<'_> {
             Some(_) => (turn.random.below(group.local.len().max(1) as u32), None),
             None => {
                 let choice = turn.random.below(group.members());
-                (choice, group.remote_shard(choice))
+                let drawn = group.remote_shard(choice);
+                match message.published() {
+                    Some(message) if !self.sinks.ack_groups.sharing.directory.is_empty() => {
+                        let shard = self.steer_to_shard(group, drawn, message, turn);
+                        (
+                            if drawn.is_none() { choice } else { choice % group.local.len().max(1) as u32 },
+                            shard,
+                        )
+                    }
+                    _ => (choice, drawn),
+                }
             }
         };
         match shard {

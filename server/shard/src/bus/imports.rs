@@ -1,5 +1,6 @@
 //! Publishes a message in the accounts that import it, and publishes by subject text for the server.
 
+use super::ack_results::without_result_headers;
 use super::mappings::Mapped;
 use super::tracing::recording::Recording;
 use super::{Bus, system_requests};
@@ -111,7 +112,11 @@ impl Bus {
                 };
             }
             taken |= match hop.depth > 0 && publication.header_bytes > 0 {
-                true => self.publish_imported(&hop, &there, trace, turn),
+                true => {
+                    let copy = without_result_headers(&there, turn);
+                    let there = copy.as_ref().map_or(there, |copy| copy.of(&there));
+                    self.publish_imported(&hop, &there, trace, turn)
+                }
                 false => self.publish_in_account(&there, None, turn),
             };
             if passed_on == FORWARDING_SERVICES_MAX {

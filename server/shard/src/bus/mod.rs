@@ -1,8 +1,11 @@
 //! The state that all clients of a shard act on. Clients call the bus; the bus never calls a client.
 
+mod ack_capacity;
 mod ack_dispatch;
 mod ack_hand_over;
 mod ack_relocation;
+pub mod ack_results;
+mod ack_sharing;
 mod advisories;
 mod bulk_write;
 mod dead_letters;
@@ -23,7 +26,7 @@ pub mod stream_hooks;
 mod stream_inboxes;
 pub mod subscriptions;
 pub mod system_requests;
-mod tracing;
+pub mod tracing;
 
 use crate::accounts::Accounts;
 use crate::auth::Access;
@@ -202,6 +205,7 @@ impl Bus {
         let ack_groups = &self.sinks.ack_groups;
         let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
         let bytes = bytes + closed_bytes + self.sinks.links.bytes() + self.registry.bytes();
+        let bytes = bytes + ack_groups.sharing.directory.bytes();
         self.sinks.memory.set(MemoryKind::Others, bytes + self.traces.bytes);
     }
 

@@ -44,6 +44,12 @@ impl Sinks {
         self.limits = limits;
     }
 
+    /// Whether the server has only this shard, and no links.
+    #[inline]
+    pub fn is_alone(&self) -> bool {
+        self.limits.shards == 1 && !self.links.is_enabled
+    }
+
     /// Counts a message against a stream window. Returns whether the caller must pause its publisher.
     #[inline]
     pub fn fills_window(&mut self, key: WindowKey, bytes: usize, publisher: PublisherId) -> bool {

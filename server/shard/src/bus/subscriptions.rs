@@ -46,9 +46,12 @@ impl Bus {
         let mut member_bytes = 0;
         if let (Some(options), Some(name), None) = (ack_options, group, durable) {
             let member = (key, id, sid.is_empty());
-            let before = self.sinks.ack_groups.interest_bytes();
+            let before =
+                self.sinks.ack_groups.interest_bytes() + self.sinks.ack_groups.sharing.directory.bytes();
             let group = self.sinks.ack_groups.join(account, name, options, pattern.as_str(), member);
-            member_bytes = self.sinks.ack_groups.interest_bytes() - before;
+            self.announce_member(group, pattern.as_str(), turn);
+            let ack_groups = &self.sinks.ack_groups;
+            member_bytes = ack_groups.interest_bytes() + ack_groups.sharing.directory.bytes() - before;
             turn.charge(self.sinks.ack_groups.membership_steps(group));
             self.sinks.delivery.subscriptions[key].join(group);
         }
@@ -151,11 +154,13 @@ impl Bus {
         let pattern = address.as_deref().unwrap_or(&subscription.details.pattern).as_bytes();
         let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
         turn.charge(interest_steps(pattern));
+        let group = subscription.details.group.as_deref();
+        let member = subscription.ack_group().zip(group.map(|name| (account, name, pattern.as_str())));
         if !self.accounts.has(account) {
+            member.into_iter().for_each(|(key, member)| self.withdraw_member(key, member, true, turn));
             // All shards dropped the account's patterns when it was removed.
             return;
         }
-        let group = subscription.details.group.as_deref();
         let target = Target { subscription: key.index(), slot: subscription.details.slot };
         let router = &mut self.accounts.namespace(account).router;
         let before = router.bytes();
@@ -163,6 +168,9 @@ impl Bus {
         let after = router.bytes();
         self.account_router_memory(before, after);
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
+        if let Some((key, member)) = member {
+            self.withdraw_member(key, member, left == 0, turn);
+        }
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
             self.pause_on_interest_backlog(id, turn);
@@ -271,6 +279,7 @@ impl Bus {
     pub fn interest_taken(&self) -> usize {
         self.sinks.memory.of(MemoryKind::Interest)
             + self.sinks.ack_groups.interest_bytes()
+            + self.sinks.ack_groups.sharing.directory.bytes()
             + self.sinks.links.bytes()
     }
 

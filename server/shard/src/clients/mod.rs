@@ -4,6 +4,7 @@ mod account_limits;
 pub mod authentication;
 mod authorization;
 mod domain;
+mod jobs;
 pub mod link;
 pub mod native;
 pub mod nats;

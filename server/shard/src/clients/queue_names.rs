@@ -35,6 +35,24 @@ impl Sender {
             let may = self.lines.take_one(turn.now);
             bus.incidents.report(self.id, Severity::Error, may, log_line, turn);
         }
+        if let Ok((routed, Some(options))) = &parsed {
+            let ack_groups = &bus.sinks.ack_groups;
+            let group = ack_groups
+                .names
+                .get(&(self.account, Box::from(&**routed)))
+                .map(|&key| &ack_groups.groups[key]);
+            if group.is_some_and(|group| !group.members.is_empty() && group.options != *options) {
+                let log_line = || {
+                    format!(
+                        "Warning: the options in {} differ from those of the group's other members, which \
+                         stay in effect until those members have left",
+                        quoted(name.as_bytes())
+                    )
+                };
+                let may = self.lines.take_one(turn.now);
+                bus.incidents.report(self.id, Severity::Warning, may, log_line, turn);
+            }
+        }
         parsed
     }
 }

@@ -2,12 +2,13 @@
 
 use super::filter::Filter;
 use super::reports::Role;
-use crate::base::ids::{AccountId, PublisherId};
+use crate::base::ids::{AccountId, PublisherId, ShardId};
 use crate::base::reserved;
 use ringbolt_protocol::nats::link::Framing;
 use ringbolt_streams::{Lane, NodeId};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::fmt;
 
 /// The prefix of queue names that servers use among themselves. Clients' groups of such a name stay local.
 pub const RESERVED_GROUPS: &str = "$RB.";
@@ -29,6 +30,42 @@ pub const REGISTRY_GROUP: &str = "$RB.registry";
 /// Followed by a gateway's prefix, this group marks the reply subject of a request that had the prefix. It
 /// exists only within a server, whose links announce it as plain interest.
 pub const REPLY_GROUP: &str = "$RB.reply.";
+
+/// The prefix of a [`CapacityName`].
+const CAPACITY_GROUP: &str = "$RB.capacity.";
+
+/// The queue group under which a shard announces the capacity of an ack group. It receives no messages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CapacityName<'a> {
+    pub shard: ShardId,
+    /// The hash of the server's zone.
+    pub zone: u32,
+    pub group: &'a str,
+}
+
+impl<'a> CapacityName<'a> {
+    pub fn parse(name: &'a str) -> Option<CapacityName<'a>> {
+        let (shard, rest) = name.strip_prefix(CAPACITY_GROUP)?.split_once('.')?;
+        let (zone, group) = rest.split_once('.')?;
+        Some(CapacityName { shard: shard.parse().ok()?, zone: u32::from_str_radix(zone, 16).ok()?, group })
+    }
+}
+
+impl fmt::Display for CapacityName<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{CAPACITY_GROUP}{}.{:x}.{}", self.shard, self.zone, self.group)
+    }
+}
+
+/// The queue group that permissions apply to: for an announcement of capacity, the ack group itself.
+pub fn permitted_group(name: &str) -> &str {
+    CapacityName::parse(name).map_or(name, |name| name.group)
+}
+
+/// Whether a peer with this version of ringbolt announces capacity, and forwards the results of jobs.
+pub fn shares_work(version: &str) -> bool {
+    !version.is_empty() && !version.starts_with("0.1.") && !version.starts_with("0.2.")
+}
 
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
@@ -63,6 +100,8 @@ pub struct Link {
     pub origin: String,
     pub remote_account: String,
     pub is_ringbolt: bool,
+    /// See [`shares_work`].
+    pub shares_work: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
     pub shares_streams: bool,
     /// The queue group under which streams are announced, if the peer must choose one of several servers.
@@ -121,8 +160,9 @@ impl Link {
     /// Whether the peer is told of local interest.
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
         (self.shares_streams || group != Some(SLOW_GROUP))
+            && (self.shares_work || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
             && !self.excludes(pattern, true)
-            && self.incoming.allows_interest(pattern, group, self.role)
+            && self.incoming.allows_interest(pattern, group.map(permitted_group), self.role)
     }
 
     /// A leaf node does not speak for its hub, so its dead letters and advisories stay with it.

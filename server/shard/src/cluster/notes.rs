@@ -44,6 +44,14 @@ pub enum Note {
     Order(Box<Order>),
     /// For the shard that reports a message trace. This note is also sent by a server without links.
     Trace(Box<TracePart<String>>),
+    /// The capacity of a shard's members of an ack group, or 0. This too is sent without links.
+    Capacity {
+        shard: ShardId,
+        account: AccountId,
+        name: String,
+        pattern: String,
+        weight: u32,
+    },
 }
 
 /// A server at the other end of a route.

@@ -18,6 +18,8 @@ pub struct LinkSettings {
     /// By account name, the JetStream domain for clients that name none. An empty domain lets `$JS.API`
     /// cross leaf links.
     pub default_domains: Vec<(String, String)>,
+    /// The server's zone, or empty. Ack groups prefer members in the same zone.
+    pub zone: String,
 }
 
 impl LinkSettings {

@@ -3,7 +3,7 @@
 use super::receiver::Receiver;
 use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
-use crate::base::ids::{PublisherId, ShardId};
+use crate::base::ids::{Nanos, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::budget::step_check;
 use crate::budget::steps::DEADLINE_STEPS;
@@ -22,6 +22,14 @@ impl Delivery {
         self.receivers
             .at(slot)
             .is_none_or(|receiver| !receiver.open || receiver.declines_echo(publisher, own))
+    }
+
+    /// Lets a client with response permissions publish to a reply subject that it received in a header.
+    pub fn expect_response(&mut self, target: Target, reply: &[u8], now: Nanos) {
+        let checks = self.receivers.at(target.slot).and_then(|receiver| receiver.checks.as_mut());
+        if let Some(replies) = checks.and_then(|checks| checks.replies.as_mut()) {
+            replies.expect(now, reply);
+        }
     }
 
     /// Puts one message into one outbox. Returns whether it was taken.

@@ -6,6 +6,7 @@ use crate::cluster::notes::{Order, Report};
 use crate::collections::slot_map::Key;
 use crate::control::{ConnectionEvent, Service, SystemMessage};
 use crate::message::dead_letter_reason::DeadLetterReason;
+use crate::message::result_address::ResultAddress;
 use crate::message::retained::Task;
 use crate::monitoring::incidents::SlowConsumerCause;
 use crate::monitoring::traces::{TracePart, Unnamed};
@@ -29,6 +30,8 @@ pub enum FollowUp {
     Reschedule(ConnectionId),
     /// A message becomes a dead letter.
     DeadLetter(DeadLetterReason, Box<Task>),
+    /// A job that names a result subject was acknowledged without a result.
+    EmptyResult(Box<ResultAddress>),
     Breaker(BreakerChange),
     Answer(ServerReply),
     Gathered(Gathered),

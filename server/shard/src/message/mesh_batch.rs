@@ -173,6 +173,8 @@ pub enum OfferAnswer {
     Unwanted,
     /// The receiver has no capacity.
     Full,
+    /// The receiver has no free member for the message.
+    Busy,
 }
 
 /// A decoded record.
@@ -472,7 +474,8 @@ impl<'a> Reader<'a> {
             OFFER_ANSWERED => {
                 self.take(1);
                 let number = self.u64();
-                let answers = [OfferAnswer::Taken, OfferAnswer::Unwanted, OfferAnswer::Full];
+                let answers =
+                    [OfferAnswer::Taken, OfferAnswer::Unwanted, OfferAnswer::Full, OfferAnswer::Busy];
                 Record::OfferAnswered { number, answer: answers[usize::from(self.take(1)[0])] }
             }
             MEMBERS_CHANGED => {

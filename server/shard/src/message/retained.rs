@@ -1,8 +1,10 @@
 //! A message that an ack group retains until it is acknowledged.
 
+use super::result_address::{Origin, ResultAddress, named_subject};
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId};
 use crate::base::lanes::Lane;
+use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::collections::slot_map::Key;
 use crate::collections::timers::Timer;
@@ -39,6 +41,8 @@ pub enum Cause {
     Retry,
     /// It waits for members that are all failing.
     Backlog,
+    /// It waits, and a member elsewhere has a free slot.
+    Idle,
 }
 
 /// The fields that determine which members are eligible.
@@ -94,6 +98,10 @@ pub struct Task {
     /// The subject is not valid for native clients.
     pub foreign: bool,
     pub reply: Option<Box<[u8]>>,
+    /// The headers hold an [`Origin`], which members do not receive.
+    pub has_origin: bool,
+    /// The headers name a result subject, which has not had the job's outcome yet.
+    pub owes_outcome: bool,
     pub header_bytes: u32,
     pub payload: Bytes,
 }
@@ -106,6 +114,7 @@ impl Task {
             Payload::Shared(bytes) => bytes.clone(),
         };
         debug_assert!(publication.header_bytes as usize <= payload.len(), "headers exceed the payload");
+        let block = publication.parts().0;
         Task {
             group,
             state: State::Waiting,
@@ -130,6 +139,8 @@ impl Task {
             subject: message.subject.into(),
             foreign: Subject::new(message.subject.as_bytes()).is_err(),
             reply: publication.reply.map(Into::into),
+            has_origin: !block.is_empty() && Origin::of(block).is_some(),
+            owes_outcome: !block.is_empty() && named_subject(message.subject, block).is_some(),
             header_bytes: publication.header_bytes,
             payload,
         }
@@ -139,6 +150,23 @@ impl Task {
     pub fn set_relocation(&mut self, cause: Option<Cause>) {
         (self.relocation, self.postponements) = (cause, 0);
         self.declined.clear();
+    }
+
+    /// Where the result goes, if the publisher has asked for one.
+    pub fn result_address(&self) -> Option<ResultAddress> {
+        let block = self.parts().0;
+        let named = self.owes_outcome.then(|| named_subject(&self.subject, block)).flatten();
+        // Other servers have not checked the reply subject.
+        let is_allowed = |reply: &&[u8]| !reserved::is_special(reply) && !reply.starts_with(ACKNOWLEDGEMENTS);
+        let subject = Subject::relaxed(named.or(self.reply.as_deref().filter(is_allowed))?).ok()?;
+        let origin = (self.has_origin && named.is_none()).then(|| Origin::of(block)).flatten();
+        Some(ResultAddress {
+            account: self.account,
+            subject: subject.as_str().into(),
+            correlation_id: self.correlation_id,
+            is_named: named.is_some(),
+            private_to: origin.filter(|origin| origin.is_private).map(|origin| origin.to_string().into()),
+        })
     }
 
     pub fn is_held_by(&self, client: ConnectionId) -> bool {

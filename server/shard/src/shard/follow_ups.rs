@@ -17,6 +17,9 @@ use serde_json::json;
 /// The subject prefix for circuit breaker changes, followed by the new state.
 const BREAKERS: &str = "$EVENTS.breaker.";
 
+/// After a pass of reviews that took this many steps, further ones wait for the next turn.
+const REVIEW_STEPS: i64 = 1 << 10;
+
 impl ShardState {
     /// Runs all follow-ups, including those that they produce.
     #[inline]
@@ -29,6 +32,7 @@ impl ShardState {
 
     #[cold]
     fn run_all_follow_ups(&mut self, turn: &mut Turn<'_>) {
+        let mut may_review = true;
         loop {
             // Processing a client in between resets the step count.
             let before = turn.taken();
@@ -42,6 +46,12 @@ impl ShardState {
                 true
             } else if self.bus.sinks.ack_groups.has_stranded() {
                 self.bus.hand_over(turn);
+                true
+            } else if self.bus.sinks.ack_groups.sharing.has_due() && may_review {
+                // Reviews that exceed the budget continue in the next turn.
+                self.bus.review_ack_groups(turn);
+                may_review =
+                    turn.taken() - before < REVIEW_STEPS && !self.bus.sinks.ack_groups.sharing.has_due();
                 true
             } else {
                 self.bus.sinks.ack_groups.is_unsettled()
@@ -76,6 +86,7 @@ impl ShardState {
                 self.bus.sinks.mesh.push(publisher.shard, &record, turn);
             }
             FollowUp::DeadLetter(reason, task) => self.bus.dead_letter(reason, task, turn),
+            FollowUp::EmptyResult(address) => self.bus.publish_empty_result(&address, turn),
             FollowUp::Breaker(change) => self.report_breaker(&change, turn),
             FollowUp::Answer(answer) => self.answer(&answer, turn),
             FollowUp::Gathered(gathered) => self.bus.send_gather_end(&gathered, turn),

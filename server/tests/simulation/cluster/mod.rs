@@ -2,9 +2,12 @@
 
 mod features;
 mod gateway_replies;
+mod job_results;
+mod layouts;
 mod mappings;
 mod peers;
 mod random;
 mod registry;
 mod streams;
+mod work_sharing;
 mod world;

@@ -62,6 +62,7 @@ pub struct Message {
     pub sid: String,
     pub subject: String,
     pub reply: String,
+    pub headers: String,
     /// Without headers.
     pub body: String,
 }
@@ -71,6 +72,7 @@ pub struct World {
     network: Network,
     pub seed: u64,
     pub access: Access,
+    pub shards_min: usize,
     pub shards_max: usize,
     pub rates: Rates,
     pub memory_bytes_max: usize,
@@ -85,6 +87,7 @@ impl World {
             network,
             seed,
             access: Access::default(),
+            shards_min: 1,
             shards_max: 3,
             rates: Rates::default(),
             memory_bytes_max: 1 << 30,
@@ -108,6 +111,7 @@ impl World {
 
     pub fn start(&mut self, host: Host, settings: &LinkSettings) {
         let (turn_steps, client_steps) = some_steps(self.seed);
+        let shards = self.shards_min + self.below(self.shards_max + 1 - self.shards_min);
         let limits = Limits {
             turn_steps,
             client_steps,
@@ -121,7 +125,7 @@ impl World {
             mesh_pending_bytes_max: 64 << 10,
             slow_consumer: SlowConsumerPolicy::Hold,
             ping_interval_nanos: 3600 * SECOND,
-            ..small_limits(1 + self.below(self.shards_max))
+            ..small_limits(shards)
         };
         self.network.start(host, &limits, &self.access, settings);
     }
@@ -175,7 +179,9 @@ fn message(heard: Heard) -> Option<Message> {
     assert!(!matches!(heard, Heard::Error(_)), "{heard:?}");
     let Heard::Message { sid, subject, reply, payload } = heard else { return None };
     let body = String::from_utf8_lossy(&payload).rsplit("\r\n\r\n").next()?.trim_end().to_owned();
-    Some(Message { sid, subject, reply: reply.unwrap_or_default(), body })
+    let text = String::from_utf8_lossy(&payload);
+    let headers = text.rsplit_once("\r\n\r\n").map_or("", |(headers, _)| headers).to_owned();
+    Some(Message { sid, subject, reply: reply.unwrap_or_default(), headers, body })
 }
 
 /// `subjects` is the subject, and optionally the reply subject. `header` is one header, or empty.

@@ -92,7 +92,7 @@ impl Bus {
     }
 
     /// Sets a holder's number of subscriptions to a topic.
-    pub(super) fn record_interest(
+    pub(in crate::bus) fn record_interest(
         &mut self,
         topic: &Topic,
         holder: &Holder,

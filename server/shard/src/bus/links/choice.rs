@@ -89,6 +89,13 @@ impl FanOut<'_> {
             let importing = source.importing(name).filter(|_| !source.is_imported);
             let members = group.map_or(0, GroupMatch::members) + importing.map_or(0, |group| group.members);
             let mut link = self.draw(members, &able, key, turn);
+            if !self.sinks.ack_groups.sharing.directory.is_empty()
+                && key.is_none()
+                && importing.is_none()
+                && local.published().is_some()
+            {
+                link = self.steer_to_server((group, &able), link, message, turn);
+            }
             if let (None, Some(group)) = (link, group) {
                 if self.member(group, local, turn) {
                     taken = true;
@@ -203,7 +210,7 @@ pub(super) fn balancing_key<'a>(group: &str, message: &Message<'a>, turn: &mut T
 }
 
 /// FNV-1a with a final mix. Servers of all versions and platforms must agree on it.
-fn stable_hash(seed: u64, bytes: &[u8]) -> u64 {
+pub fn stable_hash(seed: u64, bytes: &[u8]) -> u64 {
     let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     Random::new(bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, step)).number()
 }

@@ -2,7 +2,7 @@
 
 use super::outbound::Relay;
 use crate::accounts::imports::Hop;
-use crate::base::ids::ShardId;
+use crate::base::ids::{PublisherId, ShardId};
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
@@ -199,6 +199,17 @@ impl Bus {
             }
             Relay::Delivery => self.route_delivery(subject, publication, Source::LOCAL, Some(*way), turn),
             Relay::Traced(ticket) => self.receive_traced(ticket, publish, turn),
+            Relay::Result(connection) => {
+                let header_options =
+                    &HeaderOptions::read(publication.parts().0, self.identity.unix_epoch_nanos);
+                let client = PublisherId { shard: self.sinks.own, connection };
+                self.deliver_private_result(
+                    client,
+                    subject,
+                    &Publication { header_options, ..*publication },
+                    turn,
+                );
+            }
             Relay::Offer(ticket, cause) => self.answer_offer((ticket, cause), publish, turn),
         }
     }

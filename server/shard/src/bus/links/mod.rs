@@ -2,13 +2,13 @@
 
 mod announce;
 mod channels;
-mod choice;
+pub mod choice;
 mod gateway_replies;
 mod inbound;
 mod jetstream;
 mod jobs;
 mod notes;
-mod offers;
+pub mod offers;
 pub mod outbound;
 mod peer_interest;
 mod slow_readers;

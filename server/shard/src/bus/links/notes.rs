@@ -72,6 +72,9 @@ impl Bus {
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
             Note::Trace(part) => self.add_trace_part(&part, turn),
+            Note::Capacity { shard, account, name, pattern, weight } => {
+                self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
+            }
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
             Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),

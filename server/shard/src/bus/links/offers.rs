@@ -1,4 +1,4 @@
-//! Hands an ack group's messages to another ringbolt server when this one has no working member for them.
+//! Hands an ack group's messages to another ringbolt server when this one has no free or working member.
 //!
 //! An offer is a message frame with the queue list `$RB.offer TICKET DELIVERIES GROUP`, which no subscriber
 //! sees. The answer is an empty frame with `$RB.taken TICKET` or `$RB.refused TICKET`. The sender keeps the
@@ -11,12 +11,13 @@ use crate::budget::steps::RETAIN_STEPS;
 use crate::bus::Bus;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
-use crate::cluster::link::LinkId;
+use crate::cluster::link::{Link, LinkId};
 use crate::cluster::notes::Note;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 use crate::limits::SHARDS_MAX;
 use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
+use crate::message::result_address::Origin;
 use crate::message::retained::{Cause, TaskId};
 use crate::message::source::Source;
 use crate::message::{Message, Publication};
@@ -26,11 +27,13 @@ const OFFER: &str = "$RB.offer";
 /// These replace the first word if the sender has members, but they fail.
 const RETRY: &str = "$RB.retry";
 const BACKLOG: &str = "$RB.backlog";
+/// This one is followed by a fifth word: the shard that has announced a free slot.
+const IDLE: &str = "$RB.idle";
 const TAKEN: &str = "$RB.taken";
 const REFUSED: &str = "$RB.refused";
 
 /// Ack groups treat all other servers as this one shard.
-const PEERS: ShardId = SHARDS_MAX as ShardId;
+pub const PEERS: ShardId = SHARDS_MAX as ShardId;
 
 /// An offer or its answer can be dropped under overload. After this time the offer counts as refused.
 const ANSWER_NANOS_MAX: u64 = 30_000_000_000;
@@ -50,23 +53,47 @@ impl FanOut<'_> {
             peer.link.is_ringbolt && is_direct && Source::LOCAL.reaches(peer, message.subject)
         };
         let able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
-        let publisher = LinkId { shard: self.sinks.own, ..Publication::EMPTY.publisher };
-        let message =
-            &Message { publication: &Publication { publisher, ..*message.publication }, ..*message };
         let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
         let Some(link) = self.draw(0, &able, super::choice::balancing_key(name, message, turn), turn) else {
             return Taker::Nobody;
         };
         let verb = cause.map_or(OFFER, |cause| if cause == Cause::Retry { RETRY } else { BACKLOG });
         let queues = format!("{verb} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
-        if link.is_congested.get()
-            || !self.sinks.ack_groups.offers.admits(PEERS, group)
-            || !self.send_on(link, queues.as_bytes(), message, turn)
-        {
-            return Taker::Later;
+        let is_open = !link.is_congested.get() && self.sinks.ack_groups.offers.admits(PEERS, group);
+        if is_open && self.send_offer(link, (task, &queues), message, turn) {
+            Taker::Shard(PEERS)
+        } else {
+            Taker::Later
         }
-        self.sinks.links.offers.insert(task, (link.id, turn.now));
-        Taker::Shard(PEERS)
+    }
+
+    /// Offers a retained message to a shard of another server. Returns whether the offer was sent.
+    pub fn offer_to_idle(
+        &mut self,
+        (link, shard): (&Link, ShardId),
+        (task, group): (TaskId, &str),
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let queues =
+            format!("{IDLE} {}.{task} {} {group} {shard}", self.sinks.own, message.publication.deliveries);
+        self.send_offer(link, (task, &queues), message, turn)
+    }
+
+    fn send_offer(
+        &mut self,
+        link: &Link,
+        (task, queues): (TaskId, &str),
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let publisher = LinkId { shard: self.sinks.own, ..Publication::EMPTY.publisher };
+        let message = Message { publication: &Publication { publisher, ..*message.publication }, ..*message };
+        let is_sent = self.send_on(link, queues.as_bytes(), &message, turn);
+        if is_sent {
+            self.sinks.links.offers.insert(task, (link.id, turn.now));
+        }
+        is_sent
     }
 }
 
@@ -81,11 +108,9 @@ impl Sinks {
                 ack_groups.relocations.probes.push(moved.group);
                 ack_groups.unsettled = true;
             }
-            self.ack_groups.offer_answered(
-                PEERS,
-                task,
-                if is_taken { OfferAnswer::Taken } else { OfferAnswer::Full },
-            );
+            let was_idle = ack_groups.sharing.offers.contains_key(&task);
+            let refusal = if was_idle { OfferAnswer::Busy } else { OfferAnswer::Full };
+            ack_groups.offer_answered(PEERS, task, if is_taken { OfferAnswer::Taken } else { refusal });
         }
     }
 
@@ -106,24 +131,28 @@ impl Bus {
     pub fn receive_offer(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> Option<()> {
         let mut words = str::from_utf8(publication.source().queues).ok()?.split(' ');
         let (verb, ticket) = (
-            words.next().filter(|verb| [OFFER, RETRY, BACKLOG, TAKEN, REFUSED].contains(verb))?,
+            words.next().filter(|verb| [OFFER, RETRY, BACKLOG, IDLE, TAKEN, REFUSED].contains(verb))?,
             words.next()?,
         );
         let (shard, task) = ticket.split_once('.')?;
         let (shard, task): (ShardId, TaskId) = (shard.parse().ok()?, task.parse().ok()?);
         turn.charge(RETAIN_STEPS);
-        let cause = (verb != OFFER).then_some(if verb == RETRY { Cause::Retry } else { Cause::Backlog });
+        let causes = [(RETRY, Cause::Retry), (BACKLOG, Cause::Backlog), (IDLE, Cause::Idle)];
+        let cause = causes.into_iter().find_map(|(word, cause)| (word == verb).then_some(cause));
         if verb == TAKEN || verb == REFUSED {
             let note = Note::OfferAnswered { link: publication.publisher, task, is_taken: verb == TAKEN };
             return (usize::from(shard) < self.limits().shards).then(|| self.tell_shard(shard, note, turn));
         }
         let (publication, name) =
             (Publication { deliveries: words.next()?.parse().ok()?, ..*publication }, words.next()?);
+        let named = words.next().and_then(|word| word.parse().ok());
+        let named = named.filter(|&shard: &ShardId| usize::from(shard) < self.limits().shards);
         let (subject, subject_hash, match_set) =
             self.accounts.namespace(publication.account).match_set(publication.subject);
         let (own, subject) = (self.sinks.own, subject.to_owned());
         let fan_out = &mut FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
-        let shard = match_set.group(name).and_then(|group| {
+        let shard = named.or_else(|| {
+            let group = match_set.group(name)?;
             fan_out
                 .home(group, &publication, turn)
                 .or_else(|| group.remote_shard(turn.random.below(group.members())))
@@ -146,10 +175,15 @@ impl Bus {
     pub(super) fn answer_offer(
         &mut self,
         (ticket, cause): (&str, Option<Cause>),
-        offer: MeshPublish<'_>,
+        mut offer: MeshPublish<'_>,
         turn: &mut Turn<'_>,
     ) {
         let Publication { publisher: link, account, .. } = offer.publication;
+        // A message that returns to its publisher's server must still not be echoed.
+        let origin = Origin::of(offer.publication.parts().0);
+        let local = origin.filter(|origin| origin.server_id == self.identity.server_id);
+        let local = local.filter(|origin| usize::from(origin.client.shard) < self.limits().shards);
+        offer.publication.publisher = local.map_or(link, |origin| origin.client);
         let is_taken = self.sinks.ack_groups.accepts_acks
             && match cause {
                 None => self.take_over(offer, turn) == OfferAnswer::Taken,

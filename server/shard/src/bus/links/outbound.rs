@@ -37,6 +37,8 @@ pub enum Relay<'a> {
     Offer(&'a str, Option<Cause>),
     /// Deliver it, and report its recipients.
     Traced(Ticket),
+    /// Deliver it only to this client, as the result of its job.
+    Result(ConnectionId),
 }
 
 impl FanOut<'_> {

@@ -7,7 +7,8 @@ use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{
-    Link, LinkId, Place, REGISTRY_GROUP, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, is_streams_group,
+    CapacityName, Link, LinkId, Place, REGISTRY_GROUP, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP,
+    is_streams_group, permitted_group,
 };
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
@@ -38,7 +39,7 @@ impl Bus {
         let (queue, links, id) = (text(interest.queue)?, &self.sinks.links, link.id.connection);
         let group = Some(queue).filter(|name| !name.is_empty());
         turn.charge(link.outgoing.steps());
-        if !link.outgoing.allows_interest(pattern.as_str(), group, link.role) {
+        if !link.outgoing.allows_interest(pattern.as_str(), group.map(permitted_group), link.role) {
             // A trusted peer need not know the local rules.
             return if link.is_trusted || interest.weight == 0 {
                 Ok(())
@@ -149,6 +150,9 @@ impl Bus {
         let [pattern, group, origin] = [(); 3].map(|()| parts.next().filter(|part| !part.is_empty()));
         let (pattern, origin) = (pattern.expect("a key has a pattern"), origin.map(Rc::from));
         let link = Rc::clone(&self.sinks.links.directory[&link]);
+        if let Some(name) = group.and_then(CapacityName::parse) {
+            return self.apply_peer_capacity(link, (account, pattern), name, weight, turn);
+        }
         let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
         let holder = if is_reply { Holder::Requester } else { Holder::Peer };
         let holder = holder(Rc::clone(&link), origin.clone());
@@ -175,5 +179,6 @@ fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
         && !is_streams_group(queue)
         && queue != SLOW_GROUP
         && queue != REGISTRY_GROUP
+        && !(link.shares_work && CapacityName::parse(queue).is_some())
         || (is_durable || queue == SLOW_GROUP) && !link.shares_streams
 }

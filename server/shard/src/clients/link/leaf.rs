@@ -8,7 +8,7 @@ use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::ledger::{Holder, Share, Topic};
-use crate::cluster::link::{Link, Place, STREAMS_GROUP};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
 use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
@@ -204,6 +204,7 @@ impl LinkClient {
             origin: info.cluster.clone(),
             remote_account: info.remote_account.clone(),
             is_ringbolt,
+            shares_work: shares_work(&info.ringbolt),
             shares_streams: false,
             streams_group: is_one_of_many
                 .then(|| format!("{STREAMS_GROUP}.{}", bus.sinks.links.view.name.text)),

@@ -7,6 +7,7 @@ use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
+use crate::clients::jobs::denied_result;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, REGISTRY_GROUP, RESERVED_GROUPS};
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
@@ -74,7 +75,7 @@ impl LinkClient {
             turn.counters.add(if bus.draining { Counter::DropsDraining } else { Counter::DropsLink }, 1);
             return None;
         };
-        if !link.is_trusted && !self.screen(link, head, &payload[head.header_bytes..], bus, turn) {
+        if !link.is_trusted && !self.screen(link, head, payload.split_at(head.header_bytes), bus, turn) {
             turn.counters.add(Counter::DropsLink, 1);
             return None;
         }
@@ -109,6 +110,7 @@ impl LinkClient {
         };
         if head.header_bytes > 0
             || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
+            || needs_origin(link, head, bus)
         {
             publish_unusual(link, head, publication, bus, turn);
             return 0;
@@ -141,7 +143,7 @@ impl LinkClient {
         &mut self,
         link: &Link,
         head: &Head<'_>,
-        body: &[u8],
+        (block, body): (&[u8], &[u8]),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
@@ -155,6 +157,10 @@ impl LinkClient {
         }
         if hides_denied_subject(link, head.subject, turn) {
             self.sender.deny_publish("Subject", head.subject, bus, turn);
+            return false;
+        }
+        if let Some(subject) = denied_result(head.subject, block, |named| is_permitted(link, named)) {
+            self.sender.deny_publish("Subject", subject, bus, turn);
             return false;
         }
         let is_refused = exceeds_rights(link, head, body);
@@ -235,11 +241,13 @@ impl LinkClient {
     }
 }
 
+fn is_permitted(link: &Link, subject: &[u8]) -> bool {
+    str::from_utf8(subject).is_ok_and(|text| link.incoming.allows_strictly(text, None))
+}
+
 /// Whether a leaf node's message would do what its user could not do as a client.
 #[inline(never)]
 fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
-    let is_permitted =
-        |subject| str::from_utf8(subject).is_ok_and(|text| link.incoming.allows_strictly(text, None));
     // Acknowledgements are exempt from permissions, but this kind also fetches messages.
     let subject = without_prefixes(head.subject);
     let pulls =
@@ -248,10 +256,20 @@ fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
     let is_reserved = |reply: &[u8]| {
         reserved::is_server_only(reply) || reply.starts_with(b"$SYS.REQ.") || task_of(reply).is_some()
     };
-    pulls && !is_permitted(subject)
+    pulls && !is_permitted(link, subject)
         || head.reply.starts_with(b"$") && is_reserved(head.reply)
         || split_delivery_reply(head.reply)
-            .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(shown))
+            .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(link, shown))
+}
+
+/// Whether a leaf node may not publish to the reply subject of a message that an ack group may receive.
+#[inline]
+fn needs_origin(link: &Link, head: &Head<'_>, bus: &Bus) -> bool {
+    !link.is_trusted
+        && !head.reply.is_empty()
+        && !head.queues.is_empty()
+        && bus.sinks.ack_groups.are_known()
+        && !str::from_utf8(head.reply).is_ok_and(|reply| link.may_receive(reply))
 }
 
 /// Handles headers, offers, stream deliveries and requests to the server.
@@ -280,9 +298,14 @@ fn publish_unusual(
         correlation_id: options.correlation_id,
         ..message.of(publication, &options)
     };
+    let is_private = needs_origin(link, head, bus)
+        && bus.leads_to_ack_group(publication.account, publication.subject, turn);
+    let copy = is_private.then(|| bus.with_origin(publication, true, turn));
+    let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
     if link.is_ringbolt
         && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
         && (bus.receive_registry_frame(link, head.queues, whole, turn)
+            || bus.receive_private_result(publication, turn)
             || bus.receive_offer(publication, turn).is_some())
     {
         return;

@@ -6,7 +6,7 @@
 use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
-use crate::cluster::link::{Link, Place, STREAMS_GROUP};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
 use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
 use crate::cluster::{Endpoint, Role, RouteSettings};
 use crate::event::Transport;
@@ -171,6 +171,7 @@ impl LinkClient {
             origin: String::new(),
             remote_account: String::new(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
+            shares_work: shares_work(&self.info.ringbolt),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             streams_group: Some(STREAMS_GROUP.to_owned()),
             loop_subject: String::new(),

@@ -35,6 +35,12 @@ impl NativeClient {
             return;
         }
         self.sender.count(1, publish.payload.len(), turn);
+        if publish.header_bytes > 0
+            && let Some(subject) = self.sender.denied_result(publish, turn)
+        {
+            let message = "the result subject is not valid, or this user may not publish to it";
+            return self.refuse_subject(subject, message, publish, bus, turn);
+        }
         if let SubjectRef::Literal(text @ [b'$', ..]) = publish.subject
             && self.intercept(text, publish, bus, turn)
         {
@@ -45,7 +51,7 @@ impl NativeClient {
             Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
         };
         let publication = self.publication(subject, publish, backing, bus);
-        let taken = if publish.header_bytes == 0 {
+        let taken = if publish.header_bytes == 0 && !self.sender.may_need_origin(publish, true, bus) {
             bus.publish(&publication, turn)
         } else {
             publish_with_headers(self, &publication, publish, bus, turn)
@@ -144,14 +150,36 @@ impl NativeClient {
         if is_trace_only(publish) {
             return false;
         }
-        let body = &publish.payload[publish.header_bytes as usize..];
-        let client = (
-            self.sender.id,
-            self.sender.account,
-            self.sender.principal.permissions().map(|rights| &**rights),
+        // The checks that follow refuse an oversized result.
+        let fits = publish.payload.len() <= self.advertised.payload_bytes_max as usize;
+        if fits && let Some(outcome) = self.sender.acknowledge(subject, publish, bus, turn) {
+            if let Err(reply) = outcome {
+                let message = "this user may not publish to the job's reply subject";
+                self.refuse_subject(reply.as_bytes(), message, publish, bus, turn);
+            }
+            return true;
+        }
+        subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
+    }
+
+    /// Refuses a publish because of a subject that it would lead to.
+    #[cold]
+    fn refuse_subject(
+        &mut self,
+        subject: &[u8],
+        message: &str,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.sender.deny_publish("Subject", subject, bus, turn);
+        self.refuse_publish(
+            publish,
+            (FrameType::Publish, 1),
+            (RefusalCode::NotPermitted, message),
+            bus,
+            turn,
         );
-        bus.sinks.acknowledge(client, subject, body, publish.reply, turn)
-            || subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
     }
 
     #[cold]
@@ -449,13 +477,15 @@ fn publish_with_headers(
     let sanitized = SanitizedMessage::new(publish.payload, publication.header_bytes);
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
     let publication = sanitized.of(publication, &header_options);
+    let may_need_origin = client.sender.may_need_origin(publish, true, bus);
+    let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
+    let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
     if !bus.observes(&publication) {
         return bus.publish(&publication, turn);
     }
     if let Some(destination) = client.sender.denied_trace(&publication, turn) {
-        client.sender.deny_publish("Subject", destination, bus, turn);
-        let refusal = (RefusalCode::NotPermitted, "this user may not publish to the trace destination");
-        client.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
+        let message = "this user may not publish to the trace destination";
+        client.refuse_subject(destination, message, publish, bus, turn);
         return true;
     }
     bus.publish_observed(&publication, None, turn)

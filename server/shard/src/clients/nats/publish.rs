@@ -35,6 +35,11 @@ impl NatsClient {
         }
         self.sender.count(1, publish.payload.len(), turn);
         let SubjectRef::Literal(text) = publish.subject else { return };
+        if publish.header_bytes > 0
+            && let Some(subject) = self.sender.denied_result(publish, turn)
+        {
+            return self.refuse_publish_to(subject, bus, turn);
+        }
         if text.first() == Some(&b'$') && self.intercept(text, publish, bus, turn) {
             return;
         }
@@ -129,17 +134,14 @@ impl NatsClient {
         if is_trace_only(publish) {
             return false;
         }
-        let body = &publish.payload[publish.header_bytes as usize..];
-        let client = (
-            self.sender.id,
-            self.sender.account,
-            self.sender.principal.permissions().map(|rights| &**rights),
-        );
-        let is = bus.sinks.acknowledge(client, subject, body, publish.reply, turn);
-        if is {
-            self.answer_ok(bus, turn);
+        if let Some(outcome) = self.sender.acknowledge(subject, publish, bus, turn) {
+            match outcome {
+                Ok(()) => self.answer_ok(bus, turn),
+                Err(reply) => self.refuse_publish_to(reply.as_bytes(), bus, turn),
+            }
+            return true;
         }
-        is || subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
+        subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
             || bus.sinks.links.is_enabled && self.ask_other_servers(subject, publish, bus, turn)
     }
 
@@ -214,10 +216,11 @@ impl NatsClient {
             backing,
             ..self.publication(subject, bus)
         };
-        if publish.header_bytes == 0 {
+        let may_need_origin = self.sender.may_need_origin(publish, self.options.echo, bus);
+        if publish.header_bytes == 0 && !may_need_origin {
             bus.publish(&publication, turn)
         } else {
-            publish_with_headers(self, &publication, publish.payload, bus, turn)
+            publish_with_headers(self, &publication, (publish.payload, may_need_origin), bus, turn)
         }
     }
 
@@ -315,7 +318,7 @@ impl NatsClient {
 fn publish_with_headers(
     client: &mut NatsClient,
     publication: &Publication<'_>,
-    payload: &[u8],
+    (payload, may_need_origin): (&[u8], bool),
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) -> bool {
@@ -323,6 +326,9 @@ fn publish_with_headers(
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
     let (flags, correlation_id) = (header_options.flags, header_options.correlation_id);
     let publication = Publication { flags, correlation_id, ..sanitized.of(publication, &header_options) };
+    let with_origin = || client.sender.with_origin(&publication, client.options.echo, bus, turn);
+    let copy = may_need_origin.then(with_origin).flatten();
+    let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
     if !bus.observes(&publication) {
         return bus.publish(&publication, turn);
     }
