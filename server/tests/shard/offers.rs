@@ -166,7 +166,8 @@ fn members_that_change_all_the_time_elsewhere_cost_one_search_a_turn() {
     let next = member(world, 1, None);
     let offers = world.count(Counter::MeshMessagesOut);
     for (id, pattern) in [(1, "other"), (2, "job")] {
-        world.clients[next].subscribe(id, pattern, Some(GROUP), SlowConsumer::Default);
+        // A member that acknowledges would announce a free slot, which needs no search.
+        world.clients[next].subscribe(id, pattern, GROUP.split(';').next(), SlowConsumer::Default);
         world.write(next);
         assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
     }

@@ -8,7 +8,7 @@ use super::members::Member;
 use crate::base::ids::Nanos;
 use crate::base::lanes::Lane;
 use crate::delivery::Delivery;
-use crate::queue_groups::balance::Balance;
+use crate::queue_groups::balance::{Balance, Load};
 use std::collections::BTreeMap;
 
 /// Members that acknowledge within this time are fast.
@@ -199,7 +199,8 @@ impl Group {
 
     /// A member's cost under the group's strategy, its messages in flight and its latency.
     fn standing_of(&self, member: &Member) -> (u128, u32, u64) {
-        let (held, mut nanos) = (self.members.held_with(member), member.load.latency_nanos);
+        let held = self.members.held_with(member);
+        let mut nanos = Load { outstanding: held, ..member.load }.expected_nanos();
         let cost = match self.options.balance {
             Balance::Latency => nanos.into(),
             Balance::Adaptive => {

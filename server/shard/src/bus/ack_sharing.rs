@@ -9,7 +9,7 @@ use super::links::offers::PEERS;
 use crate::ack_groups::AckGroups;
 use crate::ack_groups::directory::{GroupId, Site, SiteId};
 use crate::ack_groups::sharing::{DECLINED_MAX, OpenOffer};
-use crate::base::ids::ShardId;
+use crate::base::ids::{ShardId, TICK_NANOS};
 use crate::budget::steps::RETAIN_STEPS;
 use crate::cluster::link::Link;
 use crate::collections::slot_map::Key;
@@ -71,7 +71,12 @@ impl Bus {
             if found.is_empty() {
                 unserved = Some((&task.subject, task.lane()));
             }
-            let rank = |site: &Site| (!site.declined.contains(&id)).then(|| site.rank(site.offers));
+            let may_wait = task.attempts > 0 && turn.now.since(task.accepted) < TICK_NANOS;
+            is_blocked |= may_wait;
+            let rank = |site: &Site| {
+                let is_excluded = site.declined.contains(&id) || may_wait && may_have_failed(site, task);
+                (!is_excluded).then(|| site.rank(site.offers))
+            };
             let site = &sites.all()[sites.best(&found, rank, turn)?];
             Some(Choice { id, site: site.id.clone(), link: site.link.clone(), serial: site.serial })
         });
@@ -113,4 +118,12 @@ fn has_slot(site: &Site, task: &Task, group: &str, own: ShardId) -> bool {
         && site.offers < site.capacity.free
         && site.declined.len() < DECLINED_MAX
         && site.link.as_ref().is_none_or(is_permitted)
+}
+
+/// A retry that has moved here gets a tick to find a local member, before it returns to a site that failed it.
+fn may_have_failed(site: &Site, task: &Task) -> bool {
+    match site.link {
+        Some(_) => task.tried.is_empty(),
+        None => task.tried_elsewhere.iter().any(|&(shard, _)| shard == site.id.shard),
+    }
 }

@@ -6,6 +6,8 @@ const LOAD_PERCENT_MAX: u64 = 125;
 const LOAD_MIN: u64 = 8;
 /// Weight of the newest latency, as a power of two: an eighth.
 const EWMA_SHIFT: u32 = 3;
+/// The latency assumed for a member that works on its first message.
+const UNPROVEN_NANOS: u64 = 3_600_000_000_000;
 
 const _: () = assert!(LOAD_PERCENT_MAX > 100, "equal load must not move keys");
 const _: () = assert!(LOAD_MIN > 0 && EWMA_SHIFT < u64::BITS);
@@ -46,9 +48,14 @@ impl Load {
         debug_assert!(self.latency_nanos > 0, "0 means no sample");
     }
 
+    /// The latency to expect. A new member gets one message, and more only after it has shown its speed.
+    pub fn expected_nanos(&self) -> u64 {
+        if self.latency_nanos == 0 && self.outstanding > 0 { UNPROVEN_NANOS } else { self.latency_nanos }
+    }
+
     fn cost(&self) -> u128 {
         let load = u128::from(self.outstanding + 1) * (100 + u128::from(self.reported_percent));
-        u128::from(self.latency_nanos + 1) * load
+        u128::from(self.expected_nanos() + 1) * load
     }
 }
 
@@ -81,7 +88,7 @@ impl Balance {
                     (0..count).map(move |step| (start + step) % count).find(|&place| load(place).is_some())
                 };
                 let (one, other) = (from(one)?, from(other)?);
-                let latency = |place| load(place).map_or(0, |load| load.latency_nanos);
+                let latency = |place| load(place).map_or(0, |load| load.expected_nanos());
                 Some(if latency(other) < latency(one) { other } else { one })
             }
             (Balance::Adaptive, _) => in_turn()
@@ -154,6 +161,7 @@ mod tests {
         assert_eq!(shares(&Balance::Least, &[load(3, 1, 0), load(2, 9, 9)], 10), [0, 10]);
         assert_eq!(shares(&Balance::Adaptive, &[load(3, 100, 0), load(1, 300, 0)], 10), [10, 0]);
         assert_eq!(shares(&Balance::Adaptive, &[load(0, 100, 90), load(0, 100, 0)], 10), [0, 10]);
+        assert_eq!(shares(&Balance::Adaptive, &[load(1, 0, 0), load(9, 900, 0)], 10), [0, 10]);
         let slow = shares(&Balance::Latency, &[load(0, 900, 0), load(0, 100, 0)], 4000);
         assert!((800..1200).contains(&slow[0]), "both picks are the slow member one time in four: {slow:?}");
     }
