@@ -42,6 +42,8 @@ const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
 const TRACE_ONLY: &str = "Nats-Trace-Only";
 /// The number of replies that were delivered for a request with [`GATHER`].
 pub const GATHERED: &str = "Ringbolt-Gathered";
+/// The `Nats-Service-Error-Code` in the 503 reply to a call whose agent went away before it answered.
+pub const AGENT_LOST: u16 = 502;
 /// The number of deliveries of a message, including this one. It is absent on the first delivery.
 pub const DELIVERIES: &str = "Ringbolt-Deliveries";
 /// The publisher's reply subject, in a delivery whose own reply subject is used for the acknowledgement.

@@ -37,6 +37,17 @@ fn registration_without_ttl_ends_with_its_command() {
 }
 
 #[test]
+fn observed_call_fails_when_its_agent_exits() {
+    let shell = Shell::start(&[]);
+    let observer = shell.listen("ringbolt sub '$REG.>' -n 3");
+    shell.run("ringbolt agents register one x --ttl 10m --inbox w");
+    let worker = shell.listen("ringbolt sub '$REG.agent.w.>' -n 1");
+    shell.fails("ringbolt agents call x job", 1, "went away before it answered");
+    worker.exits(0);
+    observer.exits(0);
+}
+
+#[test]
 fn disabled_registry_is_explained() {
     Shell::start(&["--registry", "no"]).fails("ringbolt agents list", 1, "no registry answers");
 }

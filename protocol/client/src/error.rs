@@ -1,5 +1,6 @@
 //! The error type of all operations.
 
+use ringbolt_protocol::headers;
 use ringbolt_protocol::native::control::RefusalCode;
 use std::fmt;
 
@@ -41,6 +42,19 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::TimedOut | Error::Uncertain(_) | Error::Disconnected(_) | Error::BufferFull)
             || self.is_unavailable()
+    }
+
+    /// The error that a reply with status 503 stands for.
+    #[cold]
+    pub(crate) fn of_unavailable(block: &[u8]) -> Error {
+        let header = |name| headers::find(block, name).map(String::from_utf8_lossy);
+        let code = header("Nats-Service-Error-Code").and_then(|code| code.parse::<u16>().ok());
+        match (code, header("Nats-Service-Error")) {
+            (Some(code @ headers::AGENT_LOST), Some(description)) => {
+                Error::Api { code, error_code: 0, description: description.into_owned() }
+            }
+            _ => Error::NoResponders,
+        }
     }
 
     /// Whether the error is transient and the operation certainly had no effect.

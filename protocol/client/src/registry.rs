@@ -164,7 +164,8 @@ impl Registry {
         }
     }
 
-    /// Sends a request to the best agent that has this capability.
+    /// Sends a request to the best agent that has this capability. If the agent goes away before it answers,
+    /// the error is [`Error::Api`] with code 502, and the call may have taken effect.
     pub async fn call(&self, capability: &str, payload: impl AsRef<[u8]>) -> Result<Message> {
         self.client.request(format!("$REG.call.{capability}"), payload).await
     }
@@ -222,7 +223,7 @@ impl Agent {
         lock(&self.keeper.last_error).clone()
     }
 
-    /// Leaves the registry. `calls` ends after those in transit.
+    /// Leaves the registry. `calls` ends after those in transit. Running calls can still be answered.
     pub async fn leave(&self) -> Result<()> {
         self.keeper.signal(&self.keeper.has_left);
         let Lease { id, lease, .. } = lock(&self.keeper.lease).clone();

@@ -12,6 +12,7 @@ import nats
 from mcp import Client, StdioServerParameters
 from nats.aio.client import Client as Bus
 from nats.aio.msg import Msg
+from nats.errors import NoRespondersError
 from nats.js.api import RetentionPolicy
 
 PROGRAM, NATS, NATIVE, ADMIN, TOKEN_FILE = sys.argv[1:]
@@ -112,6 +113,26 @@ async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
     assert (await call(mcp, "agent_call", capability="translate", payload="hi"))["payload"] == "idle: hi"
 
 
+async def call_fails_with_its_agent(mcp: Client, bus: Bus) -> None:
+    async def lose_agent() -> None:
+        await tasks.next_msg(PATIENCE)
+        await agent.close()
+
+    for caller in "mcp", "nats":
+        agent = await nats.connect(NATS)
+        tasks = await agent.subscribe(f"$REG.agent.{caller}.>")
+        registration = {"name": caller, "inbox": caller, "caps": ["crash"]}
+        await agent.request("$REG.register", json.dumps(registration).encode(), PATIENCE)
+        loss = asyncio.create_task(lose_agent())
+        if caller == "mcp":
+            await fails("went away before it answered", mcp, "agent_call", capability="crash")
+        else:
+            request = bus.request("$REG.call.crash", b"", PATIENCE)
+            [error] = await asyncio.gather(request, return_exceptions=True)
+            assert isinstance(error, NoRespondersError)
+        await loss
+
+
 async def stream_is_read_in_bounded_pages(reader: Client, writer: Client, bus: Bus) -> None:
     streams = bus.jetstream(timeout=PATIENCE)
     await streams.add_stream(name="ORDERS", subjects=["orders.*"], retention=RetentionPolicy.WORK_QUEUE)
@@ -205,6 +226,7 @@ async def main(token: str) -> None:
         await slow_consumer_is_found(reader, bus)
         await dead_letters_are_explained_and_replayed(reader, writer, bus)
         await agent_is_called_by_capability(writer, bus)
+        await call_fails_with_its_agent(writer, bus)
         await stream_is_read_in_bounded_pages(reader, writer, bus)
         await bucket_is_read(reader, bus)
         await invisible_characters_are_spelled_out(reader, bus)

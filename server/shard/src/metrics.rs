@@ -190,7 +190,7 @@ counters! {
     }
     "Requests" {
         Gauge "requests_watched",
-            "Pending requests whose deadline or reply count is tracked." => RequestsWatched;
+            "Tracked calls to agents and requests with a deadline or reply count." => RequestsWatched;
         Counter "requests_unwatched",
             "Requests not tracked because too many were pending. All their replies are delivered."
             => RequestsUnwatched;

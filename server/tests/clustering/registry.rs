@@ -1,11 +1,12 @@
 //! The agent registry in real processes: with nats-server peers and native clients.
 
 use super::support::{ACCOUNTS, RINGBOLT};
-use crate::harness::cluster::{Kind, Node, await_interest, cluster};
+use crate::harness::cluster::{Kind, Node, await_interest, cluster, unique};
 use crate::harness::native::publish_frame;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some, program, scratch};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const EVENTS: &str = "$EVENTS.agent.*";
 
@@ -88,6 +89,55 @@ fn native_clients_register_and_call_and_the_capture_replays() {
         program().arg("replay").arg(file.expect("a file").path()).output().expect("it runs").status.success()
     });
     assert_eq!(replays.collect::<Vec<_>>(), [true; 2]);
+}
+
+/// Four similar agents on `agents_at` share 16 calls, answer half of them and disconnect, under observation.
+fn assert_calls_are_followed(agents_at: &Node, callers_at: &Node, registry: &Node) {
+    let mut observer = Nats::connect(registry, "");
+    observer.subscribe("$REG.>");
+    observer.drain();
+    let mut caller = Nats::connect(callers_at, "");
+    caller.subscribe("back.*");
+    caller.drain();
+    await_some("a registry", || ask(&mut caller, "find", &json!({}))["total"].as_u64());
+    let mut agents = [0.10, 0.11, 0.12, 0.13].map(|load| {
+        let (mut agent, inbox) = (Nats::connect(agents_at, ""), format!("w{}", unique()));
+        agent.subscribe(&format!("$REG.agent.{inbox}.>"));
+        let body = json!({"name": "w", "caps": ["x"], "inbox": inbox, "load": load, "ttl": "10m"});
+        await_some("a registry", || ask(&mut agent, "register", &body)["id"].as_str().map(drop));
+        (agent, format!("$REG.agent.{inbox}.>"))
+    });
+    await_some("the agents", || (ask(&mut caller, "find", &json!({}))["total"] == 4).then_some(()));
+    await_interest(registry, agents_at, "");
+    await_interest(agents_at, callers_at, "");
+    (0..16).for_each(|number| caller.publish("$REG.call.x", &format!("back.{number}"), &[], "job"));
+    for (agent, calls) in &mut agents {
+        let calls = [(); 4].map(|()| agent.message(calls));
+        calls[..2].iter().for_each(|call| agent.publish(&call.reply, "", &[], "done"));
+        agent.drain();
+    }
+    drop(agents);
+    let replies = [(); 16].map(|()| caller.message("back.*"));
+    assert_eq!(replies.iter().map(|reply| &reply.subject).collect::<BTreeSet<_>>().len(), 16);
+    let failures: Vec<_> = replies.iter().filter(|reply| reply.payload != b"done").collect();
+    assert_eq!(failures.len(), 8, "{replies:?}");
+    for failure in failures {
+        assert!(failure.headers.starts_with("NATS/1.0 503") && failure.headers.contains("went away"));
+    }
+    while observer.message("$REG.>").subject != "$REG.call.x" {}
+}
+
+#[test]
+fn calls_are_followed_across_a_route() {
+    let nodes = cluster(&[RINGBOLT, RINGBOLT], "").expect("ringbolt");
+    assert_calls_are_followed(&nodes[0], &nodes[1], &nodes[1]);
+}
+
+#[test]
+fn calls_from_a_nats_server_leaf_are_followed() {
+    let hub = Node::hub(RINGBOLT, "").expect("ringbolt");
+    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    assert_calls_are_followed(&hub, &leaf, &hub);
 }
 
 #[test]

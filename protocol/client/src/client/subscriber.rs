@@ -64,7 +64,7 @@ impl Client {
                 match race(subscriber.receive(), request.failure()).await? {
                     reply if reply.headers.get(GATHERED).is_some() => break,
                     reply if matches!(reply.headers.status(), Some((503, _))) => {
-                        return Err(Error::NoResponders);
+                        return Err(Error::of_unavailable(reply.headers.as_bytes()));
                     }
                     reply => replies.push(reply),
                 }

@@ -95,7 +95,7 @@ impl Session {
             self.statistics.received += 1;
             message.payload = payloads.next().unwrap_or_default();
             if message.payload.is_empty() && message.headers.starts_with(b"NATS/1.0 503") {
-                self.outcomes.push_back((token, Err(Error::NoResponders)));
+                self.outcomes.push_back((token, Err(Error::of_unavailable(message.headers))));
             } else {
                 handler(message, Some(token), &mut self.outbox);
             }

@@ -122,6 +122,25 @@ fn agents_stay_registered_until_they_leave() {
 }
 
 #[test]
+fn call_is_answered_after_its_agent_leaves_and_fails_when_it_disconnects() {
+    let server = start(&[]);
+    let (caller, worker) = (client_of(&server.native), client_of(&server.native));
+    let agent = worker.registry().register(registration("a", None)).done();
+    std::thread::scope(|scope| {
+        let answered = scope.spawn(|| caller.registry().call("a", "").done());
+        let first = next(agent.calls());
+        let failed = scope.spawn(|| caller.registry().call("a", "").error());
+        next(agent.calls());
+        agent.leave().done();
+        worker.respond(&first, "answer").done();
+        assert_eq!(answered.join().unwrap().payload, "answer");
+        worker.close().done();
+        let error = failed.join().unwrap();
+        assert!(matches!(error, Error::Api { code: 502, .. }) && error.to_string().contains(&agent.id()));
+    });
+}
+
+#[test]
 fn agents_are_registered_once_after_a_cut() {
     let server = start(&[]);
     let client = client_of(&cutting_proxy(&server.native, vec![20_000]));

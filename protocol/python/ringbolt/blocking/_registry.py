@@ -66,7 +66,10 @@ class Registry:
         timeout: float | None = None,
         **options: Unpack[MessageOptions],
     ) -> Message:
-        """Sends a request to the best agent that has the capability."""
+        """Sends a request to the best agent that has the capability.
+
+        Raises ApiError with code 502 if the agent goes away before it answers.
+        """
         return self._runner.run(self._client.request(f"$REG.call.{capability}", data, options, timeout))
 
     def watch(self) -> Reader[AgentChange]:

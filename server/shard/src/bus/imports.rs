@@ -68,6 +68,9 @@ impl Bus {
         hops.reverse();
         while let Some(mut hop) = hops.pop() {
             let Some(subject) = self.resolve_hop(&mut hop, turn) else { continue };
+            if !self.requests.is_idle() && !publication.header_options.is_trace {
+                self.requests.answer_calls(hop.account, &hop.subject, publication.correlation_id, turn);
+            }
             let reply = hop.reply.as_deref();
             let foreign = self.sinks.delivery.is_foreign(reply);
             // A request or a reply starts anew in its account, wherever it came from.

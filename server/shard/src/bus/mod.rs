@@ -187,6 +187,7 @@ impl Bus {
         }
         if self.requests.is_behind() {
             self.requests.tick(turn);
+            self.continue_calls(turn);
         }
         self.sinks.expire_further(turn);
     }

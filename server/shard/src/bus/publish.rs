@@ -130,6 +130,7 @@ impl Bus {
         }
         // An incrementally delivered reply would arrive after the end-of-gather marker.
         if self.sinks.delivery.is_large_fan_out(match_set, publication.size(subject), turn) {
+            self.requests.answer_calls(account, subject, publication.correlation_id, turn);
             return None;
         }
         self.requests.late(account, subject, publication.correlation_id, turn)

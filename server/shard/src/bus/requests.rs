@@ -1,8 +1,9 @@
-//! Tracks requests that have a deadline or gather several replies.
+//! Tracks requests that have a deadline or gather several replies, and holds the registry's calls.
 //!
 //! The requester's shard keeps them by reply subject and correlation id until they are answered. Only the
 //! requester misses a late reply or receives the reply count: its headers must not affect other subscribers.
 
+use super::registry::calls::{Calls, Followed};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos};
 use crate::budget::memory_accounting::may_have;
 use crate::budget::step_check;
@@ -15,8 +16,8 @@ use crate::metrics::Counter;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringbolt_protocol::subject::Subject;
-use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 
@@ -48,7 +49,12 @@ struct Request {
 #[derive(Debug)]
 pub struct Requests {
     open: SegmentedMap<Key, Request>,
-    /// Request counts by hash of account and reply subject. While any exist, every message is looked up here.
+    /// Calls are added and ended only through this type, which counts their reply subjects.
+    pub calls: Calls,
+    /// Calls whose end the registry has yet to handle.
+    pub ended_calls: VecDeque<Followed>,
+    /// Counts of requests and calls by hash of account and reply subject. While any exist, every message is
+    /// looked up here.
     subjects: HashMap<u64, u32, FixedState>,
     /// Ordered by the time at which a request ends or is removed.
     due: BTreeSet<(Nanos, Key)>,
@@ -56,7 +62,7 @@ pub struct Requests {
     by_requester: BTreeMap<ConnectionId, ClientRequests>,
     /// Approximate memory use.
     bytes: usize,
-    /// More requests were due than one pass handles.
+    /// More requests were due than one pass handles, or calls need work.
     is_behind: bool,
     state: FixedState,
 }
@@ -87,6 +93,8 @@ impl Requests {
             open: SegmentedMap::new(state.clone()),
             subjects: HashMap::with_hasher(state.clone()),
             state,
+            calls: Calls::default(),
+            ended_calls: VecDeque::new(),
             due: BTreeSet::new(),
             by_requester: BTreeMap::new(),
             bytes: 0,
@@ -96,10 +104,10 @@ impl Requests {
 
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.open.is_empty()
+        self.subjects.is_empty()
     }
 
-    /// Whether a tracked request has this reply subject.
+    /// Whether a tracked request or a call has this reply subject.
     #[inline]
     pub fn tracks(&self, account: AccountId, subject: &str) -> bool {
         !self.is_idle() && self.tracks_subject(account, subject)
@@ -111,11 +119,11 @@ impl Requests {
     }
 
     pub fn count(&self) -> usize {
-        self.open.len()
+        self.open.len() + self.calls.count()
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.calls.bytes()
     }
 
     /// Whether the client may add a tracked request of this size.
@@ -166,12 +174,52 @@ impl Requests {
             own.remove();
         }
         self.bytes -= bytes;
-        let subject = self.hash(key.0, &key.1);
+        self.release_subject(key.0, &key.1);
+    }
+
+    fn release_subject(&mut self, account: AccountId, subject: &str) {
+        let subject = self.hash(account, subject);
         debug_assert!(self.subjects.contains_key(&subject), "count underflow");
         if let Some(count) = self.subjects.get_mut(&subject) {
             *count -= 1;
             if *count == 0 {
                 self.subjects.remove(&subject);
+            }
+        }
+    }
+
+    /// Returns the call's number, or `None` at a limit.
+    pub fn add_call(&mut self, call: Followed, bytes_max: usize) -> Option<u64> {
+        let subject = self.hash(call.asker.account, &call.reply);
+        let number = self.calls.insert(call, bytes_max)?;
+        *self.subjects.entry(subject).or_default() += 1;
+        Some(number)
+    }
+
+    pub fn end_call(&mut self, number: u64) {
+        let Some(call) = self.calls.remove(number) else { return };
+        self.release_subject(call.asker.account, &call.reply);
+        self.ended_calls.push_back(call);
+        self.ask_for_turn();
+    }
+
+    pub fn ask_for_turn(&mut self) {
+        self.is_behind = true;
+    }
+
+    /// Ends the calls that a message answers. [`Requests::late`] includes this.
+    #[cold]
+    pub fn answer_calls(
+        &mut self,
+        account: AccountId,
+        subject: &str,
+        correlation_id: u64,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.tracks(account, subject) {
+            for number in self.calls.answered_by(account, subject, correlation_id) {
+                turn.charge(TRACK_STEPS);
+                self.end_call(number);
             }
         }
     }
@@ -211,6 +259,7 @@ impl Requests {
         correlation_id: u64,
         turn: &mut Turn<'_>,
     ) -> Option<ConnectionId> {
+        self.answer_calls(account, subject, correlation_id, turn);
         let late = self.take_reply(&(account, Rc::from(subject), correlation_id), turn);
         turn.counters.add(Counter::RepliesLate, u64::from(late.is_some()));
         late
@@ -278,7 +327,9 @@ impl Requests {
         assert!(owns().all(|own| own.bytes == bytes(own) && own.bytes > 0), "memory by requester");
         assert_eq!(self.bytes, owns().map(|own| own.bytes).sum::<usize>(), "memory of all requests");
         let by_subject: u32 = self.subjects.values().sum();
-        assert_eq!(by_subject as usize, self.open.len(), "requests by reply subject");
+        assert_eq!(by_subject as usize, self.count(), "requests by reply subject");
+        assert!(self.is_behind || self.ended_calls.is_empty(), "ended calls are scheduled");
+        self.calls.check();
     }
 
     fn hash(&self, account: AccountId, subject: &str) -> u64 {

@@ -10,6 +10,7 @@ use crate::delivery::subscription::{NewSubscription, SUBSCRIPTION_BYTES, Subscri
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 use crate::queue_groups::options::durable_name;
+use crate::registry::api::INBOXES;
 use crate::router::{Router, Target, WIDTH_MAX};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
@@ -31,6 +32,9 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> Option<Key> {
         let NewSubscription { account, client_id, sid, pattern, group, .. } = wanted;
+        if pattern.as_str().starts_with(INBOXES) && self.sinks.delivery.is_open(id) {
+            self.mark_inbox(id, account, pattern.as_str(), turn);
+        }
         let ack_options = wanted.ack_options.take();
         let delivery = &mut self.sinks.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
@@ -162,6 +166,8 @@ impl Bus {
         let left = router.unsubscribe(pattern, group, target);
         let after = router.bytes();
         self.account_router_memory(before, after);
+        let is_held = group.is_none() && self.registry.held.holds(account, pattern.as_str());
+        let left = left.max(is_held.into());
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
@@ -240,6 +246,9 @@ impl Bus {
         let after = namespace.router.bytes();
         namespace.invalidate(pattern);
         self.account_router_memory(before, after);
+        if !self.requests.is_idle() {
+            self.notice_closed_inbox(account, pattern.as_str());
+        }
     }
 
     /// Whether a new subscription fits the limits on memory and matching cost.
@@ -296,7 +305,7 @@ impl Bus {
 
     /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
     /// because members are chosen in proportion.
-    fn interest_changed(
+    pub(super) fn interest_changed(
         &mut self,
         account: AccountId,
         pattern: Pattern<'_>,

@@ -22,10 +22,10 @@ pub const INBOXES: &str = "$REG.agent.";
 pub const EVENTS: &str = "$EVENTS.agent.";
 
 pub const REQUEST_BYTES_MAX: usize = 16 << 10;
+pub const INBOX_BYTES_MAX: usize = 64;
 pub const SECOND: u64 = 1_000_000_000;
 const CAPABILITIES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 128;
-const INBOX_BYTES_MAX: usize = 64;
 const RESULTS_MAX: usize = 1000;
 const LOAD_MAX: f64 = 1e15;
 

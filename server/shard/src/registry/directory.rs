@@ -1,6 +1,6 @@
 //! All agents that a server knows, its own and its peers', and the events that their changes produce.
 
-use super::notes::Status;
+use super::notes::{Callee, Loss, Status};
 use super::table::{Agent, Table};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,6 +27,8 @@ pub struct Directory {
     pub bytes: usize,
     pub count: usize,
     pub events: Vec<AgentEvent>,
+    /// The inboxes that have lost their last agent, with their accounts.
+    pub losses: Vec<(Rc<str>, String, Loss)>,
 }
 
 impl Directory {
@@ -53,10 +55,22 @@ impl Directory {
 
     pub fn remove(&mut self, place: &Place, reason: &str) {
         self.report(place, "down", Some(reason.to_owned()));
-        self.bytes -= self.table(place).remove(place.row).profile.bytes();
+        let profile = self.table(place).remove(place.row).profile;
+        self.bytes -= profile.bytes();
         self.count -= 1;
+        if let Some(loss) = Loss::of(reason)
+            && self.table(place).agents_at(&profile.inbox) == 0
+        {
+            self.losses.push((Rc::clone(&place.account), profile.inbox, loss));
+        }
         if self.table(place).agents.is_empty() {
             self.tables.remove(&place.account);
+        }
+    }
+
+    pub fn count_running(&mut self, callee: &Callee, change: i64) {
+        if let Some(table) = self.tables.get_mut(&*callee.account) {
+            table.count_running(&callee.id, change);
         }
     }
 

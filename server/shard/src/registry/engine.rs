@@ -1,8 +1,9 @@
 //! The registry's state on the shard that holds it.
 
 use super::directory::{AgentEvent, Directory, Place};
-use super::notes::{Frame, Input, Note};
+use super::notes::{Frame, Input, Loss, Note};
 use super::owned::Owned;
+use super::running::{Counts, Running};
 use crate::base::ids::{AccountId, ShardId};
 use crate::event::turn::Turn;
 use crate::limits::Limits;
@@ -18,6 +19,8 @@ pub trait Host {
     /// Returns whether the frame was queued on a route to the peer.
     fn send(&mut self, peer: &str, frame: &Frame, turn: &mut Turn<'_>) -> bool;
     fn publish(&mut self, event: &AgentEvent, reaches_nats_peers: bool, turn: &mut Turn<'_>);
+    /// Tells all shards that the calls to an inbox will not be answered.
+    fn report_loss(&mut self, account: &str, inbox: &str, loss: Loss, turn: &mut Turn<'_>);
 }
 
 /// Another ringbolt server of the cluster.
@@ -35,6 +38,11 @@ pub(super) struct Peer {
     /// The last round that carried changes, and whether it is unanswered.
     pub round: u64,
     pub is_waiting: bool,
+    /// The unanswered calls that it has reported.
+    pub running: Counts,
+    /// The version of this server's calls that it was sent last, and the heartbeats since the last tick.
+    pub running_version: u64,
+    pub heartbeats: u32,
 }
 
 #[derive(Default, Debug)]
@@ -47,6 +55,7 @@ pub struct Engine {
     pub(super) rounds: u64,
     pub(super) directory: Directory,
     pub(super) owned: Owned,
+    pub(super) running: Running,
     pub(super) peers: BTreeMap<String, Peer>,
     /// The agents of lost peers, which are removed one at a time.
     pub(super) lost: Vec<BTreeMap<u32, Place>>,
@@ -74,6 +83,8 @@ impl Engine {
                 None => return false,
                 Some(Input::Request(request)) => self.serve(request, host, turn),
                 Some(Input::Frame { peer, bytes, .. }) => self.receive(&peer, &bytes, host, turn),
+                Some(Input::Started(callee)) => self.running.start(callee, &mut self.directory),
+                Some(Input::Ended(callee)) => self.running.end(&callee, &mut self.directory),
                 Some(Input::Closed(client)) => {
                     if let Some(slot) = self.owned.first_bound_to(client) {
                         self.owned.remove(slot, "disconnected", &mut self.directory);
@@ -86,6 +97,11 @@ impl Engine {
             // This also pays for updating the indexes.
             turn.charge(event.agent.len() / 2);
             host.publish(&event, self.is_first_of_cluster(), turn);
+        }
+        for (account, inbox, loss) in std::mem::take(&mut self.directory.losses) {
+            if self.running.has_calls_to(&account, &inbox) {
+                host.report_loss(&account, &inbox, loss, turn);
+            }
         }
         true
     }

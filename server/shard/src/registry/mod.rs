@@ -9,4 +9,5 @@ mod owned;
 mod replication;
 mod report;
 mod requests;
+mod running;
 mod table;

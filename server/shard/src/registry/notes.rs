@@ -15,8 +15,49 @@ pub fn tag_of(server_id: &str) -> &str {
 pub enum Note {
     Input(Input),
     Reply(Asker, Answer),
-    /// The receiver's oldest request is complete. For a call, these are the subjects to try.
-    Done(Vec<String>),
+    /// The receiver's oldest request is complete. For a call, these are the agents to try. The engine has
+    /// counted the call as running on the first, if it has a reply subject.
+    Done(Vec<Choice>),
+    /// The last agent of an inbox is gone.
+    Lost(AccountId, String, Loss),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Choice {
+    pub subject: String,
+    pub callee: Callee,
+    /// Other agents have the same inbox.
+    pub is_shared: bool,
+}
+
+/// The agent that a call went to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Callee {
+    pub account: String,
+    pub inbox: String,
+    pub id: String,
+}
+
+/// Why the calls to an inbox will not be answered.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Loss {
+    Disconnected,
+    Expired,
+    NodeLost,
+    /// The connections that subscribed to the inbox have closed.
+    Closed,
+}
+
+impl Loss {
+    /// The loss behind the reason of a `down` event. An agent that has left may still answer.
+    pub fn of(reason: &str) -> Option<Loss> {
+        match reason {
+            "disconnected" => Some(Loss::Disconnected),
+            "expired" => Some(Loss::Expired),
+            "node_lost" => Some(Loss::NodeLost),
+            _ => None,
+        }
+    }
 }
 
 /// Work for the shard that holds the registry.
@@ -32,6 +73,10 @@ pub enum Input {
         bytes: Vec<u8>,
         is_request: bool,
     },
+    /// A call goes to a substitute.
+    Started(Callee),
+    /// A call that was counted as running is no longer followed.
+    Ended(Callee),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,6 +107,9 @@ pub enum Frame {
         after: u64,
         until: u64,
         changes: Vec<(u32, Change)>,
+        /// In a heartbeat, the sender's unanswered calls. Version 0.2.0 neither sends nor reads this.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        running: Vec<(Callee, u32)>,
     },
     /// The version that the receiver of a round has reached.
     Ack {

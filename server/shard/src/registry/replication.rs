@@ -8,6 +8,7 @@ use super::api::SECOND;
 use super::directory::Directory;
 use super::engine::{Engine, Host, Peer};
 use super::notes::{Change, Frame, Note, Request};
+use super::running::replace_report;
 use super::table::Agent;
 use crate::base::ids::TICK_NANOS;
 use crate::event::turn::Turn;
@@ -17,21 +18,30 @@ use std::collections::BTreeSet;
 /// Time is counted in ticks, so that a server that was itself paused does not blame its peers.
 const HEARTBEAT_TICKS: u64 = SECOND / TICK_NANOS;
 const SILENT_TICKS_MAX: u64 = 6 * HEARTBEAT_TICKS;
+/// Limit on the heartbeats that are sent early because calls have started or ended.
+const HEARTBEATS_PER_TICK_MAX: u32 = 4;
 
 impl Engine {
     /// Sets the peers to which a route is up.
     pub fn set_peers(&mut self, tags: &BTreeSet<&str>) {
         let unreachable = self.peers.extract_if(.., |tag, _| !tags.contains(tag.as_str()));
-        self.lost.extend(unreachable.map(|(_, peer)| peer.agents));
+        for (_, mut peer) in unreachable {
+            replace_report(&mut peer.running, Vec::new(), &mut self.directory);
+            self.lost.push(peer.agents);
+        }
         tags.iter().for_each(|&tag| _ = self.peers.entry(tag.to_owned()).or_default());
     }
 
     pub fn tick(&mut self, bytes_max: usize) {
         for peer in self.peers.values_mut() {
             peer.silent_ticks += 1;
+            peer.heartbeats = 0;
             peer.ticks_until_heartbeat = peer.ticks_until_heartbeat.saturating_sub(1);
             let is_lost = peer.silent_ticks == SILENT_TICKS_MAX;
-            self.lost.extend(is_lost.then(|| std::mem::take(&mut peer.agents)));
+            if is_lost {
+                replace_report(&mut peer.running, Vec::new(), &mut self.directory);
+                self.lost.push(std::mem::take(&mut peer.agents));
+            }
             if is_lost || peer.is_partial && self.directory.bytes < bytes_max / 4 * 3 {
                 (peer.received, peer.is_partial) = (0, false);
             }
@@ -42,17 +52,24 @@ impl Engine {
     /// whether the budget ran out.
     pub fn replicate(&mut self, host: &mut impl Host, turn: &mut Turn<'_>) -> bool {
         let lags = |peer: &Peer| !peer.is_waiting && peer.confirmed < self.owned.version;
+        let needs_heartbeat = |peer: &Peer| {
+            peer.ticks_until_heartbeat == 0
+                || peer.running_version != self.running.version && peer.heartbeats < HEARTBEATS_PER_TICK_MAX
+        };
         loop {
-            let due = self.peers.iter_mut().filter(|(_, peer)| lags(peer) || peer.ticks_until_heartbeat == 0);
+            let due = self.peers.iter_mut().filter(|(_, peer)| lags(peer) || needs_heartbeat(peer));
             let Some((tag, peer)) = due.min_by_key(|(_, peer)| peer.round) else { return false };
             let (round, after) = (self.rounds + 1, peer.confirmed);
-            let (mut changes, mut until) = (Vec::new(), after);
+            let (mut changes, mut until, mut running) = (Vec::new(), after, Vec::new());
             if lags(peer) {
                 (peer.round, peer.is_waiting) = (round, true);
                 (changes, until) = self.owned.changes_after(after, &self.directory);
+            } else {
+                (running, peer.running_version) = (self.running.report(), self.running.version);
+                peer.heartbeats += 1;
             }
             (self.rounds, peer.ticks_until_heartbeat) = (round, HEARTBEAT_TICKS);
-            host.send(tag, &Frame::Changes { round, after, until, changes }, turn);
+            host.send(tag, &Frame::Changes { round, after, until, changes, running }, turn);
             if !turn.has_budget() {
                 return true;
             }
@@ -67,7 +84,11 @@ impl Engine {
         let peer = self.peers.entry(tag.to_owned()).or_default();
         peer.silent_ticks = 0;
         match frame {
-            Frame::Changes { round, after, until, changes } => {
+            Frame::Changes { round, after, until, changes, running } => {
+                if changes.is_empty() {
+                    turn.charge(4 * peer.running.len());
+                    replace_report(&mut peer.running, running, &mut self.directory);
+                }
                 if after == peer.received {
                     peer.received = until;
                     let bytes_max = host.limits().registry_bytes_max();

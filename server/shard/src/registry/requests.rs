@@ -4,9 +4,9 @@ use super::api::{
     self, Answer, Empty, INBOXES, Operation, Pick, Query, Refusal, Registration, Report, SECOND, refuse,
 };
 use super::engine::{Engine, Host, Peer};
-use super::notes::{Frame, Note, Profile, Request, Status};
+use super::notes::{Callee, Choice, Frame, Note, Profile, Request, Status};
 use super::owned::{Entry, Lease};
-use super::table::{Agent, Table};
+use super::table::{Agent, Found, Table};
 use crate::base::ids::Nanos;
 use crate::event::turn::Turn;
 use crate::limits::Limits;
@@ -29,8 +29,8 @@ impl Engine {
         let (asker, shard) = (request.asker.clone(), request.asker.client.shard);
         let owner = match Operation::of(request.subject.as_bytes()) {
             Some(Operation::Call(capability)) => {
-                let subjects = self.choose(capability, &request, host, turn);
-                return host.tell(shard, Note::Done(subjects), turn);
+                let choices = self.choose(capability, &request, host, turn);
+                return host.tell(shard, Note::Done(choices), turn);
             }
             Some(Operation::Get(id) | Operation::Renew(id) | Operation::Load(id) | Operation::Leave(id)) => {
                 id.rsplit_once('-').and_then(|(tag, _)| self.peers.get_key_value(tag))
@@ -191,31 +191,48 @@ impl Engine {
         json + &format!(r#"],"total":{total},"stale":{stale}{cursor}}}"#)
     }
 
-    /// The subjects of the best agent for a call, and of a substitute.
+    /// The best agent for a call, and a substitute.
     fn choose(
         &mut self,
         capability: &str,
         request: &Request,
         host: &mut impl Host,
         turn: &mut Turn<'_>,
-    ) -> Vec<String> {
+    ) -> Vec<Choice> {
         let Some(table) = self.directory.tables.get_mut(&*request.account) else { return Vec::new() };
         let query = Query { all: vec![capability.to_owned()], ..Query::default() };
-        for limit in CANDIDATES {
-            let found = table.find(&query, &self.zone, limit, turn.random.number());
-            turn.charge(found.steps);
-            let subject_of =
-                |row: usize| format!("{INBOXES}{}.{capability}", table.agents[row].profile.inbox);
-            let candidates = found.rows.into_iter().map(|row| (row, subject_of(row)));
-            let (rows, subjects): (Vec<_>, _) = candidates
-                .filter(|(_, subject)| host.is_listening(request.asker.account, subject, turn))
-                .take(2)
-                .unzip();
-            if let Some(&row) = rows.first() {
-                table.count_call(row);
-                return subjects;
-            }
+        let subject_of = |row: usize| format!("{INBOXES}{}.{capability}", table.agents[row].profile.inbox);
+        let mut first_listening = |find: &dyn Fn(usize, u64) -> Found| {
+            CANDIDATES.into_iter().find_map(|limit| {
+                let found = find(limit, turn.random.number());
+                turn.charge(found.steps);
+                let listens = |&row: &usize| host.is_listening(request.asker.account, &subject_of(row), turn);
+                let rows: Vec<usize> = found.rows.into_iter().filter(listens).take(2).collect();
+                (!rows.is_empty()).then_some(rows)
+            })
+        };
+        let Some(mut rows) = first_listening(&|limit, salt| table.find(&query, &self.zone, limit, salt))
+        else {
+            return Vec::new();
+        };
+        let best = rows[0];
+        if table.shares_calls(best)
+            && let Some(similar) =
+                first_listening(&|limit, salt| table.find_similar(&query, &self.zone, best, limit, salt))
+            && similar[0] != best
+        {
+            rows = vec![similar[0], best];
         }
-        Vec::new()
+        let choice_of = |&row: &usize| {
+            let Profile { account, inbox, id, .. } = &table.agents[row].profile;
+            let callee = Callee { account: account.clone(), inbox: inbox.clone(), id: id.clone() };
+            Choice { subject: subject_of(row), callee, is_shared: table.agents_at(inbox) > 1 }
+        };
+        let choices: Vec<Choice> = rows.iter().map(choice_of).collect();
+        table.count_call(rows[0]);
+        if request.asker.reply.is_some() {
+            self.running.start(choices[0].callee.clone(), &mut self.directory);
+        }
+        choices
     }
 }

@@ -7,6 +7,11 @@ use slab::Slab;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fmt::Write;
 
+/// Agents are similar up to this multiple of the least load, plus the margin. The margin also keeps an idle
+/// agent's running calls from counting as nothing.
+const SIMILAR_FACTOR: f32 = 1.5;
+const LOAD_MARGIN: f32 = 0.05;
+
 #[derive(Debug)]
 pub struct Agent {
     pub profile: Profile,
@@ -63,6 +68,11 @@ pub struct Table {
     pub bytes: usize,
     /// By row, the reported load plus that of the calls since. A lookup reads only this and the bitmaps.
     loads: Vec<f32>,
+    /// By row, the unanswered calls.
+    running: Vec<u32>,
+    rows_by_id: BTreeMap<Box<str>, usize>,
+    /// The number of agents with each inbox.
+    inboxes: BTreeMap<Box<str>, usize>,
     capabilities: Index,
     names: Index,
     zones: Index,
@@ -83,6 +93,10 @@ impl Table {
         self.bytes += agent.profile.bytes();
         let (status, row) = (agent.status, self.agents.insert(Box::new(agent)));
         self.loads.resize(self.loads.len().max(row + 1), 0.0);
+        self.running.resize(self.loads.len(), 0);
+        let Profile { id, inbox, .. } = &self.agents[row].profile;
+        self.rows_by_id.insert(id.as_str().into(), row);
+        *self.inboxes.entry(inbox.as_str().into()).or_default() += 1;
         self.index(row, true);
         self.set_status(row, status);
         row
@@ -93,7 +107,19 @@ impl Table {
         self.healthy.set(row, false);
         self.unhealthy.set(row, false);
         self.bytes -= self.agents[row].profile.bytes();
-        *self.agents.remove(row)
+        self.running[row] = 0;
+        let agent = *self.agents.remove(row);
+        let Profile { id, inbox, .. } = &agent.profile;
+        self.rows_by_id.remove(id.as_str());
+        match self.inboxes.get_mut(inbox.as_str()) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.inboxes.remove(inbox.as_str()),
+        }
+        agent
+    }
+
+    pub fn agents_at(&self, inbox: &str) -> usize {
+        self.inboxes.get(inbox).copied().unwrap_or(0)
     }
 
     pub fn set_status(&mut self, row: usize, status: Status) {
@@ -108,10 +134,35 @@ impl Table {
         self.loads[row] += self.agents[row].profile.load_per_call as f32;
     }
 
+    /// An agent that was dropped and has returned starts from 0, although its earlier calls still end.
+    pub fn count_running(&mut self, id: &str, change: i64) {
+        if let Some(&row) = self.rows_by_id.get(id) {
+            self.running[row] = (i64::from(self.running[row]) + change).clamp(0, u32::MAX.into()) as u32;
+        }
+    }
+
+    /// Whether a further call to this agent should rather go to a similar one.
+    pub fn shares_calls(&self, row: usize) -> bool {
+        self.running[row] > 0 && self.agents[row].profile.load_per_call == 0.0
+    }
+
+    /// Finds agents that are as near as `best`, have a similar load and no `load_per_call`. Their order gives
+    /// each a share of the running calls that is inversely proportional to its load.
+    pub fn find_similar(&self, query: &Query, zone: &str, best: usize, limit: usize, salt: u64) -> Found {
+        let (matches, near) = (self.matches(query), self.rows_in(zone));
+        let total: usize = matches.iter().map(|word| word.count_ones() as usize).sum();
+        let flip = if near[best / 64] >> (best % 64) & 1 == 1 { 0 } else { u64::MAX };
+        let load_max = self.loads[best] * SIMILAR_FACTOR + LOAD_MARGIN;
+        let similar = members(matches.iter().zip(&near).map(|(all, near)| all & (near ^ flip)))
+            .filter(|&row| self.loads[row] <= load_max && self.agents[row].profile.load_per_call == 0.0);
+        let cost = |row: usize| (self.loads[row] + LOAD_MARGIN) * (self.running[row] as f32 + 1.0);
+        let rows = lowest(similar, cost, limit, salt);
+        Found { steps: 4 * (2 + near.len() / 32) + total / 4 + 4 * rows.len(), rows, total }
+    }
+
     /// Finds up to `limit` agents, preferring `zone` unless it is empty. `salt` breaks ties.
     pub fn find(&self, query: &Query, zone: &str, limit: usize, salt: u64) -> Found {
-        let (matches, near) =
-            (self.matches(query), self.union(self.zones.get(zone).filter(|_| !zone.is_empty())));
+        let (matches, near) = (self.matches(query), self.rows_in(zone));
         let total = matches.iter().map(|word| word.count_ones() as usize).sum();
         let rows = match query.pick {
             Pick::All => {
@@ -120,9 +171,10 @@ impl Table {
             }
             pick => {
                 let part = |flip: u64| matches.iter().zip(&near).map(move |(all, near)| all & (near ^ flip));
-                let mut rows = self.best(members(part(0)), pick, limit, salt);
+                let cost = |row: usize| if pick == Pick::Least { self.loads[row] } else { 0.0 };
+                let mut rows = lowest(members(part(0)), cost, limit, salt);
                 if rows.len() < limit {
-                    rows.extend(self.best(members(part(u64::MAX)), pick, limit - rows.len(), salt));
+                    rows.extend(lowest(members(part(u64::MAX)), cost, limit - rows.len(), salt));
                 }
                 rows
             }
@@ -131,20 +183,8 @@ impl Table {
         Found { steps: terms * (2 + near.len() / 32) + total / 16 + 4 * rows.len(), rows, total }
     }
 
-    fn best(&self, rows: impl Iterator<Item = usize>, pick: Pick, limit: usize, salt: u64) -> Vec<usize> {
-        let (mut best, mut worst) = (BinaryHeap::new(), u64::MAX);
-        rows.for_each(|row| {
-            // Floats that are not negative have the order of their bits.
-            let load = if pick == Pick::Least { u64::from(self.loads[row].to_bits()) << 32 } else { 0 };
-            let rank = || load | Random::new(salt ^ row as u64).number() >> 32;
-            if load < worst && rank() < worst {
-                best.push((rank(), row));
-                if best.len() > limit {
-                    (worst, _) = best.pop().expect("the heap is not empty");
-                }
-            }
-        });
-        best.into_sorted_vec().into_iter().map(|(_, row)| row).collect()
+    fn rows_in(&self, zone: &str) -> Vec<u64> {
+        self.union(self.zones.get(zone).filter(|_| !zone.is_empty()))
     }
 
     fn matches(&self, query: &Query) -> Vec<u64> {
@@ -177,6 +217,28 @@ impl Table {
         self.zones.set(&profile.zone, row, is_member);
         profile.caps.iter().for_each(|term| self.capabilities.set(term, row, is_member));
     }
+}
+
+/// The rows of the lowest cost, in order.
+fn lowest(
+    rows: impl Iterator<Item = usize>,
+    cost: impl Fn(usize) -> f32,
+    limit: usize,
+    salt: u64,
+) -> Vec<usize> {
+    let (mut best, mut worst) = (BinaryHeap::new(), u64::MAX);
+    rows.for_each(|row| {
+        // Floats that are not negative have the order of their bits.
+        let load = u64::from(cost(row).to_bits()) << 32;
+        let rank = || load | Random::new(salt ^ row as u64).number() >> 32;
+        if load < worst && rank() < worst {
+            best.push((rank(), row));
+            if best.len() > limit {
+                (worst, _) = best.pop().expect("the heap is not empty");
+            }
+        }
+    });
+    best.into_sorted_vec().into_iter().map(|(_, row)| row).collect()
 }
 
 /// The positions of a bitmap's set bits.
@@ -234,5 +296,6 @@ mod tests {
             table.remove(row);
         }
         assert_eq!(table.bytes + table.capabilities.0.len() + table.names.0.len() + table.healthy.0.len(), 0);
+        assert_eq!(table.inboxes.len() + table.rows_by_id.len(), 0);
     }
 }

@@ -61,6 +61,17 @@ impl Entry {
         matches!(self, Entry::Nobody)
     }
 
+    pub(super) fn has_local_plain(&self) -> bool {
+        let Entry::Many(interest) = self else { return !self.is_empty() };
+        !interest.plain.is_empty()
+    }
+
+    /// Whether a queue group, here or on another server, or a stream has this pattern.
+    pub(super) fn has_groups_or_streams(&self) -> bool {
+        let Entry::Many(interest) = self else { return false };
+        !interest.groups.is_empty() || interest.streams.is_some() || interest.peers.has_groups()
+    }
+
     /// Whether something here takes a consumer's deliveries. Of streams, only mirrors and sources do.
     pub(super) fn has_receiver(&self, counts_peers: bool) -> bool {
         let Entry::Many(interest) = self else { return !self.is_empty() };

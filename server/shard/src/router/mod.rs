@@ -97,10 +97,20 @@ impl Router {
         !self.exact.is_empty() && self.exact.get(subject).is_some()
     }
 
+    /// Whether this shard has a plain subscription whose pattern equals the subject.
+    pub fn has_local(&self, subject: &str) -> bool {
+        self.exact.get(subject).is_some_and(Entry::has_local_plain)
+    }
+
     /// Whether a pattern that does not start with a wildcard matches, and the number of trie nodes visited.
+    /// Plain subscriptions to everything below the first token only observe, so they do not count.
     pub fn has_named_interest(&self, subject: Subject<'_>) -> (bool, usize) {
-        let (is_found, nodes) =
-            self.wildcards.has_named_match(subject, |entry| !entry.is_empty()).unwrap_or_default();
+        let widest = self.wildcards.below_first_token(subject);
+        let counts = |entry: &Entry| match widest {
+            Some(widest) if std::ptr::eq(widest, entry) => entry.has_groups_or_streams(),
+            _ => !entry.is_empty(),
+        };
+        let (is_found, nodes) = self.wildcards.has_named_match(subject, counts).unwrap_or_default();
         (is_found || self.has_exact(subject.as_str()), nodes)
     }
 

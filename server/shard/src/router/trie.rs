@@ -185,6 +185,12 @@ impl Trie {
         }
     }
 
+    /// The entry of the pattern that consists of the subject's first token and `>`.
+    pub(super) fn below_first_token(&self, subject: Subject<'_>) -> Option<&Entry> {
+        let child = *self.nodes[ROOT as usize].literals.as_ref()?.nodes.get(subject.tokens().next()?)?;
+        Some(&self.nodes[child as usize].rest)
+    }
+
     /// Whether a pattern with a literal first token matches, and the number of nodes visited.
     pub(super) fn has_named_match(
         &self,

@@ -1,5 +1,5 @@
-//! Incremental teardown of a connection: subscriptions, then unacknowledged messages, then tracked requests.
-//! Its slot stays occupied meanwhile, so that a new connection is not mistaken for it.
+//! Incremental teardown of a connection: subscriptions, then unacknowledged messages, then tracked requests
+//! and calls. Its slot stays occupied meanwhile, so that a new connection is not mistaken for it.
 //!
 //! Its receiver is marked as not open, so it gets no deliveries.
 
@@ -54,6 +54,9 @@ impl Teardown {
         }
         if most > 0 {
             most -= bus.requests.remove_requests_of(id, most, turn);
+        }
+        if most > 0 {
+            most -= bus.release_from_registry(id, most, turn);
         }
         most > 0
     }

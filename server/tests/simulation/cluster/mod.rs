@@ -1,5 +1,6 @@
 //! Clusters and leaf nodes on a simulated network.
 
+mod calls;
 mod features;
 mod gateway_replies;
 mod mappings;

@@ -19,17 +19,17 @@ fn text(value: &Value) -> &str {
 }
 
 impl World {
-    fn start_registry(&mut self, host: Host, settings: &LinkSettings) {
+    pub fn start_registry(&mut self, host: Host, settings: &LinkSettings) {
         self.start(host, settings);
         self.enable_registry(host, &format!("z{host}"));
     }
 
-    fn registries(&mut self, size: Host) {
+    pub fn registries(&mut self, size: Host) {
         (0..size).for_each(|host| self.start_registry(host, &member(host, "c", &[0, 1, 2][..size.into()])));
         self.run(3 * SECOND);
     }
 
-    fn asker(&mut self, host: Host, user: &str) -> Socket {
+    pub fn asker(&mut self, host: Host, user: &str) -> Socket {
         let socket = self.client(host, user, "");
         self.say(socket, &format!("SUB inbox.{socket} 0\r\n"));
         socket
@@ -40,19 +40,19 @@ impl World {
     }
 
     /// Asserts that there is exactly one reply. That of a call without agents is null.
-    fn ask(&mut self, client: Socket, operation: &str, body: Value) -> Value {
+    pub fn ask(&mut self, client: Socket, operation: &str, body: Value) -> Value {
         self.send_request(client, operation, &body.to_string(), 1);
         let [reply] = self.bodies(client).try_into().expect("one reply");
         if reply.is_empty() { Value::Null } else { reply.parse().expect("JSON") }
     }
 
     /// Returns the error code, or 0.
-    fn change(&mut self, client: Socket, operation: &str, agent: &Value, body: Value) -> u64 {
+    pub fn change(&mut self, client: Socket, operation: &str, agent: &Value, body: Value) -> u64 {
         let reply = self.ask(client, &format!("{operation}.{}", text(&agent["id"])), body);
         reply["error"]["code"].as_u64().unwrap_or(0)
     }
 
-    fn agent(&mut self, host: Host, body: Value) -> (Socket, Value) {
+    pub fn agent(&mut self, host: Host, body: Value) -> (Socket, Value) {
         let client = self.asker(host, "");
         let reply = self.ask(client, "register", body);
         self.say(client, &format!("SUB {} 1\r\n", text(&reply["calls"])));
@@ -246,7 +246,7 @@ fn invalid_requests_get_an_error_that_names_the_fault() {
 
 #[test]
 fn a_program_that_serves_the_subjects_keeps_them_and_an_unused_registry_is_silent() {
-    for (mut world, pattern) in World::each(3).zip(["$REG.find", "$REG.>", "$REG.* q"].into_iter().cycle()) {
+    for (mut world, pattern) in World::each(3).zip(["$REG.find", "$REG.> q", "$REG.*"].into_iter().cycle()) {
         world.registries(2);
         assert_eq!(world.count(0, Counter::LinkMessagesOut), 0);
         let [service, observer] =

@@ -14,15 +14,17 @@ use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::registry::api::EVENTS;
 use crate::registry::directory::AgentEvent;
 use crate::registry::engine::{Engine, Host};
-use crate::registry::notes::{Frame, Note, tag_of};
+use crate::registry::notes::{Frame, Loss, Note, tag_of};
 use ringbolt_protocol::subject::Subject;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 impl Bus {
-    /// Notices lost peers, and schedules expiry and heartbeats.
+    /// Notices lost peers, schedules expiry and heartbeats, and fails calls.
     pub fn tick_registry(&mut self, turn: &mut Turn<'_>) {
+        self.requests.calls.ticks += 1;
+        self.continue_calls(turn);
         if let Some(mut engine) = self.registry.engine.take() {
             self.find_registry_peers(&mut engine, turn);
             engine.tick(self.limits().registry_bytes_max());
@@ -53,7 +55,9 @@ impl Bus {
         }
         has_more |= engine.replicate(self, turn);
         engine.refresh_gauges(turn.counters);
-        debug_assert!(self.registry.inputs.is_empty(), "the engine causes no input");
+        // The delivery of this shard's calls may have caused input.
+        has_more |= !self.registry.inputs.is_empty();
+        inputs.append(&mut self.registry.inputs);
         (self.registry.engine, self.registry.inputs, self.registry.is_behind) =
             (Some(engine), inputs, has_more);
     }
@@ -119,6 +123,13 @@ impl Host for Bus {
 
     fn tell(&mut self, shard: ShardId, note: Note, turn: &mut Turn<'_>) {
         self.send_registry_note(shard, note, turn);
+    }
+
+    fn report_loss(&mut self, account: &str, inbox: &str, loss: Loss, turn: &mut Turn<'_>) {
+        let Some(account) = self.account_named(account, turn).filter(|_| !self.draining) else { return };
+        for shard in 0..self.limits().shards as ShardId {
+            self.send_registry_note(shard, Note::Lost(account, inbox.to_owned(), loss), turn);
+        }
     }
 
     fn send(&mut self, peer: &str, frame: &Frame, turn: &mut Turn<'_>) -> bool {

@@ -10,7 +10,7 @@ use crate::message::mesh_batch::Record;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::registry::api::{Answer, Operation, PREFIX, REQUEST_BYTES_MAX, refuse};
-use crate::registry::notes::{Asker, Input, Note, Request, tag_of};
+use crate::registry::notes::{Asker, Choice, Input, Note, Request, tag_of};
 use ringbolt_protocol::subject::{Subject, matches};
 use serde_json::json;
 
@@ -23,7 +23,7 @@ const INPUTS_MAX: usize = 4096;
 
 impl Bus {
     /// Whether this server's registry answers on a subject. It yields to the subscribers, streams and imports
-    /// that name its prefix, one of which may be the registry of a hub.
+    /// that name its prefix, one of which may be the registry of a hub, but not to observers of `$REG.>`.
     #[cold]
     #[inline(never)]
     pub fn registry_serves(&mut self, account: AccountId, subject: &[u8], turn: &mut Turn<'_>) -> bool {
@@ -64,13 +64,20 @@ impl Bus {
     ) {
         let Publication { publisher: client, account, correlation_id, .. } = *publication;
         let subject = self.accounts.namespace(account).subjects.text(publication.subject).to_owned();
-        let header_options =
-            &HeaderOptions { dead_letter_if_unroutable: false, ..*publication.header_options };
+        // The options of a request must not take effect on the copy for observers.
+        let header_options = &HeaderOptions {
+            dead_letter_if_unroutable: false,
+            deadline: None,
+            gather: 0,
+            ..*publication.header_options
+        };
         self.publish(&Publication { header_options, ..*publication }, turn);
         if header_options.is_trace {
             return;
         }
         turn.counters.add(Counter::RegistryRequests, 1);
+        // A client that has its answer must not find its agent busy with that call.
+        self.report_ended_calls(turn);
         let reply = publication.reply.and_then(|reply| String::from_utf8(reply.to_vec()).ok());
         let asker = Asker { client, account, reply, may_publish_reply, correlation_id };
         let (operation, bytes) =
@@ -138,7 +145,7 @@ impl Bus {
         }
     }
 
-    fn tell_engine(&mut self, input: Input, turn: &mut Turn<'_>) {
+    pub(super) fn tell_engine(&mut self, input: Input, turn: &mut Turn<'_>) {
         self.send_registry_note(HOME, Note::Input(input), turn);
     }
 
@@ -165,18 +172,19 @@ impl Bus {
                 self.registry.is_behind = true;
             }
             Note::Reply(asker, answer) => self.reply_from_registry(&asker, answer, turn),
-            Note::Done(subjects) => {
+            Note::Lost(account, inbox, loss) => self.lose_agent(account, &inbox, loss),
+            Note::Done(choices) => {
                 let Pending { bytes, paused, call } =
                     self.registry.pending.pop_front().expect("a request is pending");
                 self.registry.pending_bytes -= bytes;
-                call.inspect(|call| self.deliver_call(call, &subjects, turn));
+                call.inspect(|call| self.deliver_call(call, &choices, turn));
                 paused.inspect(|&id| self.sinks.delivery.resume(id, turn));
             }
         }
     }
 
     /// Publishes a call on behalf of its client, so that backpressure and deadlines apply as to any request.
-    fn deliver_call(&mut self, call: &Call, subjects: &[String], turn: &mut Turn<'_>) {
+    fn deliver_call(&mut self, call: &Call, choices: &[Choice], turn: &mut Turn<'_>) {
         let Call { ref asker, flags, timestamp_nanos, header_bytes, ref payload, .. } = *call;
         let options = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
         turn.charge(RETAIN_STEPS + steps_of(payload.len()) + steps_of_text(header_bytes as usize));
@@ -195,7 +203,13 @@ impl Bus {
             ..Publication::EMPTY
         };
         let is_client = is_open && !self.sinks.links.connections.contains(&connection);
-        if subjects.iter().any(|subject| self.publish_as(publication.publisher, subject, publication, turn)) {
+        let is_taken = choices.iter().enumerate().any(|(place, choice)| {
+            if place > 0 && asker.reply.is_some() && !self.draining {
+                self.tell_engine(Input::Started(choice.callee.clone()), turn);
+            }
+            self.try_agent(asker, choice, publication, turn)
+        });
+        if is_taken {
             turn.counters.add(Counter::RegistryCalls, 1);
             if is_client {
                 self.requests.track_if_requested(publication, self.sinks.limits.requests_bytes_max(), turn);
@@ -206,6 +220,29 @@ impl Bus {
             turn.counters.add(Counter::NoResponders, 1);
             self.send_registry_reply(asker, "NATS/1.0 503\r\n\r\n", "", turn);
         }
+    }
+
+    /// Publishes and follows a call that the engine counts as running. Returns whether the agent took it.
+    fn try_agent(
+        &mut self,
+        asker: &Asker,
+        choice: &Choice,
+        publication: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        // An observer would take the call of an agent that has just gone.
+        let is_listening = self.has_named_interest(asker.account, &choice.subject, turn);
+        let number = if is_listening { self.follow_call(asker, choice, publication, turn) } else { None };
+        let is_taken =
+            is_listening && self.publish_as(publication.publisher, &choice.subject, publication, turn);
+        match number {
+            Some(number) if !is_taken => self.requests.end_call(number),
+            None if asker.reply.is_some() && !self.draining => {
+                self.tell_engine(Input::Ended(choice.callee.clone()), turn);
+            }
+            _ => {}
+        }
+        is_taken
     }
 
     fn reply_from_registry(&mut self, asker: &Asker, answer: Answer, turn: &mut Turn<'_>) {
@@ -224,7 +261,13 @@ impl Bus {
     }
 
     /// If the requester may not publish to its reply subject, only the requester receives the reply.
-    fn send_registry_reply(&mut self, asker: &Asker, headers: &str, body: &str, turn: &mut Turn<'_>) {
+    pub(super) fn send_registry_reply(
+        &mut self,
+        asker: &Asker,
+        headers: &str,
+        body: &str,
+        turn: &mut Turn<'_>,
+    ) {
         let Some(reply) = asker.reply.as_ref().filter(|_| self.accounts.has(asker.account)) else { return };
         let whole = [headers, body].concat();
         turn.charge(2 * steps_of(whole.len()));
@@ -236,7 +279,9 @@ impl Bus {
             ..Publication::EMPTY
         };
         if asker.may_publish_reply {
+            self.requests.calls.ignores_replies = true;
             self.publish_as_server(reply, publication, turn);
+            self.requests.calls.ignores_replies = false;
         } else if self.sinks.delivery.is_open(asker.client.connection) {
             self.send_to_client(asker.client.connection, reply, publication, turn);
         }

@@ -1,5 +1,6 @@
 //! A shard's state for the agent registry.
 
+use super::held_interest::HeldInterest;
 use crate::base::ids::{ConnectionId, ShardId};
 use crate::cluster::link::Link;
 use crate::control::RegistrySettings;
@@ -36,6 +37,7 @@ pub struct Registry {
     pub(super) pending_bytes: usize,
     /// The connections whose close the engine must learn of.
     pub(super) registrants: BTreeSet<ConnectionId>,
+    pub held: HeldInterest,
 }
 
 #[derive(Debug)]
@@ -58,7 +60,7 @@ pub(super) struct Call {
 
 impl Registry {
     pub fn bytes(&self) -> usize {
-        self.pending_bytes + self.engine.as_ref().map_or(0, |engine| engine.bytes())
+        self.pending_bytes + self.held.bytes() + self.engine.as_ref().map_or(0, |engine| engine.bytes())
     }
 
     pub fn engine(&self) -> Option<&Engine> {
@@ -76,6 +78,7 @@ impl Registry {
             "pending requests"
         );
         assert!(self.is_behind || self.inputs.is_empty(), "input is scheduled");
+        self.held.check();
         self.engine.iter().for_each(|engine| engine.check());
     }
 }
