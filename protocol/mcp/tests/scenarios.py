@@ -121,13 +121,13 @@ async def call_fails_with_its_agent(mcp: Client, bus: Bus) -> None:
     for caller in "mcp", "nats":
         agent = await nats.connect(NATS)
         tasks = await agent.subscribe(f"$REG.agent.{caller}.>")
-        registration = {"name": caller, "inbox": caller, "caps": ["crash"]}
+        registration = {"name": caller, "inbox": caller, "caps": ["translate"]}
         await agent.request("$REG.register", json.dumps(registration).encode(), PATIENCE)
         loss = asyncio.create_task(lose_agent())
         if caller == "mcp":
-            await fails("went away before it answered", mcp, "agent_call", capability="crash")
+            await fails("went away before it answered", mcp, "agent_call", capability="translate")
         else:
-            request = bus.request("$REG.call.crash", b"", PATIENCE)
+            request = bus.request("$REG.call.translate", b"", PATIENCE)
             [error] = await asyncio.gather(request, return_exceptions=True)
             assert isinstance(error, NoRespondersError)
         await loss
