@@ -6,26 +6,21 @@
 //! reply subject brings the answer to the shard that follows the call.
 
 use crate::base::ids::{AccountId, ConnectionId};
-use crate::budget::memory_accounting::may_have;
-use crate::budget::steps::{INTEREST_STEPS, steps_of_text};
-use crate::bus::Bus;
-use crate::event::turn::Turn;
-use crate::registry::api::{INBOX_BYTES_MAX, INBOXES};
-use ringbolt_protocol::subject::Pattern;
+use crate::registry::api::INBOXES;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The end of a marker's subject. It lies within the inbox, so that the agent's permissions cover it.
 const MARKER_END: &str = ".$connected";
 /// The most memory that a marker takes on its own shard.
-const MARKER_BYTES: usize = 384;
+pub(super) const MARKER_BYTES: usize = 384;
 
 #[derive(Default, Debug)]
 pub struct HeldInterest {
     /// The number of holders of each subject.
-    subjects: BTreeMap<AccountId, BTreeMap<Box<str>, u32>>,
+    pub(super) subjects: BTreeMap<AccountId, BTreeMap<Box<str>, u32>>,
     /// Each connection's markers, by account and inbox.
-    markers: BTreeMap<ConnectionId, BTreeSet<(AccountId, Box<str>)>>,
-    marker_count: usize,
+    pub(super) markers: BTreeMap<ConnectionId, BTreeSet<(AccountId, Box<str>)>>,
+    pub(super) marker_count: usize,
 }
 
 impl HeldInterest {
@@ -49,84 +44,10 @@ impl HeldInterest {
     }
 }
 
-fn marker_of(inbox: &str) -> String {
+pub(super) fn marker_of(inbox: &str) -> String {
     format!("{INBOXES}{inbox}{MARKER_END}")
 }
 
 pub(super) fn inbox_of_marker(subject: &str) -> Option<&str> {
     subject.strip_prefix(INBOXES)?.strip_suffix(MARKER_END)
-}
-
-impl Bus {
-    /// Sets a marker if a connection is about to subscribe within one inbox, unless a limit is reached.
-    #[cold]
-    #[inline(never)]
-    pub fn mark_inbox(&mut self, id: ConnectionId, account: AccountId, pattern: &str, turn: &mut Turn<'_>) {
-        let Some((inbox, _)) = pattern.strip_prefix(INBOXES).and_then(|rest| rest.split_once('.')) else {
-            return;
-        };
-        if self.registry.settings.is_none() || inbox == "*" || inbox.len() > INBOX_BYTES_MAX {
-            return;
-        }
-        let held = &mut self.registry.held;
-        let own = held.markers.get(&id).map_or(0, BTreeSet::len) * MARKER_BYTES;
-        if may_have(own, MARKER_BYTES, held.bytes(), self.sinks.limits.requests_bytes_max())
-            && held.markers.entry(id).or_default().insert((account, inbox.into()))
-        {
-            held.marker_count += 1;
-            self.hold_interest(account, &marker_of(inbox), turn);
-        }
-    }
-
-    pub(super) fn remove_marker_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let held = &mut self.registry.held;
-        let Some(own) = held.markers.get_mut(&id) else { return };
-        let (account, inbox) = own.pop_first().expect("empty sets are removed");
-        if own.is_empty() {
-            held.markers.remove(&id);
-        }
-        held.marker_count -= 1;
-        let marker = marker_of(&inbox);
-        self.release_interest(account, &marker, turn);
-        self.notice_closed_inbox(account, &marker);
-    }
-
-    /// Whether any shard or server is known to hold the marker of an inbox.
-    pub(super) fn has_marker(&mut self, account: AccountId, inbox: &str) -> bool {
-        let marker = marker_of(inbox);
-        self.registry.held.holds(account, &marker)
-            || self.accounts.known_namespace(account).is_some_and(|own| own.router.has_exact(&marker))
-    }
-
-    /// The subject must be a valid pattern without wildcards.
-    pub(super) fn hold_interest(&mut self, account: AccountId, subject: &str, turn: &mut Turn<'_>) {
-        let holders =
-            self.registry.held.subjects.entry(account).or_default().entry(subject.into()).or_default();
-        *holders += 1;
-        if *holders == 1 {
-            self.announce_held(account, subject, 1, turn);
-        }
-    }
-
-    pub(super) fn release_interest(&mut self, account: AccountId, subject: &str, turn: &mut Turn<'_>) {
-        let all = &mut self.registry.held.subjects;
-        let subjects = all.get_mut(&account).expect("the subject is held");
-        let holders = subjects.get_mut(subject).expect("the subject is held");
-        *holders -= 1;
-        if *holders == 0 {
-            subjects.remove(subject);
-            if subjects.is_empty() {
-                all.remove(&account);
-            }
-            self.announce_held(account, subject, 0, turn);
-        }
-    }
-
-    /// A subscription to the same subject has announced the interest already, and still needs it.
-    fn announce_held(&mut self, account: AccountId, subject: &str, count: u32, turn: &mut Turn<'_>) {
-        turn.charge(INTEREST_STEPS + steps_of_text(subject.len()));
-        if self.accounts.has(account) && !self.accounts.namespace(account).router.has_local(subject) {
-            self.interest_changed(account, Pattern::trusted(subject, false), None, (count, true), turn);
-        }
-    }
 }

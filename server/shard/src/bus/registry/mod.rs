@@ -1,5 +1,6 @@
 //! Connects the agent registry to subjects. Every shard takes requests, and one shard runs the engine.
 
+mod announcing;
 pub mod calls;
 mod following;
 mod held_interest;
