@@ -50,9 +50,13 @@ pub use base::node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, Node
 pub use base::settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use base::time::{Clock, Time, parse_duration};
 #[doc(hidden)]
-pub use base::{balance, breaker};
+pub use base::{balance, breaker, group_protocol, time::duration_text};
+#[doc(hidden)]
+pub use config::group_options::{GroupOptions, OrderedBy};
 pub use config::native::NativeBody;
 pub use config::shared::is_name;
+#[doc(hidden)]
+pub use consumer::job_acks::job_verb;
 pub use consumer::lanes::GROUPS;
 pub use context::content::{Content, DeliveryInfo, Response};
 #[doc(hidden)]
@@ -60,6 +64,8 @@ pub use context::host::Requester;
 pub use context::host::{
     ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
 };
+#[doc(hidden)]
+pub use engine::GroupReport;
 pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};

@@ -227,6 +227,40 @@ fn all_dead_letters_outlast_a_crash_if_the_operator_says_so() {
 }
 
 #[test]
+fn a_native_member_without_a_right_to_publish_returns_results() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    told(&server, "all", "SUB jobs w;ack;durable;prefetch=1 1\r\nUNSUB 1");
+    let (mut member, mut caller) = (connect_as(&server, "worker"), server.connect_to_shard(1));
+    member.subscribe("jobs", GROUP);
+    caller.subscribe("results", None);
+    caller.write(&publish_frame_with("Ringbolt-Result: results\r\n", "jobs", None, b"job").repeat(2));
+    for result in ["first", "second"] {
+        let job = member.delivery();
+        settle(&mut member, &job, result);
+        assert!(caller.delivery().payload.ends_with(result.as_bytes()));
+    }
+    server.await_metric("ringbolt_stream_messages", |kept| kept == 0.0);
+}
+
+#[test]
+fn a_replayed_job_reports_its_result_after_its_failure() {
+    let store = Store::new();
+    let server = store.start(&[]);
+    let (mut member, mut caller) = (server.connect(), server.connect());
+    member.subscribe("jobs", GROUP);
+    caller.subscribe("results", None);
+    caller.write(&publish_frame_with("Ringbolt-Result: results\r\n", "jobs", None, b"job"));
+    let job = member.delivery();
+    settle(&mut member, &job, "+TERM no model");
+    assert!(String::from_utf8_lossy(&caller.delivery().payload).contains("Ringbolt-Error: no model"));
+    assert_eq!(dlq(&server, &["replay", &letters(&server, 1)[0]]).1, "1 replayed\n");
+    let job = member.delivery();
+    settle(&mut member, &job, "done");
+    assert!(caller.delivery().payload.ends_with(b"done"));
+}
+
+#[test]
 fn the_dead_letter_stream_is_not_capped_by_shard_memory() {
     let store = Store::new();
     let server = store.start(&["--memory-bytes-max", "64MiB", "--dead-letters-bytes-max", "20MiB"]);

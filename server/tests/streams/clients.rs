@@ -41,6 +41,12 @@ fn nats_py_works_unchanged() {
 }
 
 #[test]
+fn nats_py_returns_the_results_of_durable_jobs() {
+    let Some(python) = ringbolt_testkit::python() else { return };
+    run_script(&python, "durable_results.py", &Store::on_disk().start(ours(2), "").nats, 1);
+}
+
+#[test]
 fn nats_js_works_unchanged() {
     run(ringbolt_testkit::node(), "flows.cjs");
 }

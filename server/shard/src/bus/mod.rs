@@ -6,6 +6,7 @@ mod ack_relocation;
 mod advisories;
 mod bulk_write;
 mod dead_letters;
+pub mod durable_members;
 pub mod fan_out;
 mod fan_out_queue;
 mod imports;

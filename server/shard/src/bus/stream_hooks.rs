@@ -1,14 +1,11 @@
 //! State that the bus keeps for streams: interest changes, durable groups and native inboxes.
 
+use super::durable_members::DurableMembers;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::queue_groups::options::AckOptions;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::native::control::SlowConsumer;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The prefix of a durable group's stream name, and the name of its consumer.
-pub const GROUP_STREAM: &str = "GROUP_";
-pub const GROUP_CONSUMER: &str = "members";
+use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub struct StreamHooks {
@@ -16,8 +13,7 @@ pub struct StreamHooks {
     /// Patterns whose interest changed since the last stream turn.
     pub interest: Vec<(AccountId, Box<str>)>,
     pub durable_joins: Vec<DurableJoin>,
-    /// Members of durable groups: connection slot, base name of the group and subscription index.
-    pub members: BTreeSet<(u32, String, u32)>,
+    pub members: DurableMembers,
     /// Subscriptions that receive typed answers, by index, with the lane for pushed messages.
     pub inboxes: BTreeMap<u32, Priority>,
 }
@@ -25,14 +21,7 @@ pub struct StreamHooks {
 impl StreamHooks {
     /// Whether `subject` is an ack subject of a durable group that the connection belongs to.
     pub fn acknowledges_at(&self, slot: u32, subject: &[u8]) -> bool {
-        let group = || {
-            let names = str::from_utf8(subject).ok()?.strip_prefix("$JS.ACK.")?.strip_prefix(GROUP_STREAM)?;
-            let (group, rest) = names.split_once('.')?;
-            (rest.split('.').next() == Some(GROUP_CONSUMER)).then_some(group)
-        };
-        group().is_some_and(|name| {
-            self.members.range((slot, name.into(), 0)..=(slot, name.into(), u32::MAX)).next().is_some()
-        })
+        self.members.may_acknowledge(slot, subject)
     }
 }
 
@@ -49,6 +38,8 @@ pub struct DurableJoin {
     pub retries: u8,
     /// The client has joined without a leader, and the setup continues in the background.
     pub is_admitted: bool,
+    /// The configuration of the group's consumer, once the setup has found one.
+    pub found: serde_json::Value,
 }
 
 /// The dialect-specific arguments of the subscription.

@@ -53,8 +53,7 @@ impl Bus {
             self.sinks.delivery.subscriptions[key].join(group);
         }
         if let (Some(streams), Some(name)) = (&mut self.stream_hooks, durable) {
-            let is_new = streams.members.insert((id.slot, name.to_owned(), key.index()));
-            debug_assert!(is_new, "duplicate durable member");
+            streams.members.subscribe(id, account, name, key.index(), turn.random);
         }
         debug_assert!(durable.is_none() || self.stream_hooks.is_some(), "durable groups need streams");
         let address = durable.map(address_of);
@@ -106,6 +105,7 @@ impl Bus {
             args,
             retries: 0,
             is_admitted: false,
+            found: serde_json::Value::Null,
         });
         self.sinks.delivery.pause_and_yield(client, turn);
         Ok(())
@@ -141,11 +141,9 @@ impl Bus {
         let durable = subscription.details.group.as_deref().and_then(durable_name);
         if let Some(streams) = &mut self.stream_hooks {
             streams.inboxes.remove(&key.index());
-            streams.members.remove(&(
-                subscription.details.slot,
-                durable.unwrap_or_default().to_owned(),
-                key.index(),
-            ));
+            if let Some(name) = durable {
+                streams.members.unsubscribe(subscription.details.slot, name, key.index(), gone);
+            }
         }
         let (account, address) = (subscription.details.account, durable.map(address_of));
         let pattern = address.as_deref().unwrap_or(&subscription.details.pattern).as_bytes();
@@ -198,7 +196,15 @@ impl Bus {
             return false;
         }
         keys.into_iter().for_each(|key| self.remove_subscription(key, true, turn));
+        self.close_durable_members(id, turn);
         true
+    }
+
+    /// Ends the memberships in durable groups of a connection that has no subscriptions left.
+    pub fn close_durable_members(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        if let Some(streams) = &mut self.stream_hooks {
+            turn.charge(streams.members.close(id));
+        }
     }
 
     /// Applies interest that another shard announced.

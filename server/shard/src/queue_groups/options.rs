@@ -5,6 +5,7 @@
 
 use super::balance::Balance;
 use crate::base::random::Random;
+use ringbolt_streams::OrderedBy;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -25,13 +26,20 @@ pub struct AckOptions {
     pub reserve: u32,
     /// The longest delay before the first retry, and before any retry.
     pub backoff_nanos: (u64, u64),
-    /// The number of different members that must fail a message to mark it as poison.
+    /// The number of different members that must fail a message to mark it as poison. In a durable group,
+    /// the default is 0, which stands for no limit.
     pub poison_members: u8,
     pub balance: Balance,
     /// Enables the circuit breakers.
     pub breaker: bool,
     /// Replicas of a durable group's stream.
     pub replicas: u8,
+    /// The key of which a durable group has one message in flight.
+    pub ordered_by: Option<OrderedBy>,
+    /// These options replace those of an existing durable group.
+    pub updates: bool,
+    /// An option of a durable group that version 0.2.0 does not support, if one is given.
+    pub later_option: Option<&'static str>,
 }
 
 impl Default for AckOptions {
@@ -48,6 +56,9 @@ impl Default for AckOptions {
             balance: Balance::Least,
             breaker: true,
             replicas: 1,
+            ordered_by: None,
+            updates: false,
+            later_option: None,
         }
     }
 }
@@ -56,6 +67,8 @@ const WAIT_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 const PENDING_MAX: u32 = 1 << 20;
 /// The default of `inflight` in a durable group that limits its members with `prefetch`.
 const DURABLE_IN_FLIGHT_MAX: u32 = 1 << 16;
+
+const LATER_DURABLE_OPTIONS: [&str; 6] = ["prefetch", "balance", "breaker", "poison", "ordered", "update"];
 
 /// An invalid option.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,16 +126,24 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     let mut options = AckOptions::default();
     let is_durable = parts.clone().any(|part| part == "durable");
     let mut in_flight_max = None;
+    if is_durable {
+        options.poison_members = 0;
+    }
     for part in parts {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
+        if is_durable && options.later_option.is_none() {
+            options.later_option = LATER_DURABLE_OPTIONS.into_iter().find(|&name| name == key);
+        }
         let understood = match key {
             "durable" if part == key => Some(()),
-            "reserve" | "poison" | "balance" | "breaker" | "key" if is_durable => {
+            "reserve" | "key" if is_durable => {
                 return Err(OptionError(format!("a durable group has no option '{key}'")));
             }
-            "replicas" if !is_durable => {
-                return Err(OptionError("'replicas' needs the option 'durable'".to_owned()));
+            "replicas" | "ordered" | "update" if !is_durable => {
+                return Err(OptionError(format!("'{key}' needs the option 'durable'")));
             }
+            "update" => (part == key).then(|| options.updates = true),
+            "ordered" => OrderedBy::parse(value).map(|key| options.ordered_by = Some(key)),
             "replicas" => number(value, 1, 5).map(|count| options.replicas = count as u8),
             "wait" => time(value).map(|nanos| options.wait_nanos = nanos),
             "max" => number(value, 1, u16::MAX.into()).map(|most| options.deliveries_max = most as u16),
@@ -147,7 +168,8 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             return Err(OptionError(format!(
                 "'{part}' is not a valid group option: use wait=TIME, max=N, prefetch=N, inflight=N, \
                  pending=N, reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
-                 key=HEADER, breaker=off, replicas=1..5 or durable"
+                 key=HEADER, breaker=off, durable, replicas=1..5, ordered=subject, \
+                 ordered=header:NAME or update"
             )));
         }
     }
@@ -168,7 +190,7 @@ pub fn resembles_options(text: &str) -> bool {
     const KEYS: [&str; 10] =
         ["wait", "max", "inflight", "pending", "reserve", "poison", "backoff", "balance", "breaker", "key"];
     text.split(';').skip(1).any(|part| match part.split_once('=') {
-        Some((key, _)) => KEYS.contains(&key) || matches!(key, "replicas" | "prefetch"),
+        Some((key, _)) => KEYS.contains(&key) || matches!(key, "replicas" | "prefetch" | "ordered"),
         None => matches!(part, "ack" | "durable"),
     })
 }
@@ -228,7 +250,7 @@ mod tests {
             poison_members: 2,
             balance: Balance::Adaptive,
             breaker: false,
-            replicas: 1,
+            ..AckOptions::default()
         };
         let text = "w;ack;wait=250ms;max=3;inflight=1;pending=10;reserve=3;backoff=1ms..2s;poison=2;\
                     balance=adaptive;breaker=off";
@@ -268,6 +290,10 @@ mod tests {
             ("w;ack;key=", "key="),
             ("w;ack;replicas=3", "durable"),
             ("w;ack;durable;replicas=6", "replicas=6"),
+            ("w;ack;ordered=subject", "durable"),
+            ("w;ack;update", "durable"),
+            ("w;ack;durable;ordered=header:", "ordered=header:"),
+            ("w;ack;durable;reserve=1", "reserve"),
             ("w;ack;", "''"),
         ] {
             let error = parse_group(text).expect_err(text).to_string();

@@ -2,6 +2,7 @@
 
 use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
 use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of};
+use super::group_members::REPORTS_PER_TURN;
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
 use super::orphans::Orphans;
@@ -9,6 +10,7 @@ use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
+use crate::bus::durable_members::GROUP_ACKS;
 use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
@@ -75,6 +77,7 @@ impl Bridge {
             .chain(self.internal_client.due(bus, &self.streams))
             .chain(self.state.probes.due)
             .chain(self.state.audits.due())
+            .chain(bus.stream_hooks.as_ref().and_then(|hooks| hooks.members.due()).filter(|_| !bus.draining))
             .min()
     }
 
@@ -283,6 +286,9 @@ impl Dispatcher<'_, '_> {
         while self.host.turn.taken() <= steps / 2 && self.internal_client.step(self.streams, &mut self.host) {
             self.send_internal_request();
         }
+        if self.host.members().due().is_some() && !self.host.bus.draining {
+            self.report_members();
+        }
         if self.host.bus.sinks.mesh.windows.needs_probes() {
             self.host.send_probes();
         }
@@ -308,6 +314,30 @@ impl Dispatcher<'_, '_> {
         self.call(|streams, host, clock| streams.work(steps, host, clock));
         self.host.publish_overdue_audits();
         self.host.release_probes(self.streams);
+    }
+
+    /// Sends the reports that are due to the consumers of durable groups.
+    #[inline(never)]
+    fn report_members(&mut self) {
+        self.host.queue_closed_members();
+        let until = self.host.turn.taken() + i64::from(self.host.bus.limits().turn_steps) / 2;
+        for _ in 0..REPORTS_PER_TURN {
+            let Some(number) = self.host.next_due_member() else { break };
+            if let Some(report) = self.host.report_of(number, self.streams.has_group_members()) {
+                let incoming = Incoming {
+                    account: &self.names[usize::from(report.account.0)],
+                    asker: self.administrator(0),
+                    subject: &report.subject,
+                    reply: &report.inbox,
+                    headers: b"",
+                    payload: &report.payload,
+                };
+                self.dispatch(StreamTarget::Api, incoming);
+            }
+            if self.host.turn.taken() > until {
+                break;
+            }
+        }
     }
 
     /// Handles a message that was published on this shard.
@@ -361,8 +391,12 @@ impl Dispatcher<'_, '_> {
             return;
         }
         let incoming = Incoming { account, asker, subject: &subject, reply, headers: &headers, payload };
-        if target == StreamTarget::Api && subject.starts_with("$JS.API.") {
-            self.host.audit(&incoming);
+        if target == StreamTarget::Api {
+            if subject.starts_with("$JS.API.") {
+                self.host.audit(&incoming);
+            } else if subject.starts_with(GROUP_ACKS) {
+                self.host.on_member_ack(&incoming);
+            }
         }
         self.dispatch(target, incoming);
     }
@@ -422,6 +456,7 @@ impl Dispatcher<'_, '_> {
             Envelope::ProbeReturned { key, bytes } => {
                 self.host.return_probe(self.host.bus.sinks.own, key, bytes);
             }
+            Envelope::MemberClosed(number) => self.host.members().set_closed(number),
             Envelope::Finished => self.host.state.finished_shards += 1,
             Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
             Envelope::Reply { from, output: Output { to, message, content } } => {

@@ -1,10 +1,12 @@
 //! The JetStream API requests that set up a durable group.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM};
-use crate::bus::stream_hooks::{DurableJoin, GROUP_CONSUMER, GROUP_STREAM};
+use super::group_options;
+use crate::bus::stream_hooks::DurableJoin;
 use crate::bus::subscriptions::address_of;
 use crate::limits::Limits;
 use crate::queue_groups::options::base_name;
+use ringbolt_streams::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
 use serde_json::{Value, json};
 
 /// JetStream error codes.
@@ -25,11 +27,30 @@ pub enum Stage {
     ReplicateLetters,
     Stream,
     Consumer,
+    /// The stages of the option `update`.
+    UpdateStream,
+    UpdateConsumer,
+}
+
+/// What the choice of the next stage needs, and what it reports.
+pub struct Setup<'a> {
+    /// Every node supports the options that are stored in the consumer's metadata.
+    pub is_upgraded: bool,
+    /// Whether the member may publish to an API subject.
+    pub may_request: &'a mut dyn FnMut(&str) -> bool,
+    /// A line for the log.
+    pub warning: Option<String>,
 }
 
 impl Stage {
     /// The subject and body of this stage's request. `answer` is that of the stage before.
-    pub fn request(self, durable_join: &DurableJoin, answer: &Value, limits: &Limits) -> (String, Value) {
+    pub fn request(
+        self,
+        durable_join: &DurableJoin,
+        answer: &Value,
+        is_upgraded: bool,
+        limits: &Limits,
+    ) -> (String, Value) {
         let DurableJoin { pattern, group, options, .. } = durable_join;
         let stream = format!("{GROUP_STREAM}{}", base_name(group));
         match self {
@@ -40,7 +61,7 @@ impl Stage {
             Stage::ReplicateLetters => {
                 let mut config = answer["config"].clone();
                 config["num_replicas"] = json!(options.replicas);
-                (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config)
+                (stream_update(DEAD_LETTERS_STREAM), config)
             }
             Stage::Stream => {
                 let config = json!({
@@ -49,18 +70,29 @@ impl Stage {
                 });
                 (format!("$JS.API.STREAM.CREATE.{stream}"), config)
             }
+            Stage::UpdateStream => {
+                let mut config = answer["config"].clone();
+                config["max_msgs"] = json!(options.pending_max);
+                (stream_update(&stream), config)
+            }
             Stage::Consumer => {
-                let (least, most) = options.backoff_nanos;
-                let wait =
-                    |doublings: u16| options.wait_nanos + least.saturating_mul(1 << doublings).min(most);
-                let config = json!({
+                let mut config = json!({
                     "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
                     "deliver_subject": address_of(base_name(group)), "deliver_group": group,
-                    "max_deliver": options.deliveries_max, "max_ack_pending": options.in_flight_max,
-                    "backoff": Vec::from_iter((0..options.deliveries_max.min(32)).map(wait)),
                 });
-                let text = json!({ "stream_name": stream, "config": config, "action": "create" });
-                (format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}"), text)
+                group_options::write(options, is_upgraded, &mut config);
+                (
+                    consumer_update(&stream),
+                    json!({ "stream_name": stream, "config": config, "action": "create" }),
+                )
+            }
+            Stage::UpdateConsumer => {
+                let mut config = durable_join.found.clone();
+                group_options::write(options, is_upgraded, &mut config);
+                (
+                    consumer_update(&stream),
+                    json!({ "stream_name": stream, "config": config, "action": "update" }),
+                )
             }
         }
     }
@@ -68,23 +100,37 @@ impl Stage {
     /// The next stage after a response, or `None` if the client may join.
     pub fn next(
         self,
-        durable_join: &DurableJoin,
+        durable_join: &mut DurableJoin,
         answer: &Value,
-        may_change: bool,
+        setup: &mut Setup<'_>,
     ) -> Result<Option<Stage>, String> {
         let (config, error) = (&answer["config"], &answer["error"]);
         let is_same =
             config["filter_subject"] == durable_join.pattern && config["deliver_group"] == durable_join.group;
         let wanted = u64::from(durable_join.options.replicas);
         let has_enough = config["num_replicas"].as_u64() >= Some(wanted);
+        let may_change = (setup.may_request)(&match self {
+            Stage::LookAtLetters => stream_update(DEAD_LETTERS_STREAM),
+            _ => format!("$JS.API.STREAM.CREATE.{GROUP_STREAM}{}", base_name(&durable_join.group)),
+        });
+        if let Some(option) = durable_join.options.later_option.filter(|_| !setup.is_upgraded) {
+            return Err(format!("the option {option} needs a later version on every server of the cluster"));
+        }
         match (self, error["err_code"].as_u64()) {
             _ if answer.is_null() => Err("the JetStream API request timed out".to_owned()),
-            (Stage::Look, None) if is_same && wanted > 1 => Ok(Some(Stage::LookAtStream)),
-            (Stage::LookAtStream, None) if has_enough => Ok(None),
+            (Stage::Look, None) if is_same => {
+                durable_join.found = config.clone();
+                Ok(Some(Stage::LookAtStream))
+            }
+            (Stage::LookAtStream, None) if has_enough => compare(durable_join, answer, setup),
             (Stage::LookAtStream, None) => {
                 Err("the group exists with fewer replicas: raise num_replicas of its stream".to_owned())
             }
-            (Stage::Look | Stage::Consumer, None) if is_same => Ok(None),
+            (Stage::UpdateStream, None) if group_options::needs_update(durable_join) => {
+                Ok(Some(Stage::UpdateConsumer))
+            }
+            (Stage::UpdateStream | Stage::UpdateConsumer, None) => Ok(None),
+            (Stage::Consumer, None) if is_same => Ok(None),
             (Stage::Look | Stage::Consumer, None) => {
                 Err("a group with this name exists with another pattern".to_owned())
             }
@@ -105,4 +151,46 @@ impl Stage {
             _ => Err(error["description"].as_str().unwrap_or_default().to_owned()),
         }
     }
+}
+
+fn stream_update(stream: &str) -> String {
+    format!("$JS.API.STREAM.UPDATE.{stream}")
+}
+
+fn consumer_update(stream: &str) -> String {
+    format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}")
+}
+
+/// Compares a member's options with those of its group, whose stream has this `info`. Returns the stage that
+/// starts an update, if the member asks for one.
+fn compare(join: &DurableJoin, info: &Value, setup: &mut Setup<'_>) -> Result<Option<Stage>, String> {
+    let name = base_name(&join.group);
+    let pending_max = u64::from(join.options.pending_max);
+    if !join.options.updates {
+        let differences = group_options::differences(join, &info["config"]);
+        setup.warning = (!differences.is_empty()).then(|| {
+            format!(
+                "a member of durable group {name:?} asks for {}. The group keeps its options: to change \
+                 them, subscribe once with ';update' after the new options",
+                differences.join(", ")
+            )
+        });
+        return Ok(None);
+    }
+    let stream = format!("{GROUP_STREAM}{name}");
+    let changes_stream = info["config"]["max_msgs"] != pending_max;
+    let changes_consumer = group_options::needs_update(join);
+    for (is_needed, subject) in
+        [(changes_stream, stream_update(&stream)), (changes_consumer, consumer_update(&stream))]
+    {
+        if is_needed && !(setup.may_request)(&subject) {
+            return Err(format!("the option update needs permission to publish to {subject}"));
+        }
+    }
+    // The stream would remove the jobs beyond its new limit.
+    let stored = info["state"]["messages"].as_u64().unwrap_or(0);
+    if changes_stream && stored > pending_max {
+        return Err(format!("the group holds {stored} jobs, which is more than pending={pending_max}"));
+    }
+    Ok(changes_stream.then_some(Stage::UpdateStream).or(changes_consumer.then_some(Stage::UpdateConsumer)))
 }

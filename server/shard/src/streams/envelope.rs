@@ -69,6 +69,8 @@ pub enum Envelope<'a> {
         key: WindowKey,
         bytes: usize,
     },
+    /// Follows the last acknowledgement of the durable group's member with this number.
+    MemberClosed(u64),
 }
 
 /// Serialises envelopes onto mesh links through one reused buffer.
@@ -87,6 +89,7 @@ impl EnvelopeWriter {
         let fits = match envelope {
             Envelope::Note(_)
             | Envelope::Finished
+            | Envelope::MemberClosed(_)
             | Envelope::Congested { .. }
             | Envelope::Probe { .. }
             | Envelope::ProbeReturned { .. } => true,

@@ -25,8 +25,8 @@ use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{swar, text};
 use ringbolt_streams::{
-    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Lane, NodeId, Operation,
-    Outgoing, Reach, Response, StreamId,
+    ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
+    Operation, Outgoing, Reach, Response, StreamId,
 };
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -63,7 +63,7 @@ pub struct HostState {
     pub dead_letter_needs: BTreeMap<AccountId, u8>,
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
-    envelopes: EnvelopeWriter,
+    pub envelopes: EnvelopeWriter,
 }
 
 /// Probes that wait for a backlogged stream.
@@ -166,7 +166,7 @@ impl ShardHost<'_, '_> {
     }
 
     /// The same subject in the accounts that import it as a stream.
-    fn importers(&mut self, found: &Destination<'_>) -> Vec<Destination<'static>> {
+    pub fn importers(&mut self, found: &Destination<'_>) -> Vec<Destination<'static>> {
         if found.only.is_some()
             || !self.bus.accounts.imports.involves(found.account)
             || found.subject.starts_with(GROUPS)
@@ -185,17 +185,24 @@ impl ShardHost<'_, '_> {
             .collect()
     }
 
+    /// The output that a subscriber may have queued and still receive deliveries.
+    #[inline]
+    pub fn queued_bytes_max(&self) -> usize {
+        let sinks = &self.bus.sinks;
+        if sinks.delivery.pressure.is_throttling() {
+            0
+        } else {
+            QUEUED_BYTES_MAX.min(sinks.limits.outbox_bytes_max / 4)
+        }
+    }
+
     /// The state of the readiest subscriber on this shard, and on other shards.
     pub fn reach_of(&mut self, found: &Destination<'_>, group: &str) -> (Reach, Reach) {
         if !self.match_subject(found.account, &found.subject) {
             return (Reach::Nobody, Reach::Nobody);
         }
+        let most = self.queued_bytes_max();
         let (match_set, sinks) = (&self.state.match_set, &mut self.bus.sinks);
-        let most = if sinks.delivery.pressure.is_throttling() {
-            0
-        } else {
-            QUEUED_BYTES_MAX.min(sinks.limits.outbox_bytes_max / 4)
-        };
         // Streams store advisories, but only the inboxes of mirrors and sources take deliveries.
         let streams = match_set.streams().iter().find_map(|target| match target {
             StreamTarget::Inbox(_) if sinks.mesh.is_half_full(sinks.own) && group.is_empty() => {
@@ -252,7 +259,7 @@ impl ShardHost<'_, '_> {
         (here, elsewhere)
     }
 
-    fn route_output(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
+    pub fn route_output(&mut self, mut found: Destination<'_>, output: &Output<'_>) {
         let Output { to, content, .. } = *output;
         let is_delivery = matches!(content, Content::Delivery(_));
         if matches!(content, Content::NoResponders) && self.may_be_answered_elsewhere(output) {
@@ -386,6 +393,9 @@ impl Host for ShardHost<'_, '_> {
                 self.send_typed(Address { asker: None, ..to }, message, content);
             }
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
+                if to.subject.starts_with(GROUPS) {
+                    return self.on_group_output(&output, asker.correlation_id);
+                }
                 let answer = (asker.correlation_id, message.whole.to_vec());
                 if to.subject.starts_with(INTERNAL_INBOX) {
                     self.state.answers.push_back(answer);
@@ -419,6 +429,22 @@ impl Host for ShardHost<'_, '_> {
         }
     }
 
+    fn reports_members(&self) -> bool {
+        true
+    }
+
+    fn takes_outcomes(&self, subject: &str) -> bool {
+        super::outcomes::is_result_subject(subject)
+    }
+
+    fn store_outcome(&mut self, outcome: Incoming<'_>) -> bool {
+        self.send_outcome_to_stream(outcome)
+    }
+
+    fn publish_outcome(&mut self, to: Address<'_>, outcome: Outgoing<'_>) {
+        self.send_outcome_to_subscribers(to, outcome);
+    }
+
     fn lane_shares(&self) -> [u16; 5] {
         self.bus.limits().lane_shares.0
     }
@@ -434,7 +460,9 @@ impl Host for ShardHost<'_, '_> {
 
     fn reach(&mut self, to: Address<'_>) -> Reach {
         match to.asker {
-            Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => return Reach::Ready,
+            Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
+                return self.reach_member(asker.shard, to.subject);
+            }
             Some(asker)
                 if asker.shard != self.bus.sinks.own && self.bus.sinks.mesh.is_half_full(asker.shard) =>
             {

@@ -1,16 +1,17 @@
 //! The shard's own JetStream API client. It sets up durable groups, and stores and replays dead letters.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
-use super::durable_groups::Stage;
+use super::durable_groups::{Setup, Stage};
 use super::host::ShardHost;
 use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::bus::stream_hooks::{DurableJoin, GROUP_STREAM};
+use crate::bus::stream_hooks::DurableJoin;
 use crate::metrics::Counter;
 use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
-use ringbolt_streams::{StreamId, Streams, without_headers};
+use ringbolt_streams::group_protocol::GROUP_STREAM;
+use ringbolt_streams::{Host, StreamId, Streams, without_headers};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,8 @@ const TIMEOUT_NANOS: u64 = 8_000_000_000;
 /// In a cluster, a request is lost with its leader, which is just when members reconnect. Joins try again.
 const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
 const JOIN_RETRIES_MAX: u8 = 10;
+/// The interval between warnings about members whose options differ from those of their group.
+const WARNING_NANOS: u64 = 1_000_000_000;
 const NO_LEADER: u64 = 10008;
 /// With this many requests outstanding, dead letters wait in memory.
 const FILING_MAX: usize = 64;
@@ -28,7 +31,7 @@ const BACKGROUND_MAX: usize = 1024;
 /// The operation that an outstanding request belongs to.
 #[derive(Debug)]
 enum Pending {
-    Join(DurableJoin, Stage),
+    Join(Box<DurableJoin>, Stage),
     /// Storing this dead letter.
     File(u64),
     /// Looking whether consumers' dead letters have a stream with so many replicas.
@@ -66,6 +69,8 @@ pub struct InternalClient {
     replaying: BTreeSet<(AccountId, Option<u64>)>,
     /// The last dead letter for which storing was attempted.
     filed: u64,
+    /// When the next warning about differing options may be logged.
+    warning_at: Nanos,
     /// The next request for the bridge to dispatch.
     pub request: Option<Request>,
     pub verdicts: Vec<(DurableJoin, Result<(), String>)>,
@@ -108,7 +113,7 @@ impl InternalClient {
             if streams.lacks_metadata_leader() {
                 self.join_without_leader(durable_join, streams, host);
             } else {
-                self.join(durable_join, None, host);
+                self.join(durable_join, None, streams, host);
             }
         } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
             // A consumer asks again whenever a dead letter is not confirmed.
@@ -166,9 +171,11 @@ impl InternalClient {
             streams.node_id().is_some() && (answer.is_null() || answer["error"]["err_code"] == NO_LEADER);
         match pending {
             Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
-                self.join_without_leader(DurableJoin { retries: join.retries + 1, ..join }, streams, host);
+                self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);
             }
-            Pending::Join(durable_join, stage) => self.join(durable_join, Some((stage, answer)), host),
+            Pending::Join(durable_join, stage) => {
+                self.join(*durable_join, Some((stage, answer)), streams, host)
+            }
             Pending::Inspect(replicas) => {
                 if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
                     self.ask(account, request.clone(), Pending::Provide(request, None), host);
@@ -245,28 +252,37 @@ impl InternalClient {
             self.verdicts.push((join.clone(), Ok(())));
         }
         if !join.is_admitted || self.outstanding.len() < BACKGROUND_MAX {
-            self.join(join, None, host);
+            self.join(join, None, streams, host);
         }
     }
 
     fn join(
         &mut self,
-        durable_join: DurableJoin,
+        mut durable_join: DurableJoin,
         answered: Option<(Stage, &Value)>,
+        streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
+        let account = client.sender().account;
+        let mut setup = Setup {
+            is_upgraded: streams.has_group_members(),
+            may_request: &mut |subject| client.sender().may_publish_to(subject.as_bytes(), host.turn),
+            warning: None,
+        };
         let next = answered.map_or(Ok(Some(Stage::Look)), |(stage, answer)| {
-            let change =
-                if matches!(stage, Stage::LookAtLetters) { Stage::ReplicateLetters } else { Stage::Stream };
-            let (subject, _) = change.request(&durable_join, answer, host.bus.limits());
-            stage.next(&durable_join, answer, client.sender().may_publish_to(subject.as_bytes(), host.turn))
+            stage.next(&mut durable_join, answer, &mut setup)
         });
+        if let Some(warning) = setup.warning.filter(|_| self.warning_at <= host.turn.now) {
+            self.warning_at = Nanos(host.turn.now.0 + WARNING_NANOS);
+            host.log(true, format_args!("{warning}"));
+        }
         match next {
             Ok(Some(stage)) => {
                 let answer = answered.map_or(&Value::Null, |(_, answer)| answer);
-                let request = stage.request(&durable_join, answer, host.bus.limits());
-                self.ask(client.sender().account, request, Pending::Join(durable_join, stage), host);
+                let request =
+                    stage.request(&durable_join, answer, streams.has_group_members(), host.bus.limits());
+                self.ask(account, request, Pending::Join(Box::new(durable_join), stage), host);
             }
             _ if durable_join.is_admitted => {}
             verdict => self.verdicts.push((durable_join, verdict.map(drop))),

@@ -2,6 +2,7 @@
 
 use super::{backup, restore, unserved};
 use crate::base::delivery::Delivery;
+use crate::base::group_protocol::GROUP_REQUESTS;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -92,6 +93,8 @@ pub enum RequestKind {
     Backup,
     /// A chunk of a restore, or the acknowledgement of a snapshot's chunk.
     Transfer,
+    /// A shard's request to a durable group.
+    Group,
     /// A call that goes through the catalogue, with the type of its JSON response.
     Call(Verb, &'static str),
 }
@@ -151,6 +154,7 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         (restore::CHUNKS, RequestKind::Transfer),
         (restore::SNAPSHOT_ACKS, RequestKind::Transfer),
         (backup::CALL, RequestKind::Backup),
+        (GROUP_REQUESTS, RequestKind::Group),
         ("$CLUSTER.", RequestKind::Call(Verb::Operate, "cluster")),
         (backup::FINISH, RequestKind::Call(Verb::Update, backup::FINISH_KIND)),
     ] {

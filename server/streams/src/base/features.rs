@@ -16,11 +16,17 @@ impl Features {
     pub const CURRENT_REPLICAS: Features = Features(1 << 1);
     /// A schedule may have the time zone `Local`.
     pub const LOCAL_ZONE: Features = Features(1 << 2);
+    /// Shards report the members of durable groups, whose consumers have options and publish outcomes.
+    pub const GROUP_MEMBERS: Features = Features(1 << 3);
+    /// A consumer may have one message in flight per key.
+    pub const KEY_ORDER: Features = Features(1 << 4);
 
-    const NAMES: [(Features, &str); 3] = [
+    const NAMES: [(Features, &str); 5] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
+        (Features::GROUP_MEMBERS, "group_members"),
+        (Features::KEY_ORDER, "key_order"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

@@ -11,6 +11,7 @@ pub mod error;
 pub mod features;
 pub mod filter;
 pub mod frame;
+pub mod group_protocol;
 pub mod headers;
 pub mod json;
 pub mod members;

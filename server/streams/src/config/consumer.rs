@@ -355,7 +355,7 @@ impl ConsumerConfig {
                 => codes::CONSUMER_INVALID, "can not update push consumer to pull based";
             self.max_waiting != old.max_waiting => codes::CONSUMER_INVALID, "max waiting can not be updated";
         }
-        Ok(())
+        self.check_order_update(old)
     }
 
     /// Returns the JSON that is stored.

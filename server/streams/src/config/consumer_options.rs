@@ -113,6 +113,7 @@ impl ConsumerConfig {
                 => codes::CONSUMER_INVALID,
                 "{DEAD_LETTERS} cannot be used on a stream that stores dead letters";
         }
+        self.check_group_options(&stream.name)?;
         self.set_pause(self.pause_until);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 pub mod consumer;
 pub mod consumer_options;
+pub mod group_options;
 pub mod metadata_records;
 pub mod native;
 pub mod positions;

@@ -86,6 +86,7 @@ impl Consumer {
         if self.progress.pending.get(&delivery.sequence).is_some_and(|pending| pending.death.is_some()) {
             self.times.active = Some(turn.clock.now);
             self.settle(delivery, origin, turn);
+            self.forget(delivery.sequence);
         }
     }
 
@@ -104,7 +105,7 @@ impl Consumer {
         }
     }
 
-    fn on_ack(&mut self, delivery: Delivery, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+    pub(super) fn on_ack(&mut self, delivery: Delivery, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         if !self.config.sample_freq.is_empty() {
             self.sample(delivery, origin, turn);
         }
@@ -160,7 +161,10 @@ impl Consumer {
         if (competes || self.pulls.is_full(&self.config)) && self.pulls.count() <= SWEPT_PULLS_MAX {
             self.look(origin, turn);
         }
-        let available = self.backlog.count() + self.progress.redeliveries().len() as u64;
+        let mut available = self.backlog.count() + self.progress.redeliveries().len() as u64;
+        if let Some(lanes) = &self.lanes {
+            available += self.parked() + lanes.staged.len() as u64;
+        }
         turn.budget.charge(if pull.no_wait { self.pulls.count() / 16 } else { 0 });
         if pull.no_wait && pull.expires.is_none() && available == 0 && self.backlog.is_counted() {
             turn.status(to, &Status::new(404, "No Messages"));

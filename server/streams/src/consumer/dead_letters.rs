@@ -12,16 +12,24 @@ use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
 use ringbolt_protocol::headers::{
-    ACCEPTED, CLASS, DEADLINE, DELIVERED, DELIVERIES, MESSAGE_ID, REASON, SUBJECT,
+    ACCEPTED, CLASS, DEADLINE, DELIVERED, DELIVERIES, ERROR, MESSAGE_ID, REASON, SUBJECT,
 };
+use std::fmt;
 
-impl Death {
-    fn reason_and_class(self) -> (&'static str, &'static str) {
-        match self {
-            Death::Exhausted => ("exhausted", "transient"),
-            Death::Rejected => ("rejected", "permanent"),
-            Death::Expired | Death::ExpiredWaiting => ("expired", "overload"),
-        }
+/// Why a message has become a dead letter. It is displayed as header lines, without the last line end.
+pub(super) struct Cause<'a> {
+    reason: &'static str,
+    class: &'static str,
+    deliveries: u64,
+    /// One line, or empty.
+    error: &'a str,
+}
+
+impl fmt::Display for Cause<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Cause { reason, class, deliveries, error } = self;
+        write!(formatter, "{REASON}: {reason}\r\n{CLASS}: {class}\r\n{DELIVERIES}: {deliveries}")?;
+        if error.is_empty() { Ok(()) } else { write!(formatter, "\r\n{ERROR}: {error}") }
     }
 }
 
@@ -33,6 +41,19 @@ impl Consumer {
 
     pub fn has_dead_letters(&self) -> bool {
         self.is_durable_group() || self.config.wants_dead_letters()
+    }
+
+    pub(super) fn cause_of_death(&self, sequence: u64, death: Death) -> Cause<'_> {
+        let history = self.dispatch.as_ref().and_then(|group| group.histories.get(&sequence));
+        let (reason, class) = match (death, history) {
+            (Death::Exhausted, Some(history)) if history.is_poison => ("poison", "poison"),
+            (Death::Exhausted, Some(history)) if history.is_overload => ("exhausted", "overload"),
+            (Death::Exhausted, _) => ("exhausted", "transient"),
+            (Death::Rejected, _) => ("rejected", "permanent"),
+            (Death::Expired | Death::ExpiredWaiting, _) => ("expired", "overload"),
+        };
+        let deliveries = if death == Death::ExpiredWaiting { 0 } else { self.sent_deliveries(sequence) };
+        Cause { reason, class, deliveries, error: history.map_or("", |history| &history.error) }
     }
 
     /// Marks a message as a dead letter, if it is pending. Its timer is then due at once, and sends it.
@@ -71,19 +92,20 @@ impl Consumer {
             // The message was removed after the consumer's filter had changed.
             Err(ReadError::Absent) => {
                 self.has_progress_changed |= self.progress.settle(sequence);
+                self.forget(sequence);
                 return 0;
             }
             Err(_) => return 60 * SECOND,
         };
         // In a copy of the dead-letter stream, each failure would otherwise cause another.
         if message.subject.starts_with("$DLQ.") && !self.is_durable_group() {
-            self.progress.set(sequence, Standing::Exhausted);
+            self.give_up(sequence);
             self.has_progress_changed = true;
             return 0;
         }
         write_ack_subject(&mut reply, self.delivery_info(origin.name, message, pending.deliveries));
-        let (reason, _) = death.reason_and_class();
-        let subject = format!("$DLQ.{reason}.{}", message.subject);
+        let cause = self.cause_of_death(sequence, death);
+        let subject = format!("$DLQ.{}.{}", cause.reason, message.subject);
         let owner = if self.is_durable_group() {
             origin.name
         } else {
@@ -91,7 +113,7 @@ impl Consumer {
         };
         let id = format!("{owner}:{sequence}:{}:{}", message.time, self.definition.created);
         turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
-            write_dead_letter(message, &id, pending, death, out)
+            write_dead_letter(message, &id, &cause, out)
         });
         // The retry interval grows with the number of unconfirmed dead letters.
         5 * SECOND + self.progress.dead_letters as u64 * 10 * MILLISECOND
@@ -100,22 +122,11 @@ impl Consumer {
 
 /// Appends a dead letter to `out` and returns the length of its headers. `id` is the same for every attempt,
 /// so that the dead-letter stream drops duplicates.
-fn write_dead_letter(
-    message: Stored<'_>,
-    id: &str,
-    pending: Pending,
-    death: Death,
-    out: &mut Vec<u8>,
-) -> usize {
+fn write_dead_letter(message: Stored<'_>, id: &str, cause: &Cause<'_>, out: &mut Vec<u8>) -> usize {
     let Stored { time, subject, .. } = message;
     let (block, payload) = message.parts();
-    let (reason, class) = death.reason_and_class();
-    let deliveries = if death == Death::ExpiredWaiting { 0 } else { pending.deliveries };
-    let lines = format_args!(
-        "{MESSAGE_ID}: {id}\r\n{SUBJECT}: {subject}\r\n{REASON}: {reason}\r\n\
-         {CLASS}: {class}\r\n{DELIVERIES}: {deliveries}\r\n{ACCEPTED}: {}",
-        Time(time)
-    );
+    let lines =
+        format_args!("{MESSAGE_ID}: {id}\r\n{SUBJECT}: {subject}\r\n{cause}\r\n{ACCEPTED}: {}", Time(time));
     put_headers(out, &without_headers(block, &["Nats-", DEADLINE, DELIVERED]), lines);
     let header_bytes = out.len();
     out.extend_from_slice(payload);

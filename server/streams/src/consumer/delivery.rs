@@ -93,8 +93,10 @@ impl Consumer {
         if !self.removed.is_empty() {
             ready!(self.advise_removals(origin, turn));
         }
-        if self.lanes.is_some() {
-            ready!(self.update_lanes(origin, turn));
+        if self.lanes.is_some()
+            && let Some(halt) = ready!(self.serve_lanes(origin, turn))
+        {
+            return Poll::Ready(halt);
         }
         ready!(self.handle_ack_timeouts(origin, turn));
         self.expire_pin(origin, turn);
@@ -118,7 +120,7 @@ impl Consumer {
 
     /// Ends a pause that has run out. While the consumer is paused, returns when to check again.
     #[cold]
-    fn update_pause(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Option<u64> {
+    pub(super) fn update_pause(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Option<u64> {
         let now = turn.clock.now;
         let remaining = self.config.pause_remaining(turn.clock.unix);
         let was_paused = self.is_paused;
@@ -158,7 +160,7 @@ impl Consumer {
     }
 
     /// The header lines of a heartbeat.
-    fn heartbeat_headers(&self) -> String {
+    pub(super) fn heartbeat_headers(&self) -> String {
         let consumer = self.progress.delivered.consumer_seq;
         let stream = self.backlog.next() - 1;
         let stalled = match &self.window.request {
@@ -272,7 +274,7 @@ impl Consumer {
 
     /// Charges a delivery to the rate limit, or returns the monotonic time at which it may be sent.
     #[cold]
-    fn charge_rate_limit(
+    pub(super) fn charge_rate_limit(
         &mut self,
         message: Stored<'_>,
         reply: &mut Vec<u8>,
@@ -294,6 +296,16 @@ impl Consumer {
     /// Whether the next new message must wait for an acknowledgement.
     fn is_saturated(&self) -> bool {
         !self.progress.pending.is_empty() && self.progress.pending.len() >= self.pending_max()
+    }
+
+    /// Why no further message may become pending now. `finished` pending messages do not count.
+    pub(super) fn check_room(&self, finished: usize, turn: &Turn<'_>) -> Option<StopReason> {
+        let pending = self.progress.pending.len();
+        if pending > 0 && pending >= (self.pending_max() + finished).min(PENDING_MAX) {
+            return Some(StopReason::Blocked);
+        }
+        let lacks_memory = turn.common.is_out_of_memory && pending >= PENDING_LOW_MEMORY_MAX;
+        lacks_memory.then_some(StopReason::Until(turn.clock.now + SECOND))
     }
 
     /// Whether the consumer delivers enough of the following messages for prefetching to be worthwhile.
@@ -391,7 +403,7 @@ impl Consumer {
             outgoing.header_bytes = block.len();
             outgoing.whole = &block;
         }
-        if !self.send(outgoing, message, deliveries, stream, turn) {
+        if !self.send(outgoing, message, (deliveries, 0), stream, turn) {
             return;
         }
         self.advance_past(sequence);
@@ -416,19 +428,21 @@ impl Consumer {
     }
 
     /// Sends a message to the first pull request, or to the deliver subject. Returns false if the message
-    /// exceeds the request's `max_bytes`, which ends that request.
-    fn send(
+    /// exceeds the request's `max_bytes`, which ends that request. `parked` messages also wait.
+    #[inline(always)]
+    pub(super) fn send(
         &mut self,
         message: Outgoing<'_>,
         stored: Stored<'_>,
-        deliveries: u64,
+        (deliveries, parked): (u64, u64),
         stream: StreamName<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
         let account = stream.account;
         let bytes = message.shown.len() + message.reply.len() + message.whole.len();
         let pull = self.pulls.pop();
-        let content = Content::Delivery(self.delivery_info(stream.name, stored, deliveries));
+        let info = self.delivery_info(stream.name, stored, deliveries);
+        let content = Content::Delivery(DeliveryInfo { pending: info.pending + parked, ..info });
         let Some(mut pull) = pull else {
             turn.send(self.address(account), message, content);
             if self.config.flow_control {

@@ -5,6 +5,9 @@
 //! as [`Standing::Exhausted`], which keeps a message open without a timer. A group can reuse that state
 //! because it dead-letters the messages that reach `max_deliver`. The lanes only index the open messages, and
 //! are rebuilt after a restart.
+//!
+//! An ordered consumer parks every message before it delivers it: a group at once, and any other consumer
+//! when it has nothing else to deliver.
 
 use super::delivery::StreamView;
 use super::lanes::{DEFAULT_URGENCY, Lanes, Urgency, urgency_of};
@@ -19,6 +22,75 @@ use std::task::{Poll, ready};
 const DEAD_LETTERS_MAX: usize = 256;
 
 impl Consumer {
+    pub fn has_lanes(&self) -> bool {
+        self.lanes.is_some()
+    }
+
+    pub(super) fn lanes(&self) -> &Lanes {
+        self.lanes.as_deref().expect("the consumer has lanes")
+    }
+
+    pub(super) fn lanes_mut(&mut self) -> &mut Lanes {
+        self.lanes.as_deref_mut().expect("the consumer has lanes")
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| lanes.order.is_some())
+    }
+
+    /// Whether deliveries wait for the commit of the consumer's progress.
+    pub fn has_staged(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| !lanes.staged.is_empty())
+    }
+
+    /// How often a pending message has been sent. 0 for any other message.
+    pub(super) fn sent_deliveries(&self, sequence: u64) -> u64 {
+        let is_unsent = self.lanes.as_ref().is_some_and(|lanes| lanes.unsent.contains(sequence));
+        self.progress.pending.get(&sequence).map_or(0, |pending| pending.deliveries - u64::from(is_unsent))
+    }
+
+    /// Whether a pending message is known not to be with a receiver.
+    pub(super) fn is_queued_or_unsent(&self, sequence: u64) -> bool {
+        matches!(self.progress.pending[&sequence].next, Next::Queued(_))
+            || self.lanes().unsent.contains(sequence)
+    }
+
+    /// Frees the key and the member of a message that is no longer pending.
+    pub(super) fn forget(&mut self, sequence: u64) {
+        let Some(lanes) = &mut self.lanes else { return };
+        lanes.unsent.remove(sequence);
+        if let Some(order) = &mut lanes.order {
+            order.release(sequence);
+        }
+        if let Some(group) = &mut self.dispatch {
+            group.forget(sequence);
+        }
+    }
+
+    pub(super) fn forget_if_settled(&mut self, sequence: u64) {
+        if !self.progress.is_open(sequence) {
+            self.forget(sequence);
+        }
+    }
+
+    /// Frees the keys and the members of the messages that a purge has removed.
+    pub(super) fn forget_purged(&mut self, budget: &mut Budget) -> Poll<()> {
+        while self.lanes().purged_below > 0 {
+            let lanes = self.lanes();
+            let head = lanes.order.as_ref().and_then(|order| order.heads.keys().next().copied());
+            let job = self.dispatch.as_ref().and_then(|group| group.first_job());
+            match earliest([head, job, lanes.unsent.at_least(0)]).filter(|&first| first < lanes.purged_below)
+            {
+                Some(sequence) => {
+                    ready!(budget.take(4));
+                    self.forget(sequence);
+                }
+                None => self.lanes_mut().purged_below = 0,
+            }
+        }
+        Poll::Ready(())
+    }
+
     /// The number of undelivered messages that the consumer's position has moved past.
     pub(super) fn parked(&self) -> u64 {
         self.lanes.as_ref().map_or(0, |_| self.progress.exhausted.count())
@@ -29,15 +101,44 @@ impl Consumer {
     pub(super) fn update_lanes(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(()) };
         let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
-            && self.scan(&mut lanes, origin, &mut turn.budget).is_ready()
+            && lanes.promote(&self.progress, origin.messages, &mut turn.budget).is_ready()
+            && (!lanes.has_urgency || self.scan(&mut lanes, origin, &mut turn.budget).is_ready())
             && self.expire(&mut lanes, turn).is_ready();
         self.lanes = Some(lanes);
         if is_done { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Parks the first message of an ordered consumer's backlog. Returns false if there is none.
+    pub(super) fn park_next(&mut self, origin: &mut StreamView<'_>, budget: &mut Budget) -> Poll<bool> {
+        let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(false) };
+        let has_parked = self.park_next_in(&mut lanes, origin, budget);
+        self.lanes = Some(lanes);
+        has_parked
+    }
+
+    fn park_next_in(
+        &mut self,
+        lanes: &mut Lanes,
+        origin: &mut StreamView<'_>,
+        budget: &mut Budget,
+    ) -> Poll<bool> {
+        let first = ready!(self.backlog.first(&self.filter, origin.messages, origin.end, budget));
+        let Some(entry) = first else { return Poll::Ready(false) };
+        ready!(lanes.admit(entry.sequence, true, origin.messages, budget));
+        self.advance_past(entry.sequence);
+        self.progress.set(entry.sequence, Standing::Exhausted);
+        Poll::Ready(true)
+    }
+
     /// Searches the backlog for messages with a priority or a deadline, and parks all messages up to each
     /// one.
     fn scan(&mut self, lanes: &mut Lanes, origin: &mut StreamView<'_>, budget: &mut Budget) -> Poll<()> {
+        if lanes.order.is_some() {
+            while ready!(self.park_next_in(lanes, origin, budget)) {
+                ready!(budget.take(4));
+            }
+            return Poll::Ready(());
+        }
         loop {
             while let Some((last, urgency)) = lanes.found
                 && let Some(entry) =
@@ -94,6 +195,7 @@ impl Consumer {
                     self.progress.set(sequence, Standing::Pending(pending));
                     self.has_progress_changed = true;
                 } else if self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_none())
+                    && self.dispatch.as_ref().is_none_or(|group| !group.outcomes.contains_key(&sequence))
                 {
                     self.mark_dead_letter(sequence, Death::Expired);
                 }

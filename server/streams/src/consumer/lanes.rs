@@ -1,7 +1,10 @@
-//! Priority lanes: orders a durable group's waiting messages by priority and deadline.
+//! Priority lanes: orders a durable group's waiting messages by priority and deadline. An ordered consumer
+//! uses only the normal lane, for the first message of each key.
 
+use super::key_order::KeyOrder;
 use super::progress::Progress;
 use crate::base::budget::Budget;
+use crate::config::group_options::OrderedBy;
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError};
 use crate::index::page::HAS_HEADERS;
@@ -9,7 +12,7 @@ use crate::index::sequences::Sequences;
 use jiff::Timestamp;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::headers::ServerHeaders;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::task::{Poll, ready};
 
 /// The prefix of the deliver subjects of durable groups.
@@ -62,6 +65,18 @@ pub struct Lanes {
     chosen: Option<Choice>,
     /// The monotonic time at which the next deadline passes.
     pub due: Option<u64>,
+    /// Priorities and deadlines apply, as they do in a durable group.
+    pub has_urgency: bool,
+    /// Set if only one message per key may be in flight.
+    pub order: Option<KeyOrder>,
+    /// Pending messages whose latest delivery is counted, but has reached no receiver.
+    pub unsent: Sequences,
+    /// The ordered deliveries that wait for their commit or for a receiver, oldest first.
+    pub staged: VecDeque<u64>,
+    /// A purge has settled the messages below this sequence.
+    pub purged_below: u64,
+    /// Jobs may have gone to the deliver subject, so that their members' shards do not know them.
+    pub has_pushed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -124,12 +139,71 @@ impl Lane {
 }
 
 impl Lanes {
-    #[inline(never)]
+    pub fn new(has_urgency: bool, ordered_by: Option<OrderedBy>) -> Lanes {
+        Lanes { has_urgency, order: ordered_by.map(KeyOrder::new), ..Lanes::default() }
+    }
+
+    /// Takes over the state that cannot be rebuilt from the open messages.
+    pub fn succeeding(self: Box<Lanes>, before: Lanes) -> Box<Lanes> {
+        let Lanes { unsent, staged, purged_below, has_pushed, .. } = before;
+        Box::new(Lanes { unsent, staged, purged_below, has_pushed, ..*self })
+    }
+
+    fn urgency(&self, sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
+        if self.has_urgency { urgency_of(sequence, messages, budget) } else { Poll::Ready(DEFAULT_URGENCY) }
+    }
+
+    /// The lane of the message that [`Lanes::choose`] has just returned.
+    pub fn lane_of(&self, sequence: u64) -> usize {
+        let chosen = self.chosen.filter(|chosen| chosen.sequence == sequence);
+        chosen.map_or(DEFAULT_URGENCY, |chosen| chosen.urgency).lane
+    }
+
+    /// Indexes an open message. A parked message enters its lane, unless it must wait for its key.
+    pub fn admit(
+        &mut self,
+        sequence: u64,
+        is_parked: bool,
+        messages: &mut Messages,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let Urgency { lane, deadline } = ready!(self.urgency(sequence, messages, budget));
+        let mut is_head = true;
+        if let Some(order) = &mut self.order {
+            let key = ready!(order.key_of(sequence, messages, budget));
+            is_head = order.push(sequence, key);
+        }
+        if is_parked && is_head {
+            self.parked[lane].insert(sequence, deadline);
+        } else if let Some(deadline) = deadline.filter(|_| !is_parked) {
+            self.in_flight.insert((deadline, sequence));
+        }
+        Poll::Ready(())
+    }
+
+    /// Moves the next message of each freed key into its lane.
+    pub fn promote(&mut self, progress: &Progress, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
+        while let Some(order) = &mut self.order
+            && let Some(sequence) = ready!(order.successor(budget))
+        {
+            if progress.exhausted.contains(sequence) {
+                let Urgency { lane, deadline } = ready!(self.urgency(sequence, messages, budget));
+                self.parked[lane].insert(sequence, deadline);
+            }
+            if let Some(order) = &mut self.order {
+                order.advance(sequence, progress.is_open(sequence));
+            }
+        }
+        Poll::Ready(())
+    }
+
     pub fn bytes(&self) -> usize {
         let bytes =
             |lane: &Lane| lane.by_deadline.len() * DEADLINE_BYTES + lane.without_deadline.heap_bytes();
         let parked: usize = self.parked.iter().map(bytes).sum();
-        size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked
+        let keys = self.order.as_ref().map_or(0, KeyOrder::bytes);
+        let unsent = self.unsent.heap_bytes() + self.staged.len() * size_of::<u64>();
+        size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked + keys + unsent
     }
 
     /// Returns the next message to deliver: from a lane that has earned its minimum share, or else from the
@@ -188,22 +262,21 @@ impl Lanes {
         let entries =
             self.parked.iter().map(|lane| lane.by_deadline.len() + lane.without_deadline.count() as usize);
         let open = progress.pending.len() + progress.exhausted.count() as usize;
-        if entries.sum::<usize>() + self.in_flight.len() > 2 * open + STALE_MAX {
+        let queued = self.order.as_ref().map_or(0, |order| order.queued);
+        if entries.sum::<usize>() + self.in_flight.len() + queued > 2 * open + STALE_MAX {
             self.parked = Default::default();
             self.in_flight = BTreeSet::new();
             self.indexed = 0;
+            if let Some(order) = &mut self.order {
+                order.clear();
+            }
         }
         while self.indexed < u64::MAX {
             let pending = progress.pending.range(self.indexed..).next().map(|(&sequence, _)| sequence);
             let next = pending.into_iter().chain(progress.exhausted.at_least(self.indexed)).min();
             let Some(sequence) = next else { break };
             ready!(budget.take(2));
-            let Urgency { lane, deadline } = ready!(urgency_of(sequence, messages, budget));
-            if next != pending {
-                self.parked[lane].insert(sequence, deadline);
-            } else if let Some(deadline) = deadline {
-                self.in_flight.insert((deadline, sequence));
-            }
+            ready!(self.admit(sequence, next != pending, messages, budget));
             self.indexed = sequence + 1;
         }
         self.indexed = u64::MAX;

@@ -60,6 +60,14 @@ impl Consumer {
         }
     }
 
+    /// Stops delivering a message, which stays in the stream.
+    pub(super) fn give_up(&mut self, sequence: u64) {
+        // In lanes, an exhausted message would count as parked.
+        let standing = if self.has_lanes() { Standing::Settled } else { Standing::Exhausted };
+        self.progress.set(sequence, standing);
+        self.forget(sequence);
+    }
+
     /// Whether a message is pending and has been delivered `max_deliver` times.
     #[inline]
     pub(super) fn has_reached_max_deliver(&self, sequence: u64) -> bool {
@@ -83,7 +91,7 @@ impl Consumer {
         if self.has_dead_letters() {
             self.mark_dead_letter(sequence, Death::Exhausted);
         } else {
-            self.progress.set(sequence, Standing::Exhausted);
+            self.give_up(sequence);
         }
         self.has_progress_changed = true;
         let fields = json!({ "stream_seq": sequence, "deliveries": deliveries });

@@ -1,6 +1,7 @@
 //! The state of one consumer: its definition, lifecycle and `CONSUMER.INFO` response.
 
 use super::backlog::Backlog;
+use super::dispatch::Dispatch;
 use super::flow_control::Window;
 use super::lanes::{GROUPS, Lanes};
 use super::priority_options::Pin;
@@ -55,8 +56,10 @@ pub struct Consumer {
     pub times: Times,
     pub(super) bucket: Bucket,
     pub(super) pin: Option<Box<Pin>>,
-    /// The priority lanes. Only the consumer of a durable group has them.
+    /// The priority lanes. Only ordered consumers and those of durable groups have them.
     pub(super) lanes: Option<Box<Lanes>>,
+    /// Set while the consumer of a durable group chooses the members itself.
+    pub dispatch: Option<Box<Dispatch>>,
     /// Pending messages that were removed from the stream, until their advisories are published.
     pub(super) removed: VecDeque<(u64, Pending)>,
     /// Whether the consumer was paused in its last turn.
@@ -112,8 +115,9 @@ impl Definition {
 }
 
 fn lanes_for(config: &ConsumerConfig) -> Option<Box<Lanes>> {
-    let has_lanes = config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit;
-    has_lanes.then(Box::default)
+    let is_group = config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit;
+    let ordered_by = config.ordered_by();
+    (is_group || ordered_by.is_some()).then(|| Box::new(Lanes::new(is_group, ordered_by)))
 }
 
 impl Consumer {
@@ -131,6 +135,7 @@ impl Consumer {
             bucket: Bucket::default(),
             pin: None,
             lanes: lanes_for(&config),
+            dispatch: None,
             removed: VecDeque::new(),
             is_paused: false,
             is_held: false,
@@ -146,8 +151,16 @@ impl Consumer {
     /// their timers move if the ack wait changes.
     pub fn redefine(&mut self, definition: Definition, config: ConsumerConfig) {
         let filter = Filter::new(config.patterns());
+        let before =
+            self.lanes.take_if(|_| filter != self.filter || config.ordered_by() != self.config.ordered_by());
         if filter != self.filter {
             self.reset_backlog(Tally::EMPTY);
+        }
+        if let Some(before) = before {
+            self.lanes = lanes_for(&config).map(|lanes| lanes.succeeding(*before));
+        }
+        if let Some(group) = &mut self.dispatch {
+            group.members.configure(config.group_options());
         }
         self.is_unsaved = true;
         if config.priority_policy != self.config.priority_policy {
@@ -191,6 +204,7 @@ impl Consumer {
         self.times.acknowledged = 0;
         self.times.replayed = None;
         self.is_held = true;
+        self.dispatch = None;
         self.reset_backlog(self.backlog.tally);
     }
 
@@ -215,6 +229,7 @@ impl Consumer {
     /// Drops the working copy and continues from the committed progress.
     pub fn resume(&mut self) {
         self.progress = self.committed.working_copy();
+        self.dispatch = None;
         self.reset_backlog(self.backlog.tally);
     }
 
@@ -224,6 +239,7 @@ impl Consumer {
         while let Some(pull) = self.pulls.pop() {
             pull.end(status, account, turn);
         }
+        self.resign(account, turn);
         self.is_held = false;
         self.is_bound = false;
         self.times.active = None;
@@ -242,7 +258,12 @@ impl Consumer {
             + self.committed.bytes()
             + self.backlog.heap_bytes()
             + self.pulls.bytes
-            + self.lanes.as_ref().map_or(0, |lanes| lanes.bytes())
+            + self.lanes.as_ref().map_or(0, |lanes| self.bytes_with(lanes))
+    }
+
+    #[inline(never)]
+    fn bytes_with(&self, lanes: &Lanes) -> usize {
+        lanes.bytes() + self.dispatch.as_ref().map_or(0, |group| group.bytes())
     }
 
     /// The destination of a push consumer's deliveries.
@@ -274,12 +295,16 @@ impl Consumer {
             self.removed.push_back((sequence, pending));
         }
         self.progress.settle(sequence);
+        self.forget(sequence);
     }
 
     /// Call this before all messages below `end` are removed.
     pub fn forget_below(&mut self, end: u64, budget: &mut Budget) -> Poll<()> {
         self.backlog.forget_below(end);
         ready!(self.progress.settle_below(end, budget));
+        if let Some(lanes) = &mut self.lanes {
+            lanes.purged_below = lanes.purged_below.max(end);
+        }
         ready!(self.committed_mut().settle_below(end, budget));
         budget.take(4)
     }
@@ -311,6 +336,14 @@ impl Consumer {
             pair
         };
         let exhausted = progress.exhausted.count() - self.parked();
+        let is_undelivered = |&sequence: &u64| {
+            progress
+                .pending
+                .get(&sequence)
+                .is_some_and(|pending| pending.deliveries == 1 && pending.death.is_none())
+        };
+        let unsent =
+            self.lanes.as_ref().map_or(0, |lanes| lanes.unsent.iter().filter(is_undelivered).count());
         let pause = self.config.pause_remaining(unix);
         let redelivered = if self.config.max_deliver == 1 { 0 } else { progress.redelivered + exhausted };
         let info = json!({
@@ -318,8 +351,9 @@ impl Consumer {
             "config": if is_single { self.config.shown() } else { self.config.to_json() },
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
             "ack_floor": with_time(json!(self.ack_floor()), self.times.acknowledged),
-            "num_ack_pending": progress.pending.len(), "num_redelivered": redelivered,
-            "num_waiting": self.pulls.count(), "num_pending": self.backlog.count() + self.parked(),
+            "num_ack_pending": progress.pending.len() - unsent, "num_redelivered": redelivered,
+            "num_waiting": self.pulls.count(),
+            "num_pending": self.backlog.count() + self.parked() + unsent as u64,
             "paused": pause > 0, "pause_remaining": pause, "priority_groups": self.priority_info(),
             "push_bound": self.is_bound, "ts": Time(unix),
         });
@@ -329,6 +363,12 @@ impl Consumer {
     /// Asserts the consumer's invariants. `entries` are the index entries of all live messages.
     pub fn check(&self, messages: &Messages, entries: &[Entry]) {
         self.progress.check();
+        if let Some(order) = self.lanes.as_ref().and_then(|lanes| lanes.order.as_ref()) {
+            order.check();
+        }
+        if let Some(group) = &self.dispatch {
+            group.members.check();
+        }
         self.backlog
             .check(entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry))));
     }

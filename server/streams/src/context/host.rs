@@ -137,6 +137,30 @@ pub trait Host {
     /// Requests a stream that stores the account's dead letters, with at least `replicas` replicas.
     fn prepare_dead_letters(&mut self, _account: &str, _replicas: u8) {}
 
+    /// Whether the host reports the members of durable groups, and serves their inboxes and outcomes.
+    /// Otherwise their jobs go to the consumer's deliver subject.
+    #[doc(hidden)]
+    fn reports_members(&self) -> bool {
+        false
+    }
+
+    /// Whether the outcome of a job may be published on this subject.
+    #[doc(hidden)]
+    fn takes_outcomes(&self, _subject: &str) -> bool {
+        false
+    }
+
+    /// Passes a job's outcome to the stream that stores its subject. Returns false if there is none. The
+    /// host returns the stream's answer in a request to the group, with the requester's correlation id.
+    #[doc(hidden)]
+    fn store_outcome(&mut self, _outcome: Incoming<'_>) -> bool {
+        false
+    }
+
+    /// Sends a job's outcome to the subscribers of its subject, but not to the stream that stores it.
+    #[doc(hidden)]
+    fn publish_outcome(&mut self, _to: Address<'_>, _outcome: Outgoing<'_>) {}
+
     /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
     fn lane_shares(&self) -> [u16; 5] {
         [0; 5]

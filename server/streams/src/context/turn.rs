@@ -4,7 +4,7 @@
 use super::content::{Content, Response, Status};
 use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
 use super::network::{Network, OUTPUT};
-use super::reply::{Client, Destination, Ingress};
+use super::reply::{Client, Destination, Ingress, Reply};
 use crate::base::budget::Budget;
 use crate::base::error::{Error, Result};
 use crate::base::headers::put;
@@ -40,6 +40,9 @@ pub struct Common {
     pub calls: BTreeMap<String, [u64; 2]>,
     /// The buffer that [`Turn::compose`] reuses.
     pub scratch: Vec<u8>,
+    /// Clients to confirm once the progress of the consumers that are being served is committed. An entry
+    /// without a subject only hastens that commit.
+    pub awaiting_progress: Vec<Reply>,
     /// The account being served, or the server as a whole, has no memory left for streams.
     pub is_out_of_memory: bool,
     /// The server is shutting down, so consumers deliver no more messages.

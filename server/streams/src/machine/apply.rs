@@ -75,6 +75,9 @@ impl Machine {
             Command::Progress(name, ref update) => {
                 if let Some(key) = self.consumers.find(name) {
                     ready!(self.commit_progress(key, update, budget));
+                    if self.consumers.all[key].has_staged() {
+                        self.consumers.scheduler.wake(key);
+                    }
                 }
             }
             Command::Import(records) => {

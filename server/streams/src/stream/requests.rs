@@ -36,6 +36,9 @@ impl Stream {
         match target.kind {
             RequestKind::Acknowledge(delivery) if takes_acks => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
+                    if consumer.has_lanes() {
+                        return consumer.acknowledge_in_lanes(delivery, input, origin, turn);
+                    }
                     consumer.acknowledge(delivery, input.payload, &reply, origin, turn)
                 });
                 if is_known && !reply.subject.is_empty() && self.log.bytes <= turn.overflow_bytes() {
@@ -51,6 +54,9 @@ impl Stream {
             }
             RequestKind::Flow => {
                 self.with_consumer(key, |consumer, origin| consumer.on_flow_reply(input, origin, turn));
+            }
+            RequestKind::Group => {
+                self.with_consumer(key, |consumer, origin| consumer.on_group_request(input, origin, turn));
             }
             _ => return false,
         }

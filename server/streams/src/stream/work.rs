@@ -288,6 +288,9 @@ impl Stream {
             }
             self.machine.consumers.scheduler.wake_at(key, due, now);
         }
+        if !turn.common.awaiting_progress.is_empty() {
+            self.acknowledgers.append(&mut turn.common.awaiting_progress);
+        }
     }
 
     /// Ends the requests of a deleted stream and frees its consumers and messages, over several turns.

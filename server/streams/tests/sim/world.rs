@@ -60,12 +60,17 @@ pub struct Bus {
     pub reaches: BTreeMap<String, Reach>,
     pub limits: Option<AccountLimits>,
     pub incidents: Vec<Incident>,
+    /// Set if the test reports members as a shard does: the tenure in the last message to a member.
+    pub tenure: Option<u64>,
 }
 
 impl Host for Bus {
     fn send(&mut self, to: Address<'_>, message: Outgoing<'_>) {
         if to.subject == "administrator" {
             return self.answer = Some(message.whole.to_vec());
+        }
+        if let Some(asker) = to.asker.filter(|_| to.subject == "member") {
+            self.tenure = Some(asker.correlation_id);
         }
         let (headers, payload) = message.whole.split_at(message.header_bytes);
         if to.subject == "snapshot" {
@@ -105,6 +110,14 @@ impl Host for Bus {
 
     fn confirms_dead_letters(&self) -> bool {
         !self.has_defaults
+    }
+
+    fn reports_members(&self) -> bool {
+        self.tenure.is_some()
+    }
+
+    fn is_internal(&self, _: Asker) -> bool {
+        self.tenure.is_some()
     }
 
     fn pauses_publishers(&self) -> bool {
@@ -436,7 +449,8 @@ impl World {
 
     fn deliver(&mut self, Input { account, subject, reply, headers, payload }: &Input) {
         let incoming = Incoming { account, asker: Asker::default(), subject, reply, headers, payload };
-        if ringbolt_streams::is_request(subject.as_bytes()) || reply == "administrator" {
+        if ringbolt_streams::is_request(subject.as_bytes()) || matches!(&**reply, "administrator" | "member")
+        {
             self.bus.shard = self.shards[0].shard_of(account, subject);
             self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
         } else if let Some(id) = self.listener(account, subject) {

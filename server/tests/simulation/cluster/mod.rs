@@ -1,5 +1,7 @@
 //! Clusters and leaf nodes on a simulated network.
 
+mod durable_faults;
+mod durable_groups;
 mod features;
 mod gateway_replies;
 mod mappings;

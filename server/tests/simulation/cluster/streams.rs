@@ -38,7 +38,7 @@ impl World {
 
     /// Returns how long it took.
     #[track_caller]
-    fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut World) -> bool) -> u64 {
+    pub fn until(&mut self, what: &str, mut is_done: impl FnMut(&mut World) -> bool) -> u64 {
         let start = self.now;
         while !is_done(self) {
             assert!(self.now.since(start) < 30 * SECOND, "timed out waiting for {what}");
@@ -49,7 +49,7 @@ impl World {
 
     /// Waits for `count` messages, and a little longer for any beyond them.
     #[track_caller]
-    fn exactly(&mut self, count: usize, client: Socket) -> Vec<Message> {
+    pub fn exactly(&mut self, count: usize, client: Socket) -> Vec<Message> {
         let mut all = Vec::new();
         self.until("messages", |world| {
             all.extend(world.messages(client));
@@ -63,7 +63,7 @@ impl World {
 
     /// Sends a request on a new connection. Exactly one answer must come.
     #[track_caller]
-    fn call(&mut self, (host, user): (Host, &str), subject: &str, body: &str) -> Value {
+    pub fn call(&mut self, (host, user): (Host, &str), subject: &str, body: &str) -> Value {
         let inbox = format!("inbox.{}", self.now.0);
         let request = publish(&format!("{subject} {inbox}"), "", body);
         let client = self.client(host, user, &format!("SUB {inbox} 1\r\n{request}"));
@@ -82,12 +82,12 @@ impl World {
         leader_of(&self.call((host, user), "$JS.API.STREAM.CREATE.S", &config))
     }
 
-    fn info(&mut self, at: (Host, &str), stream: &str) -> Value {
+    pub fn info(&mut self, at: (Host, &str), stream: &str) -> Value {
         self.call(at, &format!("$JS.API.STREAM.INFO.{stream}"), "")
     }
 }
 
-fn leader_of(info: &Value) -> Host {
+pub fn leader_of(info: &Value) -> Host {
     info["cluster"]["leader"].as_str().and_then(|name| name[1..].parse().ok()).expect("a leader")
 }
 

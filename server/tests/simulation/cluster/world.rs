@@ -64,6 +64,13 @@ pub struct Message {
     pub reply: String,
     /// Without headers.
     pub body: String,
+    pub headers: String,
+}
+
+impl Message {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+    }
 }
 
 /// Prints its seed and log if the test fails.
@@ -174,8 +181,10 @@ impl World {
 fn message(heard: Heard) -> Option<Message> {
     assert!(!matches!(heard, Heard::Error(_)), "{heard:?}");
     let Heard::Message { sid, subject, reply, payload } = heard else { return None };
-    let body = String::from_utf8_lossy(&payload).rsplit("\r\n\r\n").next()?.trim_end().to_owned();
-    Some(Message { sid, subject, reply: reply.unwrap_or_default(), body })
+    let whole = String::from_utf8_lossy(&payload);
+    let (headers, body) = whole.rsplit_once("\r\n\r\n").unwrap_or(("", &whole));
+    let (headers, body) = (headers.to_owned(), body.trim_end().to_owned());
+    Some(Message { sid, subject, reply: reply.unwrap_or_default(), body, headers })
 }
 
 /// `subjects` is the subject, and optionally the reply subject. `header` is one header, or empty.

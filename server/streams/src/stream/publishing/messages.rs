@@ -2,6 +2,7 @@
 
 use crate::base::codes;
 use crate::base::error::{Error, RESTORING, Result, TOO_MANY_REQUESTS};
+use crate::base::group_protocol::OUTCOME_REPLIES;
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
@@ -65,10 +66,9 @@ impl Stream {
     /// The address for the publish ack. Its subject is empty if the stream has `no_ack`.
     #[inline(always)]
     pub fn reply_to(&self, input: &Input<'_>) -> Reply {
-        Reply {
-            client: input.client,
-            subject: if self.machine.config.no_ack { "" } else { input.reply }.into(),
-        }
+        // A durable group repeats an outcome until it is acknowledged.
+        let is_silent = self.machine.config.no_ack && !input.reply.starts_with(OUTCOME_REPLIES);
+        Reply { client: input.client, subject: if is_silent { "" } else { input.reply }.into() }
     }
 
     #[inline(always)]
@@ -85,12 +85,22 @@ impl Stream {
         self.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Publisher(reply));
     }
 
+    /// Whether a job's outcome is refused because its subject has the one message that it may have. The
+    /// outcome then counts as a duplicate of sequence 0.
+    #[cold]
+    fn has_earlier_outcome(&self, reply: &Reply, error: &Error) -> bool {
+        reply.subject.starts_with(OUTCOME_REPLIES)
+            && self.machine.config.max_msgs_per_subject == 1
+            && error.description == "maximum messages per subject exceeded"
+    }
+
     /// Sends the publish ack. Some clients' parsers depend on exactly these bytes.
     pub fn confirm(&self, reply: &Reply, sequence: u64, screened: &Validation, turn: &mut Turn<'_>) {
         let stream = &self.machine.config.name;
         let to = reply.within(self.account());
         let (sequence, duplicate) = match screened {
             Ok(first) => (first.unwrap_or(sequence), first.is_some()),
+            Err(error) if self.has_earlier_outcome(reply, error) => (0, true),
             Err(error) => return refuse_publish(to, stream, error, turn),
         };
         turn.compose(to, b"", Content::PubAck { stream, sequence, duplicate }, |out| {

@@ -19,6 +19,25 @@ fn fail_over(cluster: &mut Cluster) -> usize {
 }
 
 #[test]
+fn a_new_leader_knows_the_ordered_delivery_that_has_just_been_sent() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        (0..3).for_each(|_| drop(cluster.publish(0, "S.a", "", "")));
+        let metadata = json!({ "ringbolt.ordered_by": "subject" });
+        cluster
+            .consume("S", json!({ "deliver_subject": "d", "ack_wait": 3600 * SECOND, "metadata": metadata }));
+        for sequence in 1..=3 {
+            let job = cluster.answer("d").expect("a delivery");
+            assert_eq!(job.sequence(), sequence);
+            let node = fail_over(&mut cluster);
+            cluster.pass(SECOND);
+            assert_eq!(cluster.take("d"), []);
+            cluster.send(node, &job.reply, "", "+ACK");
+        }
+    });
+}
+
+#[test]
 fn pauses_and_resets_survive_failovers() {
     each_seed(4, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));

@@ -55,11 +55,27 @@ fn a_feature_is_used_only_while_every_node_has_it() {
         );
 
         restart_as(&mut cluster, 2, false);
-        assert_eq!(status(&mut cluster, 0)["features"], json!(["clocks", "current_replicas", "local_zone"]));
+        assert_eq!(
+            status(&mut cluster, 0)["features"],
+            json!(["clocks", "current_replicas", "local_zone", "group_members", "key_order"])
+        );
         restart_as(&mut cluster, 2, true);
         assert_eq!(status(&mut cluster, 0)["features"], json!([]));
         cluster.assert_holds("S", 3, &stored);
     });
+}
+
+#[test]
+fn ordered_consumers_are_refused_while_a_node_would_ignore_the_order() {
+    let mut cluster = Cluster::new(0, 3);
+    cluster.nodes[2].is_old = true;
+    cluster.form();
+    cluster.create("S", json!({ "num_replicas": 3 }));
+    let body =
+        crate::client::consumer_config("S", json!({ "metadata": { "ringbolt.ordered_by": "subject" } }));
+    assert!(cluster.api(0, "CONSUMER.CREATE.S.C", body.clone()).to_string().contains("later version"));
+    restart_as(&mut cluster, 2, false);
+    assert!(is_success(&cluster.retry(0, "CONSUMER.CREATE.S.C", body)));
 }
 
 #[test]

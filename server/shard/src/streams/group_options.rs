@@ -1,0 +1,83 @@
+//! Translates between the options in a durable group's queue name and the configuration of its consumer.
+
+use crate::bus::stream_hooks::DurableJoin;
+use crate::queue_groups::options::AckOptions;
+use ringbolt_streams::{GroupOptions, duration_text};
+use serde_json::{Value, json};
+
+fn stored_options(options: &AckOptions) -> GroupOptions {
+    GroupOptions {
+        prefetch: options.prefetch,
+        balance: options.balance.clone(),
+        breaker: options.breaker,
+        poison: Some(options.poison_members).filter(|&members| members > 0),
+        backoff: Some(options.backoff_nanos),
+        ordered_by: options.ordered_by.clone(),
+    }
+}
+
+/// The ack wait of each delivery in a group of version 0.2.0, which includes the whole backoff.
+fn waits_with_backoff(options: &AckOptions) -> Value {
+    let (least, most) = options.backoff_nanos;
+    let wait = |doublings: u16| options.wait_nanos + least.saturating_mul(1 << doublings).min(most);
+    (0..options.deliveries_max.min(32)).map(wait).collect()
+}
+
+/// Sets the options in a consumer's configuration. Until every node `is_upgraded`, they take the form that
+/// version 0.2.0 understands.
+pub fn write(options: &AckOptions, is_upgraded: bool, config: &mut Value) {
+    config["max_deliver"] = json!(options.deliveries_max);
+    config["max_ack_pending"] = json!(options.in_flight_max);
+    if !is_upgraded {
+        config["backoff"] = waits_with_backoff(options);
+        return;
+    }
+    config["ack_wait"] = json!(options.wait_nanos);
+    config["backoff"] = json!([]);
+    let mut metadata = config["metadata"].as_object().cloned().unwrap_or_default();
+    for (_, key, value) in stored_options(options).entries() {
+        metadata.remove(key);
+        metadata.extend(value.map(|value| (key.to_owned(), value.into())));
+    }
+    config["metadata"] = metadata.into();
+}
+
+/// For each option of the consumer: its name, the member's value and the group's.
+fn values(options: &AckOptions, config: &Value) -> Vec<(&'static str, String, String)> {
+    let found = GroupOptions::read(|key| config["metadata"][key].as_str()).unwrap_or_default();
+    let wait = duration_text(config["ack_wait"].as_u64().unwrap_or(0));
+    let mut values = vec![
+        ("wait", duration_text(options.wait_nanos), wait),
+        ("max", options.deliveries_max.to_string(), config["max_deliver"].to_string()),
+        ("inflight", options.in_flight_max.to_string(), config["max_ack_pending"].to_string()),
+    ];
+    let shown = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
+    for ((name, _, wanted), (_, _, found)) in
+        stored_options(options).entries().into_iter().zip(found.entries())
+    {
+        values.push((name, shown(wanted), shown(found)));
+    }
+    values
+}
+
+/// Whether the option `update` would change the group's consumer.
+pub fn needs_update(join: &DurableJoin) -> bool {
+    join.found["backoff"].is_array()
+        || values(&join.options, &join.found).iter().any(|(_, wanted, found)| wanted != found)
+}
+
+/// Describes each option in which a member differs from its group. `stream` is the stream's configuration.
+pub fn differences(join: &DurableJoin, stream: &Value) -> Vec<String> {
+    let DurableJoin { options, found, .. } = join;
+    let mut values = values(options, found);
+    values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
+    // A group of version 0.2.0 has what its members ask for if their options are unchanged.
+    if found["backoff"] == waits_with_backoff(options) {
+        let asks_for_more = options.later_option.is_some();
+        values.retain(|&(name, ..)| {
+            !matches!(name, "wait" | "backoff") && (asks_for_more || name != "breaker")
+        });
+    }
+    let differing = values.into_iter().filter(|(_, wanted, found)| wanted != found);
+    differing.map(|(name, wanted, found)| format!("{name}={wanted} (the group has {found})")).collect()
+}

@@ -1,0 +1,97 @@
+//! The messages between a durable group's consumer and the shards of its members. They pass between nodes, so
+//! these types are part of the wire format.
+//!
+//! A shard sends a [`GroupRequest`] like any other request, so it reaches the stream's leader behind the
+//! member's earlier acknowledgements. The consumer sends jobs and each [`MemberNotice`] to the request's
+//! reply subject, in order, with its *tenure* as the correlation id. Any of these messages may be lost.
+
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+/// The prefix of a durable group's stream name.
+pub const GROUP_STREAM: &str = "GROUP_";
+/// The name of a durable group's consumer.
+pub const GROUP_CONSUMER: &str = "members";
+/// The subject of a [`GroupRequest`], before the stream's and the consumer's name. No client can reach it.
+pub const GROUP_REQUESTS: &str = "$MEMBERS.";
+/// The reply subject with which an outcome is stored, before the job's stream and sequence.
+pub const OUTCOME_REPLIES: &str = "$GROUP.outcome.";
+/// The deliveries that one [`MemberReport`] lists.
+pub const REPORTED_MAX: usize = 512;
+
+/// A tenure for the consumer that was created at this Unix time. It is never 0.
+pub fn new_tenure(created: u64, random: u64) -> u64 {
+    XxHash3_64::oneshot(&created.to_le_bytes()) << 32 | random >> 32 | 1
+}
+
+/// Whether the sequences of one tenure mean the same jobs in the other. A recreated group reuses sequences.
+pub fn is_same_consumer(tenure: u64, other: u64) -> bool {
+    tenure >> 32 == other >> 32
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum GroupRequest {
+    Member(MemberReport),
+    /// A stream has answered the attempt to store this job's outcome.
+    Outcome {
+        sequence: u64,
+        ticket: u64,
+        answer: StoreAnswer,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Presence {
+    Ready,
+    /// The member has too much unsent output.
+    Paused,
+    /// The member takes no more jobs, but may acknowledge those that it holds.
+    Unsubscribed,
+    /// The member will acknowledge nothing more.
+    Closed,
+}
+
+/// The complete state of a member, sent at each change and once per second.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MemberReport {
+    /// A random number that identifies the member on its shard.
+    pub number: u64,
+    /// The slot and generation of the member's connection.
+    pub connection: (u32, u32),
+    pub presence: Presence,
+    /// The only tenure whose jobs the member accepts.
+    pub tenure: u64,
+    /// The serial number of the last [`MemberNotice::Mark`].
+    pub mark: u64,
+    /// `held` covers the sequences from this one on.
+    pub from: u64,
+    /// If set, `held` ends before this sequence, and another report continues there.
+    pub until: Option<u64>,
+    /// The sequence and delivery count of each job that the member has not acknowledged, in order.
+    pub held: Vec<(u64, u64)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum MemberNotice {
+    /// The member must accept jobs from this tenure only, and report again.
+    RollCall,
+    /// The consumer no longer leads, so the member should report to its successor.
+    Resigned,
+    /// Follows the delivery with this serial number. `stale` lists reported jobs that the member has lost.
+    Mark { serial: u64, stale: Vec<(u64, u64)> },
+    /// The consumer has forgotten a closed member.
+    Dismissed,
+    /// The new state of the member's circuit breaker.
+    Breaker(String),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum StoreAnswer {
+    Stored,
+    /// The subject already has the one message that its stream allows.
+    Preceded,
+    /// The stream may accept the outcome later.
+    Unavailable(String),
+    /// The stream will never accept the outcome.
+    Refused(String),
+}

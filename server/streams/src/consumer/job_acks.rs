@@ -1,0 +1,160 @@
+//! The acknowledgements and results that reach a durable group or an ordered consumer.
+
+use super::delivery::StreamView;
+use super::job_failures::Failure;
+use super::progress::Next;
+use super::state::Consumer;
+use crate::base::delivery::Delivery;
+use crate::context::input::Input;
+use crate::context::turn::Turn;
+use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, parse_ack};
+
+/// The confirmations that wait for one job. A member that repeats its result needs only the last.
+const UNCONFIRMED_MAX: usize = 4;
+
+/// The verb of a message on a durable group's ack subject, with its argument. `None` for a result.
+pub fn job_verb<'a>(headers: &[u8], payload: &'a [u8]) -> Option<(AckKind, &'a [u8])> {
+    if is_result(headers, payload) {
+        return None;
+    }
+    parse_ack(payload[..payload.len().min(ACK_BYTES_MAX)].trim_ascii())
+}
+
+/// Parses `{"load": percent}` after an ack.
+fn reported_load(argument: &[u8]) -> Option<u8> {
+    let text = Some(argument.trim_ascii()).filter(|text| text.starts_with(b"{"))?;
+    let value: serde_json::Value = serde_json::from_slice(text).ok()?;
+    value.get("load")?.as_u64().map(|percent| percent.min(100) as u8)
+}
+
+impl Consumer {
+    /// Like [`Consumer::acknowledge`], for a consumer that has lanes.
+    #[inline(never)]
+    pub fn acknowledge_in_lanes(
+        &mut self,
+        delivery: Delivery,
+        input: Input<'_>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if self.update_dispatch(origin, turn) {
+            return self.acknowledge_job(delivery, input, origin, turn);
+        }
+        let is_retry = matches!(job_verb(b"", input.payload), Some((AckKind::Nak(_) | AckKind::Progress, _)));
+        if self.is_ordered()
+            && (self.is_superseded(delivery) || is_retry && self.lanes().unsent.contains(delivery.sequence))
+        {
+            return false;
+        }
+        let is_known = self.acknowledge(delivery, input.payload, &input.reply(), origin, turn);
+        self.forget_if_settled(delivery.sequence);
+        is_known
+    }
+
+    /// Whether the message is parked, or was sent again after this delivery.
+    fn is_superseded(&self, delivery: Delivery) -> bool {
+        self.progress.exhausted.contains(delivery.sequence)
+            || delivery.deliveries < self.sent_deliveries(delivery.sequence)
+    }
+
+    /// Returns whether the member gets a confirmation as soon as the progress is logged.
+    fn acknowledge_job(
+        &mut self,
+        delivery: Delivery,
+        input: Input<'_>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let sequence = delivery.sequence;
+        let verb = job_verb(input.headers, input.payload);
+        self.times.active = Some(turn.clock.now);
+        let members = &mut self.group().members;
+        let stray = members.strays_of(sequence).find(|&key| members.is_client(key, input.client, turn));
+        if let Some(key) = stray.filter(|_| !matches!(verb, Some((AckKind::Progress, _)))) {
+            members.release_stray(key, sequence);
+        }
+        let Some(pending) = self.progress.pending.get(&sequence).copied() else {
+            return sequence <= self.progress.delivered.stream_seq && !self.progress.is_open(sequence);
+        };
+        let is_superseded = self.is_superseded(delivery);
+        let is_current = !is_superseded && self.group().is_in_flight(sequence);
+        // The member that has the current delivery is still working, so its slot stays taken.
+        let is_late = is_superseded || stray.is_some();
+        let is_decided = pending.death.is_some() || self.group().outcomes.contains_key(&sequence);
+        match verb {
+            Some((AckKind::Nak(_) | AckKind::Progress, _)) if is_decided || !is_current => {}
+            Some((AckKind::Progress, _)) => {
+                let due = turn.clock.now + self.config.wait(pending.deliveries);
+                self.progress.reschedule(sequence, Next::Timer(due));
+            }
+            Some((AckKind::Nak(delay), words)) => {
+                self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
+                self.set_error(sequence, &String::from_utf8_lossy(words));
+                self.fail(sequence, Failure::Nak(delay), origin, turn);
+            }
+            // The key must stay blocked while another member works on the job.
+            _ if is_superseded && self.is_ordered() && !is_decided => return false,
+            Some((AckKind::Term, _)) if is_decided => {}
+            Some((AckKind::Term, words)) => {
+                let reason = String::from_utf8_lossy(words.trim_ascii());
+                if is_late {
+                    self.group().members.demote(sequence);
+                }
+                self.reject(sequence, &reason);
+                self.advise_terminated(delivery, &reason, origin, turn);
+            }
+            Some((AckKind::Ack | AckKind::Next, _)) | None => {
+                if is_late {
+                    self.group().members.demote(sequence);
+                }
+                if !is_decided {
+                    self.finish_job(delivery, input, verb.map(|(_, argument)| argument), origin, turn);
+                }
+                return self.confirm_once_settled(sequence, input);
+            }
+        }
+        true
+    }
+
+    /// Frees the slot of a job that a member has completed, and settles the job or passes on its result.
+    /// `argument` follows the verb of a plain ack, and is `None` for a result.
+    fn finish_job(
+        &mut self,
+        delivery: Delivery,
+        input: Input<'_>,
+        argument: Option<&[u8]>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let sequence = delivery.sequence;
+        let group = self.group();
+        group.orphans.remove(sequence);
+        let holder = group.members.release(sequence);
+        if let Some((key, hold)) = holder.filter(|&(key, _)| group.members.is_client(key, input.client, turn))
+        {
+            let load = &mut group.members.all[key].load;
+            load.acknowledged_after(turn.clock.now - hold.since);
+            load.reported_percent = argument.and_then(reported_load).unwrap_or(load.reported_percent);
+            group.members.record(key, true, origin.account, turn);
+        }
+        if holder.is_some_and(|(_, hold)| !hold.may_want_outcome) {
+            self.on_ack(delivery, origin, turn);
+            self.forget(sequence);
+        } else {
+            self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), origin, turn);
+        }
+    }
+
+    /// Returns whether the job is settled. If not, the member is confirmed when it is.
+    fn confirm_once_settled(&mut self, sequence: u64, input: Input<'_>) -> bool {
+        let is_open = self.progress.is_open(sequence);
+        if is_open && !input.reply.is_empty() {
+            let waiting = self.group().unconfirmed.entry(sequence).or_default();
+            if waiting.len() == UNCONFIRMED_MAX {
+                waiting.remove(0);
+            }
+            waiting.push(input.reply());
+        }
+        !is_open
+    }
+}

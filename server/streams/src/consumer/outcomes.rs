@@ -1,0 +1,201 @@
+//! Publishes the result or the failure of a durable job on the subject in its header `Ringbolt-Result`.
+//!
+//! If a stream stores that subject, the job stays pending until the stream has answered, and the job's timer
+//! repeats the attempt. A failure is stored before the job's dead letter.
+
+use super::delivery::StreamView;
+use super::dispatch::Outcome;
+use super::progress::{Death, Next};
+use super::state::Consumer;
+use crate::base::delivery::Delivery;
+use crate::base::group_protocol::{OUTCOME_REPLIES, StoreAnswer};
+use crate::base::headers::{put_headers, without_headers};
+use crate::base::time::{MILLISECOND, SECOND};
+use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
+use crate::context::input::Input;
+use crate::context::turn::Turn;
+use crate::index::messages::{ReadError, Stored};
+use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::headers::{self, ACK, MESSAGE_ID, RESULT, ServerHeaders};
+
+/// With this much in unstored outcomes, a group delivers no more jobs.
+pub const PAUSING_BYTES: usize = 8 << 20;
+/// Beyond this, the results of the jobs that were still in flight are dropped, and those jobs run again.
+const OUTCOME_BYTES_MAX: usize = 64 << 20;
+const RETRY_NANOS: u64 = 2 * SECOND;
+
+/// The subject for a job's outcome, if it names one. The error explains why the subject is refused.
+pub(super) fn result_subject<'a>(job: Stored<'a>, turn: &Turn<'_>) -> Result<Option<&'a str>, String> {
+    // A dead letter keeps the header of its job, whose outcome is already published.
+    let named = headers::find(job.parts().0, RESULT).filter(|_| !job.subject.starts_with("$DLQ."));
+    let Some(text) = named else { return Ok(None) };
+    match str::from_utf8(text) {
+        Ok(subject) if turn.host.takes_outcomes(subject) => Ok(Some(subject)),
+        _ => {
+            let shown: String = String::from_utf8_lossy(text).chars().take(100).collect();
+            Err(format!("{RESULT} must be a valid subject that is not reserved, but is {shown:?}"))
+        }
+    }
+}
+
+/// The headers of a member's result that are passed on.
+fn result_headers(input: Input<'_>) -> Vec<u8> {
+    let flags = Flags(input.client.requester.flags);
+    let mut block = headers::without_owned(input.headers).unwrap_or_else(|| input.headers.to_vec());
+    // A native member sends its priority and compression as flags.
+    if headers::needed(flags, 0) && ServerHeaders::read(&block).flags != flags {
+        let own = std::mem::take(&mut block);
+        headers::write(flags, 0, &own, &mut block);
+    }
+    if block.is_empty() {
+        return block;
+    }
+    without_headers(&block, &["Nats-", &format!("{ACK}:"), &format!("{RESULT}:")])
+}
+
+impl Consumer {
+    /// Starts to pass on a member's result. `None` stands for a plain ack, whose result is empty.
+    pub(super) fn accept_result(
+        &mut self,
+        sequence: u64,
+        result: Option<Input<'_>>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.group().outcome_bytes > OUTCOME_BYTES_MAX {
+            return self.recall(sequence);
+        }
+        let outcome = Outcome {
+            headers: result.map(result_headers).unwrap_or_default(),
+            payload: result.map(|input| input.payload.to_vec()).unwrap_or_default(),
+            ticket: turn.random(),
+            ..Outcome::default()
+        };
+        self.lanes_mut().unsent.remove(sequence);
+        self.group().insert_outcome(sequence, outcome);
+        self.send_outcome(sequence, origin, turn);
+    }
+
+    /// Starts to publish the failure of a job that has become a dead letter.
+    pub(super) fn report_failure(
+        &mut self,
+        sequence: u64,
+        death: Death,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let mut outcome = Outcome { is_failure: true, ticket: turn.random(), ..Outcome::default() };
+        put_headers(&mut outcome.headers, b"", format_args!("{}", self.cause_of_death(sequence, death)));
+        self.group().insert_outcome(sequence, outcome);
+        self.send_outcome(sequence, origin, turn);
+    }
+
+    /// Makes one attempt to publish a job's outcome.
+    pub(super) fn send_outcome(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        let created = self.definition.created;
+        let group = self.group();
+        let retry_at = now + RETRY_NANOS + group.outcomes.len() as u64 * MILLISECOND;
+        let outcome = group.outcomes.get_mut(&sequence).expect("the job has an outcome");
+        if outcome.subject.is_empty() {
+            let job = match origin.messages.read(sequence, false) {
+                Ok(job) => job,
+                Err(ReadError::Cold) => {
+                    return self.progress.reschedule(sequence, Next::Timer(now + MILLISECOND));
+                }
+                Err(ReadError::Failing) => return self.progress.reschedule(sequence, Next::Timer(retry_at)),
+                Err(ReadError::Absent | ReadError::Lost) => return self.complete(sequence, origin, turn),
+            };
+            match result_subject(job, turn) {
+                Ok(Some(subject)) => subject.clone_into(&mut outcome.subject),
+                Ok(None) => return self.complete(sequence, origin, turn),
+                Err(error) => return self.abandon_outcome(sequence, &error, origin, turn),
+            }
+            // All attempts of all leaders have this id, whether they bring a result or a failure.
+            let id = format!("{}:{sequence}:{}:{created}:outcome", origin.name, job.time);
+            outcome.headers = headers::vouched(&outcome.headers, MESSAGE_ID, id.as_bytes());
+        }
+        let is_stored = turn.host.store_outcome(Incoming {
+            account: origin.account,
+            asker: Requester { correlation_id: outcome.ticket, ..Requester::default() },
+            subject: &outcome.subject,
+            reply: &format!("{OUTCOME_REPLIES}{}.{sequence}", origin.name),
+            headers: &outcome.headers,
+            payload: &outcome.payload,
+        });
+        turn.budget.charge(16 + turn.host.steps());
+        if is_stored {
+            self.progress.reschedule(sequence, Next::Timer(retry_at));
+        } else {
+            publish(outcome, origin.account, turn);
+            self.complete(sequence, origin, turn);
+        }
+    }
+
+    pub(super) fn on_store_answer(
+        &mut self,
+        sequence: u64,
+        ticket: u64,
+        answer: StoreAnswer,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let outcome = self.group().outcomes.get(&sequence);
+        let Some(outcome) = outcome.filter(|outcome| outcome.ticket == ticket) else { return };
+        if let StoreAnswer::Unavailable(why) | StoreAnswer::Refused(why) = &answer {
+            let (stream, subject) = (origin.name, &outcome.subject);
+            let text = format_args!("stream {stream:?}: cannot store an outcome on {subject:?}: {why}");
+            turn.host.report(Incident::Refused, text);
+        }
+        match answer {
+            StoreAnswer::Stored => {
+                publish(outcome, origin.account, turn);
+                self.complete(sequence, origin, turn);
+            }
+            StoreAnswer::Preceded => self.complete(sequence, origin, turn),
+            StoreAnswer::Unavailable(_) => {}
+            StoreAnswer::Refused(why) => {
+                self.abandon_outcome(sequence, &format!("the result cannot be stored: {why}"), origin, turn);
+            }
+        }
+    }
+
+    /// Gives up an outcome that can never be published. A result turns its job into a dead letter.
+    fn abandon_outcome(
+        &mut self,
+        sequence: u64,
+        error: &str,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.group().outcomes[&sequence].is_failure {
+            return self.complete(sequence, origin, turn);
+        }
+        self.group().take_outcome(sequence);
+        self.reject(sequence, error);
+    }
+
+    /// Settles a job whose result is safe, or lets the dead letter follow the failure.
+    fn complete(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        let group = self.group();
+        if group.take_outcome(sequence).is_some_and(|outcome| outcome.is_failure) {
+            group.histories.entry(sequence).or_default().is_reported = true;
+            return self.progress.reschedule(sequence, Next::Unknown);
+        }
+        if let Some(&pending) = self.progress.pending.get(&sequence) {
+            let delivery =
+                Delivery { deliveries: pending.deliveries, sequence, consumer_seq: pending.consumer_seq };
+            self.on_ack(delivery, origin, turn);
+        }
+        self.forget(sequence);
+    }
+}
+
+/// Sends an outcome to the subscribers of its subject.
+fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
+    let whole = [&outcome.headers[..], &outcome.payload].concat();
+    let message = Outgoing { header_bytes: outcome.headers.len(), whole: &whole, ..Outgoing::default() };
+    turn.host.publish_outcome(Address::new(account, &outcome.subject), message);
+    turn.budget.charge_bytes(whole.len());
+    turn.budget.charge(turn.host.steps());
+}

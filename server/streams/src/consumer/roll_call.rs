@@ -1,0 +1,236 @@
+//! Keeps a durable group's table of members in line with the reports of their shards.
+//!
+//! Each report lists what its member holds. That tells a new leader whose slots are taken, and reveals lost
+//! deliveries and acknowledgements. A member whose reports stop is given up.
+
+use super::delivery::StreamView;
+use super::dispatch::Dispatch;
+use super::job_failures::Failure;
+use super::members::{Hold, node_of, notify};
+use super::state::Consumer;
+use crate::base::features::Features;
+use crate::base::group_protocol::{
+    GroupRequest, MemberNotice, MemberReport, Presence, REPORTED_MAX, is_same_consumer, new_tenure,
+};
+use crate::base::time::SECOND;
+use crate::context::input::Input;
+use crate::context::turn::Turn;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::task::{Poll, ready};
+
+/// Sweeps are a second apart. Counting them instead of time keeps a stalled leader from dropping its members.
+const SILENT_SWEEPS_MAX: u8 = 5;
+/// The sweeps after which a job that no member has claimed is delivered again.
+const ORPHAN_SWEEPS: u8 = 4;
+
+/// All groups sweep at the same time, so that an idle shard wakes only once.
+fn next_sweep(now: u64) -> u64 {
+    (now / SECOND + 1) * SECOND
+}
+
+impl Consumer {
+    pub(super) fn group(&mut self) -> &mut Dispatch {
+        self.dispatch.as_deref_mut().expect("the consumer chooses its members")
+    }
+
+    /// Starts or stops choosing members, and returns whether the consumer does. While a node lacks the
+    /// feature, jobs go to the deliver subject instead.
+    pub(super) fn update_dispatch(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> bool {
+        let is_wanted = self.config.is_group_of(origin.name)
+            && turn.common.network.has(Features::GROUP_MEMBERS)
+            && turn.host.reports_members();
+        if !is_wanted {
+            self.dispatch = None;
+        } else if self.dispatch.is_none() {
+            self.start_dispatch(turn);
+        }
+        is_wanted
+    }
+
+    #[cold]
+    fn start_dispatch(&mut self, turn: &mut Turn<'_>) {
+        let mut dispatch = Dispatch {
+            tenure: new_tenure(self.definition.created, turn.random()),
+            sweep_at: next_sweep(turn.clock.now),
+            ..Dispatch::default()
+        };
+        dispatch.members.configure(self.config.group_options());
+        turn.budget.charge(self.progress.pending.len());
+        for (&sequence, pending) in &self.progress.pending {
+            if pending.death.is_none() && pending.not_before == 0 && !self.is_queued_or_unsent(sequence) {
+                dispatch.orphans.insert(sequence);
+            }
+        }
+        // No connection outlives the restart of a standalone server.
+        let sweeps = if turn.common.network.is_enabled { ORPHAN_SWEEPS } else { 0 };
+        dispatch.orphan_sweeps = (!self.lanes().has_pushed).then_some(sweeps);
+        self.dispatch = Some(Box::new(dispatch));
+    }
+
+    /// Sends the members on to the next leader.
+    pub(super) fn resign(&mut self, account: &str, turn: &mut Turn<'_>) {
+        for (_, member) in self.dispatch.take().iter().flat_map(|dispatch| &dispatch.members.all) {
+            notify(&member.inbox, &MemberNotice::Resigned, account, turn);
+        }
+    }
+
+    /// Handles a [`GroupRequest`].
+    pub fn on_group_request(&mut self, input: Input<'_>, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        if !turn.is_internal(input.client) || !self.update_dispatch(origin, turn) {
+            return;
+        }
+        match postcard::from_bytes(input.payload) {
+            Ok(GroupRequest::Member(report)) if report.until.is_none_or(|until| until > report.from) => {
+                self.on_report(&report, input, origin, turn);
+            }
+            Ok(GroupRequest::Outcome { sequence, ticket, answer }) => {
+                self.on_store_answer(sequence, ticket, answer, origin, turn);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_report(
+        &mut self,
+        report: &MemberReport,
+        input: Input<'_>,
+        origin: &StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let group = self.group();
+        let id = (node_of(input.client, turn), input.client.requester.shard, report.number);
+        let mut inbox = input.reply();
+        inbox.client.requester.correlation_id = group.tenure;
+        if let Some(ingress) = &mut inbox.client.ingress {
+            ingress.interest_due = 0;
+        }
+        let known = group.members.find(id);
+        let is_closed = report.presence == Presence::Closed;
+        if report.tenure != group.tenure && !is_closed {
+            if let Some(key) = known {
+                group.members.change(key, |member| member.is_listed = false);
+            }
+            return notify(&inbox, &MemberNotice::RollCall, origin.account, turn);
+        }
+        if !is_same_consumer(report.tenure, group.tenure) {
+            return notify(&inbox, &MemberNotice::Dismissed, origin.account, turn);
+        }
+        let key = known.unwrap_or_else(|| group.members.insert(id, inbox.clone(), report.connection));
+        let stale = self.claim_jobs(key, report, turn);
+        self.recall_jobs(key, report, turn);
+        if is_closed && report.until.is_none() {
+            self.remove_member(key, true, origin, turn);
+            return notify(&inbox, &MemberNotice::Dismissed, origin.account, turn);
+        }
+        let node_changes = turn.common.network.view.changes(id.0);
+        let group = self.group();
+        group.members.change(key, |member| {
+            member.presence = report.presence;
+            member.is_listed |= report.until.is_none();
+            member.node_changes = node_changes;
+            member.silent_sweeps = 0;
+        });
+        notify(&inbox, &MemberNotice::Mark { serial: group.serial, stale }, origin.account, turn);
+    }
+
+    /// Records the reported jobs of a member that is not listed yet. Returns those of a listed member that
+    /// are no longer its own.
+    fn claim_jobs(&mut self, key: usize, report: &MemberReport, turn: &mut Turn<'_>) -> Vec<(u64, u64)> {
+        let mut stale = Vec::new();
+        turn.budget.charge(8 + 2 * report.held.len());
+        for &(sequence, deliveries) in report.held.iter().take(REPORTED_MAX) {
+            let logged = self.progress.pending.get(&sequence).map(|pending| pending.deliveries);
+            let group = self.group();
+            let member = &group.members.all[key];
+            if member.held.contains_key(&sequence) {
+                continue;
+            }
+            let hold = Hold { deliveries, serial: 0, since: turn.clock.now, may_want_outcome: true };
+            if member.is_listed {
+                stale.push((sequence, deliveries));
+            } else if logged.is_some_and(|logged| logged <= deliveries) && group.orphans.remove(sequence) {
+                group.members.assign(key, sequence, hold);
+                self.raise_deliveries(sequence, deliveries);
+            } else {
+                group.members.add_stray(key, sequence, hold);
+            }
+        }
+        stale
+    }
+
+    /// Takes back the jobs that the member should have reported. It has not received them, or their
+    /// acknowledgements were lost, so the attempts do not count. Also ends the strays that have timed out.
+    fn recall_jobs(&mut self, key: usize, report: &MemberReport, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        let wait = self.config.wait(1);
+        let members = &self.group().members;
+        let mark = if report.presence == Presence::Closed { u64::MAX } else { report.mark };
+        let mut recalled = Vec::new();
+        let covered = (Included(report.from), report.until.map_or(Unbounded, Excluded));
+        for (&sequence, hold) in members.all[key].held.range(covered) {
+            turn.budget.charge(2);
+            let is_reported = report.held.binary_search_by_key(&sequence, |&(held, _)| held).is_ok();
+            let is_overdue_stray = now - hold.since > wait && members.holders.get(&sequence) != Some(&key);
+            if !is_reported && hold.serial <= mark || is_overdue_stray {
+                recalled.push(sequence);
+            }
+        }
+        for sequence in recalled {
+            if !self.group().members.release_stray(key, sequence) {
+                self.recall(sequence);
+            }
+        }
+    }
+
+    /// Removes a member and frees its jobs. Unless it `is_closed`, it may still be working on them.
+    fn remove_member(&mut self, key: usize, is_closed: bool, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
+        let keeps_jobs = !is_closed && self.is_ordered();
+        while let Some((&sequence, _)) = self.group().members.all[key].held.first_key_value() {
+            turn.budget.charge(8);
+            let group = self.group();
+            if group.members.release_stray(key, sequence) {
+                continue;
+            }
+            if keeps_jobs {
+                group.members.release(sequence);
+                group.orphans.insert(sequence);
+                group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
+            } else {
+                self.fail(sequence, Failure::MemberGone, origin, turn);
+            }
+        }
+        self.group().members.remove(key);
+    }
+
+    /// Gives up the members that are silent or whose node is down, and the jobs that nobody has claimed.
+    pub(super) fn sweep_members(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+        let is_ordered = self.is_ordered();
+        while self.group().sweep_at <= turn.clock.now {
+            ready!(turn.budget.take(1));
+            let group = self.group();
+            let key = group.sweep_from;
+            let network = &turn.common.network;
+            group.sweep_from += 1;
+            if let Some(member) = group.members.all.get_mut(key) {
+                member.silent_sweeps += 1;
+                if member.silent_sweeps > SILENT_SWEEPS_MAX || network.view.is_down(member.id.0) {
+                    self.remove_member(key, false, origin, turn);
+                }
+            } else if key >= group.members.all.capacity() {
+                group.sweep_from = 0;
+                group.sweep_at = next_sweep(turn.clock.now);
+                // A member behind a cut may hold an orphan, and its key must not get a second delivery.
+                let is_cut_off = is_ordered && network.reachable_peers().len() + 1 < network.view.nodes.len();
+                let count_down = |left: u8| if is_cut_off { ORPHAN_SWEEPS } else { left.saturating_sub(1) };
+                group.orphan_sweeps = group.orphan_sweeps.map(count_down);
+            }
+        }
+        while self.group().orphan_sweeps == Some(0)
+            && let Some(sequence) = self.group().orphans.at_least(0)
+        {
+            ready!(turn.budget.take(8));
+            self.fail(sequence, Failure::MemberGone, origin, turn);
+        }
+        Poll::Ready(())
+    }
+}

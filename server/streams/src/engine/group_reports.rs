@@ -1,0 +1,101 @@
+//! The state of the durable groups that a shard leads, for monitoring.
+
+use super::entry_points::Streams;
+use crate::base::features::Features;
+use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM, Presence};
+use crate::base::scheduler::earliest;
+use crate::context::host::StreamId;
+use crate::stream::state::Stream;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::task::Poll;
+
+/// A page ends when it has visited this many streams and members.
+const VISITED_MAX: usize = 1024;
+
+/// One durable group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct GroupReport {
+    pub account: String,
+    /// The group's name without options.
+    pub name: String,
+    /// The pattern of the group's subjects.
+    pub subject: String,
+    /// Jobs that wait for a member, for their key or for the end of a backoff.
+    pub waiting: u64,
+    /// Jobs that members hold.
+    pub in_flight: u64,
+    /// The age of the oldest job that waits for a member or for its key. 0 if there is none.
+    pub oldest_waiting_nanos: u64,
+    /// The subscribed members. This and the following counts are 0 while a node runs version 0.2.0.
+    pub members: u64,
+    /// The further jobs that the members can take now.
+    pub free_slots: u64,
+    pub open_breakers: u64,
+}
+
+impl Streams {
+    /// Whether every node supports the members and options of durable groups.
+    #[doc(hidden)]
+    pub fn has_group_members(&self) -> bool {
+        self.common.network.has(Features::GROUP_MEMBERS)
+    }
+
+    /// A page of the durable groups that this shard leads. `after` is `None` for the first page. Also returns
+    /// its value for the next page, if there is one. `unix` is the time in nanoseconds.
+    #[doc(hidden)]
+    pub fn group_reports(&self, after: Option<StreamId>, unix: u64) -> (Vec<GroupReport>, Option<StreamId>) {
+        let mut reports = Vec::new();
+        let mut visited = 0;
+        for (&id, (stream, _)) in self.engine.streams.range((after.map_or(Unbounded, Excluded), Unbounded)) {
+            let report = report_of(stream, unix);
+            visited += 1 + report.as_ref().map_or(0, |report| 8 + report.members as usize);
+            reports.extend(report);
+            if visited >= VISITED_MAX {
+                return (reports, Some(id));
+            }
+        }
+        (reports, None)
+    }
+}
+
+fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
+    let machine = &stream.machine;
+    let name = machine.config.name.strip_prefix(GROUP_STREAM)?;
+    let consumer = &machine.consumers.all[machine.consumers.find(GROUP_CONSUMER)?];
+    if !stream.is_serving() || machine.is_deleted || !consumer.config.is_group_of(&machine.config.name) {
+        return None;
+    }
+    let progress = &consumer.progress;
+    let unfinished = (progress.pending.len() - progress.dead_letters) as u64;
+    let mut report = GroupReport {
+        account: stream.account().to_owned(),
+        name: name.to_owned(),
+        subject: consumer.config.filter_subject.clone(),
+        in_flight: unfinished - progress.redeliveries().len() as u64,
+        ..GroupReport::default()
+    };
+    let mut finished = 0;
+    if let Some(group) = &consumer.dispatch {
+        let members = &group.members;
+        let subscribed = members.all.iter().filter(|(_, member)| member.presence != Presence::Unsubscribed);
+        finished = group.results as u64;
+        report.in_flight = members.holders.len() as u64 + group.orphans.count();
+        report.members = subscribed.count() as u64;
+        let room = (consumer.config.max_ack_pending as u64).saturating_sub(report.in_flight);
+        report.free_slots = members.free_slots.min(room);
+        report.open_breakers = members.open_breakers.len() as u64;
+    }
+    let retries = unfinished.saturating_sub(report.in_flight + finished);
+    report.waiting = consumer.backlog.count() + progress.exhausted.count() + retries;
+    let unparked = (consumer.backlog.count() > 0).then(|| consumer.backlog.next());
+    if let Some(first) = earliest([progress.redeliveries().next(), progress.exhausted.at_least(0), unparked])
+    {
+        let time = match machine.messages.at_least(first) {
+            Poll::Ready(entry) => entry.map(|entry| entry.time),
+            // The index page is on disk, and the stream's first job is at least as old.
+            Poll::Pending => machine.messages.first().map(|(_, time)| time),
+        };
+        report.oldest_waiting_nanos = time.map_or(0, |time| unix.saturating_sub(time));
+    }
+    Some(report)
+}
