@@ -484,6 +484,7 @@ impl Network {
     }
 }
 
+/// A server without a cluster's name stands alone.
 fn start_streams(shards: &mut [Shard], disk: &mut Disk, [server, name]: [&str; 2], seed: u64) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
     let sizes = Sizes { wal_bytes: 64 << 10, ..Sizes::default() };
@@ -501,13 +502,11 @@ fn start_streams(shards: &mut [Shard], disk: &mut Disk, [server, name]: [&str; 2
     let all: Vec<_> = volumes.iter().flat_map(Recovered::listings).collect();
     for (id, shard) in (0..).zip(shards) {
         let own = volumes.extract_if(.., |volume| volume.volume() % count == id).collect();
-        let settings = (settings.clone(), cluster.clone());
-        shard.start_streams(Streams::clustered(
-            settings,
-            (id, count),
-            seed ^ u64::from(id),
-            own,
-            all.clone(),
-        ));
+        let (settings, seed) = (settings.clone(), seed ^ u64::from(id));
+        shard.start_streams(if name.is_empty() {
+            Streams::new(settings, (id, count), seed, own, all.clone())
+        } else {
+            Streams::clustered((settings, cluster.clone()), (id, count), seed, own, all.clone())
+        });
     }
 }

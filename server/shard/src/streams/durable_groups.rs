@@ -113,7 +113,11 @@ impl Stage {
             Stage::LookAtLetters => stream_update(DEAD_LETTERS_STREAM),
             _ => format!("$JS.API.STREAM.CREATE.{GROUP_STREAM}{}", base_name(&durable_join.group)),
         });
-        if let Some(option) = durable_join.options.later_option.filter(|_| !setup.is_upgraded) {
+        // Without a leader's answer, this node may not know the versions of the others.
+        let is_answered =
+            config.is_object() || matches!(error["err_code"].as_u64(), Some(NO_STREAM | NO_CONSUMER));
+        if let Some(option) = durable_join.options.later_option.filter(|_| is_answered && !setup.is_upgraded)
+        {
             return Err(format!("the option {option} needs a later version on every server of the cluster"));
         }
         match (self, error["err_code"].as_u64()) {

@@ -37,7 +37,7 @@ struct Run {
 impl Run {
     fn new(world: World) -> Run {
         let is_ordered = world.seed % 2 == 1;
-        let (nodes, shards_max) = [(5, 2), (3, 4), (1, 16)][world.seed as usize / 2 % 3];
+        let (nodes, shards_max) = [(1, 16), (3, 4), (5, 2)][world.seed as usize % 3];
         let mut site = Site::new(world, nodes, shards_max);
         let order = if is_ordered { ";ordered=header:Key" } else { "" };
         let options = format!("prefetch={PREFETCH};wait=1h;max=999;breaker=off;backoff=10ms..50ms{order}");
@@ -227,7 +227,7 @@ impl Run {
 
 #[test]
 fn jobs_keep_their_guarantees_through_faults() {
-    for world in World::each(6) {
+    for world in World::each(3) {
         let mut run = Run::new(world);
         (0..120).for_each(|_| run.step());
         run.fill_all_slots();

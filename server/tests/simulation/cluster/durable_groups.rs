@@ -86,8 +86,10 @@ impl Site {
 
     pub fn join(&mut self, options: &str) -> Socket {
         let text = self.subscription(options);
-        let member = self.anywhere("A", &format!("{text}SUB joined 9\r\nPUB joined 0\r\n\r\nUNSUB 9\r\n"));
-        self.exactly(1, member);
+        let observer = self.anywhere("A", "SUB joined 1\r\n");
+        let member = self.anywhere("A", &(text + &publish("joined", "", "")));
+        self.exactly(1, observer);
+        self.close(observer);
         self.run(100 * MILLISECOND);
         member
     }
@@ -366,7 +368,7 @@ fn a_job_has_a_result_an_empty_result_or_a_failure() {
         assert_eq!((&*empty.body, failure(&empty)), ("", [None; 4]));
         assert_eq!(failure(&outcome_of("", "+TERM bad")), ["rejected", "permanent", "1", "bad"].map(Some));
         assert_eq!(failure(&outcome_of("", "-NAK oh")), ["exhausted", "transient", "1", "oh"].map(Some));
-        site.submit("Ringbolt-Result: results.a\r\nRingbolt-Deadline: 2001-01-01T00:00:00Z", "job");
+        site.submit("Ringbolt-Result: results.a\r\nRingbolt-Deadline: 1970-01-01T00:00:01Z", "job");
         assert_eq!(failure(&site.one(caller)), [Some("expired"), Some("overload"), Some("0"), None]);
         assert_eq!([site.stored("GROUP_w"), site.stored("DEAD_LETTERS")], [0, 3]);
         assert!(!is_stored || site.stored("R") == 6);
