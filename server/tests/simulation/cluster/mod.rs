@@ -1,6 +1,8 @@
 //! Clusters and leaf nodes on a simulated network.
 
 mod calls;
+mod durable_faults;
+mod durable_groups;
 mod features;
 mod gateway_replies;
 mod job_results;
