@@ -3,17 +3,14 @@
 use crate::client::stream_config;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::sim::{Fault, SECTOR};
-use ringbolt_streams::{AccountLimits, FileKind, Incident, Mode, Sizes, SyncPolicy};
+use ringbolt_streams::{AccountLimits, Action, FileKind, Incident, Mode, Sizes, SyncPolicy};
 use serde_json::{Value, json};
 
 /// The message's flush is written and not synced when the process ends.
 fn kill_during(world: &mut World, lines: &str, payload: impl AsRef<[u8]>) {
     let inbox = world.send("S.a", lines, payload);
     while !world.bus.flying.iter().any(|(_, operation)| {
-        matches!(
-            (operation.tag, &operation.action),
-            (ringbolt_streams::Tag::Flush(_), ringbolt_streams::Action::Write { .. })
-        )
+        matches!((operation.tag, &operation.action), (ringbolt_streams::Tag::Flush(_), Action::Write { .. }))
     }) {
         assert!(world.step(), "a flush begins");
     }
@@ -125,6 +122,84 @@ fn recovery_may_be_interrupted_anywhere_and_leaks_no_files() {
         assert_eq!(world.contents("S")[&sequence].1, "answered");
     }
     assert!(world.disk.of(FileKind::Wal).len() <= 5 && world.disk.files.len() < 50);
+}
+
+/// Publishes 40 messages, and returns the number of the log's last file.
+fn grow_log(world: &mut World) -> u64 {
+    (1..=40).for_each(|sequence| assert_eq!(world.publish("S.a", "", &format!("<{sequence}>")), sequence));
+    let files = world.disk.of(FileKind::Wal).len() as u64;
+    assert!(files >= 4, "the log has {files} files");
+    files - 1
+}
+
+/// Lets the log shrink until the removal of this file is in flight.
+fn idle_until_removal(world: &mut World, number: u64) {
+    let file = FileKind::Wal.named(0, number);
+    let deadline = world.clock.now + 600 * SECOND;
+    while !world.bus.flying.iter().any(|(_, it)| it.file == file && it.action == Action::Remove) {
+        assert!(world.clock.now < deadline, "{file} is not removed");
+        if !world.step() {
+            world.jump(SECOND);
+        }
+    }
+}
+
+#[test]
+fn a_log_file_whose_removal_failed_or_was_undone_is_removed_at_the_next_start() {
+    for seed in 0..8 {
+        let mut world = without_checkpoints();
+        world.dice.0 = seed;
+        let last = grow_log(&mut world);
+        idle_until_removal(&mut world, last);
+        if seed == 0 {
+            world.disk.fault = Some((0, Fault::Write));
+        } else {
+            world.crash();
+        }
+        idle_until_removal(&mut world, last - 1);
+        world.crash();
+        world.pass(300 * SECOND);
+        assert_eq!((world.disk.of(FileKind::Wal).len(), world.sequences("S").len()), (2, 40));
+    }
+}
+
+#[test]
+fn the_log_files_that_an_interrupted_repair_leaves_are_removed() {
+    let mut world = without_checkpoints();
+    grow_log(&mut world);
+    world.kill();
+    world.disk.flip(world.disk.find(FileKind::Wal, "<20>"));
+    let damaged = world.disk.clone();
+    for fuse in 0.. {
+        world.disk = damaged.clone();
+        world.disk.fuse = Some(fuse);
+        let is_complete = world.recover(0, Mode::Repair).is_ok();
+        world.disk.fuse = None;
+        world.start(1);
+        world.settle();
+        if world.gauge(|gauges| gauges.volumes_failed) == 0 {
+            assert_eq!((world.disk.of(FileKind::Wal), world.sequences("S").len()), (vec![], 39), "{fuse}");
+        } else {
+            assert!(!is_complete);
+        }
+        if is_complete {
+            break;
+        }
+        world.kill();
+    }
+}
+
+#[test]
+fn a_log_file_that_is_newer_than_the_roots_stops_the_start() {
+    let mut world = without_checkpoints();
+    let old = world.disk.clone();
+    grow_log(&mut world);
+    world.kill();
+    world.disk.files.extend(old.of(FileKind::Root).into_iter().map(|name| (name, old.files[&name].clone())));
+    // The file that follows those of the old roots is not the only one to be checked.
+    world.disk.files.remove(&FileKind::Wal.named(0, old.of(FileKind::Wal).len() as u64));
+    let error = world.recover(1, Mode::Serve).err().unwrap_or_default();
+    assert!(error.contains("is newer than both roots"), "{error}: {:?}", world.findings);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::base::frame;
 use crate::machine::command;
 use crate::store::flush::{self, Header, Mark, Record};
 use crate::store::wal::Position;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An intact flush that the checkpoint does not include.
 #[derive(Clone, Copy)]
@@ -110,10 +110,12 @@ impl Recovery<'_> {
         let mut found = BTreeMap::new();
         let mut durable = self.root.durable;
         let salt = self.root.salt(FileKind::Wal);
-        // This includes one file beyond those that the root lists, which may have been partly created.
-        for file in 0..=self.root.wal.len() {
-            let name = self.name(FileKind::Wal, file as u64);
-            let length = self.root.wal.get(file).copied();
+        // The files that the root does not list are removed later, so they must not hold newer flushes.
+        let existing = self.lengths.keys().filter(|name| name.kind == FileKind::Wal).map(|name| name.number);
+        let files: BTreeSet<u64> = existing.chain(0..self.root.wal.len() as u64).collect();
+        for file in files {
+            let name = self.name(FileKind::Wal, file);
+            let length = self.root.wal.get(file as usize).copied();
             let content = self.read(name, 0, length.map_or(usize::MAX, |length| length as usize));
             if let Some(length) = length.filter(|&length| length != content.len() as u64) {
                 self.report_damage(format!(
@@ -123,7 +125,7 @@ impl Recovery<'_> {
             }
             let mut offset = 0;
             while let Some(rest) = content.get(offset as usize..) {
-                let flush = flush::read(frame::seed(salt, file as u64, offset), rest);
+                let flush = flush::read(frame::seed(salt, file, offset), rest);
                 if let Some((header, _, bytes)) =
                     flush.filter(|(header, ..)| header.mark.number > self.root.checkpointed.number)
                     // A file that the root no longer lists may hold flushes that an earlier start discarded.

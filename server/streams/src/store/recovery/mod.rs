@@ -118,10 +118,11 @@ impl Recovery<'_> {
         let store = &mut self.recovered.store;
         for (&file, &length) in &self.lengths {
             // A file with the number `next` may have been left unfinished. This store cannot have created one
-            // with a higher number, so that is left alone.
+            // with a higher number, so that is left alone. The log is the exception: it shrinks, and a repair
+            // empties it, so a removal that failed or was interrupted leaves a file with any number.
             let (is_referenced, next) = match file.kind {
                 FileKind::Root => (file.number < 2, 0),
-                FileKind::Wal => (file.number < store.root.wal.len() as u64, store.root.wal.len() as u64),
+                FileKind::Wal => (file.number < store.root.wal.len() as u64, file.number),
                 FileKind::State | FileKind::StateCopy => {
                     (file.number == store.root.state, store.root.checkpoint + 1)
                 }
@@ -134,7 +135,7 @@ impl Recovery<'_> {
             }
             if file.number > next {
                 self.recovered.findings.push(format!("{file} is not part of the store and is ignored"));
-            } else if file.kind != FileKind::Wal && file.number < next {
+            } else if file.number < next {
                 store.discard(file);
             } else {
                 if (store.is_converting || self.root.needs_scrub)
