@@ -242,9 +242,14 @@ impl Consensus {
         self.unsynced.front().map(|step| step.since)
     }
 
+    /// Whether this log has an entry of the leader's log.
+    pub fn has_entry(&self, point: Point) -> bool {
+        point.index <= self.commit() || (point.term > 0 && self.point(point.index) == point)
+    }
+
     /// Commits up to an entry that is known to be committed. Returns whether this log has that entry.
     pub fn learn_commit(&mut self, point: Point) -> bool {
-        let has_entry = point.index <= self.commit() || (point.term > 0 && self.point(point.index) == point);
+        let has_entry = self.has_entry(point);
         if has_entry {
             self.node.raft.raft_log.commit_to(point.index);
         }

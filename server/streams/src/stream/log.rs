@@ -288,6 +288,11 @@ impl Log {
         self.batches.range(..self.sealed()).any(|batch| command::may_add_messages(&batch.commands))
     }
 
+    pub fn has_uncommitted_messages(&self) -> bool {
+        let committed = (self.hard_state().commit - self.applied) as usize;
+        self.batches.range(committed..).any(|batch| command::may_add_messages(&batch.commands))
+    }
+
     /// How many batches may be handed to a flush.
     fn sealed(&self) -> usize {
         self.batches.len() - self.replicated.as_ref().map_or(0, |state| state.unsealed)

@@ -6,10 +6,11 @@
 use super::state::{CatchUpStart, Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
 use crate::base::budget::Budget;
 use crate::base::features::Features;
-use crate::base::members::Assignment;
+use crate::base::members::{Assignment, Point};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
+use crate::config::stream::Storage;
 use crate::context::turn::Turn;
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
@@ -266,6 +267,18 @@ impl Replicator<'_> {
         false
     }
 
+    /// Whether a full replica gains from the first step of a catch-up to `point`. If it has that entry, the
+    /// step commits it and logs nothing. Otherwise the step drops the uncommitted entries, which in a memory
+    /// stream count as retained memory.
+    fn may_begin_while_full(&self, point: Point, conditions: Conditions) -> bool {
+        let frees_memory = || {
+            self.machine.config.storage == Storage::Memory
+                && !conditions.is_disk_full
+                && self.log.has_uncommitted_messages()
+        };
+        !self.group.base.is_partial && (self.group.consensus.has_entry(point) || frees_memory())
+    }
+
     /// On the receiver: logs a step of a catch-up in a local entry, or refuses the step.
     pub(super) fn on_catch_up_step(
         &mut self,
@@ -276,6 +289,7 @@ impl Replicator<'_> {
     ) {
         let CatchUp { term, leader, ticket, mut point, members, step } = message;
         let base = self.group.base;
+        let has_room = !conditions.is_node_full || self.log.uses_reserve;
         let mut trim = Vec::new();
         let (commands, is_last, is_acceptable) = match step {
             // A trim uses the reserve of the write-ahead log, so it must free more than a quarter of the
@@ -288,21 +302,22 @@ impl Replicator<'_> {
                 (&trim[..], false, conditions.is_node_full && frees_space && self.has_applied_base())
             }
             // Repeated attempts must not accumulate while the disk is stalled.
-            CatchUpStep::Begin(..) => (&[][..], false, base.local_index <= self.machine.counters.index + 1),
+            CatchUpStep::Begin(..) => {
+                let is_idle = base.local_index <= self.machine.counters.index + 1;
+                (&[][..], false, is_idle && (has_room || self.may_begin_while_full(point, conditions)))
+            }
             CatchUpStep::Commands { commands, is_last } => {
                 let follows = self.group.incoming.is_some_and(|incoming| {
                     (incoming.node, incoming.ticket.wrapping_add(1)) == (node, ticket)
                 });
-                (&commands[..], is_last, follows && base.is_partial && self.supports(node, commands, turn))
+                let is_usable = follows && base.is_partial && self.supports(node, commands, turn);
+                (&commands[..], is_last, is_usable && has_room)
             }
         };
         if term < self.group.consensus.term() {
             return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, self.group.id, turn);
         }
-        if !is_acceptable
-            || !members.is_valid()
-            || conditions.is_node_full && !self.log.uses_reserve && trim.is_empty()
-        {
+        if !is_acceptable || !members.is_valid() {
             return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
         }
         self.group.consensus.follow(term, leader);

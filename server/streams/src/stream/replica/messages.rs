@@ -1,8 +1,9 @@
 //! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
 use super::state::{Contact, Leading, RaftJournal, Replicator};
-use crate::base::members::{EPOCH_SHIFT, METADATA, ReplicaId};
+use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
+use crate::cluster::consensus::Consensus;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
 use crate::context::turn::Turn;
 use crate::machine::{command, supported};
@@ -10,6 +11,21 @@ use crate::stream::conditions::Conditions;
 
 /// A leader with this many uncommitted entries collects further commands in one entry.
 const UNCOMMITTED_MAX: u64 = 2;
+
+/// Ends an append before the first entry that would add messages to this log.
+///
+/// A full replica still needs the rest, because its uncommitted entries may be what fills it. The append
+/// either lets it apply them, or replaces them with the entry that begins the leader's term, which is empty.
+fn drop_new_messages(append: &mut RaftMessage<'_>, consensus: &Consensus) {
+    let mut index = append.log.index;
+    let first = append.entries.iter().position(|&(term, commands)| {
+        index = index.saturating_add(1);
+        !consensus.has_entry(Point { term, index }) && command::may_add_messages(commands)
+    });
+    if let Some(first) = first {
+        append.entries.truncate(first);
+    }
+}
 
 impl Replicator<'_> {
     /// Handles a message from the replica on node `from`.
@@ -111,16 +127,21 @@ impl Replicator<'_> {
         false
     }
 
-    /// Passes a message to Raft, unless the message is invalid or this replica cannot store its entries.
-    fn step(&mut self, from: NodeId, message: RaftMessage<'_>, conditions: Conditions, turn: &mut Turn<'_>) {
+    /// Passes a valid message to Raft, without the entries that this replica cannot store.
+    fn step(
+        &mut self,
+        from: NodeId,
+        mut message: RaftMessage<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) {
         self.record_contact(message.from, from, message.health, turn.clock.now);
         turn.budget.charge(16);
-        let mut entries = message.entries.iter();
-        if entries.clone().any(|&(term, _)| term == 0) {
+        if message.entries.iter().any(|&(term, _)| term == 0) {
             turn.common.network.gauges.invalid_frames += 1;
             return;
         }
-        if !entries.clone().all(|&(_, commands)| self.supports(from, commands, turn)) {
+        if !message.entries.iter().all(|&(_, commands)| self.supports(from, commands, turn)) {
             return;
         }
         let group = &mut *self.group;
@@ -134,12 +155,12 @@ impl Replicator<'_> {
             group.ahead = Some((from, turn.clock.now));
         }
         // The leader sends dropped entries again.
-        let lacks_capacity = conditions.is_behind_disk && self.log.is_draining()
-            || conditions.is_node_full
-                && group.id != METADATA
-                && entries.any(|&(_, commands)| command::may_add_messages(commands));
-        if message.is_append() && (group.base.is_partial || lacks_capacity) {
+        let waits_for_disk = conditions.is_behind_disk && self.log.is_draining();
+        if message.is_append() && (group.base.is_partial || waits_for_disk) {
             return;
+        }
+        if message.is_append() && conditions.is_node_full && group.id != METADATA {
+            drop_new_messages(&mut message, &group.consensus);
         }
         if message.is_heartbeat()
             && message.term >= group.consensus.term()

@@ -2,6 +2,7 @@
 
 use super::client::is_success;
 use super::invariants::META;
+use super::workload::TIGHT_MEMORY_BYTES;
 use super::world::{Cluster, each_seed};
 use crate::client::stream_config;
 use crate::world::{MILLISECOND, SECOND};
@@ -171,6 +172,71 @@ fn a_follower_that_is_short_of_memory_catches_up_after_a_purge() {
         assert!(!cluster.is_replicated("S", 3), "the follower has room for all subjects");
         cluster.must(leader, "STREAM.PURGE.S", json!({}));
         let stored = cluster.fill(leader, "S", 3);
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+/// Kills the leader of a memory stream while it has large uncommitted entries. With `are_sent`, its followers
+/// have them too. Returns the cluster, the dead node and another node.
+fn with_uncommitted_entries(seed: u64, are_sent: bool) -> (Cluster, usize, usize) {
+    let mut cluster = Cluster::with_stream(seed, 3, json!({ "storage": "memory" }));
+    cluster.pass(SECOND);
+    cluster.converge("S", 3);
+    let [leader, second, third] = cluster.roles("S");
+    for follower in [second, third] {
+        cluster.cut(follower, leader);
+        if !are_sent {
+            cluster.cut(leader, follower);
+        }
+    }
+    for _ in 0..4 {
+        cluster.send(leader, "S.large", "", &"x".repeat(TIGHT_MEMORY_BYTES / 2));
+    }
+    cluster.pass(200 * MILLISECOND);
+    cluster.kill(leader);
+    (cluster, leader, second)
+}
+
+/// Starts a node with too little memory for its uncommitted entries, and ends all faults.
+fn start_full(cluster: &mut Cluster, node: usize) {
+    (cluster.nodes[node].shard_count, cluster.nodes[node].settings.memory_bytes_max) =
+        (1, TIGHT_MEMORY_BYTES);
+    cluster.start(node);
+    assert!(cluster.nodes[node].shards[0].memory_bytes() > TIGHT_MEMORY_BYTES, "the entries fill the node");
+    cluster.heal();
+}
+
+#[test]
+fn a_replica_that_is_full_of_stale_entries_lets_an_append_replace_them() {
+    each_seed(2, |seed| {
+        let (mut cluster, full, other) = with_uncommitted_entries(seed, false);
+        let stored = cluster.fill(other, "S", 3);
+        start_full(&mut cluster, full);
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
+fn a_replica_that_is_full_of_stale_entries_lets_a_catch_up_replace_them() {
+    each_seed(2, |seed| {
+        let (mut cluster, full, other) = with_uncommitted_entries(seed, false);
+        let stored = cluster.fill(other, "S", 3);
+        // A replica starts without the applied entries in its tail.
+        cluster.pass(2 * SECOND);
+        cluster.running().into_iter().for_each(|node| cluster.reboot(node));
+        cluster.leader("S");
+        start_full(&mut cluster, full);
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
+fn a_replica_that_is_full_of_uncommitted_entries_learns_of_their_commit_and_purge() {
+    each_seed(2, |seed| {
+        let (mut cluster, full, other) = with_uncommitted_entries(seed, true);
+        assert!(cluster.retry(other, "STREAM.PURGE.S", json!({}))["purged"].as_u64() > Some(0));
+        let stored = cluster.fill(other, "S", 3);
+        start_full(&mut cluster, full);
         cluster.assert_holds("S", 3, &stored);
     });
 }
