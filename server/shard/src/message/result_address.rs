@@ -68,6 +68,7 @@ pub fn is_result_subject(subject: &[u8]) -> bool {
     Subject::new(subject).is_ok_and(|subject| is_literal(subject.as_str()))
         && !reserved::refuses_reply(subject)
         && !subject.starts_with(b"$JS.")
+        && !subject.starts_with(reserved::LOOP_PREFIX.as_bytes())
 }
 
 /// The result subject that a job names. A dead letter has had its outcome, and the headers of a message on an

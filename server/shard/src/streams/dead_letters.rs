@@ -9,7 +9,7 @@ use crate::limits::Limits;
 use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, REASON, REPLY, UNROUTABLE};
+use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, PUBLISHER, REASON, REPLY, UNROUTABLE};
 use ringbolt_streams::{Host, Incident, Incoming, without_headers};
 use serde_json::{Value, json};
 
@@ -115,7 +115,11 @@ pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardH
     let is_stored = !host.state.match_set.streams().is_empty();
     let block = part(letter, "hdrs")?;
     let own = headers::without_owned(&block)?;
-    let own = without_headers(&own, &["Nats-", UNROUTABLE]);
+    let mut own = without_headers(&own, &["Nats-", UNROUTABLE]);
+    // The result must still reach only a publisher that may not write to its reply subject.
+    if let Some(origin) = headers::find(&block, PUBLISHER) {
+        headers::with(&std::mem::take(&mut own), &[(PUBLISHER, origin)], &mut own);
+    }
     let whole = [&own[..], &part(letter, "data")?].concat();
     let header_options = HeaderOptions::read(&own, host.bus.identity.unix_epoch_nanos);
     let reply = headers::find(&block, REPLY).filter(|reply| !reserved::refuses_reply(reply));

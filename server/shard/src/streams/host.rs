@@ -15,6 +15,7 @@ use crate::cluster::link::{ChannelId, SLOW_GROUP};
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
+use crate::message::result_address::is_result_subject;
 use crate::message::source::Source;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
@@ -434,7 +435,7 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn takes_outcomes(&self, subject: &str) -> bool {
-        super::outcomes::is_result_subject(subject)
+        is_result_subject(subject.as_bytes())
     }
 
     fn store_outcome(&mut self, outcome: Incoming<'_>) -> bool {

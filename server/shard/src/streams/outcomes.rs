@@ -3,8 +3,6 @@
 use super::envelope::{ADMINISTRATOR, Envelope, Output, asker_of};
 use super::host::{Scope, ShardHost};
 use crate::base::ids::{PublisherId, StreamTarget};
-use crate::base::reserved;
-use ringbolt_protocol::subject::Subject;
 use ringbolt_streams::group_protocol::{
     GROUP_CONSUMER, GROUP_REQUESTS, GroupRequest, OUTCOME_REPLIES, StoreAnswer,
 };
@@ -13,14 +11,6 @@ use std::cell::OnceCell;
 
 /// The JetStream error of an account that has reached its limits. Unlike others with status 400, it can pass.
 const ACCOUNT_FULL: u16 = 10002;
-
-/// Whether the server may publish an outcome on a subject that a job names.
-pub fn is_result_subject(subject: &str) -> bool {
-    Subject::new(subject.as_bytes()).is_ok()
-        && !reserved::refuses_reply(subject.as_bytes())
-        && !subject.starts_with("$JS.")
-        && !subject.starts_with(reserved::LOOP_PREFIX)
-}
 
 fn store_answer(content: Content<'_>) -> StoreAnswer {
     match content {
