@@ -56,7 +56,8 @@ fn what_is_not_acknowledged_outlasts_a_crash_and_nothing_else() {
     let inbox = member.subscribe("done", None);
     member.subscribe("jobs.*", GROUP);
     let job = member.delivery();
-    assert_eq!((&*job.subject, &*job.payload), ("jobs.a", &b"first"[..]));
+    assert_eq!(job.subject, "jobs.a");
+    assert_eq!(String::from_utf8_lossy(&job.payload), "NATS/1.0\r\nRingbolt-Deliveries: 2\r\n\r\nfirst");
     member.write(&publish_frame(&job.reply.expect("a reply subject"), Some("done"), 0, b""));
     while member.delivery().subscription != inbox {}
     assert_eq!(request(&server, "jobs.b", "second"), r#"{"stream":"GROUP_w","seq":2}"#);
@@ -65,7 +66,7 @@ fn what_is_not_acknowledged_outlasts_a_crash_and_nothing_else() {
     let server = store.start(&[]);
     let mut member = server.connect_to_shard(1);
     member.subscribe("jobs.*", GROUP);
-    assert_eq!(member.delivery().payload, b"second");
+    assert!(member.delivery().payload.ends_with(b"second"));
     server.await_metric("ringbolt_stream_messages", |kept| kept == 1.0);
 }
 
