@@ -434,7 +434,7 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn takes_outcomes(&self, subject: &str) -> bool {
-        super::outcomes::is_result_subject(subject)
+        Self::is_result_subject(subject)
     }
 
     fn store_outcome(&mut self, outcome: Incoming<'_>) -> bool {

@@ -14,14 +14,6 @@ use std::cell::OnceCell;
 /// The JetStream error of an account that has reached its limits. Unlike others with status 400, it can pass.
 const ACCOUNT_FULL: u16 = 10002;
 
-/// Whether the server may publish an outcome on a subject that a job names.
-pub fn is_result_subject(subject: &str) -> bool {
-    Subject::new(subject.as_bytes()).is_ok()
-        && !reserved::refuses_reply(subject.as_bytes())
-        && !subject.starts_with("$JS.")
-        && !subject.starts_with(reserved::LOOP_PREFIX)
-}
-
 fn store_answer(content: Content<'_>) -> StoreAnswer {
     match content {
         Content::PubAck { sequence: 0, duplicate: true, .. } => StoreAnswer::Preceded,
@@ -38,6 +30,14 @@ fn store_answer(content: Content<'_>) -> StoreAnswer {
 }
 
 impl ShardHost<'_, '_> {
+    /// Whether the server may publish an outcome on a subject that a job names.
+    pub fn is_result_subject(subject: &str) -> bool {
+        Subject::new(subject.as_bytes()).is_ok()
+            && !reserved::refuses_reply(subject.as_bytes())
+            && !subject.starts_with("$JS.")
+            && !subject.starts_with(reserved::LOOP_PREFIX)
+    }
+
     /// The stream that stores a subject. Every shard of every node routes to all streams.
     fn stream_of(&mut self, account: &str, subject: &str) -> Option<StreamId> {
         let account = *self.state.accounts.get(account)?;
