@@ -28,6 +28,8 @@ pub mod server_process;
 pub mod streams;
 mod sweep;
 pub mod targets;
+#[doc(hidden)]
+pub mod tasks;
 pub mod transport;
 pub mod trial;
 pub mod tuning;

@@ -10,6 +10,7 @@ mod phases;
 mod run;
 mod streams;
 mod sweep;
+mod tasks;
 mod transport;
 mod workload_file;
 
@@ -95,6 +96,11 @@ enum Sub {
     StreamsScale(ScaleArgs),
     /// Store, restart and replay far more data than a memory cgroup holds; needs root
     StreamsCapacity(CapacityArgs),
+    /// Measure how long jobs wait for a worker, and what they cost the server
+    ///
+    /// Connects workers to chosen shards and nodes, and a publisher to each of them. Waiting time runs from
+    /// a job's scheduled publish time to the start of work. The run fails if a job is lost or repeated.
+    Tasks(tasks::TasksArgs),
     /// Run the baseline relay, which only copies bytes
     Limit(LimitArgs),
     /// Print a shell completion script
@@ -147,6 +153,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Streams(args)) => crate::streams::run(&args.plan()?),
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
+        Some(Sub::Tasks(args)) => crate::tasks::run(&args.plan()?),
         Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),

@@ -18,15 +18,25 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn await_propagation(workload: &Workload, first: &Address) -> Result<(), String> {
     let others = workload.other_nodes.iter().map(|node| (&node.address, &node.transport));
+    let nodes = [(first, &workload.transport)].into_iter().chain(others);
+    await_interest(workload.dialect, &workload.prefix, nodes)
+}
+
+/// The probes use subjects below `prefix`.
+pub(crate) fn await_interest<'n>(
+    dialect: Dialect,
+    prefix: &str,
+    nodes: impl Iterator<Item = (&'n Address, &'n Transport)>,
+) -> Result<(), String> {
     let mut probes = Vec::new();
-    for (address, transport) in [(first, &workload.transport)].into_iter().chain(others) {
-        let probe = Probe::connect(workload.dialect, address, transport);
+    for (address, transport) in nodes {
+        let probe = Probe::connect(dialect, address, transport);
         probes.push((address, probe.map_err(|error| format!("cannot connect to {address}: {error}"))?));
     }
     let started = Instant::now();
     // A new link sends the existing interest in any order, so only the second round is sure to follow it.
     for round in 1..=2 {
-        let subject = format!("{}.probe.{}.{round}", workload.prefix, std::process::id());
+        let subject = format!("{prefix}.probe.{}.{round}", std::process::id());
         for (_, probe) in &mut probes {
             probe.dialect.subscribe(round, &subject, None, &mut probe.out);
         }

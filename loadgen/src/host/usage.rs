@@ -29,6 +29,15 @@ impl ProcessUsage {
         Ok(ProcessUsage { cpu_seconds: precise.unwrap_or(0.0).max(usage.cpu_seconds), ..usage })
     }
 
+    /// Of several processes together. `None` if there are none, or one cannot be read.
+    pub fn sum(pids: &[u32]) -> Option<ProcessUsage> {
+        let each: Vec<_> = pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect::<Option<_>>()?;
+        each.into_iter().reduce(|sum, next| ProcessUsage {
+            cpu_seconds: sum.cpu_seconds + next.cpu_seconds,
+            resident_bytes: sum.resident_bytes + next.resident_bytes,
+        })
+    }
+
     /// CPU time since then, and memory now.
     pub fn since(&self, before: &ProcessUsage) -> ProcessUsage {
         ProcessUsage { cpu_seconds: (self.cpu_seconds - before.cpu_seconds).max(0.0), ..*self }

@@ -73,7 +73,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
 
 fn server_command(site: &Site, folder: &Path, address: SocketAddr) -> Result<Vec<String>, String> {
     match &site.program {
-        Program::Nats { path, sync_always } => nats_command(path, *sync_always, folder, address),
+        Program::Nats { path, sync_always } => nats_command(path, *sync_always, folder, address, ""),
         Program::Ringbolt { flags } => {
             let (store, address) = (folder.join("store").display().to_string(), address.to_string());
             let own = [

@@ -54,6 +54,8 @@ pub struct Client {
     /// Time in which nothing came.
     pub idle_nanos: u64,
     pub closed: bool,
+    /// The silence after which the server has failed.
+    pub patience: Duration,
     ring: Ring,
     epoch: Instant,
     heard_at: u64,
@@ -132,6 +134,7 @@ impl Client {
             spins: false,
             idle_nanos: 0,
             closed: false,
+            patience: PATIENCE,
             ring,
             epoch,
             heard_at: 0,
@@ -183,8 +186,8 @@ impl Client {
         if self.closed {
             return Err("the server closed the connection".to_owned());
         }
-        if Duration::from_nanos(now - self.heard_at) > PATIENCE {
-            return Err(format!("no response for {PATIENCE:?}"));
+        if Duration::from_nanos(now - self.heard_at) > self.patience {
+            return Err(format!("no response for {:?}", self.patience));
         }
         if came {
             return self.parse(load);

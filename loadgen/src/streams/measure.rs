@@ -129,13 +129,7 @@ pub fn timed<T>(
     pids: &[u32],
     work: impl FnOnce(&mut Client) -> Result<T, String>,
 ) -> Result<(Measured, T), String> {
-    let usage = || {
-        let each: Vec<_> = pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect::<Option<_>>()?;
-        each.into_iter().reduce(|sum, next| ProcessUsage {
-            cpu_seconds: sum.cpu_seconds + next.cpu_seconds,
-            resident_bytes: sum.resident_bytes + next.resident_bytes,
-        })
-    };
+    let usage = || ProcessUsage::sum(pids);
     client.session.latency.reset();
     (client.session.messages, client.idle_nanos, client.spins) = (0, 0, true);
     let (before, began) = (usage(), Instant::now());

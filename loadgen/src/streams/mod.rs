@@ -17,8 +17,10 @@ mod server;
 mod store;
 
 pub use bound::Bound;
+pub(crate) use client::{Client, PATIENCE, token, unexpected};
 pub use measure::{Measured, measure};
 pub use plan::{Batching, Consumer, Crashes, Get, Kind, Plan};
+pub(crate) use server::nats_command;
 pub use server::{Program, Site};
 
 use crate::host::SyncTime;

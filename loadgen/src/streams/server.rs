@@ -37,7 +37,7 @@ impl Site {
     }
 
     /// On the driver's core, and on a thread of its own: servers would inherit the pinning of this one.
-    pub(super) fn drive<T: Send>(
+    pub(crate) fn drive<T: Send>(
         &self,
         work: impl FnOnce() -> Result<T, String> + Send,
     ) -> Result<T, String> {
@@ -60,22 +60,25 @@ impl Site {
             }
             Program::Nats { path, sync_always } => {
                 let address = free_address()?;
-                ServerProcess::command(&nats_command(path, *sync_always, folder, address)?, cores, address)
+                let command = nats_command(path, *sync_always, folder, address, "")?;
+                ServerProcess::command(&command, cores, address)
             }
         }
     }
 }
 
-/// The command line of a nats-server whose configuration and store are in `folder`.
+/// The command line of a nats-server whose configuration and store are in `folder`. `more` is added to
+/// the configuration.
 pub fn nats_command(
     path: &Path,
     sync_always: bool,
     folder: &Path,
     address: SocketAddr,
+    more: &str,
 ) -> Result<Vec<String>, String> {
     let store = folder.join("store").display().to_string();
     let sync = if sync_always { ", sync_interval: always" } else { "" };
-    let text = format!("listen: \"{address}\"\njetstream {{ store_dir: {store:?}{sync} }}\n");
+    let text = format!("listen: \"{address}\"\njetstream {{ store_dir: {store:?}{sync} }}\n{more}");
     with_file(path, &folder.join("nats.conf"), &text)
 }
 

@@ -20,6 +20,7 @@ mod series;
 mod shm;
 mod streams;
 mod support;
+mod tasks;
 mod third_party;
 mod transports;
 mod workloads;

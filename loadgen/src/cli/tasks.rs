@@ -1,0 +1,293 @@
+//! The flags of `tasks`.
+
+use super::run::{cores, resolve, words};
+use crate::dialect::Dialect;
+use crate::parse::{parse_cores, parse_share, parse_time};
+use crate::streams::{Program, Site};
+use crate::tasks::{Arrivals, Plan, Queue};
+use clap::{Parser, ValueEnum, value_parser};
+use ringbolt_ring::Address;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const WORKERS_MAX: usize = 1000;
+/// A worker that holds a job for longer would come close to the queue's time for an acknowledgement.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Workload {
+    /// Jobs arrive at random, at a share of the workers' capacity
+    Waiting,
+    /// The queue always has jobs for its workers
+    Saturated,
+    /// Like saturated, in a durable group, and a stream stores each job's result
+    Results,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum QueueName {
+    Memory,
+    Durable,
+    Pull,
+}
+
+#[derive(Parser, Debug)]
+pub struct TasksArgs {
+    /// Load to apply
+    workload: Workload,
+    /// An in-memory or durable ack group, or a pull consumer with batch 1 [default: memory; durable for
+    /// results; pull with --nats-server]
+    #[arg(long)]
+    queue: Option<QueueName>,
+    /// Time per job of each worker [default: 1ms,3x100ms for waiting, otherwise 8x0s]
+    #[arg(long, value_name = "[Nx]TIME,...")]
+    workers: Option<String>,
+    /// Share of the workers' capacity that arrives, for waiting [default: 0.8]
+    #[arg(long, value_name = "SHARE", value_parser = parse_share)]
+    load: Option<f64>,
+    /// Selects the arrival times, for waiting [default: 0]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Unfinished jobs at a time, for saturated and results [default: 4096]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
+    window: Option<u64>,
+    /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
+    prefetch: Option<u32>,
+    /// Like --prefetch, as the option `inflight` of an in-memory group, which older servers understand
+    #[arg(long, value_name = "N", conflicts_with = "prefetch")]
+    #[arg(value_parser = value_parser!(u32).range(1..=65_536))]
+    inflight: Option<u32>,
+    /// More options of the group, such as 'balance=latency;breaker=off'
+    #[arg(long, value_name = "OPTIONS")]
+    group_options: Option<String>,
+    /// Payload size of a job
+    #[arg(long, value_name = "BYTES", default_value_t = 128)]
+    #[arg(value_parser = value_parser!(u32).range(16..=1 << 16))]
+    payload: u32,
+    /// Warm-up time before the measurement
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "1s")]
+    warm_up: Duration,
+    /// Measurement time
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
+    duration: Duration,
+    /// Write tasks.json and waiting.hgrm to this directory
+    #[arg(short, long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Core for the generator [default: the last available core]
+    #[arg(long, value_name = "N")]
+    driver_core: Option<usize>,
+    /// Shards of each started node
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = value_parser!(u8).range(1..=128), conflicts_with = "nats_server")]
+    shards: u8,
+    /// Nodes to start; more than one form a cluster
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = value_parser!(u8).range(1..=16))]
+    nodes: u8,
+    /// Replicas of each stream in a cluster
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = value_parser!(u8).range(1..=5))]
+    replicas: u8,
+    /// Cores that the shards of the started nodes take in turn [default: all but the generator's, or all if
+    /// a node needs more]
+    #[arg(long, value_name = "LIST", help_heading = "Server")]
+    server_cores: Option<String>,
+    /// Flags for ringbolt-server, as one string; it runs with --wait efficient unless they say otherwise
+    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
+    server_flags: Option<String>,
+    /// Directory for stream storage and the disk measurement [default: the temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Server")]
+    directory: Option<PathBuf>,
+    /// Start this nats-server instead
+    #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
+    nats_server: Option<PathBuf>,
+    /// Run nats-server with `sync_interval: always`
+    #[arg(long, requires = "nats_server", help_heading = "Server")]
+    nats_sync_always: bool,
+    /// Running server, or nodes of one cluster [default: start them]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = "Server")]
+    #[arg(conflicts_with_all = ["shards", "nodes", "server_cores", "server_flags", "directory"])]
+    #[arg(conflicts_with_all = ["nats_server", "nats_sync_always"])]
+    address: Vec<String>,
+    /// Report the CPU time of these processes together
+    #[arg(long, value_name = "PID,...", value_delimiter = ',', help_heading = "Server")]
+    server_pid: Vec<u32>,
+}
+
+impl TasksArgs {
+    pub fn plan(&self) -> Result<Plan, String> {
+        let is_open = self.workload == Workload::Waiting;
+        let has_results = self.workload == Workload::Results;
+        let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
+        let addresses = self.address.iter().map(|text| tcp(text)).collect::<Result<Vec<_>, _>>()?;
+        let plan = Plan {
+            arrivals: match is_open {
+                true => Arrivals::Poisson { load: self.load.unwrap_or(0.8), seed: self.seed.unwrap_or(0) },
+                false => Arrivals::Window(self.window.unwrap_or(4096)),
+            },
+            queue: match self.queue {
+                Some(QueueName::Memory) => Queue::Memory,
+                Some(QueueName::Durable) => Queue::Durable,
+                Some(QueueName::Pull) => Queue::Pull,
+                None if self.nats_server.is_some() => Queue::Pull,
+                None if has_results => Queue::Durable,
+                None => Queue::Memory,
+            },
+            prefetch: self.prefetch.or(self.inflight).unwrap_or(if is_open { 1 } else { 256 }),
+            uses_inflight: self.inflight.is_some(),
+            group_options: self.group_options.clone(),
+            has_results,
+            workers: parse_workers(workers).map_err(|error| format!("--workers: {error}"))?,
+            site: self.site()?,
+            nodes: if addresses.is_empty() { self.nodes.into() } else { addresses.len() },
+            addresses,
+            pids: self.server_pid.clone(),
+            shards: self.shards.into(),
+            replicas: self.replicas,
+            payload_bytes: self.payload as usize,
+            warm_up: self.warm_up,
+            duration: self.duration,
+            out: self.out.clone(),
+        };
+        self.mistake(&plan).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
+    }
+
+    fn mistake(&self, plan: &Plan) -> Option<&'static str> {
+        let (is_open, queue) = (self.workload == Workload::Waiting, plan.queue);
+        let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+        let worker_places = plan.worker_places();
+        let mistakes = [
+            (!is_open && self.load.is_some(), "--load requires the workload waiting"),
+            (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
+            (is_open && self.window.is_some(), "--window requires the workload saturated or results"),
+            (self.load == Some(0.0), "--load must be greater than 0"),
+            (self.duration.is_zero(), "--duration must be greater than 0"),
+            (
+                is_open && plan.capacity() > 1e7,
+                "--workers must take time in the workload waiting: use saturated for workers that take none",
+            ),
+            (
+                plan.workers.iter().any(|work| work.saturating_mul(plan.prefetch) > HOLD_TIME_MAX),
+                "--workers: a worker's time, multiplied by --prefetch, must not exceed 20s",
+            ),
+            (
+                plan.places().iter().any(|place| !worker_places.contains(place)),
+                "--workers leaves a shard or node without a worker: add workers, or use fewer of those",
+            ),
+            (
+                self.nats_server.is_some() && (queue != Queue::Pull || plan.has_results),
+                "--nats-server has no ack groups: use --queue pull with the workload waiting or saturated",
+            ),
+            (plan.has_results && queue != Queue::Durable, "--queue must be durable in the workload results"),
+            (plan.uses_inflight && queue != Queue::Memory, "--inflight requires --queue memory"),
+            (
+                self.group_options.is_some() && queue == Queue::Pull,
+                "--group-options requires --queue memory or durable",
+            ),
+            (
+                !self.group_options.iter().all(is_word),
+                "--group-options takes options without spaces, such as 'balance=latency;breaker=off'",
+            ),
+            (self.replicas > 1 && !plan.is_stored(), "--replicas requires --queue durable or pull"),
+            (self.directory.is_some() && !plan.is_stored(), "--directory requires --queue durable or pull"),
+            (
+                self.address.is_empty() && self.replicas > self.nodes,
+                "--replicas must not exceed the number of --nodes",
+            ),
+            (self.address.is_empty() && !self.server_pid.is_empty(), "--server-pid requires --address"),
+        ];
+        mistakes.into_iter().find_map(|(is_made, mistake)| is_made.then_some(mistake))
+    }
+
+    fn site(&self) -> Result<Site, String> {
+        let (driver_core, shards) = (self.driver_core.unwrap_or(cores(None)?[0]), usize::from(self.shards));
+        let server_cores = match &self.server_cores {
+            Some(list) => parse_cores(list)?,
+            None => {
+                let available = core_affinity::get_core_ids().unwrap_or_default();
+                let keeps_driver_apart = available.len() > shards;
+                let all = available.iter().map(|core| core.id);
+                all.filter(|&core| core != driver_core || !keeps_driver_apart).collect()
+            }
+        };
+        if server_cores.len() < shards {
+            return Err(format!("--shards {shards} needs as many server cores, not {}", server_cores.len()));
+        }
+        Ok(Site {
+            program: match self.nats_server.clone() {
+                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
+                None => {
+                    Program::Ringbolt { flags: self.server_flags.as_deref().map(words).unwrap_or_default() }
+                }
+            },
+            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
+            server_cores: server_cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
+            driver_core,
+        })
+    }
+}
+
+fn tcp(text: &str) -> Result<SocketAddr, String> {
+    match resolve(text, Dialect::Nats)? {
+        Address::Inet(address) => Ok(address),
+        _ => Err("--address: task workloads require TCP addresses".to_owned()),
+    }
+}
+
+/// `1ms,3x100ms`.
+fn parse_workers(text: &str) -> Result<Vec<Duration>, String> {
+    let mut workers = Vec::new();
+    for part in text.split(',') {
+        let (count, time) = part.split_once('x').unwrap_or(("1", part));
+        let count = count.parse().ok().filter(|count| (1..=WORKERS_MAX - workers.len()).contains(count));
+        let count = count.ok_or_else(|| {
+            format!("'{part}' has no valid count: write 3x100ms, with at most {WORKERS_MAX} workers in all")
+        })?;
+        workers.extend(std::iter::repeat_n(parse_time(time)?, count));
+    }
+    Ok(workers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(flags: &str) -> Result<Plan, String> {
+        TasksArgs::try_parse_from(words(&format!("tasks {flags}"))).expect(flags).plan()
+    }
+
+    #[test]
+    fn the_default_workers_are_one_fast_and_three_slow() {
+        let plan = plan("waiting").expect("valid");
+        assert_eq!(plan.workers, [1, 100, 100, 100].map(Duration::from_millis));
+        assert_eq!((plan.capacity().round(), plan.prefetch), (1030.0, 1));
+    }
+
+    #[test]
+    fn a_flag_that_does_not_fit_is_named() {
+        for flags in [
+            "saturated --load 0.5",
+            "results --seed 1",
+            "waiting --window 5",
+            "waiting --load 0",
+            "waiting --workers 1ms,0s",
+            "waiting --workers 0x1ms",
+            "waiting --workers 600x1ms,600x2ms",
+            "waiting --workers 1m",
+            "waiting --workers 2x1ms --nodes 3",
+            "waiting --shards 2 --server-cores 0",
+            "results --queue memory",
+            "results --inflight 1",
+            "results --nats-server x",
+            "results --replicas 3",
+            "waiting --replicas 3 --nodes 3",
+            "waiting --group-options max=1 --queue pull",
+            "waiting --server-pid 1",
+        ] {
+            let error = plan(flags).expect_err(flags);
+            assert!(error.starts_with(&words(flags)[1]), "{flags}: {error}");
+        }
+    }
+}

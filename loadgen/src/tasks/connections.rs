@@ -1,0 +1,158 @@
+//! NATS connections on one ring, each to a chosen shard.
+
+use super::plan::Place;
+use crate::dialect::Dialect;
+use crate::dialect::nats::{Delivery, operation};
+use crate::interrupts;
+use crate::streams::PATIENCE;
+use ringbolt_protocol::nats::client::{ServerOp, encode};
+use ringbolt_ring::{BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
+use serde_json::Value;
+use std::error::Error;
+use std::io::{BufRead, BufReader, Read};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+/// The longest sleep, after which signals are noticed.
+const SLEEP_MAX: Duration = Duration::from_millis(50);
+/// The kernel assigns connections at random, so these attempts all miss a shard once in 10^13 runs.
+const ATTEMPTS_PER_SHARD: usize = 30;
+const INFO_BYTES_MAX: u64 = 1 << 20;
+
+pub struct Connections {
+    ring: Ring,
+    all: Vec<Connection>,
+    pongs_owed: usize,
+}
+
+struct Connection {
+    input: Vec<u8>,
+    out: Vec<u8>,
+    /// What the next send is made of; none while one is under way.
+    spare: Option<Vec<Chunk>>,
+}
+
+/// Gets each message with the index of its connection, and that connection's output.
+pub trait Listener {
+    fn hear(&mut self, index: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String>;
+}
+
+/// The shard of ringbolt that gave a connection this number.
+pub fn shard_of(client_id: u64, shards: usize) -> usize {
+    (client_id.wrapping_sub(1) % shards as u64) as usize
+}
+
+impl Connections {
+    /// One connection to each of `places`, in that order.
+    pub fn open(addresses: &[SocketAddr], shards: usize, places: &[Place]) -> Result<Connections, String> {
+        let buffers =
+            BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, favoured: None, huge_pages: false };
+        let slots = places.len() as u32;
+        let ring = Ring::new(RingConfig { entries: 256, completion_entries: 8192, slots, buffers })
+            .map_err(|error| format!("cannot create a ring: {error}"))?;
+        let mut connections = Connections { ring, all: Vec::new(), pongs_owed: 0 };
+        for place in places {
+            let address = addresses[place.node];
+            connections.add(address, shards, place.shard).map_err(|error| format!("{address}: {error}"))?;
+        }
+        Ok(connections)
+    }
+
+    pub fn out(&mut self, index: usize) -> &mut Vec<u8> {
+        &mut self.all[index].out
+    }
+
+    /// Waits until the servers have handled everything that was sent.
+    pub fn flush(&mut self, listener: &mut impl Listener) -> Result<(), String> {
+        self.all.iter_mut().for_each(|connection| Dialect::Nats.barrier(&mut connection.out));
+        self.pongs_owed += self.all.len();
+        let began = Instant::now();
+        while self.pongs_owed > 0 {
+            if began.elapsed() > PATIENCE {
+                return Err(format!("no response to a PING for {PATIENCE:?}"));
+            }
+            self.turn(SLEEP_MAX, listener)?;
+        }
+        Ok(())
+    }
+
+    /// Sends what waits, sleeps for at most `sleep` until something happens, and passes on what came.
+    pub fn turn(&mut self, sleep: Duration, listener: &mut impl Listener) -> Result<(), String> {
+        interrupts::check()?;
+        self.exchange(sleep, listener).map_err(|error| error.to_string())
+    }
+
+    /// Connects until a connection lands on the shard.
+    fn add(&mut self, address: SocketAddr, shards: usize, shard: usize) -> Result<(), Box<dyn Error>> {
+        for _ in 0..ATTEMPTS_PER_SHARD * shards {
+            let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
+            socket.set_nodelay(true).and(socket.set_read_timeout(Some(PATIENCE)))?;
+            let (mut reader, mut line) = (BufReader::new((&socket).take(INFO_BYTES_MAX)), Vec::new());
+            reader.read_until(b'\n', &mut line)?;
+            let Some((ServerOp::Info(info), _)) = operation(&line)? else {
+                return Err("the server did not send INFO".into());
+            };
+            let client_id = serde_json::from_slice::<Value>(info)?["client_id"].as_u64();
+            if shards > 1 && client_id.map(|id| shard_of(id, shards)) != Some(shard) {
+                continue;
+            }
+            let (input, mut out) = (reader.buffer().to_vec(), Vec::new());
+            let slot = Slot(self.all.len() as u32);
+            self.ring.install(slot, socket.into())?;
+            self.ring.receive(slot)?;
+            Dialect::Nats.greet(&mut out);
+            self.all.push(Connection { input, out, spare: Some(Vec::new()) });
+            return Ok(());
+        }
+        Err(format!("no connection reached shard {shard}").into())
+    }
+
+    fn exchange(&mut self, sleep: Duration, listener: &mut impl Listener) -> Result<(), Box<dyn Error>> {
+        for (slot, connection) in (0..).zip(&mut self.all) {
+            if let Some(mut chunks) = connection.spare.take_if(|_| !connection.out.is_empty()) {
+                let mut empty = if let Some(Chunk::Owned(bytes)) = chunks.pop() { bytes } else { Vec::new() };
+                empty.clear();
+                chunks.push(Chunk::Owned(std::mem::replace(&mut connection.out, empty)));
+                self.ring.send(Slot(slot), chunks)?;
+            }
+        }
+        self.ring.turn(if sleep.is_zero() { Wait::Poll } else { Wait::Block(Some(sleep.min(SLEEP_MAX))) })?;
+        while let Some(completion) = self.ring.next() {
+            match completion {
+                // If it failed, so will the receive, behind what has arrived.
+                Completion::Sent { slot, chunks, .. } => self.all[slot.0 as usize].spare = Some(chunks),
+                Completion::Received { slot, outcome: ReceiveOutcome::Data { buffer, armed } } => {
+                    self.all[slot.0 as usize].input.extend_from_slice(self.ring.bytes(&buffer));
+                    self.ring.recycle(buffer);
+                    if !armed {
+                        self.ring.receive(slot)?;
+                    }
+                    self.parse(slot.0 as usize, listener)?;
+                }
+                Completion::Received { slot, outcome: ReceiveOutcome::BuffersExhausted } => {
+                    self.ring.receive(slot)?;
+                }
+                Completion::Received { .. } => return Err("the server closed a connection".into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn parse(&mut self, index: usize, listener: &mut impl Listener) -> Result<(), String> {
+        let Connection { input, out, .. } = &mut self.all[index];
+        let mut parsed = 0;
+        while let Some((op, length)) = operation(&input[parsed..])? {
+            match op {
+                ServerOp::Message(message) => listener.hear(index, &message.try_into()?, out)?,
+                ServerOp::Ping => out.extend_from_slice(encode::PONG),
+                ServerOp::Pong => self.pongs_owed = self.pongs_owed.saturating_sub(1),
+                ServerOp::Error(text) => return Err(format!("-ERR '{}'", text.escape_ascii())),
+                ServerOp::Info(_) | ServerOp::Ok => {}
+            }
+            parsed += length;
+        }
+        input.drain(..parsed);
+        Ok(())
+    }
+}

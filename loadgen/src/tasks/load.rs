@@ -1,0 +1,335 @@
+//! The publishers and workers of a run. A worker is a connection and a timer, so work takes no CPU time.
+//!
+//! The workers have the first connections, and the publishers the rest.
+
+use super::connections::{Connections, Listener};
+use super::ledger::Ledger;
+use super::plan::{Arrivals, Plan};
+use super::queue::Names;
+use crate::dialect::Dialect;
+use crate::dialect::nats::Delivery;
+use crate::engine::Pacer;
+use crate::histogram::new_histogram;
+use crate::payload::{Pattern, Stamp};
+use crate::streams::{PATIENCE, token, unexpected};
+use crate::workload::Ramp;
+use hdrhistogram::Histogram;
+use ringbolt_protocol::nats::client::encode;
+use ringbolt_protocol::{decimal, headers};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// Subscriptions: of a worker, and of a publisher.
+const JOBS: u32 = 1;
+const STORED: u32 = 2;
+const RESULTS: u32 = 3;
+/// A result is this and the job's payload, so that it never reads as an acknowledgement verb.
+const RESULT_PREFIX: &[u8] = b"=";
+/// The silence after which the missing jobs of an in-memory group count as lost.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
+
+pub struct Load<'p> {
+    plan: &'p Plan,
+    names: &'p Names,
+    pub figures: Figures,
+    /// These count from the start of the warm-up.
+    pub published: u64,
+    pub delivered: Ledger,
+    pub results: Ledger,
+    confirmed: u64,
+    acknowledged: u64,
+    /// What each worker holds. It works on the first.
+    held: Vec<VecDeque<Job>>,
+    /// The inbox of each connection.
+    inboxes: Vec<String>,
+    pattern: Pattern,
+    epoch: Instant,
+    active_at: u64,
+    header_block: Vec<u8>,
+}
+
+/// What was measured since the warm-up. Times are in nanoseconds.
+#[derive(Clone)]
+pub struct Figures {
+    /// From the time a job was due to the start of work.
+    pub waiting: Histogram<u64>,
+    /// From the time a job was due to the arrival of its result.
+    pub result: Histogram<u64>,
+    /// From the time a job was due until the generator sent it.
+    pub lateness: Histogram<u64>,
+    pub workers: Vec<WorkerFigures>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct WorkerFigures {
+    pub jobs: u64,
+    pub busy_nanos: u64,
+}
+
+struct Job {
+    stamp: Stamp,
+    is_first_delivery: bool,
+    ack_subject: Vec<u8>,
+    /// Meaningful only while the job is the first that its worker holds.
+    started_at: u64,
+}
+
+impl Figures {
+    pub fn new(workers: usize) -> Figures {
+        let workers = vec![WorkerFigures::default(); workers];
+        Figures { waiting: new_histogram(), result: new_histogram(), lateness: new_histogram(), workers }
+    }
+}
+
+impl<'p> Load<'p> {
+    pub fn new(plan: &'p Plan, names: &'p Names) -> Load<'p> {
+        let connections = plan.workers.len() + plan.places().len();
+        Load {
+            plan,
+            names,
+            figures: Figures::new(plan.workers.len()),
+            published: 0,
+            delivered: Ledger::default(),
+            results: Ledger::default(),
+            confirmed: 0,
+            acknowledged: 0,
+            held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
+            inboxes: (0..connections).map(|index| format!("_INBOX.{}.{index}", names.own)).collect(),
+            pattern: Pattern::new(plan.payload_bytes),
+            epoch: Instant::now(),
+            active_at: 0,
+            header_block: Vec::new(),
+        }
+    }
+
+    pub fn subscribe(&mut self, connections: &mut Connections) -> Result<(), String> {
+        for (index, inbox) in self.inboxes.iter().enumerate() {
+            let out = connections.out(index);
+            match (index.checked_sub(self.held.len()), &self.names.group) {
+                (None, Some(group)) => Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out),
+                (None, None) => Dialect::Nats.subscribe(JOBS, inbox, None, out),
+                (Some(publisher), _) => {
+                    Dialect::Nats.subscribe(STORED, inbox, None, out);
+                    if self.plan.has_results {
+                        let pattern = format!("{}.{publisher}.*", self.names.results);
+                        Dialect::Nats.subscribe(RESULTS, &pattern, None, out);
+                    }
+                }
+            }
+        }
+        connections.flush(self)
+    }
+
+    /// Sends the first requests to a pull consumer. Its node must know the workers' inboxes by now.
+    pub fn begin_pulling(&mut self, connections: &mut Connections) -> Result<(), String> {
+        for worker in 0..self.held.len() {
+            (0..self.plan.prefetch).for_each(|_| self.pull(worker, connections.out(worker)));
+        }
+        connections.flush(self)
+    }
+
+    /// Publishes for so long, then waits until all jobs are finished or nothing happens any more.
+    pub fn run(&mut self, connections: &mut Connections, time: Duration) -> Result<(), String> {
+        let began = self.now();
+        let end = began.saturating_add(time.as_nanos() as u64);
+        let patience = if self.plan.is_stored() { PATIENCE } else { MEMORY_PATIENCE };
+        let mut schedule = self.schedule(began, end).peekable();
+        let mut now = began;
+        self.active_at = began;
+        loop {
+            let next_done = self.finish_work(now, connections);
+            while let Some(due) = schedule.next_if(|&due| due <= now) {
+                self.publish(due, now, connections)?;
+            }
+            if let Arrivals::Window(window) = self.plan.arrivals {
+                while now < end && self.published - self.finished() < window {
+                    self.publish(now, now, connections)?;
+                }
+            }
+            let is_settled = next_done.is_none() && self.shortfall().is_none();
+            if is_settled && now >= end {
+                return connections.flush(self);
+            }
+            if is_settled || next_done.is_some() {
+                self.active_at = now;
+            } else if Duration::from_nanos(now.saturating_sub(self.active_at)) > patience {
+                return Ok(());
+            }
+            let wake = [schedule.peek().copied(), next_done, Some(end).filter(|&end| end > now)];
+            let sleep = wake.into_iter().flatten().min().unwrap_or(u64::MAX).saturating_sub(self.now());
+            connections.turn(Duration::from_nanos(sleep), self)?;
+            now = self.now();
+        }
+    }
+
+    /// The first stage that not all jobs have reached, and how many have not.
+    pub fn shortfall(&self) -> Option<(&'static str, u64)> {
+        let stages = [
+            (true, "reached no worker", self.delivered.distinct),
+            (self.plan.is_stored(), "were not confirmed as stored", self.confirmed),
+            (self.plan.has_results, "have no result", self.results.distinct),
+        ];
+        let short = stages.into_iter().find(|&(applies, _, count)| applies && count < self.published);
+        short.map(|(_, stage, count)| (stage, self.published - count))
+    }
+
+    fn now(&self) -> u64 {
+        self.epoch.elapsed().as_nanos() as u64
+    }
+
+    fn finished(&self) -> u64 {
+        if self.plan.has_results { self.results.distinct } else { self.acknowledged }
+    }
+
+    /// The times at which jobs are due in an open loop.
+    fn schedule(&self, began: u64, end: u64) -> impl Iterator<Item = u64> + use<> {
+        let mut pacer = match self.plan.arrivals {
+            Arrivals::Poisson { load, seed } => {
+                // The pacer ignores the lowest bit of its seed.
+                let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                Some(Pacer::new(Ramp::constant(load * self.plan.capacity()), 1.0, true, seed))
+            }
+            Arrivals::Window(_) => None,
+        };
+        let steps = std::iter::from_fn(move || {
+            let pacer = pacer.as_mut()?;
+            let at = began.saturating_add(pacer.next());
+            (at < end).then(|| pacer.advance().then_some(at))
+        });
+        steps.flatten()
+    }
+
+    /// The publishers take turns.
+    fn publish(&mut self, due: u64, now: u64, connections: &mut Connections) -> Result<(), String> {
+        let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
+        let publisher = sequence as usize % (self.inboxes.len() - self.held.len());
+        let index = self.held.len() + publisher;
+        let block = &mut self.header_block;
+        if self.plan.has_results {
+            block.clear();
+            for part in ["NATS/1.0\r\n", headers::RESULT, ": ", &self.names.results] {
+                block.extend_from_slice(part.as_bytes());
+            }
+            for number in [publisher as u64, sequence.into()] {
+                block.push(b'.');
+                decimal::put(block, number);
+            }
+            block.extend_from_slice(b"\r\n\r\n");
+        }
+        let (out, bytes) = (connections.out(index), self.plan.payload_bytes);
+        let reply = self.plan.is_stored().then(|| self.inboxes[index].as_bytes());
+        encode::publish_head_unchecked(out, self.names.jobs.as_bytes(), reply, block, bytes);
+        Stamp { intended: due, lateness: 0, sequence, publisher: 0 }.write(0, bytes, &self.pattern, out);
+        out.extend_from_slice(encode::CRLF);
+        self.figures.lateness.saturating_record(now - due);
+        self.published += 1;
+        Ok(())
+    }
+
+    /// The stamp of a job's payload, if it is whole and of this run.
+    fn read(&self, payload: &[u8]) -> Option<Stamp> {
+        let stamp = Stamp::read(payload, 0, &self.pattern)?;
+        (payload.len() == self.plan.payload_bytes && u64::from(stamp.sequence) < self.published)
+            .then_some(stamp)
+    }
+
+    fn take_job(&mut self, worker: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        let (Some(stamp), Some(ack_subject)) = (self.read(message.payload), message.reply) else {
+            return Err(unexpected("a job with a reply subject", message));
+        };
+        let (now, prefetch) = (self.active_at, self.plan.prefetch);
+        if self.held[worker].len() >= prefetch as usize {
+            return Err(format!("worker {worker} was given more than {prefetch} unacknowledged jobs"));
+        }
+        let is_first_delivery = self.delivered.enter(stamp.sequence);
+        if self.held[worker].is_empty() && is_first_delivery {
+            self.figures.waiting.saturating_record(now.saturating_sub(stamp.intended));
+        }
+        if self.plan.workers[worker].is_zero() {
+            self.answer(worker, stamp, is_first_delivery, ack_subject, out);
+        } else {
+            let ack_subject = ack_subject.to_vec();
+            self.held[worker].push_back(Job { stamp, is_first_delivery, ack_subject, started_at: now });
+        }
+        Ok(())
+    }
+
+    /// Answers the jobs that are done and starts the next. Returns when another will be done.
+    fn finish_work(&mut self, now: u64, connections: &mut Connections) -> Option<u64> {
+        let mut next_done = None;
+        for (worker, work) in self.plan.workers.iter().enumerate() {
+            let done_at = |job: &Job| job.started_at + work.as_nanos() as u64;
+            let is_done = self.held[worker].front().is_some_and(|job| done_at(job) <= now);
+            if is_done && let Some(job) = self.held[worker].pop_front() {
+                self.figures.workers[worker].busy_nanos += now - job.started_at;
+                let out = connections.out(worker);
+                self.answer(worker, job.stamp, job.is_first_delivery, &job.ack_subject, out);
+                if let Some(next) = self.held[worker].front_mut() {
+                    next.started_at = now;
+                    if next.is_first_delivery {
+                        self.figures.waiting.saturating_record(now.saturating_sub(next.stamp.intended));
+                    }
+                }
+            }
+            next_done = next_done.into_iter().chain(self.held[worker].front().map(done_at)).min();
+        }
+        next_done
+    }
+
+    fn answer(&mut self, worker: usize, stamp: Stamp, is_first: bool, subject: &[u8], out: &mut Vec<u8>) {
+        if self.plan.has_results {
+            let bytes = self.plan.payload_bytes;
+            encode::publish_head_unchecked(out, subject, None, b"", RESULT_PREFIX.len() + bytes);
+            out.extend_from_slice(RESULT_PREFIX);
+            stamp.write(0, bytes, &self.pattern, out);
+        } else {
+            encode::publish_head_unchecked(out, subject, None, b"", 0);
+        }
+        out.extend_from_slice(encode::CRLF);
+        self.pull(worker, out);
+        self.figures.workers[worker].jobs += 1;
+        self.acknowledged += u64::from(is_first);
+    }
+
+    /// Asks for one job, if the queue is a pull consumer.
+    fn pull(&self, worker: usize, out: &mut Vec<u8>) {
+        const REQUEST: &[u8] = br#"{"batch":1}"#;
+        if self.names.group.is_none() {
+            let inbox = Some(self.inboxes[worker].as_bytes());
+            encode::publish_head_unchecked(out, self.names.pull.as_bytes(), inbox, b"", REQUEST.len());
+            out.extend_from_slice(REQUEST);
+            out.extend_from_slice(encode::CRLF);
+        }
+    }
+
+    fn take_result(&mut self, message: &Delivery<'_>) -> Result<(), String> {
+        let stamp = message.payload.strip_prefix(RESULT_PREFIX).and_then(|payload| self.read(payload));
+        let stamp = stamp
+            .filter(|stamp| token(message.subject) == Some(stamp.sequence.into()))
+            .ok_or_else(|| unexpected("the result of the job that the subject names", message))?;
+        if self.results.enter(stamp.sequence) {
+            self.figures.result.saturating_record(self.active_at.saturating_sub(stamp.intended));
+        }
+        Ok(())
+    }
+}
+
+impl Listener for Load<'_> {
+    fn hear(&mut self, index: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        self.active_at = self.now();
+        match message.subscription {
+            JOBS if index < self.held.len() => self.take_job(index, message, out),
+            RESULTS => self.take_result(message),
+            STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
+                self.confirmed += 1;
+                Ok(())
+            }
+            _ => Err(unexpected("the confirmation of a stored job", message)),
+        }
+    }
+}
+
+fn is_error(answer: &[u8]) -> bool {
+    const KEY: &[u8] = br#""error""#;
+    answer.windows(KEY.len()).any(|window| window == KEY)
+}

@@ -1,0 +1,102 @@
+//! What a run of `tasks` is to do, and where its connections go.
+
+use crate::streams::Site;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub arrivals: Arrivals,
+    pub queue: Queue,
+    /// Jobs that a worker may hold, including the one it works on.
+    pub prefetch: u32,
+    /// Whether the group gets that limit as `inflight`, which servers without `prefetch` understand.
+    pub uses_inflight: bool,
+    /// Appended to the name of the group.
+    pub group_options: Option<String>,
+    /// Whether workers answer with a result, which a stream stores.
+    pub has_results: bool,
+    /// The time that each worker needs for a job.
+    pub workers: Vec<Duration>,
+    pub site: Site,
+    /// Of nodes that run, and the processes to measure. If there are none, `nodes` are started.
+    pub addresses: Vec<SocketAddr>,
+    pub pids: Vec<u32>,
+    pub nodes: usize,
+    /// Of each node. It is 1 where the generator cannot tell shards apart.
+    pub shards: usize,
+    pub replicas: u8,
+    pub payload_bytes: usize,
+    pub warm_up: Duration,
+    pub duration: Duration,
+    pub out: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Arrivals {
+    /// An open loop, at this share of the workers' capacity.
+    Poisson { load: f64, seed: u64 },
+    /// A closed loop with so many unfinished jobs.
+    Window(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Queue {
+    Memory,
+    Durable,
+    Pull,
+}
+
+/// A shard of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Place {
+    pub node: usize,
+    pub shard: usize,
+}
+
+impl Plan {
+    /// Jobs per second if no worker ever waited.
+    pub fn capacity(&self) -> f64 {
+        self.workers.iter().map(|work| 1.0 / work.as_secs_f64()).sum()
+    }
+
+    pub fn is_stored(&self) -> bool {
+        self.queue != Queue::Memory
+    }
+
+    /// Every shard of every node. Each has a publisher.
+    pub fn places(&self) -> Vec<Place> {
+        (0..self.nodes).flat_map(|node| (0..self.shards).map(move |shard| Place { node, shard })).collect()
+    }
+
+    pub fn worker_places(&self) -> Vec<Place> {
+        let places = self.places();
+        spread(&self.workers, places.len()).into_iter().map(|index| places[index]).collect()
+    }
+}
+
+/// The index of each worker's place. Equal workers take all places in turn. Otherwise the fastest have the
+/// first place to themselves, so that the jobs of every other place must travel to reach them.
+fn spread(workers: &[Duration], places: usize) -> Vec<usize> {
+    let (fastest, slowest) = (workers.iter().min(), workers.iter().max());
+    if places == 1 || fastest == slowest {
+        return (0..places).cycle().take(workers.len()).collect();
+    }
+    let mut others = (1..places).cycle();
+    workers.iter().filter_map(|work| if Some(work) == fastest { Some(0) } else { others.next() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fastest_workers_are_apart_and_equal_ones_take_turns() {
+        let unequal = [100, 1, 100, 50].map(Duration::from_millis);
+        assert_eq!(spread(&unequal, 1), [0, 0, 0, 0]);
+        assert_eq!(spread(&unequal, 2), [1, 0, 1, 1]);
+        assert_eq!(spread(&unequal, 3), [1, 0, 2, 1]);
+        assert_eq!(spread(&[Duration::ZERO; 5], 2), [0, 1, 0, 1, 0]);
+    }
+}

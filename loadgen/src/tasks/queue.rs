@@ -1,0 +1,151 @@
+//! The names of a run's queue, and the streams behind it.
+
+use super::plan::{Plan, Queue};
+use crate::interrupts;
+use crate::streams::{Client, PATIENCE};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+const CONSUMER: &str = "workers";
+/// A cluster that is electing its leader may never answer a request.
+const ATTEMPT_TIME: Duration = Duration::from_secs(2);
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
+const POLL_PAUSE: Duration = Duration::from_millis(2);
+
+pub struct Names {
+    /// Unique to the run. All other names contain it.
+    pub own: String,
+    pub jobs: String,
+    /// The group with its options, or none for a pull consumer.
+    pub group: Option<String>,
+    /// Where workers ask a pull consumer for a job.
+    pub pull: String,
+    /// The publisher's number and the job's follow.
+    pub results: String,
+    job_stream: String,
+    result_stream: String,
+}
+
+/// The streams of a durable group or a pull consumer, and that of the results.
+pub struct Streams<'p> {
+    plan: &'p Plan,
+    names: &'p Names,
+    address: SocketAddr,
+}
+
+impl Names {
+    pub fn new(plan: &Plan) -> Names {
+        let own = format!("T{}", std::process::id());
+        let limit = if plan.uses_inflight { "inflight" } else { "prefetch" };
+        let mut options = format!("{limit}={}", plan.prefetch);
+        if plan.replicas > 1 {
+            options += &format!(";replicas={}", plan.replicas);
+        }
+        if let Some(more) = &plan.group_options {
+            options += &format!(";{more}");
+        }
+        let (group, job_stream) = match plan.queue {
+            Queue::Memory => (Some(format!("{own};ack;{options}")), String::new()),
+            Queue::Durable => (Some(format!("{own};ack;durable;{options}")), format!("GROUP_{own}")),
+            Queue::Pull => (None, format!("JOBS_{own}")),
+        };
+        Names {
+            jobs: format!("{own}.jobs"),
+            group,
+            pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
+            results: format!("{own}.results"),
+            job_stream,
+            result_stream: format!("RESULTS_{own}"),
+            own,
+        }
+    }
+}
+
+impl<'p> Streams<'p> {
+    /// Creates all but the stream of a durable group, which its first member creates.
+    pub fn create(plan: &'p Plan, names: &'p Names, addresses: &[SocketAddr]) -> Result<Streams<'p>, String> {
+        let create = |name: &str, mut config: Value| {
+            config["name"] = json!(name);
+            config["storage"] = json!("file");
+            config["num_replicas"] = json!(plan.replicas);
+            insist(addresses[0], &format!("STREAM.CREATE.{name}"), &config)?;
+            let info = format!("STREAM.INFO.{name}");
+            addresses.iter().try_for_each(|&address| insist(address, &info, &Value::Null))
+        };
+        if plan.has_results {
+            let config = json!({
+                "subjects": [format!("{}.>", names.results)],
+                "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
+            });
+            create(&names.result_stream, config)?;
+        } else if plan.queue == Queue::Pull {
+            let stream = &names.job_stream;
+            create(stream, json!({ "subjects": [names.jobs], "retention": "workqueue" }))?;
+            let config = json!({
+                "durable_name": CONSUMER, "ack_policy": "explicit", "max_ack_pending": -1,
+                "max_waiting": plan.workers.len() as u64 * u64::from(plan.prefetch) + 1,
+            });
+            let body = json!({ "stream_name": stream, "config": config });
+            insist(addresses[0], &format!("CONSUMER.CREATE.{stream}.{CONSUMER}"), &body)?;
+            for &address in addresses {
+                insist(address, &format!("CONSUMER.INFO.{stream}.{CONSUMER}"), &Value::Null)?;
+            }
+        } else {
+            // A subscription cannot be tried again, so this shows that the cluster can place the group.
+            let probe = format!("PROBE_{}", names.own);
+            create(&probe, json!({}))?;
+            Client::connect(addresses[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
+        }
+        Ok(Streams { plan, names, address: addresses[0] })
+    }
+
+    /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
+    pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
+        let (names, mut client) = (self.names, Client::connect(self.address)?);
+        if self.plan.has_results {
+            await_messages(&mut client, &names.result_stream, jobs)?;
+        }
+        await_messages(&mut client, &names.job_stream, 0)
+    }
+
+    pub fn delete(self) -> Result<(), String> {
+        let mut client = Client::connect(self.address)?;
+        let results = self.plan.has_results.then_some(&self.names.result_stream);
+        for stream in [&self.names.job_stream].into_iter().chain(results) {
+            client.api(&format!("STREAM.DELETE.{stream}"), &Value::Null)?;
+        }
+        Ok(())
+    }
+}
+
+fn await_messages(client: &mut Client, stream: &str, expected: u64) -> Result<(), String> {
+    let (mut before, mut changed_at) = (None, Instant::now());
+    loop {
+        let info = client.api(&format!("STREAM.INFO.{stream}"), &Value::Null)?;
+        let messages = info["state"]["messages"].as_u64().ok_or(format!("{stream} has no state"))?;
+        if messages == expected {
+            return Ok(());
+        }
+        if before.replace(messages) != Some(messages) {
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() > PATIENCE {
+            return Err(format!("the stream {stream} has {messages} messages, not {expected}"));
+        }
+        std::thread::sleep(POLL_PAUSE);
+    }
+}
+
+/// Repeats a request of the API until it succeeds: a new cluster needs time to elect its leaders.
+fn insist(address: SocketAddr, subject: &str, body: &Value) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let mut client = Client::connect(address)?;
+        client.patience = ATTEMPT_TIME;
+        match client.api(subject, body) {
+            Err(_) if began.elapsed() < PATIENCE => interrupts::check()?,
+            answer => return answer.map(drop),
+        }
+        std::thread::sleep(ATTEMPT_PAUSE);
+    }
+}

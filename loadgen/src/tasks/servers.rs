@@ -1,0 +1,123 @@
+//! The server or the local cluster of a run.
+
+use super::plan::Plan;
+use crate::host::ProcessUsage;
+use crate::parse::parse_cores;
+use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address};
+use crate::streams::{Program, nats_command};
+use crate::transport::Transport;
+use ringbolt_ring::Address;
+use std::net::SocketAddr;
+use std::path::Path;
+use tempfile::TempDir;
+
+pub struct Servers {
+    pub addresses: Vec<SocketAddr>,
+    /// Where they run, for the report.
+    pub description: String,
+    pids: Vec<u32>,
+    processes: Vec<ServerProcess>,
+    _folder: Option<TempDir>,
+}
+
+impl Servers {
+    /// Starts them, unless the plan has their addresses.
+    pub fn of(plan: &Plan) -> Result<Servers, String> {
+        if !plan.addresses.is_empty() {
+            let listed: Vec<String> = plan.addresses.iter().map(SocketAddr::to_string).collect();
+            let (addresses, pids) = (plan.addresses.clone(), plan.pids.clone());
+            let description = listed.join(", ");
+            return Ok(Servers { addresses, description, pids, processes: Vec::new(), _folder: None });
+        }
+        let folder = TempDir::with_prefix_in("ringbolt-tasks-", &plan.site.directory)
+            .map_err(|error| format!("--directory: {error}"))?;
+        let cores = parse_cores(&plan.site.server_cores)?;
+        let mut cores = cores.iter().map(usize::to_string).cycle();
+        let routes: Vec<SocketAddr> = match plan.nodes {
+            1 => Vec::new(),
+            nodes => (0..nodes).map(|_| free_address()).collect::<Result<_, _>>()?,
+        };
+        let (mut processes, mut used) = (Vec::new(), Vec::new());
+        for node in 0..plan.nodes {
+            let own: Vec<String> = cores.by_ref().take(plan.shards).collect();
+            let (own, folder) = (own.join(","), folder.path().join(node_name(node)));
+            std::fs::create_dir(&folder).map_err(|error| format!("--directory: {error}"))?;
+            processes.push(start(plan, node, &routes, &own, &folder)?);
+            used.push(own);
+        }
+        let program = match plan.site.program {
+            Program::Ringbolt { .. } => "ringbolt-server",
+            Program::Nats { .. } => "nats-server",
+        };
+        let address = |process: &ServerProcess| match process.address {
+            Address::Inet(address) => address,
+            _ => unreachable!("it was started for TCP"),
+        };
+        Ok(Servers {
+            addresses: processes.iter().map(address).collect(),
+            description: format!("{program} on cores {}", used.join(" and ")),
+            pids: processes.iter().map(ServerProcess::pid).collect(),
+            processes,
+            _folder: Some(folder),
+        })
+    }
+
+    /// Of all nodes together, if their processes are known.
+    pub fn usage(&self) -> Option<ProcessUsage> {
+        ProcessUsage::sum(&self.pids)
+    }
+}
+
+impl Drop for Servers {
+    /// Their data is discarded, so an orderly stop would only take time.
+    fn drop(&mut self) {
+        self.processes.iter_mut().for_each(ServerProcess::kill);
+    }
+}
+
+fn node_name(node: usize) -> String {
+    format!("node{node}")
+}
+
+/// `routes` has the cluster address of each node, or none for a single server.
+fn start(
+    plan: &Plan,
+    node: usize,
+    routes: &[SocketAddr],
+    cores: &str,
+    folder: &Path,
+) -> Result<ServerProcess, String> {
+    let name = node_name(node);
+    match &plan.site.program {
+        Program::Ringbolt { flags: given } => {
+            let mut own = Vec::new();
+            // A spinning shard would delay whatever shares its core, and count as CPU time.
+            if !given.iter().any(|flag| flag.split('=').next() == Some("--wait")) {
+                own.push("--wait=efficient".to_owned());
+            }
+            if plan.is_stored() {
+                own.push(format!("--streams-directory={}", folder.join("store").display()));
+            }
+            if let Some(route) = routes.get(node) {
+                let earlier: Vec<String> = routes[..node].iter().map(SocketAddr::to_string).collect();
+                own.push(format!("--name={name}"));
+                own.push("--cluster-name=tasks".to_owned());
+                own.push(format!("--cluster={route}"));
+                own.push(format!("--cluster-routes={}", earlier.join(",")));
+                own.extend(plan.is_stored().then(|| format!("--cluster-expected-nodes={}", routes.len())));
+            }
+            let flags = [&own[..], given].concat();
+            ServerProcess::ringbolt(&find_ringbolt()?, cores, &flags, Door::Nats, &Transport::default())
+        }
+        Program::Nats { path, sync_always } => {
+            let urls: Vec<String> = routes.iter().map(|route| format!("nats://{route}")).collect();
+            let cluster = routes.get(node).map_or(String::new(), |route| {
+                let block = format!("name: tasks, listen: \"{route}\", routes: {urls:?}");
+                format!("server_name: {name}\ncluster {{ {block} }}\n")
+            });
+            let address = free_address()?;
+            let command = nats_command(path, *sync_always, folder, address, &cluster)?;
+            ServerProcess::command(&command, cores, address)
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! `tasks` against real servers: each kind of queue and layout, and the faults that it must find.
+
+use crate::support::{Finished, loadgen, server_program};
+use ringbolt_loadgen::dialect::Dialect;
+use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use ringbolt_loadgen::tasks::shard_of;
+use ringbolt_loadgen::transport::Transport;
+use ringbolt_protocol::native::control::Control;
+use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
+use ringbolt_ring::Address;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use tempfile::TempDir;
+
+const WAITING: &str = "waiting --workers 2ms,3x20ms --load 0.3";
+
+fn run(flags: &str) -> (Finished, TempDir) {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let line = format!("tasks {flags} --warm-up 30ms -d 200ms --out {}", folder.path().display());
+    (loadgen(&line.split(' ').collect::<Vec<_>>()), folder)
+}
+
+fn figures(folder: &TempDir) -> Value {
+    serde_json::from_slice(&std::fs::read(folder.path().join("tasks.json")).expect("a file")).expect("JSON")
+}
+
+/// Returns the figures, in which every job is accounted for.
+fn passes(flags: &str) -> Value {
+    let (Finished { code, stdout, stderr }, folder) = run(flags);
+    assert_eq!(code, Some(0), "{flags}\n{stdout}{stderr}");
+    assert!(stdout.contains("; 0 lost, 0 repeated"), "{stdout}");
+    let figures = figures(&folder);
+    let jobs = figures["jobs"].as_u64().expect("a count");
+    assert!(jobs > 0, "{stdout}");
+    assert_eq!(column(&figures, "jobs").iter().sum::<u64>(), jobs, "{stdout}");
+    assert_eq!(figures["waiting"]["samples"], jobs, "{stdout}");
+    figures
+}
+
+fn column(figures: &Value, name: &str) -> Vec<u64> {
+    let workers = figures["workers"].as_array().expect("a list");
+    workers.iter().map(|worker| worker[name].as_u64().expect("a number")).collect()
+}
+
+/// The first `count` cores, as a list. Without them the test is skipped.
+fn cores(count: usize) -> Option<String> {
+    let available = core_affinity::get_core_ids().unwrap_or_default();
+    let cores = ringbolt_testkit::require(available.get(..count), format_args!("{count} cores"))?;
+    Some(cores.iter().map(|core| core.id.to_string()).collect::<Vec<_>>().join(","))
+}
+
+fn start(cores: &str, flags: &[String], door: Door) -> (ServerProcess, SocketAddr) {
+    let server = ServerProcess::ringbolt(server_program(), cores, flags, door, &Transport::default());
+    let server = server.expect("the server starts");
+    let Address::Inet(address) = server.address else { panic!("it listens on TCP") };
+    (server, address)
+}
+
+#[test]
+fn every_kind_of_queue_gets_the_same_arrivals() {
+    let jobs = ["memory", "durable", "pull"].map(|queue| {
+        let figures = passes(&format!("{WAITING} --queue {queue} --seed 5"));
+        for worker in figures["workers"].as_array().expect("a list") {
+            let number = |value: &Value| value.as_f64().expect("a number");
+            let least = number(&worker["jobs"]) * number(&worker["work_micros"]) / 1e6;
+            let share = number(&worker["utilisation"]);
+            assert!(share <= 1.0 && share * number(&figures["seconds"]) >= least - 1e-9, "{figures}");
+        }
+        figures["jobs"].clone()
+    });
+    assert!(jobs[0] == jobs[1] && jobs[1] == jobs[2], "{jobs:?}");
+}
+
+#[test]
+fn workers_are_spread_over_shards() {
+    let Some(cores) = cores(2) else { return };
+    let layout = format!("--shards 2 --server-cores {cores}");
+    assert_eq!(column(&passes(&format!("{WAITING} {layout}")), "shard"), [0, 1, 1, 1]);
+    let figures = passes(&format!("saturated --workers 4x0s --inflight 4 --window 64 {layout}"));
+    assert_eq!(column(&figures, "shard"), [0, 1, 0, 1]);
+    assert!(figures["cpu_nanos_per_job"].as_f64() > Some(0.0), "{figures}");
+}
+
+/// NATS clients are not told their shard, so the placement relies on how the server numbers connections.
+#[test]
+fn the_number_of_a_connection_shows_its_shard() {
+    let Some(cores) = cores(2) else { return };
+    let (_server, address) = start(&cores, &[], Door::Native);
+    let mut seen = BTreeSet::new();
+    for _ in 0..40 {
+        let (mut socket, mut bytes) = (TcpStream::connect(address).expect("it listens"), Vec::new());
+        Dialect::Native.greet(&mut bytes);
+        socket.write_all(&std::mem::take(&mut bytes)).expect("it reads");
+        let limits = DecodeLimits { body_bytes_max: 1 << 16 };
+        while let Ok(Decoded::Incomplete { bytes_needed }) = decode_frame(&bytes, &limits) {
+            let known = bytes.len();
+            bytes.resize(bytes_needed, 0);
+            socket.read_exact(&mut bytes[known..]).expect("it answers");
+        }
+        let decoded = decode_frame(&bytes, &limits);
+        let Ok(Decoded::Frame { frame: Frame::Control(Control::Welcome(welcome)), .. }) = decoded else {
+            panic!("expected WELCOME, got {decoded:?}")
+        };
+        assert_eq!(shard_of(welcome.connection_id, 2), usize::from(welcome.shard));
+        seen.insert(welcome.shard);
+    }
+    assert_eq!(seen.len(), 2);
+}
+
+#[test]
+fn workers_are_spread_over_the_nodes_of_a_cluster() {
+    for queue in ["memory", "durable --replicas 3"] {
+        assert_eq!(column(&passes(&format!("{WAITING} --nodes 3 --queue {queue}")), "node"), [0, 1, 2, 1]);
+    }
+}
+
+#[test]
+fn nats_server_serves_the_same_workers_with_a_pull_consumer() {
+    let Some(command) = ringbolt_testkit::nats_server() else { return };
+    let figures = passes(&format!("{WAITING} --nats-server {}", command.get_program().display()));
+    assert_eq!(figures["group"], Value::Null);
+}
+
+#[test]
+fn every_result_reaches_its_publisher_and_is_stored() {
+    let figures = passes("results --window 64 --prefetch 4");
+    assert_eq!(figures["result"]["samples"], figures["jobs"]);
+    assert!(figures["stored_results"].as_u64() > figures["jobs"].as_u64(), "{figures}");
+}
+
+#[test]
+fn a_running_server_is_measured_without_a_claim_about_shards() {
+    let Some(cores) = cores(1) else { return };
+    let store = tempfile::tempdir().expect("a temporary directory");
+    let (server, address) =
+        start(&cores, &[format!("--streams-directory={}", store.path().display())], Door::Nats);
+    let flags = format!("--queue pull --window 16 --prefetch 2 --server-pid {}", server.pid());
+    let figures = passes(&format!("saturated {flags} --address {address}"));
+    assert!(figures["workers"][0]["shard"].is_null() && figures["cpu_nanos_per_job"].is_f64(), "{figures}");
+}
+
+#[test]
+fn jobs_that_a_full_group_drops_are_reported_as_lost() {
+    let (finished, folder) =
+        run("saturated --workers 10ms --prefetch 1 --window 50 --group-options pending=1");
+    assert_eq!(finished.code, Some(1), "{}{}", finished.stdout, finished.stderr);
+    assert!(finished.stdout.contains("jobs reached no worker"), "{}", finished.stdout);
+    assert!(figures(&folder)["lost"].as_u64() > Some(0));
+}
+
+#[test]
+fn a_job_that_is_delivered_twice_fails_the_run() {
+    let options = "wait=100ms;max=2;backoff=1ms..1ms;breaker=off";
+    let (finished, folder) =
+        run(&format!("saturated --workers 2x1s --prefetch 1 --window 1 --group-options {options}"));
+    assert_eq!(finished.code, Some(1), "{}{}", finished.stdout, finished.stderr);
+    assert!(figures(&folder)["repeated"].as_u64() > Some(0), "{}", finished.stdout);
+}
+
+#[test]
+fn a_refused_group_is_an_error() {
+    let (Finished { code, stderr, .. }, _) = run("waiting --group-options colour=red");
+    assert!(code == Some(2) && stderr.contains("Invalid Queue Group Options"), "{stderr}");
+}
+
+#[test]
+fn compare_reads_the_waiting_times() {
+    let (finished, folder) = run(WAITING);
+    assert_eq!(finished.code, Some(0), "{}{}", finished.stdout, finished.stderr);
+    let file = folder.path().join("waiting.hgrm").display().to_string();
+    let Finished { code, stdout, stderr } = loadgen(&["compare", &file, &file]);
+    let samples = format!("{0} → {0} samples", figures(&folder)["jobs"]);
+    assert!(code == Some(0) && stdout.contains(&samples), "{stdout}{stderr}");
+}
