@@ -36,6 +36,8 @@ pub struct Load<'p> {
     pub published: u64,
     pub delivered: Ledger,
     pub results: Ledger,
+    /// Jobs that had reached no worker when the run gave up waiting.
+    pub lost: u64,
     confirmed: u64,
     acknowledged: u64,
     /// What each worker holds. It works on the first.
@@ -91,6 +93,7 @@ impl<'p> Load<'p> {
             published: 0,
             delivered: Ledger::default(),
             results: Ledger::default(),
+            lost: 0,
             confirmed: 0,
             acknowledged: 0,
             held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
@@ -153,6 +156,7 @@ impl<'p> Load<'p> {
             if is_settled || next_done.is_some() {
                 self.active_at = now;
             } else if Duration::from_nanos(now.saturating_sub(self.active_at)) > patience {
+                self.lost = self.published - self.delivered.distinct;
                 return Ok(());
             }
             let wake = [schedule.peek().copied(), next_done, Some(end).filter(|&end| end > now)];

@@ -59,17 +59,17 @@ fn measure<'p>(plan: &'p Plan, servers: &Servers) -> Result<Report<'p>, String> 
     await_cluster(servers, &format!("{}.subscribed", names.own))?;
     run.load.begin_pulling(&mut run.connections)?;
 
-    let warmed_up = run.phase(plan.warm_up);
-    run.load.figures = Figures::new(plan.workers.len());
-    let usage = || [servers.usage(), ProcessUsage::read(std::process::id()).ok()];
-    let (earlier_jobs, before, began) = (run.load.published, usage(), Instant::now());
-    let outcome = warmed_up.and_then(|()| run.phase(plan.duration));
-    let (seconds, after) = (began.elapsed().as_secs_f64(), usage());
-    let [server, driver] = [0, 1].map(|index| Some(after[index]?.since(&before[index]?)));
+    // If the warm-up fails, the report is about the warm-up.
+    let mut phase = run.measure(plan.warm_up, servers);
+    if phase.outcome.is_ok() {
+        run.load.figures = Figures::new(plan.workers.len());
+        phase = run.measure(plan.duration, servers);
+    }
+    let Phase { outcome, jobs, seconds, server, driver } = phase;
 
     let Run { load, connections, streams } = run;
     drop(connections);
-    let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
+    let repeated = load.delivered.repeated;
     let stored_results = (plan.has_results && outcome.is_ok()).then_some(load.published);
     let fault = match outcome {
         Err(fault) => Some(fault),
@@ -86,7 +86,7 @@ fn measure<'p>(plan: &'p Plan, servers: &Servers) -> Result<Report<'p>, String> 
         group: names.group.clone(),
         jobs,
         seconds,
-        lost: load.published - load.delivered.distinct,
+        lost: load.lost,
         repeated,
         repeated_results: load.results.repeated,
         stored_results,
@@ -103,9 +103,26 @@ struct Run<'p> {
     streams: Option<Streams<'p>>,
 }
 
+struct Phase {
+    outcome: Result<(), String>,
+    jobs: u64,
+    seconds: f64,
+    server: Option<ProcessUsage>,
+    driver: Option<ProcessUsage>,
+}
+
 impl Run<'_> {
+    fn measure(&mut self, time: Duration, servers: &Servers) -> Phase {
+        let usage = || [servers.usage(), ProcessUsage::read(std::process::id()).ok()];
+        let (earlier_jobs, before, began) = (self.load.published, usage(), Instant::now());
+        let outcome = self.work(time);
+        let (seconds, after) = (began.elapsed().as_secs_f64(), usage());
+        let [server, driver] = [0, 1].map(|index| Some(after[index]?.since(&before[index]?)));
+        Phase { outcome, jobs: self.load.published - earlier_jobs, seconds, server, driver }
+    }
+
     /// From a moment when nothing is under way to the next.
-    fn phase(&mut self, time: Duration) -> Result<(), String> {
+    fn work(&mut self, time: Duration) -> Result<(), String> {
         self.load.run(&mut self.connections, time)?;
         let published = self.load.published;
         if let Some((stage, count)) = self.load.shortfall() {

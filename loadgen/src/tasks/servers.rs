@@ -55,7 +55,7 @@ impl Servers {
         };
         Ok(Servers {
             addresses: processes.iter().map(address).collect(),
-            description: format!("{program} on cores {}", used.join(" and ")),
+            description: format!("{program} on cores {}", used.join(" / ")),
             pids: processes.iter().map(ServerProcess::pid).collect(),
             processes,
             _folder: Some(folder),

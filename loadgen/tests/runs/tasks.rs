@@ -1,16 +1,13 @@
 //! `tasks` against real servers: each kind of queue and layout, and the faults that it must find.
 
 use crate::support::{Finished, loadgen, server_program};
-use ringbolt_loadgen::dialect::Dialect;
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use ringbolt_loadgen::tasks::shard_of;
 use ringbolt_loadgen::transport::Transport;
-use ringbolt_protocol::native::control::Control;
-use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_ring::Address;
 use serde_json::Value;
-use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use tempfile::TempDir;
 
@@ -51,8 +48,9 @@ fn cores(count: usize) -> Option<String> {
     Some(cores.iter().map(|core| core.id.to_string()).collect::<Vec<_>>().join(","))
 }
 
-fn start(cores: &str, flags: &[String], door: Door) -> (ServerProcess, SocketAddr) {
-    let server = ServerProcess::ringbolt(server_program(), cores, flags, door, &Transport::default());
+fn start(cores: &str, flags: &str) -> (ServerProcess, SocketAddr) {
+    let flags: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+    let server = ServerProcess::ringbolt(server_program(), cores, &flags, Door::Nats, &Transport::default());
     let server = server.expect("the server starts");
     let Address::Inet(address) = server.address else { panic!("it listens on TCP") };
     (server, address)
@@ -87,24 +85,25 @@ fn workers_are_spread_over_shards() {
 #[test]
 fn the_number_of_a_connection_shows_its_shard() {
     let Some(cores) = cores(2) else { return };
-    let (_server, address) = start(&cores, &[], Door::Native);
+    let (server, address) = start(&cores, "--admin 127.0.0.1:0");
+    let connect = |_| {
+        let mut socket = BufReader::new(TcpStream::connect(address).expect("it listens"));
+        socket.get_mut().write_all(b"CONNECT {\"verbose\":false}\r\nPING\r\n").expect("it reads");
+        let lines: Vec<String> = socket.by_ref().lines().take(2).map(|line| line.expect("a line")).collect();
+        let info: Value = serde_json::from_str(&lines[0]["INFO ".len()..]).expect("JSON");
+        (info["client_id"].as_u64().expect("a number"), socket)
+    };
+    let clients: BTreeMap<u64, _> = (0..40).map(connect).collect();
+    let (mut admin, mut page) =
+        (TcpStream::connect(server.admin().expect("a port")).expect("it listens"), String::new());
+    admin.write_all(b"GET /overview/connections HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("it reads");
+    admin.read_to_string(&mut page).expect("it answers");
+    let table: Value = serde_json::from_str(page.split_once("\r\n\r\n").expect("a body").1).expect("JSON");
     let mut seen = BTreeSet::new();
-    for _ in 0..40 {
-        let (mut socket, mut bytes) = (TcpStream::connect(address).expect("it listens"), Vec::new());
-        Dialect::Native.greet(&mut bytes);
-        socket.write_all(&std::mem::take(&mut bytes)).expect("it reads");
-        let limits = DecodeLimits { body_bytes_max: 1 << 16 };
-        while let Ok(Decoded::Incomplete { bytes_needed }) = decode_frame(&bytes, &limits) {
-            let known = bytes.len();
-            bytes.resize(bytes_needed, 0);
-            socket.read_exact(&mut bytes[known..]).expect("it answers");
-        }
-        let decoded = decode_frame(&bytes, &limits);
-        let Ok(Decoded::Frame { frame: Frame::Control(Control::Welcome(welcome)), .. }) = decoded else {
-            panic!("expected WELCOME, got {decoded:?}")
-        };
-        assert_eq!(shard_of(welcome.connection_id, 2), usize::from(welcome.shard));
-        seen.insert(welcome.shard);
+    for row in table["rows"].as_array().expect("a list") {
+        let [id, shard] = ["cid", "shard"].map(|key| row["values"][key].as_u64().expect("a number"));
+        assert!(clients.contains_key(&id) && shard_of(id, 2) as u64 == shard, "{row}");
+        seen.insert(shard);
     }
     assert_eq!(seen.len(), 2);
 }
@@ -134,8 +133,7 @@ fn every_result_reaches_its_publisher_and_is_stored() {
 fn a_running_server_is_measured_without_a_claim_about_shards() {
     let Some(cores) = cores(1) else { return };
     let store = tempfile::tempdir().expect("a temporary directory");
-    let (server, address) =
-        start(&cores, &[format!("--streams-directory={}", store.path().display())], Door::Nats);
+    let (server, address) = start(&cores, &format!("--streams-directory={}", store.path().display()));
     let flags = format!("--queue pull --window 16 --prefetch 2 --server-pid {}", server.pid());
     let figures = passes(&format!("saturated {flags} --address {address}"));
     assert!(figures["workers"][0]["shard"].is_null() && figures["cpu_nanos_per_job"].is_f64(), "{figures}");
