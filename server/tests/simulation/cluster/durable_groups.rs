@@ -421,14 +421,14 @@ fn the_first_outcome_wins_and_one_that_cannot_be_stored_becomes_a_failure() {
 }
 
 #[test]
-fn a_stored_job_with_a_forbidden_result_subject_is_rejected_without_running() {
+fn a_job_with_a_forbidden_result_subject_is_refused() {
     let mut site = Site::new(World::new(0), 1, 3);
     let member = site.join("max=5");
-    let letters = site.anywhere("A", "SUB $DLQ.rejected.> 1\r\n");
     for subject in ["a.*", "a..b", "$JS.API.STREAM.DELETE.GROUP_w", "$DLQ.x.y", "$SYS.REQ.x"] {
-        site.submit(&format!("Ringbolt-Result: {subject}"), "job");
-        let letter = site.one(letters);
-        assert!(letter.header("Ringbolt-Error").is_some_and(|error| error.contains(subject)), "{letter:?}");
+        let publisher = site.anywhere("A", &publish("jobs.a", &format!("Ringbolt-Result: {subject}"), "job"));
+        assert!(
+            site.text(publisher).contains(&format!("Permissions Violation for Publish to \"{subject}\""))
+        );
     }
     assert!(site.messages(member).is_empty());
 }
