@@ -143,6 +143,25 @@ tests:
 
   - interval: 30s
     input_series:
+      - series: 'ringbolt_queue_stuck_seconds{instance="good",account="A",queue="w",cause="no_members"}'
+        values: '120+0x80'
+      - series: 'ringbolt_queue_stuck_seconds{instance="bad",account="A",queue="w",cause="no_members"}'
+        values: '121+0x80'
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltQueueStuck",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+    alert_rule_test:
+      - alertname: RingboltQueueStuck
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, account: A, queue: w, cause: no_members}
+            exp_annotations:
+              summary: 'Queue "w" of account A on bad is stuck: no members'
+              runbook: docs/operating/troubleshooting.md#a-queue-is-stuck
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_dead_letters_total{instance="good"}', values: '0+0x80'}
       - {series: 'ringbolt_dead_letters_total{instance="bad"}', values: '0+0x75 1+0x4'}
     promql_expr_test:

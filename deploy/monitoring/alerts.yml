@@ -126,6 +126,16 @@ groups:
           summary: "{{ $labels.instance }} holds over 10,000 messages in ack groups"
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
+      # The server decides what is stuck, so a queue that is busy with long jobs has no such series.
+      - alert: RingboltQueueStuck
+        expr: ringbolt_queue_stuck_seconds > 120
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Queue {{ $labels.queue | printf "%q" }} of account {{ $labels.account }} on {{ $labels.instance }}
+            is stuck: {{ $labels.cause | reReplaceAll "_" " " }}
+          runbook: docs/operating/troubleshooting.md#a-queue-is-stuck
+
       - alert: RingboltDeadLetters
         expr: sum by (job, instance) (increase(ringbolt_dead_letters_total[5m])) > 0
         labels: {severity: warning}

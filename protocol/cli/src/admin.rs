@@ -11,13 +11,14 @@ use ureq::http::{Request, Uri};
 use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, TlsConfig};
 
 /// The tables under `/overview`.
-pub const TABLES: [&str; 12] = [
+pub const TABLES: [&str; 13] = [
     "connections",
     "shards",
     "subjects",
     "drops",
     "streams",
     "consumers",
+    "queues",
     "dead-letters",
     "nodes",
     "agents",

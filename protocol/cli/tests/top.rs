@@ -33,6 +33,20 @@ fn every_table_prints_and_shows_what_clients_created() {
 }
 
 #[test]
+fn queue_shows_its_backlog_and_its_name_as_text() {
+    let shell = Shell::start(&[]);
+    let address = shell.0.nats.replace(':', "/");
+    let text = shell.run(&format!(
+        r#"exec 3<>/dev/tcp/{address}
+        printf 'CONNECT {{"verbose":false}}\r\nSUB jobs w\e[2J;ack;inflight=1;wait=10m 1\r\n' >&3
+        for i in {{1..501}}; do printf 'PUB jobs 0\r\n\r\n'; done >&3
+        until [[ $(ringbolt top queues) = *' ok '*' 500 '* ]]; do ((SECONDS < 100)); done
+        ringbolt top queues"#
+    ));
+    assert!(text.contains(r"w\u{1b}[2J") && text.contains("Free slots"), "{text}");
+}
+
+#[test]
 fn admin_api_is_reached_over_tls() {
     let files = Shell::start(&[]);
     files.run(r#""$SERVER" dev-certs ."#);

@@ -27,6 +27,17 @@ struct Inspect {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+struct Queues {
+    /// A field of the rows, such as oldest_seconds. By default stuck queues come first, then the deepest.
+    sort: Option<String>,
+    /// Only queues whose name, state, storage or account contains this text.
+    filter: Option<String>,
+    /// 10 by default, at most 100.
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct Letters {
     /// Returns this dead letter with its headers and payload. Excludes the other arguments.
     id: Option<String>,
@@ -61,6 +72,17 @@ impl Bus {
     #[tool]
     async fn bus_inspect(&self, Parameters(wanted): Parameters<Inspect>) -> Outcome {
         self.table(wanted).await.map(Reply)
+    }
+
+    /// The work queues (ack groups) of this server: jobs that are waiting, in backoff and in flight, the age
+    /// of the oldest waiting job, members, free slots and open circuit breakers. A stuck queue has its likely
+    /// cause and a remedy. A deep queue in state `ok` is busy or has only just stopped.
+    #[tool]
+    async fn queues(&self, Parameters(wanted): Parameters<Queues>) -> Outcome {
+        let Queues { sort, filter, limit } = wanted;
+        let mut table = self.table(Inspect { table: "queues".into(), sort, filter, limit }).await?;
+        table["rows"] = items(&table["rows"]).map(explain_queue).collect();
+        Ok(Reply(table))
     }
 
     /// Explains dead letters, the jobs that a work queue has given up on: counts by subject and reason, and
@@ -122,6 +144,27 @@ impl Bus {
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+fn explain_queue(queue: &Value) -> Value {
+    let explanation = match queue["state"].as_str().unwrap_or_default() {
+        "stuck: no members" => "No worker is subscribed. Start one.",
+        "stuck: breakers open" => {
+            "Every worker keeps failing or timing out. Read the workers' logs and the dead letters."
+        }
+        "stuck: all busy" => {
+            "The workers hold jobs, but neither finish them nor report progress within the group's wait. \
+             Restart them if they hang, or raise wait."
+        }
+        "stuck: no eligible member" => {
+            "Workers are free, but cannot receive these jobs. Check their subjects and permissions, and that \
+             they read from their connections."
+        }
+        _ => return queue.clone(),
+    };
+    let mut queue = queue.clone();
+    queue["explanation"] = explanation.into();
+    queue
 }
 
 fn explain(letter: &Value) -> Value {

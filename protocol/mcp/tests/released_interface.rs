@@ -45,6 +45,11 @@ fn assert_accepts(current: &Value, released: &Value, path: &str) {
                 assert_accepts(&current[key], field, &format!("{path}/{key}"));
             }
         }
+        Value::Array(choices) if path.ends_with("/enum") => {
+            for choice in choices {
+                assert!(current.as_array().is_some_and(|all| all.contains(choice)), "{path} lacks {choice}");
+            }
+        }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 assert_accepts(&current[index], item, path);

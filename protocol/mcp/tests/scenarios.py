@@ -49,7 +49,7 @@ async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> Non
 
 async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     some, every = (await reader.list_tools()).tools, (await writer.list_tools()).tools
-    assert len(every) <= 12 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
+    assert len(every) <= 13 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
     for tool in every:
         assert tool.description and tool.annotations
         assert tool.annotations.read_only_hint == (tool.name not in WRITERS)
@@ -97,6 +97,19 @@ async def dead_letters_are_explained_and_replayed(reader: Client, writer: Client
             assert letter["error"] == "unsupported format"
             await call(writer, "dead_letter_replay", id=letter["id"])
             assert (await jobs.next_msg(PATIENCE)).data == b"chart.tiff"
+
+
+async def stuck_queue_is_explained(mcp: Client, bus: Bus) -> None:
+    jobs = await bus.subscribe("scans", queue="scanners;ack;inflight=1;wait=100ms;max=100")
+    for _ in range(500):
+        await bus.publish("scans", b"page")
+    await jobs.next_msg(PATIENCE)
+    await jobs.unsubscribe()
+    [queue] = (await until(lambda found: found["rows"], mcp, "queues", filter="stuck"))["rows"]
+    assert (queue["name"], queue["state"], queue["waiting"]) == ("scanners", "stuck: no members", 500)
+    assert queue["alert"] and queue["oldest_seconds"] >= 10 and "Start one" in queue["explanation"]
+    assert "queues" in (await call(mcp, "bus_status"))["tables_with_alerts"]
+    await fails("must be one of", mcp, "queues", sort="size")
 
 
 async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
@@ -225,6 +238,7 @@ async def main(token: str) -> None:
         await writes_need_a_flag(reader, writer)
         await slow_consumer_is_found(reader, bus)
         await dead_letters_are_explained_and_replayed(reader, writer, bus)
+        await stuck_queue_is_explained(reader, bus)
         await agent_is_called_by_capability(writer, bus)
         await call_fails_with_its_agent(writer, bus)
         await stream_is_read_in_bounded_pages(reader, writer, bus)

@@ -49,6 +49,8 @@ async function plantProblems() {
   await Promise.all(Array.from({ length: 300 }, register));
   bus.subscribe("jobs.*", { queue: "workers;ack", callback: (_, job) => job.respond("+TERM") });
   for (let count = 0; count < 300; count++) bus.publish(`jobs.${MARKUP}`);
+  bus.subscribe("scans", { queue: `${MARKUP};ack;inflight=1;wait=100ms;max=100`, callback: () => {} });
+  for (let count = 0; count < 500; count++) bus.publish("scans");
   const traffic = setInterval(() => bus.publish(`ticks.${MARKUP}`), 10);
   const slow = net.connect(4222, "127.0.0.1");
   slow.write(`CONNECT {"name":"${MARKUP}\u202e\u{e0041}","verbose":false}\r\nSUB prices 1\r\n`);
@@ -69,6 +71,7 @@ async function findProblems(page) {
   for (const [tab, text] of [
     ["Subjects", `ticks.${MARKUP}`],
     ["Streams", `orders.${MARKUP}`],
+    ["Queues", `${MARKUP}stuck: breakers open`],
     ["Dead letters", `jobs.${MARKUP}rejected300`],
     ["Agents", `${MARKUP}unhealthy7`],
   ]) {

@@ -62,6 +62,9 @@ fn metrics_follow_the_accept_header() {
 fn promtool_accepts_the_metrics() {
     let Some(promtool) = tool("promtool") else { return };
     let server = Server::start(&[]);
+    let mut member = Nats::connect(&server, "");
+    member.subscribe("jobs a\"\\b\u{1b};ack");
+    await_some("the queue", || http::get(&server.admin, "/metrics").body.contains("queue=").then_some(()));
     let plain = http::request(&server.admin, "GET /metrics", &["Accept: text/plain"]);
     let path = server.folder.path().join("metrics");
     fs::write(&path, plain.body).expect("a writable directory");
@@ -136,6 +139,7 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     });
     await_replicas(&mut clients[0], "ORDERS", 3);
     clients.iter_mut().for_each(|client| client.subscribe("orders"));
+    clients[0].subscribe("jobs workers;ack");
     let mut await_series = |query: &str, count: usize| {
         await_some(query, || {
             for client in &mut clients {

@@ -7,12 +7,14 @@ use clap::Command;
 use ringbolt_server::config::nats::flags;
 use ringbolt_server::config::settings::{Rank, SETTINGS, Setting, TOPICS};
 use ringbolt_server::config::{Config, Sources};
-use ringbolt_server::io::admin::SecurityMetrics;
+use ringbolt_server::io::admin::{Census, QueueMonitor, SecurityMetrics};
 use ringbolt_server::io::metrics::ShardCollector;
 use ringbolt_server::io::tls::{LoadedTls, TlsAcceptors};
 use ringbolt_shard::metrics::{Counter, Kind};
+use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
@@ -188,9 +190,22 @@ fn scrape() -> String {
         acceptors: acceptors(),
         ..SecurityMetrics::default()
     }));
+    registry.register_collector(Box::new(stuck_queue()));
     let mut scrape = String::new();
     prometheus_client::encoding::text::encode(&mut scrape, &registry).expect("encodes");
     scrape
+}
+
+/// Some metrics exist only while a queue is stuck.
+fn stuck_queue() -> QueueMonitor {
+    let monitor = QueueMonitor::default();
+    for seconds in [0, 60] {
+        let (mut census, figures) = (Census::default(), QueueFigures { waiting: 1, ..Default::default() });
+        let account = QueueAccount::Number(0);
+        census.add(QueueReport { account, name: "w".into(), is_durable: false, figures }, |_| "$G".into());
+        monitor.record(census, Instant::now() + Duration::from_secs(seconds));
+    }
+    monitor
 }
 
 /// Some metrics exist only when TLS is configured.

@@ -80,6 +80,9 @@ impl AckGroups {
         if !words.is_empty() {
             self.set_error(id, Some(headers::one_line(words).into()));
         }
+        if matches!(verb, Verb::Term | Verb::Progress) {
+            self.groups[group].reviews.count_other_progress();
+        }
         match verb {
             Verb::Nak(delay) => self.fail(id, Failure::Nak(delay), turn),
             Verb::Term => self.give_up(id, DeadLetterReason::Rejected, turn),

@@ -236,6 +236,16 @@ impl Group {
         !self.is_wanted_for(task.envelope(), delivery, turn)
     }
 
+    /// Candidates for the oldest waiting message. Of each lane: the first without a deadline, and the `most`
+    /// with the nearest deadlines.
+    pub fn waiting_heads(&self, most: usize) -> impl Iterator<Item = TaskId> {
+        let lanes = self.waiting.iter();
+        let heads = lanes.flat_map(move |lane| {
+            lane.range(..(NEVER, 0)).take(most).chain(lane.range((NEVER, 0)..).take(1))
+        });
+        heads.map(|&(_, id)| id)
+    }
+
     /// Rewinds the search to this message.
     pub fn search_from(&mut self, id: TaskId, task: &Task) {
         self.search.go_back((task.lane() as usize, place_of(id, task)));

@@ -20,6 +20,7 @@ mod offers;
 mod outbox_waits;
 pub mod redelivery;
 mod relocation;
+pub mod report;
 pub mod sharing;
 mod stranded;
 mod usage;

@@ -49,25 +49,37 @@ pub struct Reviews {
     /// The next review must announce, even without a change.
     pub must_announce: bool,
     pub epoch: u32,
-    /// The number of a tick, and the acks within it and within the tick before.
-    acks: (u64, u32, u32),
+    /// All acks, and all rejections and reports of progress. Both counts wrap around.
+    acks: u32,
+    other_progress: u32,
+    /// The number of a tick, `acks` at its start, and the acks within the tick before.
+    tick: (u64, u32, u32),
 }
 
 impl Reviews {
     #[inline]
     pub fn count_ack(&mut self) {
-        self.acks.1 = self.acks.1.saturating_add(1);
+        self.acks = self.acks.wrapping_add(1);
+    }
+
+    pub fn count_other_progress(&mut self) {
+        self.other_progress = self.other_progress.wrapping_add(1);
+    }
+
+    /// Changes whenever a member finishes a message or reports that it is still working on one.
+    pub fn progress(&self) -> u32 {
+        self.acks.wrapping_add(self.other_progress)
     }
 
     /// Starts a review of `size` members and sites. Returns whether the group is busy.
     pub fn begin(&mut self, size: usize, now: Nanos) -> bool {
         let pause = if size > PROMPT_MEMBERS_MAX { size as u64 * PAUSE_NANOS } else { 0 };
         (self.reviewed_at, self.paused_until) = (now, Nanos(now.0 + pause));
-        let (tick, (last, acks, _)) = (now.0 / TICK_NANOS, self.acks);
+        let (tick, (last, start, _)) = (now.0 / TICK_NANOS, self.tick);
         if tick != last {
-            self.acks = (tick, 0, if tick == last + 1 { acks } else { 0 });
+            self.tick = (tick, self.acks, if tick == last + 1 { self.acks.wrapping_sub(start) } else { 0 });
         }
-        self.acks.1.max(self.acks.2) >= BUSY_ACKS
+        self.acks.wrapping_sub(self.tick.1).max(self.tick.2) >= BUSY_ACKS
     }
 
     pub fn is_paused(&self, now: Nanos) -> bool {

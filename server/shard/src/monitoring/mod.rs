@@ -4,5 +4,7 @@ pub mod closed_connections;
 pub mod connections;
 pub mod incidents;
 pub mod latency;
+#[doc(hidden)]
+pub mod queues;
 pub(crate) mod sampling;
 pub mod traces;

@@ -10,7 +10,7 @@ mod housekeeping;
 mod links;
 mod load_shedding;
 mod reload;
-mod report;
+pub(crate) mod report;
 mod scheduler;
 mod shutdown;
 mod teardown;

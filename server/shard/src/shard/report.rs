@@ -1,6 +1,7 @@
 //! Builds monitoring reports and control events about connections, off the hot path.
 
 use super::{Shard, ShardState};
+use crate::ack_groups::report::GroupCursor;
 use crate::auth::tls::TlsInfo;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos, PublisherId};
@@ -21,6 +22,25 @@ use crate::monitoring::connections::{
     AgentCursor, AgentPage, ConnectionReport, Ended, PatternReport, Traffic,
 };
 use crate::monitoring::latency::LatencyHistogram;
+use crate::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use ringbolt_streams::{GroupReport, StreamId};
+
+/// Where the next page of [`Shard::report_queues`] starts.
+#[derive(Debug)]
+pub struct QueueCursor(QueuePlace);
+
+#[derive(Debug)]
+enum QueuePlace {
+    Memory(GroupCursor),
+    /// After this stream.
+    Durable(Option<StreamId>),
+}
+
+impl Default for QueueCursor {
+    fn default() -> QueueCursor {
+        QueueCursor(QueuePlace::Memory(GroupCursor::default()))
+    }
+}
 
 impl Shard {
     pub fn latency(&self) -> &[LatencyHistogram; LANES] {
@@ -54,6 +74,27 @@ impl Shard {
         self.state.bus.registry.engine().map(|engine| engine.report(from, most)).unwrap_or_default()
     }
 
+    /// A page of the ack groups in memory or the durable ones led here, and the cursor for the next page.
+    #[doc(hidden)]
+    pub fn report_queues(&self, from: QueueCursor, now: Nanos) -> (Vec<QueueReport>, Option<QueueCursor>) {
+        let (reports, next) = match from.0 {
+            QueuePlace::Memory(cursor) => {
+                let (reports, next) = self.state.bus.sinks.ack_groups.report(cursor, now);
+                let durable = self.state.streams.as_ref().map(|_| QueuePlace::Durable(None));
+                (reports, next.map(QueuePlace::Memory).or(durable))
+            }
+            QueuePlace::Durable(after) => {
+                let unix_nanos = self.state.bus.identity.unix_epoch_nanos + now.0;
+                let page =
+                    self.state.streams.as_ref().map(|own| own.streams.group_reports(after, unix_nanos));
+                let (reports, last) = page.unwrap_or_default();
+                let next = last.map(|last| QueuePlace::Durable(Some(last)));
+                (reports.into_iter().map(durable_queue).collect(), next)
+            }
+        };
+        (reports, next.map(QueueCursor))
+    }
+
     /// Traffic totals of closed connections, by account.
     pub fn report_past(&self) -> Vec<(String, ClosedTotals)> {
         let access = self.state.bus.accounts.access();
@@ -76,6 +117,21 @@ impl Shard {
         let (places, next) = delivery.subscriptions.part(from, most);
         (places.filter_map(report).collect(), next)
     }
+}
+
+fn durable_queue(group: GroupReport) -> QueueReport {
+    let figures = QueueFigures {
+        waiting: group.waiting - group.in_backoff,
+        in_backoff: group.in_backoff,
+        in_flight: group.in_flight,
+        oldest_nanos: group.oldest_waiting_nanos,
+        members: group.members,
+        free_slots: group.free_slots,
+        open_breakers: group.open_breakers,
+        progress: group.progress,
+        wait_nanos: group.wait_nanos,
+    };
+    QueueReport { account: QueueAccount::Name(group.account), name: group.name, is_durable: true, figures }
 }
 
 impl ShardState {

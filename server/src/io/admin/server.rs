@@ -15,6 +15,7 @@ use super::nats;
 use super::operations;
 use super::overview::{self, Baselines};
 use super::query::Query;
+use super::queues;
 use super::shard_queries::REQUEST_TIME_MAX;
 use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
@@ -159,6 +160,7 @@ async fn serve(
         baselines: Baselines::default(),
     });
     spawn_local(accept(listener, Rc::clone(&context)));
+    spawn_local(survey_queues(Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
         context.state.observe(&mut context.liveness.borrow_mut());
         // A previous server may have held the name until now.
@@ -171,6 +173,11 @@ async fn serve(
         }
         sleep(HEARTBEAT).await;
     }
+}
+
+async fn survey_queues(context: Rc<Context>) {
+    let is_responsive = || context.liveness.borrow().unresponsive(Instant::now()).is_none();
+    queues::keep_surveying(&context.state, is_responsive).await;
 }
 
 async fn accept(listener: TcpListener, context: Rc<Context>) {

@@ -4,6 +4,7 @@ use super::cpu_usage::CpuUsage;
 use super::history::History;
 use super::liveness::Liveness;
 use super::pages::Requests;
+use super::queues::QueueMonitor;
 use super::security_metrics::SecurityMetrics;
 use super::server_info::ServerInfo;
 use super::settings::Settings;
@@ -73,6 +74,7 @@ pub struct AdminState {
     /// Requests that wait for the result of the next reload.
     reload_waiters: Mutex<Vec<Sender<Result<(), String>>>>,
     pub(super) security: Arc<SecurityMetrics>,
+    pub(super) queues: Arc<QueueMonitor>,
 }
 
 impl AdminState {
@@ -92,8 +94,11 @@ impl AdminState {
             ..SecurityMetrics::default()
         });
         registry.register_collector(Box::new(Arc::clone(&security)));
+        let queues = Arc::<QueueMonitor>::default();
+        registry.register_collector(Box::new(Arc::clone(&queues)));
         AdminState {
             security,
+            queues,
             credentials: Mutex::default(),
             reload_waiters: Mutex::default(),
             registry,

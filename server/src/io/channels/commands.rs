@@ -5,9 +5,11 @@ use crate::io::transport::dial::DialResult;
 use ringbolt_shard::DeadLetterReport;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::cluster::{ClusterStatus, LinkReport};
+use ringbolt_shard::internal::QueueCursor;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::{AgentCursor, AgentPage, ConnectionReport, PatternReport};
+use ringbolt_shard::monitoring::queues::QueueReport;
 use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -94,6 +96,11 @@ pub enum ShardQuery {
         from: AgentCursor,
         max: usize,
         answer: Sender<AgentPage>,
+    },
+    /// A page of ack groups, and the cursor of the next page.
+    Queues {
+        from: QueueCursor,
+        answer: Sender<(Vec<QueueReport>, Option<QueueCursor>)>,
     },
     /// The result of a dial that the shard asked for.
     Dialled {

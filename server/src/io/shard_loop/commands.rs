@@ -89,6 +89,9 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Agents { from, max, answer } => {
                     let _ = answer.send(self.shard.report_agents(&from, max));
                 }
+                ShardQuery::Queues { from, answer } => {
+                    let _ = answer.send(self.shard.report_queues(from, now));
+                }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,
                 ShardQuery::Past { answer } => {

@@ -84,6 +84,7 @@ impl Consumer {
         match verb {
             Some((AckKind::Nak(_) | AckKind::Progress, _)) if is_decided || !is_current => {}
             Some((AckKind::Progress, _)) => {
+                self.group().progress_count += 1;
                 let due = turn.clock.now + self.config.wait(pending.deliveries);
                 self.progress.reschedule(sequence, Next::Timer(due));
             }
@@ -100,6 +101,7 @@ impl Consumer {
                 if is_late {
                     self.group().members.demote(sequence);
                 }
+                self.group().progress_count += 1;
                 self.reject(sequence, &reason);
                 self.advise_terminated(delivery, &reason, origin, turn);
             }
@@ -128,6 +130,7 @@ impl Consumer {
     ) {
         let sequence = delivery.sequence;
         let group = self.group();
+        group.progress_count += 1;
         group.orphans.remove(sequence);
         let holder = group.members.release(sequence);
         if let Some((key, hold)) = holder.filter(|&(key, _)| group.members.is_client(key, input.client, turn))

@@ -69,6 +69,13 @@ pub struct Member {
     free_slots: u32,
 }
 
+impl Member {
+    /// Whether its breaker is open or half-open.
+    pub fn is_suspect(&self) -> bool {
+        self.breaker.state() != breaker::State::Closed
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Members {
     pub options: GroupOptions,

@@ -22,6 +22,8 @@ pub struct GroupReport {
     pub subject: String,
     /// Jobs that wait for a member, for their key or for the end of a backoff.
     pub waiting: u64,
+    /// Those of `waiting` that are in backoff.
+    pub in_backoff: u64,
     /// Jobs that members hold.
     pub in_flight: u64,
     /// The age of the oldest job that waits for a member or for its key. 0 if there is none.
@@ -30,7 +32,12 @@ pub struct GroupReport {
     pub members: u64,
     /// The further jobs that the members can take now.
     pub free_slots: u64,
+    /// The members whose breaker is open or half-open.
     pub open_breakers: u64,
+    /// Changes whenever a member finishes a job or reports that it is still working on one.
+    pub progress: u64,
+    /// The time that a member has to do so.
+    pub wait_nanos: u64,
 }
 
 impl Streams {
@@ -72,6 +79,9 @@ fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         name: name.to_owned(),
         subject: consumer.config.filter_subject.clone(),
         in_flight: unfinished - progress.redeliveries().len() as u64,
+        // Without the members' reports, any removal of a job counts.
+        progress: machine.counters.last.saturating_sub(machine.messages.count),
+        wait_nanos: consumer.config.wait(1),
         ..GroupReport::default()
     };
     let mut finished = 0;
@@ -80,12 +90,14 @@ fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         let subscribed = members.all.iter().filter(|(_, member)| member.presence != Presence::Unsubscribed);
         finished = group.results as u64;
         report.in_flight = members.holders.len() as u64 + group.orphans.count();
-        report.members = subscribed.count() as u64;
+        report.members = subscribed.clone().count() as u64;
+        report.progress = group.progress_count;
         let room = (consumer.config.max_ack_pending as u64).saturating_sub(report.in_flight);
         report.free_slots = members.free_slots.min(room);
-        report.open_breakers = members.open_breakers.len() as u64;
+        report.open_breakers = subscribed.filter(|(_, member)| member.is_suspect()).count() as u64;
     }
     let retries = unfinished.saturating_sub(report.in_flight + finished);
+    report.in_backoff = retries.saturating_sub(progress.redeliveries().len() as u64);
     report.waiting = consumer.backlog.count() + progress.exhausted.count() + retries;
     let unparked = (consumer.backlog.count() > 0).then(|| consumer.backlog.next());
     if let Some(first) = earliest([progress.redeliveries().next(), progress.exhausted.at_least(0), unparked])

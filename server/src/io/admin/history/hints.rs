@@ -3,7 +3,9 @@
 use super::recorder::History;
 use super::trends::Trend;
 use super::window::{Window, family};
+use crate::io::admin::queues::Survey;
 use crate::io::telemetry::profile::StallCause;
+use ringbolt_protocol::text;
 use ringbolt_shard::limits::LANES;
 use ringbolt_shard::metrics::Counter;
 use serde::Serialize;
@@ -65,6 +67,7 @@ struct Facts<'a> {
     history: &'a History,
     recent: Window<'a>,
     minute: Window<'a>,
+    queues: Option<&'a Survey>,
     stored_bytes_max: u64,
 }
 
@@ -101,6 +104,14 @@ pub const RULES: &[Rule] = &[
         advice: "Find the node with `ringbolt-server nodes`.",
         runbook: "docs/operating/troubleshooting.md#the-cluster-is-unstable",
         check: replication,
+    },
+    Rule {
+        id: "stuck_queue",
+        severity: Severity::Warning,
+        kind: Kind::Fault,
+        advice: "Start or repair its workers. See all queues with `ringbolt top queues`.",
+        runbook: "docs/operating/troubleshooting.md#a-queue-is-stuck",
+        check: stuck_queue,
     },
     Rule {
         id: "slow_consumer",
@@ -224,8 +235,9 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
-pub fn hints(history: &History, stored_bytes_max: u64) -> Vec<Hint> {
-    let facts = Facts { history, recent: history.recent(), minute: history.last_minute(), stored_bytes_max };
+pub fn hints(history: &History, queues: Option<&Survey>, stored_bytes_max: u64) -> Vec<Hint> {
+    let (recent, minute) = (history.recent(), history.last_minute());
+    let facts = Facts { history, recent, minute, queues, stored_bytes_max };
     RULES.iter().filter_map(|rule| Some(Hint { rule, summary: (rule.check)(&facts)? })).collect()
 }
 
@@ -283,6 +295,19 @@ fn memory_pressure(facts: &Facts<'_>) -> Option<String> {
     let (number, shard) = facts.recent.shards().enumerate().find(is_shedding)?;
     let largest = reason(family("memory_bytes").max_by_key(|&gauge| shard.gauge(gauge))?);
     Some(format!("Shard {number} is short of memory and sheds messages. The largest use is {largest}."))
+}
+
+fn stuck_queue(facts: &Facts<'_>) -> Option<String> {
+    let survey = facts.queues?;
+    let (queue, cause) = survey.most_stuck()?;
+    let (id, waiting, seconds) = (&queue.id, queue.figures.waiting, queue.stalled.as_secs());
+    let mut summary = format!("Queue {} is stuck: {}.", text::quoted(&id.name), cause.words());
+    summary += &format!(" It has {waiting} waiting and no progress for {seconds} s");
+    summary += &format!(" ({}, account {}).", id.storage(), id.account);
+    if survey.stuck_count > 1 {
+        summary += &format!(" Stuck queues in total: {}.", survey.stuck_count);
+    }
+    Some(summary)
 }
 
 fn slow_consumer(facts: &Facts<'_>) -> Option<String> {

@@ -30,7 +30,7 @@ fn history(change: impl Fn(&mut ShardSnapshot, u64)) -> History {
 }
 
 fn after(change: impl Fn(&mut ShardSnapshot, u64)) -> Vec<Hint> {
-    hints(&history(change), LIMIT)
+    hints(&history(change), None, LIMIT)
 }
 
 fn ids(change: impl Fn(&mut ShardSnapshot, u64)) -> Vec<&'static str> {

@@ -6,6 +6,7 @@ mod columns;
 mod load;
 mod page;
 mod peers;
+mod queues;
 mod rates;
 mod routes;
 mod storage;

@@ -3,7 +3,7 @@
 use super::rates::{Baselines, SPAN_MIN};
 use super::summary::{TABLES, summary};
 use super::table::Table;
-use super::{clients, load, peers, storage};
+use super::{clients, load, peers, queues, storage};
 use crate::io::admin::query::Query;
 use crate::io::admin::state::{AdminState, JSON, Response, TEXT};
 use serde_json::Value;
@@ -68,6 +68,7 @@ async fn fill(state: &AdminState, name: &str, table: &mut Table) -> Result<(), R
         "hints" => load::hints(state, table),
         "streams" => storage::streams(state, table).await,
         "consumers" => storage::consumers(state, table).await,
+        "queues" => queues::queues(state, table).await,
         "dead-letters" => storage::dead_letters(state, table).await,
         "nodes" => peers::nodes(state, table).await,
         "agents" => peers::agents(state, table).await,

@@ -2,19 +2,20 @@
 
 use super::columns::Unit::{self, *};
 use super::table::{Layout, items};
-use super::{clients, load, peers, storage};
+use super::{clients, load, peers, queues, storage};
 use crate::io::admin::state::{AdminState, Response};
 use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 
-pub const TABLES: [&Layout; 12] = [
+pub const TABLES: [&Layout; 13] = [
     &clients::CONNECTIONS,
     &load::SHARDS,
     &load::SUBJECTS,
     &load::DROPS,
     &storage::STREAMS,
     &storage::CONSUMERS,
+    &queues::QUEUES,
     &storage::DEAD_LETTERS,
     &peers::NODES,
     &peers::AGENTS,
@@ -70,6 +71,7 @@ fn with_table(mut hint: Value) -> Value {
         "drops" => load::DROPS,
         "stalls" => load::STALLS,
         "storage" | "storage_limit" => storage::STREAMS,
+        "stuck_queue" => queues::QUEUES,
         "dead_letters" => storage::DEAD_LETTERS,
         "no_leader" | "replication" => peers::NODES,
         _ => return hint,

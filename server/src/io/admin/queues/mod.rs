@@ -1,0 +1,14 @@
+//! The ack groups of the whole server. A task surveys the shards about once per second, and the table, the
+//! hint and the metrics all show its latest result.
+
+mod metrics;
+mod monitor;
+mod survey;
+mod surveyor;
+#[cfg(test)]
+mod tests;
+
+pub use monitor::QueueMonitor;
+pub use survey::Census;
+pub(super) use survey::{Queue, Survey};
+pub(super) use surveyor::{fresh_survey, keep_surveying};

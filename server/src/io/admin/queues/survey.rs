@@ -1,0 +1,170 @@
+//! Sums the shards' reports by group, and decides which groups are stuck.
+
+use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use sha2::{Digest, Sha256};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long jobs may wait without progress, in addition to the time allowed for those in flight.
+const GRACE: Duration = Duration::from_secs(10);
+const NAME_BYTES_MAX: usize = 200;
+/// The number of queues that have their own metrics.
+pub const FEATURED_MAX: usize = 100;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct QueueId {
+    /// The account's name, or in operator mode its key.
+    pub account: String,
+    pub name: String,
+    pub is_durable: bool,
+}
+
+impl QueueId {
+    pub fn storage(&self) -> &'static str {
+        if self.is_durable { "durable" } else { "memory" }
+    }
+}
+
+/// The likely reason why a queue is stuck.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    NoMembers,
+    BreakersOpen,
+    AllBusy,
+    NoEligibleMember,
+}
+
+impl Cause {
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::NoMembers => "no_members",
+            Cause::BreakersOpen => "breakers_open",
+            Cause::AllBusy => "all_busy",
+            Cause::NoEligibleMember => "no_eligible_member",
+        }
+    }
+
+    pub fn words(self) -> String {
+        self.name().replace('_', " ")
+    }
+}
+
+#[derive(Debug)]
+pub struct Queue {
+    pub id: QueueId,
+    pub figures: QueueFigures,
+    /// How long jobs have been waiting without progress.
+    pub stalled: Duration,
+}
+
+impl Queue {
+    /// Members that hold jobs get the group's `wait` to show progress, so long jobs are no problem.
+    pub fn stuck(&self) -> Option<Cause> {
+        let QueueFigures { in_flight, members, open_breakers, wait_nanos, .. } = self.figures;
+        let patience = GRACE + Duration::from_nanos(if in_flight > 0 { wait_nanos } else { 0 });
+        (self.stalled >= patience).then_some(match members {
+            0 => Cause::NoMembers,
+            _ if open_breakers >= members => Cause::BreakersOpen,
+            _ if in_flight > 0 => Cause::AllBusy,
+            _ => Cause::NoEligibleMember,
+        })
+    }
+
+    /// Whether jobs still wait and nothing has moved. Gaining the first member or losing the last is a new
+    /// situation, which gets its own time.
+    fn is_still_stalled(&self, now: &QueueFigures) -> bool {
+        let before = &self.figures;
+        before.waiting > 0
+            && now.waiting > 0
+            && before.progress == now.progress
+            && (before.members == 0) == (now.members == 0)
+    }
+}
+
+/// The reports of a survey in progress.
+#[derive(Debug, Default)]
+pub struct Census(BTreeMap<QueueId, QueueFigures>);
+
+impl Census {
+    pub fn add(&mut self, report: QueueReport, name_of_account: impl Fn(u16) -> String) {
+        let QueueReport { account, mut name, is_durable, figures } = report;
+        let account = match account {
+            QueueAccount::Number(number) => name_of_account(number),
+            QueueAccount::Name(name) => name,
+        };
+        if name.len() > NAME_BYTES_MAX {
+            name = format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], suffix(&name));
+        }
+        self.0.entry(QueueId { account, name, is_durable }).or_default().add(&figures);
+    }
+}
+
+/// Tells apart names that are shown alike.
+pub fn suffix(name: &str) -> String {
+    let digest = Sha256::digest(name);
+    format!("#{:08x}", u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]))
+}
+
+#[derive(Debug)]
+pub struct Survey {
+    pub started: Instant,
+    /// Ordered by id.
+    pub queues: Vec<Queue>,
+    pub stuck_count: usize,
+    /// Indexes of the queues that are stuck longest, deepest and oldest, in turn.
+    featured: Vec<usize>,
+}
+
+impl Survey {
+    pub fn new(census: Census, started: Instant, before: Option<&Survey>) -> Survey {
+        let elapsed = before.map_or(Duration::ZERO, |before| started.duration_since(before.started));
+        let mut earlier = before.into_iter().flat_map(|before| &before.queues).peekable();
+        let queues = census.0.into_iter().map(|(id, figures)| {
+            while earlier.next_if(|old| old.id < id).is_some() {}
+            let old = earlier.next_if(|old| old.id == id).filter(|old| old.is_still_stalled(&figures));
+            Queue { id, figures, stalled: old.map_or(Duration::ZERO, |old| old.stalled + elapsed) }
+        });
+        let queues: Vec<Queue> = queues.collect();
+        let stuck_count = queues.iter().filter(|queue| queue.stuck().is_some()).count();
+        Survey { started, stuck_count, featured: feature(&queues), queues }
+    }
+
+    /// Up to [`FEATURED_MAX`] queues, which include those that most need attention.
+    pub fn featured(&self) -> impl Iterator<Item = &Queue> {
+        self.featured.iter().map(|&index| &self.queues[index])
+    }
+
+    /// The queue that has been stuck longest.
+    pub fn most_stuck(&self) -> Option<(&Queue, Cause)> {
+        self.featured().find_map(|queue| Some((queue, queue.stuck()?)))
+    }
+}
+
+fn feature(queues: &[Queue]) -> Vec<usize> {
+    let measures: [fn(&Queue) -> u64; 3] = [
+        |queue| queue.stuck().map_or(0, |_| queue.stalled.as_millis() as u64),
+        |queue| queue.figures.depth(),
+        |queue| queue.figures.oldest_nanos,
+    ];
+    let rankings = measures.map(|measure| {
+        let mut ranking: Vec<_> = queues.iter().map(|queue| Reverse(measure(queue))).zip(0_usize..).collect();
+        if ranking.len() > FEATURED_MAX {
+            ranking.select_nth_unstable(FEATURED_MAX);
+            ranking.truncate(FEATURED_MAX);
+        }
+        ranking.sort_unstable();
+        ranking
+    });
+    let in_turn =
+        (0..FEATURED_MAX).flat_map(|rank| rankings.iter().filter_map(move |ranking| ranking.get(rank)));
+    // Queues with nothing to show only fill the places that are left.
+    let (notable, others): (Vec<_>, Vec<_>) = in_turn.copied().partition(|(Reverse(value), _)| *value > 0);
+    let mut featured = Vec::new();
+    for (_, index) in notable.into_iter().chain(others) {
+        if featured.len() < FEATURED_MAX && !featured.contains(&index) {
+            featured.push(index);
+        }
+    }
+    featured
+}

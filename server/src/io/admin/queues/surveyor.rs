@@ -1,0 +1,68 @@
+//! Queries the shards for their groups, one page at a time, and paces the surveys.
+
+use super::survey::{Census, Survey};
+use crate::io::admin::shard_queries::query_shard;
+use crate::io::admin::state::{AdminState, Response, TEXT};
+use crate::io::channels::commands::ShardQuery;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The pause between surveys that no request waits for.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A pause also lasts this many times as long as the survey before it, up to [`PAUSE_MAX`].
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Runs as long as the admin thread. Queries would pile up for a shard that is not responsive.
+pub async fn keep_surveying(state: &AdminState, is_responsive: impl Fn() -> bool) {
+    let monitor = &state.queues;
+    loop {
+        if !state.ready.load(Ordering::Relaxed) || !is_responsive() {
+            monitor.forget();
+            sleep(POLL).await;
+            continue;
+        }
+        monitor.is_wanted.store(false, Ordering::Relaxed);
+        let started = Instant::now();
+        match take_census(state).await {
+            Some(census) => monitor.record(census, started),
+            None => monitor.forget(),
+        }
+        let ended = Instant::now();
+        sleep((PAUSE_FACTOR * (ended - started)).min(PAUSE_MAX)).await;
+        while ended.elapsed() < INTERVAL && !monitor.is_wanted.load(Ordering::Relaxed) {
+            sleep(POLL).await;
+        }
+    }
+}
+
+/// Returns `None` if a shard does not reply.
+async fn take_census(state: &AdminState) -> Option<Census> {
+    let mut census = Census::default();
+    for shard in state.shards() {
+        let mut next = Some(Default::default());
+        while let Some(from) = next {
+            let reports;
+            (reports, next) = query_shard(state, shard, |answer| ShardQuery::Queues { from, answer }).await?;
+            let settings = state.settings();
+            for report in reports {
+                census.add(report, |number| settings.account(number).unwrap_or_default().to_owned());
+            }
+        }
+    }
+    Some(census)
+}
+
+/// A survey that began after this call or, if that takes too long, the latest one.
+pub async fn fresh_survey(state: &AdminState) -> Result<Arc<Survey>, Response> {
+    let (monitor, asked) = (&state.queues, Instant::now());
+    monitor.is_wanted.store(true, Ordering::Relaxed);
+    while asked.elapsed() < INTERVAL && monitor.latest().is_none_or(|survey| survey.started < asked) {
+        sleep(POLL / 5).await;
+    }
+    let problem = "queues cannot be listed until all shards have reported them: try again\n";
+    monitor.latest().ok_or_else(|| (503, TEXT, problem.to_owned()))
+}

@@ -1,0 +1,128 @@
+//! Checks the verdicts, the hint and the metrics against made-up reports.
+
+use super::survey::{Cause, FEATURED_MAX};
+use super::{Census, QueueMonitor};
+use crate::io::admin::history::{History, hints};
+use prometheus_client::registry::Registry;
+use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// Jobs wait, and `wait` is ten minutes.
+fn backlog(members: u64, in_flight: u64, open_breakers: u64) -> QueueFigures {
+    let wait_nanos = 600 * SECOND;
+    QueueFigures { waiting: 500, members, in_flight, open_breakers, wait_nanos, ..QueueFigures::default() }
+}
+
+/// Surveys at each of these times, in seconds.
+fn watch(
+    times: impl IntoIterator<Item = u64>,
+    reports: impl Fn(u64) -> Vec<(String, QueueFigures)>,
+) -> QueueMonitor {
+    let (monitor, start) = (QueueMonitor::default(), Instant::now());
+    for now in times {
+        let mut census = Census::default();
+        for (name, figures) in reports(now) {
+            let account = QueueAccount::Number(1);
+            census.add(QueueReport { account, name, is_durable: false, figures }, |_| "A".to_owned());
+        }
+        monitor.record(census, start + Duration::from_secs(now));
+    }
+    monitor
+}
+
+fn verdict(seconds: u64, figures: impl Fn(u64) -> QueueFigures) -> Option<Cause> {
+    watch(0..=seconds, |now| vec![("w".into(), figures(now))]).latest().unwrap().queues[0].stuck()
+}
+
+fn scrape(monitor: QueueMonitor) -> String {
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    registry.register_collector(Box::new(monitor));
+    prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+    text
+}
+
+#[test]
+fn each_cause_is_reported_after_its_time() {
+    for (figures, seconds, cause) in [
+        (backlog(0, 0, 0), 10, Cause::NoMembers),
+        (backlog(0, 1, 0), 610, Cause::NoMembers),
+        (backlog(2, 0, 2), 10, Cause::BreakersOpen),
+        (backlog(2, 1, 2), 610, Cause::BreakersOpen),
+        (backlog(2, 1, 1), 610, Cause::AllBusy),
+        (backlog(2, 0, 0), 10, Cause::NoEligibleMember),
+    ] {
+        assert_eq!((verdict(seconds - 1, |_| figures), verdict(seconds, |_| figures)), (None, Some(cause)));
+    }
+}
+
+#[test]
+fn long_jobs_that_make_progress_are_not_stuck() {
+    for seconds in [599, 1199, 3599] {
+        let busy = |now| QueueFigures { progress: now / 600, oldest_nanos: now * SECOND, ..backlog(2, 2, 0) };
+        assert_eq!(verdict(seconds, busy), None);
+    }
+}
+
+#[test]
+fn the_time_starts_when_a_job_waits_or_the_first_member_joins() {
+    let waits_late = |now| QueueFigures { waiting: u64::from(now >= 1000), ..backlog(1, 1, 0) };
+    let joins_late = |now| if now < 1000 { backlog(0, 0, 0) } else { backlog(1, 1, 0) };
+    assert_eq!((verdict(1609, waits_late), verdict(1610, waits_late)), (None, Some(Cause::AllBusy)));
+    assert_eq!((verdict(1609, joins_late), verdict(1610, joins_late)), (None, Some(Cause::AllBusy)));
+}
+
+#[test]
+fn progress_on_one_shard_counts_for_the_group() {
+    let parts = |progress| [backlog(0, 0, 0), QueueFigures { progress, ..backlog(1, 1, 0) }];
+    let survey = watch(0..1000, |now| parts(now).map(|part| ("w".to_owned(), part)).into()).latest().unwrap();
+    assert_eq!((survey.queues.len(), survey.queues[0].figures.waiting, survey.stuck_count), (1, 1000, 0));
+}
+
+#[test]
+fn the_hint_names_the_queue_that_is_stuck_longest() {
+    let monitor = watch(0..=30, |now| {
+        let since = [("a", 15), ("b", 0), ("c", 25)].into_iter().filter(|(_, start)| now >= *start);
+        since.map(|(name, _)| (name.to_owned(), backlog(0, 0, 0))).collect()
+    });
+    let [hint] = &hints(&History::new(1), monitor.latest().as_deref(), 0)[..] else { panic!("one hint") };
+    let summary = "Queue \"b\" is stuck: no members. It has 500 waiting and no progress for 30 s (memory, \
+                   account A). Stuck queues in total: 2.";
+    assert_eq!((hint.rule.id, &*hint.summary), ("stuck_queue", summary));
+}
+
+#[test]
+fn metrics_are_bounded_and_include_the_stuck_the_deepest_and_the_oldest() {
+    let text = scrape(watch([0, 20], |now| {
+        let figures = |number: u64| match number {
+            2500 => QueueFigures { waiting: 1, ..QueueFigures::default() },
+            _ => QueueFigures {
+                waiting: 2 + number,
+                oldest_nanos: 5000 - number,
+                progress: now,
+                ..QueueFigures::default()
+            },
+        };
+        (0..5000).map(|number| (number.to_string(), figures(number))).collect()
+    }));
+    assert!(text.contains("\nqueues 5000\n") && text.contains("\nqueues_stuck 1\n"), "{text}");
+    assert_eq!(text.matches("\nqueue_members{").count(), FEATURED_MAX);
+    for number in (0..33).chain([2500]).chain(4967..5000) {
+        assert!(text.contains(&format!("queue=\"{number}\"")), "{number}");
+    }
+    let stuck = r#"queue_stuck_seconds{account="A",queue="2500",storage="memory",cause="no_members"} 20"#;
+    assert!(text.contains(stuck), "{text}");
+}
+
+#[test]
+fn odd_names_give_distinct_short_and_escaped_labels() {
+    let long = "é".repeat(2000);
+    let names = ["a\"b", "\u{1b}\u{202e}", "\\u{1b}\\u{202e}", &format!("{long}1"), &format!("{long}2")];
+    let text = scrape(watch([0], |_| names.map(|name| (name.to_owned(), backlog(0, 0, 0))).into()));
+    let series: BTreeSet<&str> = text.lines().filter(|line| line.starts_with("queue_members{")).collect();
+    assert_eq!(series.len(), names.len(), "{text}");
+    assert!(series.iter().all(|line| line.len() < 300) && !text.contains(['\u{1b}', '\u{202e}']), "{text}");
+    assert!(text.contains(r#"queue="a\"b""#), "{text}");
+}
