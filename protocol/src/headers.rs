@@ -125,15 +125,16 @@ fn value(text: &[u8]) -> &[u8] {
     text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
 }
 
-/// The first two values of [`RESULT`]. The name counts anywhere in a line, because removing another header can
-/// move it to the start of one.
+/// The first two values of [`RESULT`]. The name counts after anything that a client takes for the end of a
+/// line, because removing another header can move it from there to the start of a line.
 #[doc(hidden)]
 pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     const NAME: &[u8] = b"Ringbolt-Result:";
     let after = |text: &[u8]| {
+        let starts_line = |place: usize| text[..place].last().is_none_or(ends_line);
         let start = match text.len() > BY_LINE_BYTES_MAX {
-            true => memmem::find(text, NAME),
-            false => places(text, b'R').find(|&place| text[place..].starts_with(NAME)),
+            true => memmem::find_iter(text, NAME).find(|&place| starts_line(place)),
+            false => places(text, b'R').find(|&place| text[place..].starts_with(NAME) && starts_line(place)),
         };
         start.map(|start| start + NAME.len())
     };

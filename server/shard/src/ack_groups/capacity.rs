@@ -5,14 +5,13 @@
 
 use super::group::{Group, Tasks};
 use super::members::Member;
+use super::reviews::FAST_NANOS;
 use crate::base::ids::Nanos;
 use crate::base::lanes::Lane;
 use crate::delivery::Delivery;
 use crate::queue_groups::balance::{Balance, Load};
 use std::collections::BTreeMap;
 
-/// Members that acknowledge within this time are fast.
-pub const FAST_NANOS: u64 = 2_000_000;
 /// The largest figures that the encoding holds.
 pub const MEMBERS_MAX: u32 = 63;
 const SLOTS_MAX: u32 = 64;

@@ -1,7 +1,7 @@
 //! One ack group on one shard: its members and its backlog.
 
 use super::members::{Member, Members, TABLES_BYTES};
-use super::sharing::Reviews;
+use super::reviews::Reviews;
 use super::stranded::Search;
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::{AccountId, ConnectionId, HashSeed};
@@ -335,8 +335,8 @@ impl Group {
         { ahead }.find_map(chosen)
     }
 
-    /// Finds the most urgent message for which `find` returns a destination. It counts as served, but stays in
-    /// the backlog.
+    /// Finds the most urgent message for which `find` returns a destination. It counts as served, but stays
+    /// in the backlog.
     pub fn next_to_share<T>(
         &mut self,
         shares: Shares,

@@ -1,7 +1,7 @@
 //! The members of an ack group, their rotation and their unacknowledged messages.
 
-use super::capacity::FAST_NANOS;
 use super::outbox_waits::WaitId;
+use super::reviews::FAST_NANOS;
 use crate::base::ids::{ConnectionId, HashSeed};
 use crate::base::lanes::Lane;
 use crate::budget::step_check;

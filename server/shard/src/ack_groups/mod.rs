@@ -21,6 +21,7 @@ mod outbox_waits;
 pub mod redelivery;
 mod relocation;
 pub mod report;
+pub mod reviews;
 pub mod sharing;
 mod stranded;
 mod usage;

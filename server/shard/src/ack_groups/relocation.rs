@@ -29,11 +29,11 @@ pub struct Move {
     pub group: Key,
     pub subject: Box<str>,
     pub tried: Box<[ConnectionId]>,
-    /// Where the result goes. `None` once it was sent.
+    /// Where the result goes, for checking the member's permissions.
     pub result: Option<ResultAddress>,
     /// Memory when the record was made, with its share of a half-full B-tree node.
     bytes: usize,
-    to: (ShardId, TaskId),
+    pub to: (ShardId, TaskId),
 }
 
 impl Relocations {

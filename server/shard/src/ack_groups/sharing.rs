@@ -1,91 +1,22 @@
 //! Decides when a group's capacity is announced, and when its backlog is offered to free members elsewhere.
 //!
-//! A group is *reviewed* after an event that may have changed its capacity. A fast group that stays saturated,
-//! or that keeps up with its messages, is reviewed only every [`FAST_NANOS`], and announces nothing.
+//! A group is *reviewed* after an event that may have changed its capacity. A fast group that stays
+//! saturated, or that keeps up with its messages, is reviewed only every [`FAST_NANOS`], and announces
+//! nothing.
 
 use super::AckGroups;
-use super::capacity::FAST_NANOS;
 use super::directory::{Directory, GroupId, SiteId};
-use crate::base::ids::{Nanos, TICK_NANOS};
+use super::reviews::{Announced, FAST_NANOS, PROMPT_MEMBERS_MAX};
+use crate::base::ids::Nanos;
 use crate::collections::slot_map::Key;
 use crate::message::retained::TaskId;
 use crate::queue_groups::balance::Balance;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A group that acknowledges this many messages per tick is fast, whatever its latency.
-const BUSY_ACKS: u32 = 500;
-/// A review with more work than this many members is followed by a pause of [`PAUSE_NANOS`] per member.
-const PROMPT_MEMBERS_MAX: usize = 256;
-const PAUSE_NANOS: u64 = 2000;
 /// Limit on the reviews that a tick schedules.
 const WATCHED_PER_TICK: usize = 1024;
 /// Limit on the declined messages recorded per site. Further ones wait for its next announcement.
 pub const DECLINED_MAX: usize = 128;
-
-/// The announced state that lets a fast group skip its reviews.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Announced {
-    /// Some pattern is slow, or the patterns differ.
-    #[default]
-    Detailed,
-    Free,
-    Saturated,
-}
-
-/// The state of one group.
-#[derive(Debug, Default)]
-pub struct Reviews {
-    pub announced: Announced,
-    pub reviewed_at: Nanos,
-    /// No review is worth its cost before this time.
-    paused_until: Nanos,
-    is_due: bool,
-    is_watched: bool,
-    pub has_free_elsewhere: bool,
-    /// An offer was declined, and its sender waits for an announcement.
-    pub has_declined: bool,
-    /// A message has arrived. Its sender takes an announcement as a sign of life.
-    pub has_arrivals: bool,
-    /// The next review must announce, even without a change.
-    pub must_announce: bool,
-    pub epoch: u32,
-    /// All acks, and all rejections and reports of progress. Both counts wrap around.
-    acks: u32,
-    other_progress: u32,
-    /// The number of a tick, `acks` at its start, and the acks within the tick before.
-    tick: (u64, u32, u32),
-}
-
-impl Reviews {
-    #[inline]
-    pub fn count_ack(&mut self) {
-        self.acks = self.acks.wrapping_add(1);
-    }
-
-    pub fn count_other_progress(&mut self) {
-        self.other_progress = self.other_progress.wrapping_add(1);
-    }
-
-    /// Changes whenever a member finishes a message or reports that it is still working on one.
-    pub fn progress(&self) -> u32 {
-        self.acks.wrapping_add(self.other_progress)
-    }
-
-    /// Starts a review of `size` members and sites. Returns whether the group is busy.
-    pub fn begin(&mut self, size: usize, now: Nanos) -> bool {
-        let pause = if size > PROMPT_MEMBERS_MAX { size as u64 * PAUSE_NANOS } else { 0 };
-        (self.reviewed_at, self.paused_until) = (now, Nanos(now.0 + pause));
-        let (tick, (last, start, _)) = (now.0 / TICK_NANOS, self.tick);
-        if tick != last {
-            self.tick = (tick, self.acks, if tick == last + 1 { self.acks.wrapping_sub(start) } else { 0 });
-        }
-        self.acks.wrapping_sub(self.tick.1).max(self.tick.2) >= BUSY_ACKS
-    }
-
-    pub fn is_paused(&self, now: Nanos) -> bool {
-        now < self.paused_until
-    }
-}
 
 /// An unanswered offer to a site with a free slot.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Announces the capacity of this shard's ack groups, and steers new messages by that of all shards.
 //!
-//! Other shards get a note. Each shard also enters its server's announcements into the ledger of interest, as a
-//! reserved queue group whose weight is the capacity. Links therefore carry them in order with the interest of
-//! the members, repeat them after a reconnect and withdraw them when they end.
+//! Other shards get a note. Each shard also enters its server's announcements into the ledger of interest, as
+//! a reserved queue group whose weight is the capacity. Links therefore carry them in order with the interest
+//! of the members, repeat them after a reconnect and withdraw them when they end.
 
 use super::Bus;
 use super::fan_out::FanOut;
@@ -10,7 +10,7 @@ use super::links::choice::stable_hash;
 use crate::ack_groups::capacity::{Capacity, Conditions};
 use crate::ack_groups::directory::{Draw, GroupId, Site, SiteId};
 use crate::ack_groups::hand_over::STEPS_AT_ONCE;
-use crate::ack_groups::sharing::Announced;
+use crate::ack_groups::reviews::Announced;
 use crate::base::ids::{AccountId, ShardId};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::cluster::ledger::{Holder, Topic};
@@ -25,8 +25,8 @@ use smallvec::SmallVec;
 use std::rc::Rc;
 
 impl Bus {
-    /// Announces a new member's pattern. This precedes its interest, so that a publisher's shard that knows the
-    /// group also knows that it is an ack group.
+    /// Announces a new member's pattern. This precedes its interest, so that a publisher's shard that knows
+    /// the group also knows that it is an ack group.
     #[cold]
     pub(super) fn announce_member(&mut self, key: Key, pattern: &str, turn: &mut Turn<'_>) {
         let Some((account, name)) = self.sinks.ack_groups.group_of(key) else { return };
@@ -214,7 +214,8 @@ impl Bus {
 }
 
 impl FanOut<'_> {
-    /// Replaces the shard that was drawn for a new message, if another has more capacity. `None` is this shard.
+    /// Replaces the shard that was drawn for a new message, if another has more capacity. `None` is this
+    /// shard.
     #[inline(never)]
     pub(super) fn steer_to_shard(
         &mut self,

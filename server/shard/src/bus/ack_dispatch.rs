@@ -352,14 +352,11 @@ impl Sinks {
         payload: &[u8],
         turn: &mut Turn<'_>,
     ) -> Option<Verb> {
-        let moved = self.ack_groups.acknowledgeable_move(id, sender)?;
+        self.ack_groups.acknowledgeable_move(id, sender)?;
         let (verb, _) = ack_format::read(payload)?;
         if verb == Verb::Ack {
-            if let Some(address) = moved.result.take().filter(|address| address.is_named) {
-                turn.follow_ups.push(FollowUp::EmptyResult(Box::new(address)));
-            }
             let to = self.ack_groups.relocations.take_move(id)?;
-            self.forward_ack(to, turn);
+            self.forward_ack(to, false, turn);
         }
         Some(verb)
     }

@@ -47,6 +47,12 @@ enum Request {
     /// A member acknowledged the message after it had moved.
     Acknowledged {
         id: TaskId,
+        /// The sender has published the job's outcome.
+        has_outcome: bool,
+    },
+    /// The next record is that member's result. `Acknowledged` follows.
+    Result {
+        id: TaskId,
     },
 }
 
@@ -171,17 +177,22 @@ impl Bus {
                 let Sinks { ack_groups, limits, .. } = &mut self.sinks;
                 match ack_groups.tasks.get(&id) {
                     Some(task) => ack_groups.relocations.record_move(id, task, (from, new_id), limits),
-                    None => self.sinks.forward_ack((from, new_id), turn),
+                    None => self.sinks.forward_ack((from, new_id), true, turn),
                 }
                 self.sinks.ack_groups.offer_answered(from, id, OfferAnswer::Taken);
             }
-            Request::Acknowledged { id } => {
-                if self.sinks.ack_groups.finish(id).is_none()
-                    && let Some(next) = self.sinks.ack_groups.relocations.take_move(id)
-                {
-                    self.sinks.forward_ack(next, turn);
+            Request::Acknowledged { id, has_outcome } => match self.sinks.ack_groups.finish(id) {
+                Some(task) if task.owes_outcome && !has_outcome => {
+                    task.result_address().inspect(|address| self.publish_empty_result(address, turn));
                 }
-            }
+                Some(_) => {}
+                None => {
+                    if let Some(next) = self.sinks.ack_groups.relocations.take_move(id) {
+                        self.sinks.forward_ack(next, has_outcome, turn);
+                    }
+                }
+            },
+            Request::Result { id } => _ = self.take_result(id, &reader.message().publication, turn),
         }
     }
 
@@ -270,7 +281,28 @@ impl Sinks {
     }
 
     /// Passes an acknowledgement on to the shard that the message has moved to.
-    pub(super) fn forward_ack(&mut self, (shard, id): (ShardId, TaskId), turn: &mut Turn<'_>) {
-        self.send_request(shard, &Request::Acknowledged { id }, turn);
+    pub(super) fn forward_ack(
+        &mut self,
+        (shard, id): (ShardId, TaskId),
+        has_outcome: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        self.send_request(shard, &Request::Acknowledged { id, has_outcome }, turn);
+    }
+
+    /// Sends a result after its job, if that has moved. Returns false if the link had no space.
+    pub(super) fn forward_result(
+        &mut self,
+        id: TaskId,
+        result: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some((shard, id)) = self.ack_groups.relocations.find_move(id).map(|moved| moved.to) else {
+            return true;
+        };
+        let record = Record::Relocation { bytes: &Request::Result { id }.encode() };
+        let message = &Message { subject: "", publication: &Publication { reply: None, ..*result } };
+        let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
+        self.mesh.offer(shard, &record, &Forward { message, way }, turn)
     }
 }

@@ -7,26 +7,31 @@ use super::links::outbound::Relay;
 use super::tracing::recording::Rewritten;
 use crate::ack_groups::acks::AckSender;
 use crate::base::ids::{AccountId, PublisherId};
-use crate::budget::steps::{MEMBER_STEPS, steps_of_rules, steps_of_text};
+use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_rules, steps_of_text};
+use crate::cluster::link::Place;
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::result_address::{Origin, ResultAddress};
 use crate::message::retained::{Task, TaskId};
 use crate::message::{HeaderOptions, Message, Payload, Publication};
+use crate::router::PeerInterest;
 use crate::router::subjects::SubjectId;
-use ringbolt_protocol::headers::{self, ACK, CLASS, DEADLINE, DELIVERIES, ERROR, REASON, RESULT, UNROUTABLE};
+use ringbolt_protocol::headers::{self, CLASS, DELIVERIES, ERROR, REASON, RESULT};
 use ringbolt_protocol::subject::Subject;
+use ringbolt_streams::without_headers;
+use smallvec::SmallVec;
 use std::rc::Rc;
 
 /// On a link, this queue name and an [`Origin`] mark a result that only one client may receive.
 const PRIVATE_RESULT: &str = "$RB.result ";
 
 /// Headers that are not passed on. Some client libraries copy a request's headers into its response.
-const JOB_HEADERS: [(&str, &[u8]); 4] = [(ACK, b""), (RESULT, b""), (DEADLINE, b""), (UNROUTABLE, b"")];
+const JOB_HEADERS: [&str; 4] =
+    ["Ringbolt-Ack:", "Ringbolt-Result:", "Ringbolt-Deadline:", "Ringbolt-Unroutable:"];
 
 impl Bus {
-    /// Publishes a member's result and acknowledges its job. `result.reply` gets the confirmation. If the member
-    /// may not respond, the job stays unacknowledged and the error is the subject.
+    /// Publishes a member's result and acknowledges its job. `result.reply` gets the confirmation. If the
+    /// member may not respond, the job stays unacknowledged and the error is the subject.
     #[cold]
     pub fn submit_result(
         &mut self,
@@ -48,19 +53,38 @@ impl Bus {
             if is_denied && !address.is_named {
                 return Err(address.subject);
             }
-            match ack_groups.acknowledgeable(id, sender) {
-                Some(task) => task.owes_outcome = false,
-                None => {
-                    ack_groups.acknowledgeable_move(id, sender).into_iter().for_each(|own| own.result = None)
-                }
+            if !self.take_result(id, result, turn) {
+                return Ok(());
             }
-            let block = result.parts().0;
-            let has_job_headers = JOB_HEADERS.iter().any(|(name, _)| headers::find(block, name).is_some());
-            let copy = has_job_headers.then(|| Rewritten::new(result, &JOB_HEADERS, turn));
-            self.publish_result(&address, &copy.as_ref().map_or(*result, |copy| copy.of(result)), turn);
         }
         self.sinks.acknowledge(sender, id, b"", result.reply, turn);
         Ok(())
+    }
+
+    /// Publishes the result of a job that is about to end, or sends it after a job that has moved. Only the
+    /// shard that has the job can tell whether this result is the first. Returns false if the result was
+    /// dropped for lack of space, so that the job must go on.
+    pub(super) fn take_result(&mut self, id: TaskId, result: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
+        let Some(task) = self.sinks.ack_groups.tasks.get_mut(&id) else {
+            return self.sinks.forward_result(id, result, turn);
+        };
+        let Some(address) = task.result_address() else { return true };
+        task.owes_outcome = false;
+        let (block, body) = result.parts();
+        // The member needs no permission for a named subject, and so must not command the stream there.
+        let stream_headers = address.is_named.then_some("Nats-");
+        let names: SmallVec<[&str; 5]> = JOB_HEADERS.into_iter().chain(stream_headers).collect();
+        let mut whole = if block.is_empty() { Vec::new() } else { without_headers(block, &names) };
+        if whole.len() == block.len() {
+            self.publish_result(&address, result, turn);
+            return true;
+        }
+        let header_bytes = whole.len() as u32;
+        turn.charge(steps_of(body.len()));
+        whole.extend_from_slice(body);
+        let result = Publication { header_bytes, payload: Payload::Copied(&whole), backing: None, ..*result };
+        self.publish_result(&address, &result, turn);
+        true
     }
 
     #[cold]
@@ -115,7 +139,7 @@ impl Bus {
         let origin = result.source().queues.strip_prefix(PRIVATE_RESULT.as_bytes()).and_then(Origin::parse);
         let Some(origin) = origin else { return false };
         let subject = self.accounts.namespace(result.account).subjects.text(result.subject).to_owned();
-        self.send_private_result(origin, &subject, result, turn);
+        self.send_private_result(origin, &subject, &Publication { reply: None, ..*result }, turn);
         true
     }
 
@@ -163,7 +187,11 @@ impl Bus {
         result: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) {
-        if !self.sinks.delivery.is_open(client.connection) || !self.accounts.has(result.account) {
+        // Another server has named the client, and a link would publish the result in its own account.
+        let link = self.sinks.links.directory.get(&client);
+        let is_foreign = link.is_some_and(|link| link.place != Place::Leaf(result.account));
+        if is_foreign || !self.sinks.delivery.is_open(client.connection) || !self.accounts.has(result.account)
+        {
             return;
         }
         let is_late = self.requests.tracks(result.account, subject)
@@ -182,6 +210,13 @@ impl Bus {
     ) -> bool {
         let (_, _, match_set) = self.accounts.namespace(account).match_set(subject);
         let ack_groups = &self.sinks.ack_groups;
+        // The capacity of a leaf node is known only to its own hub.
+        let is_hidden = |peer: &PeerInterest| {
+            peer.group.is_some() && peer.origin.is_some() && peer.link.is_route() && peer.link.shares_work
+        };
+        if match_set.peers.all().iter().any(is_hidden) {
+            return true;
+        }
         let remote = match_set.peers.all().iter().filter_map(|peer| peer.group.as_ref());
         match_set.groups.iter().map(|group| &group.name).chain(remote).any(|name| {
             turn.charge(2);
@@ -205,8 +240,8 @@ impl Bus {
     }
 }
 
-/// Copies a message for another account without its result subject and origin, if it has them. They were checked
-/// only in the publisher's account.
+/// Copies a message for another account without its result subject and origin, if it has them. They were
+/// checked only in the publisher's account.
 pub(super) fn without_result_headers(
     publication: &Publication<'_>,
     turn: &mut Turn<'_>,

@@ -1,7 +1,7 @@
 //! Hands the backlog of an ack group to free members on other shards and servers.
 //!
-//! A shard offers its most urgent messages, up to the number of slots that a site has announced. The site takes
-//! a message only if it can deliver it at once, so a message never moves from one backlog to another.
+//! A shard offers its most urgent messages, up to the number of slots that a site has announced. The site
+//! takes a message only if it can deliver it at once, so a message never moves from one backlog to another.
 
 use super::Bus;
 use super::fan_out::FanOut;
@@ -120,7 +120,8 @@ fn has_slot(site: &Site, task: &Task, group: &str, own: ShardId) -> bool {
         && site.link.as_ref().is_none_or(is_permitted)
 }
 
-/// A retry that has moved here gets a tick to find a local member, before it returns to a site that failed it.
+/// A retry that has moved here gets a tick to find a local member, before it returns to a site that failed
+/// it.
 fn may_have_failed(site: &Site, task: &Task) -> bool {
     match site.link {
         Some(_) => task.tried.is_empty(),

@@ -14,8 +14,8 @@ use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::headers::result_subjects;
 
 impl Sender {
-    /// Handles a publish if it is for the ack subject of an in-memory group. The error is the reply subject that
-    /// this client may not send a result to.
+    /// Handles a publish if it is for the ack subject of an in-memory group. The error is the reply subject
+    /// that this client may not send a result to.
     #[inline]
     pub fn acknowledge(
         &self,
@@ -56,13 +56,15 @@ impl Sender {
     /// Whether the groups that receive a message may need to know its publisher.
     #[inline]
     pub fn may_need_origin(&self, publish: &Publish<'_>, has_echo: bool, bus: &Bus) -> bool {
-        (publish.reply.is_some() && self.principal.rights.is_some()
-            || !has_echo && bus.sinks.links.is_enabled)
-            && bus.sinks.ack_groups.are_known()
+        let has_links = || bus.sinks.links.is_enabled;
+        if publish.reply.is_some() && self.principal.rights.is_some() {
+            return has_links() || bus.sinks.ack_groups.are_known();
+        }
+        !has_echo && has_links() && bus.sinks.ack_groups.are_known()
     }
 
-    /// Copies a message with its origin, if it goes to an ack group and either this client may not publish to its
-    /// reply subject, or must not receive it back from another server.
+    /// Copies a message with its origin, if it goes to an ack group and either this client may not publish to
+    /// its reply subject, or must not receive it back from another server.
     #[cold]
     pub fn with_origin(
         &self,
@@ -80,8 +82,8 @@ impl Sender {
     }
 }
 
-/// The result subject in `block`, if it is invalid, repeated or not permitted. A result is exempt, because some
-/// client libraries copy the job's headers into it.
+/// The result subject in `block`, if it is invalid, repeated or not permitted. A result is exempt, because
+/// some client libraries copy the job's headers into it.
 pub fn denied_result<'b>(
     subject: &[u8],
     block: &'b [u8],

@@ -1,8 +1,8 @@
 //! Where the result of a job goes, and who may send it there.
 //!
 //! The server publishes a result for the job's publisher, so the publisher's permissions apply. Only its own
-//! shard knows them. That shard therefore refuses a result subject that the publisher may not write, and marks
-//! a message whose reply subject the publisher may not write, which is usual for an inbox.
+//! shard knows them. That shard therefore refuses a result subject that the publisher may not write, and
+//! marks a message whose reply subject the publisher may not write, which is usual for an inbox.
 
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::base::reserved::{self, ACKNOWLEDGEMENTS, DEAD_LETTERS};

@@ -50,6 +50,8 @@ fn result_headers(input: Input<'_>) -> Vec<u8> {
     if block.is_empty() {
         return block;
     }
+    // Adding the message id removes an earlier one, which can uncover a header that was inside its line.
+    let block = headers::vouched(&block, MESSAGE_ID, b"-");
     without_headers(&block, &["Nats-", &format!("{ACK}:"), &format!("{RESULT}:")])
 }
 
@@ -198,4 +200,29 @@ fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
     turn.host.publish_outcome(Address::new(account, &outcome.subject), message);
     turn.budget.charge_bytes(whole.len());
     turn.budget.charge(turn.host.steps());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::reply::Client;
+
+    #[test]
+    fn a_result_cannot_hide_a_header_inside_a_message_id() {
+        for hidden in ["Ringbolt-Result: secret", "Nats-Rollup: all"] {
+            let block = format!("NATS/1.0\r\nnats-msg-id: x\x0b{hidden}\r\nKind: text\r\n\r\n");
+            let client = Client::default();
+            let input = Input {
+                account: "",
+                client,
+                subject: "",
+                has_stored_subject: false,
+                reply: "",
+                headers: block.as_bytes(),
+                payload: b"",
+            };
+            let stored = headers::vouched(&result_headers(input), MESSAGE_ID, b"id");
+            assert_eq!(stored, b"NATS/1.0\r\nNats-Msg-Id: id\r\nKind: text\r\n\r\n");
+        }
+    }
 }

@@ -1,8 +1,8 @@
 //! The results of jobs in in-memory ack groups, and the permissions that apply to them.
 
 use super::layouts::Layout;
-use super::world::{Message, SECOND, World, accounts, publish};
-use ringbolt_server::sim::cluster::Socket;
+use super::world::{Message, SECOND, World, accounts, hub, publish};
+use ringbolt_server::sim::cluster::{LEAF_PORT, Socket};
 use ringbolt_shard::auth::{
     AccountLink, Credential, LinkKind, Mapping, Permissions, Responses, Rule, Rules, Secret, User,
 };
@@ -66,7 +66,7 @@ fn a_response_reaches_the_publisher_with_its_headers_and_acknowledges_the_job() 
 }
 
 #[test]
-fn a_late_response_is_forwarded_after_its_job_has_moved_to_another_shard() {
+fn the_first_response_wins_after_a_job_has_moved_to_another_shard() {
     for mut world in World::each(4) {
         Layout::SixteenShards.start(&mut world);
         let slow = world.client(0, "", WORKER);
@@ -75,9 +75,10 @@ fn a_late_response_is_forwarded_after_its_job_has_moved_to_another_shard() {
         let (job, other) = (one(&mut world, slow), world.client(0, "", WORKER));
         world.run(SECOND + SECOND / 2);
         let retry = one(&mut world, other);
-        world.say(slow, &publish(&job.reply, "", "late"));
-        world.say(other, &publish(&retry.reply, "", "later"));
-        assert_eq!(world.bodies(caller), ["late"]);
+        let mut answers = [(slow, job.reply, "slow"), (other, retry.reply, "other")];
+        answers.rotate_left(world.seed as usize % 2);
+        answers.iter().for_each(|(client, reply, body)| world.say(*client, &publish(reply, "", body)));
+        assert_eq!(world.bodies(caller), [answers[0].2]);
     }
 }
 
@@ -153,6 +154,40 @@ fn a_named_result_subject_gets_one_outcome_of_each_job() {
         world.run(4 * SECOND);
         assert!(one(&mut world, reader).headers.contains("Ringbolt-Reason: exhausted"));
     }
+}
+
+#[test]
+fn a_member_cannot_command_the_stream_of_a_named_result_subject() {
+    let mut world = World::new(0);
+    Layout::OneShard.start(&mut world);
+    let [worker, caller] = [WORKER, "SUB results 1\r\n"].map(|text| world.client(0, "", text));
+    world.say(caller, &publish("jobs", "Ringbolt-Result: results\r\nX-Ringbolt-Result: *", "question"));
+    let job = one(&mut world, worker);
+    world.say(worker, &publish(&job.reply, "Nats-Rollup: all\r\nKind: text", "42"));
+    assert_eq!(one(&mut world, caller).headers, "NATS/1.0\r\nKind: text");
+}
+
+#[test]
+fn a_forged_private_result_does_not_leave_its_account() {
+    let mut world = World::new(0);
+    (world.access, world.shards_max) = (accounts(&["A", "B"]), 1);
+    world.start(0, &hub(0));
+    let [forger, victim] = ["A", "B"].map(|user| {
+        let leaf = world.connect(0, LEAF_PORT);
+        let fields =
+            format!(r#""user":"{user}","pass":"p","name":"{user}","ringbolt":"9.0.0","headers":true"#);
+        world.say(leaf, &format!("CONNECT {{{fields}}}\r\n"));
+        leaf
+    });
+    let info = world.text(forger);
+    let server_id =
+        info.split("\"server_id\":\"").nth(1).and_then(|rest| rest.split('"').next()).expect("an id");
+    for (slot, generation) in (0..3).flat_map(|slot| (0..3).map(move |generation| (slot, generation))) {
+        let origin = format!("{server_id}/0/{slot}/{generation}/private");
+        world.say(forger, &format!("LMSG commands | $RB.result {origin} 6\r\nforged\r\n"));
+    }
+    assert!(world.text(forger).contains("forged"), "the frames name the links");
+    assert!(!world.text(victim).contains("forged"));
 }
 
 #[test]

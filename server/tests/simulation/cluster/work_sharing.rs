@@ -217,8 +217,8 @@ impl Run {
                 let pattern = self.world.pick(&["jobs.a", "jobs.b", "jobs.*"]);
                 self.join(pattern);
             }
-            // The first worker stays, because a job without any member is dropped. So is one that is on its way
-            // to the last member of a shard or server, as in NATS.
+            // The first worker stays, because a job without any member is dropped. So is one that is on its
+            // way to the last member of a shard or server, as in NATS.
             7 if index > 0 => {
                 self.quiesce();
                 self.world.close(self.workers.swap_remove(index).socket);

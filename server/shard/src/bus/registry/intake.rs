@@ -233,6 +233,14 @@ impl Bus {
         // An observer would take the call of an agent that has just gone.
         let is_listening = self.has_named_interest(asker.account, &choice.subject, turn);
         let number = if is_listening { self.follow_call(asker, choice, publication, turn) } else { None };
+        // The agent may be an ack group, which forwards its result with the caller's permissions.
+        let is_private = is_listening
+            && asker.reply.is_some()
+            && !asker.may_publish_reply
+            && (self.accounts.namespace(asker.account).subjects.resolve_relaxed(choice.subject.as_bytes()))
+                .is_some_and(|subject| self.leads_to_ack_group(asker.account, subject, turn));
+        let copy = is_private.then(|| self.with_origin(publication, true, turn));
+        let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
         let is_taken =
             is_listening && self.publish_as(publication.publisher, &choice.subject, publication, turn);
         match number {
