@@ -11,6 +11,7 @@ REPLACEMENTS = {
     r"\b(async|await) ": "",
     r"__a(enter|exit|iter|next)__": r"__\1__",
     "StopAsyncIteration": "StopIteration",
+    "AsyncIterator": "Iterator",
     "The asyncio client": "The blocking client",
 }
 

@@ -43,8 +43,8 @@ impl Received {
 
 impl From<Message> for Received {
     fn from(message: Message) -> Self {
-        let operation = kv::Operation::Put;
-        Self { message, sequence: 0, stored_nanos: 0, deliveries: 0, pending: 0, operation }
+        let (operation, deliveries) = (kv::Operation::Put, message.deliveries());
+        Self { message, sequence: 0, stored_nanos: 0, deliveries, pending: 0, operation }
     }
 }
 

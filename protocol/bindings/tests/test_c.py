@@ -38,6 +38,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         "requests_across_threads",
         "bad_arguments",
+        "jobs",
         "streams",
         "buckets",
         "registry",

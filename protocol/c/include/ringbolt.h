@@ -157,7 +157,7 @@ typedef struct {
     // The position in the stream, or the revision of an entry.
     uint64_t sequence;
     uint64_t stored_ns;
-    // How often a consumer has delivered the message, including this time.
+    // How often a consumer or an ack group has delivered the message, including this time.
     uint64_t deliveries;
     // How many stored messages follow.
     uint64_t pending;
@@ -278,7 +278,7 @@ ringbolt_status_t ringbolt_gather(const ringbolt_client_t *client,
                                   size_t capacity,
                                   size_t *out_count);
 
-// Queues the reply to a request.
+// Queues the reply to a request. For a job from an ack group, that is its result and acknowledges it.
 ringbolt_status_t ringbolt_respond(const ringbolt_client_t *client,
                                    const ringbolt_message_t *request,
                                    const void *data,
@@ -296,11 +296,22 @@ ringbolt_status_t ringbolt_nak(const ringbolt_client_t *client,
                                const ringbolt_message_t *message,
                                uint32_t delay_ms);
 
+// Like ringbolt_nak(). A dead letter has the first 200 characters of the last reason.
+ringbolt_status_t ringbolt_nak_with_reason(const ringbolt_client_t *client,
+                                           const ringbolt_message_t *message,
+                                           uint32_t delay_ms,
+                                           const char *reason);
+
 // Restarts the message's acknowledgement timer.
 ringbolt_status_t ringbolt_in_progress(const ringbolt_client_t *client, const ringbolt_message_t *message);
 
 // Tells the server never to deliver the message again.
 ringbolt_status_t ringbolt_term(const ringbolt_client_t *client, const ringbolt_message_t *message);
+
+// Like ringbolt_term(). The dead letter has the first 200 characters of the reason.
+ringbolt_status_t ringbolt_term_with_reason(const ringbolt_client_t *client,
+                                            const ringbolt_message_t *message,
+                                            const char *reason);
 
 // Subscribes and waits for the server's confirmation. `queue_group` is optional and may carry options, as in
 // "workers;ack". The optional `slow_consumer` is "disconnect", "drop-oldest", "drop-newest" or

@@ -39,7 +39,7 @@ pub struct Message {
     /// The position in the stream, or the revision of an entry.
     sequence: u64,
     stored_ns: u64,
-    /// How often a consumer has delivered the message, including this time.
+    /// How often a consumer or an ack group has delivered the message, including this time.
     deliveries: u64,
     /// How many stored messages follow.
     pending: u64,

@@ -171,7 +171,7 @@ pub unsafe extern "C" fn ringbolt_gather(
     produce(out_count, || unsafe { export_messages(messages, capacity, gather) })
 }
 
-/// Queues the reply to a request.
+/// Queues the reply to a request. For a job from an ack group, that is its result and acknowledges it.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_respond(
     client: Option<&Client>,
@@ -228,6 +228,22 @@ pub unsafe extern "C" fn ringbolt_nak(
     unsafe { answer(client, message, Ack::Nak(delay)) }
 }
 
+/// Like ringbolt_nak(). A dead letter has the first 200 characters of the last reason.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_nak_with_reason(
+    client: Option<&Client>,
+    message: *const Message,
+    delay_ms: u32,
+    reason: Text,
+) -> Status {
+    let delay = (delay_ms > 0).then(|| Duration::from_millis(delay_ms.into()));
+    guard(|| {
+        // SAFETY: The message came from this library.
+        let (client, message) = (required(client, "client")?, unsafe { original(message) }?);
+        client.send(client.inner.nak(message, delay, reason.get("reason")?))
+    })
+}
+
 /// Restarts the message's acknowledgement timer.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_in_progress(client: Option<&Client>, message: *const Message) -> Status {
@@ -240,4 +256,18 @@ pub unsafe extern "C" fn ringbolt_in_progress(client: Option<&Client>, message: 
 pub unsafe extern "C" fn ringbolt_term(client: Option<&Client>, message: *const Message) -> Status {
     // SAFETY: The message came from this library.
     unsafe { answer(client, message, Ack::Term) }
+}
+
+/// Like ringbolt_term(). The dead letter has the first 200 characters of the reason.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_term_with_reason(
+    client: Option<&Client>,
+    message: *const Message,
+    reason: Text,
+) -> Status {
+    guard(|| {
+        // SAFETY: The message came from this library.
+        let (client, message) = (required(client, "client")?, unsafe { original(message) }?);
+        client.send(client.inner.term(message, reason.get("reason")?))
+    })
 }

@@ -187,6 +187,35 @@ static void streams(void) {
     ringbolt_subscription_free(consumer);
 }
 
+static void jobs(void) {
+    ringbolt_subscription_t *group, *results;
+    ringbolt_header_t header = {"Ringbolt-Result", "results"};
+    OK(ringbolt_subscribe(client, "jobs", "w;ack;prefetch=1;max=2", NULL, &group));
+    OK(ringbolt_subscribe(client, "results", NULL, NULL, &results));
+    for (int index = 0; index < 3; index++) {
+        OK(ringbolt_publish(client, "jobs", "job", 3, OPTIONS(.headers = &header, .header_count = 1), NULL));
+    }
+    OK(ringbolt_respond(client, next(group), "+TERM", 5, NULL));
+    consume(message, "job");
+    consume(next(results), "+TERM");
+
+    INVALID(ringbolt_term_with_reason(client, next(group), NULL), "reason");
+    OK(ringbolt_term_with_reason(client, message, "bad input"));
+    consume(message, "job");
+    assert(!strcmp(ringbolt_message_header(next(results), "Ringbolt-Error"), "bad input"));
+    consume(message, "");
+
+    for (uint64_t deliveries = 1; deliveries <= 2; deliveries++) {
+        OK(ringbolt_nak_with_reason(client, next(group), 0, "busy"));
+        assert(message->deliveries == deliveries);
+        consume(message, "job");
+    }
+    assert(!strcmp(ringbolt_message_header(next(results), "Ringbolt-Error"), "busy"));
+    consume(message, "");
+    ringbolt_subscription_free(group);
+    ringbolt_subscription_free(results);
+}
+
 static void buckets(void) {
     ringbolt_kv_t *kv;
     ringbolt_subscription_t *watch;
@@ -313,7 +342,7 @@ int main(int argc, char **argv) {
 #define RUN(test) (!strcmp(argv[1], #test) && (test(), true))
     bool has_run = RUN(messaging) || RUN(requests_across_threads) || RUN(bad_arguments) || RUN(streams) ||
                    RUN(buckets) || RUN(registry) || RUN(event_loop_sleeps_when_idle) || RUN(lost_server) ||
-                   RUN(busy_worker_does_not_hold_back_its_reply);
+                   RUN(busy_worker_does_not_hold_back_its_reply) || RUN(jobs);
     ringbolt_client_free(client);
     return !has_run;
 }

@@ -9,7 +9,7 @@ pub const HELP: &str = "Exit status:
   2    invalid arguments or input
   3    no connection, or the login failed
   4    timeout, or the outcome is unknown
-  5    no such stream, message, bucket, key or agent, or no responders
+  5    no such task, stream, message, bucket, key or agent, or no responders
   141  the reader of the output has gone";
 
 const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";

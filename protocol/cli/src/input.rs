@@ -94,12 +94,24 @@ impl Payload {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Lane {
+pub enum Lane {
     Critical,
     High,
     Normal,
     Low,
     Background,
+}
+
+impl From<Lane> for Priority {
+    fn from(lane: Lane) -> Priority {
+        match lane {
+            Lane::Critical => Priority::Critical,
+            Lane::High => Priority::High,
+            Lane::Normal => Priority::Normal,
+            Lane::Low => Priority::Low,
+            Lane::Background => Priority::Background,
+        }
+    }
 }
 
 #[derive(Args)]
@@ -131,13 +143,7 @@ impl Outgoing {
     }
 
     pub fn publish<'a>(&'a self, headers: &'a Headers, payload: &'a [u8]) -> Publish<'a> {
-        let publish = Publish::new(&self.subject, payload).headers(headers).priority(match self.priority {
-            Lane::Critical => Priority::Critical,
-            Lane::High => Priority::High,
-            Lane::Normal => Priority::Normal,
-            Lane::Low => Priority::Low,
-            Lane::Background => Priority::Background,
-        });
+        let publish = Publish::new(&self.subject, payload).headers(headers).priority(self.priority.into());
         self.deadline.map_or(publish, |time| publish.deadline(SystemTime::now() + time))
     }
 }

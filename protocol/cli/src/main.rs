@@ -6,6 +6,8 @@ mod manual;
 mod messaging;
 mod migrate;
 mod stream;
+mod task;
+mod task_worker;
 mod top;
 
 use clap::parser::ValueSource;
@@ -16,7 +18,7 @@ use ringbolt_cli::{connection, failure, input, output};
 use ringbolt_client::Wait;
 use std::process::ExitCode;
 
-/// Publish, subscribe, and use the streams, buckets and agents of a ringbolt server
+/// Publish, subscribe, and use the tasks, streams, buckets and agents of a ringbolt server
 #[derive(Parser)]
 #[command(name = "ringbolt", version, after_help = failure::HELP)]
 struct Arguments {
@@ -40,8 +42,11 @@ enum Action {
     /// Send a request and print the reply
     #[command(alias = "req")]
     Request(input::Outgoing),
-    /// Answer requests
+    /// Answer requests, or the jobs of an ack group, which that acknowledges
     Reply(messaging::Reply),
+    /// Submit tasks, get their results, and run workers
+    #[command(subcommand)]
+    Task(task::Action),
     /// Create, write and read streams
     #[command(subcommand)]
     Stream(stream::Action),
@@ -113,6 +118,7 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
         Action::Sub(action) => action.run(client, out).wait(),
         Action::Request(message) => messaging::request(&message, client, out).wait(),
         Action::Reply(action) => action.run(client, out).wait(),
+        Action::Task(action) => action.run(client, out).wait(),
         Action::Stream(action) => action.run(client, out).wait(),
         Action::Kv(action) => action.run(client, out).wait(),
         Action::Agents(action) => action.run(client, out).wait(),

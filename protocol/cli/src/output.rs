@@ -2,7 +2,7 @@
 
 use crate::failure::{Failure, Result, Status};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringbolt_client::Message;
+use ringbolt_client::{Message, tasks};
 use ringbolt_protocol::text;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -107,6 +107,24 @@ pub fn message_json(message: &Message) -> Value {
         "compression": format!("{:?}", message.compression).to_lowercase(),
     });
     with_bytes(object, "payload", &message.payload)
+}
+
+/// A task without its result, and without the fields that it does not have.
+pub fn task_json(status: &tasks::Status) -> Value {
+    let mut object = json!({
+        "id": status.id,
+        "capability": status.capability,
+        "state": status.state.to_string(),
+        "attempt": status.attempt,
+        "worker": status.worker,
+        "submitted": status.submitted.map(time),
+        "deadline": status.deadline.map(time),
+        "finished": status.finished.map(time),
+        "reason": status.reason,
+        "error": status.error,
+    });
+    object.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
+    object
 }
 
 /// Adds text as the member `name`, and other bytes as `name_base64`.

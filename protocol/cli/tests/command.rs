@@ -7,4 +7,5 @@ mod messaging;
 mod migrating;
 mod storage;
 mod support;
+mod tasks;
 mod top;

@@ -2,6 +2,7 @@
 
 use ringbolt_client::registry::Registration;
 use ringbolt_client::streams::{ConsumerConfig, StreamConfig};
+use ringbolt_client::tasks::{Submission, WorkerOptions};
 use ringbolt_client::{Ack, kv};
 use std::error::Error;
 use std::io::Write;
@@ -47,6 +48,18 @@ pub async fn run(addresses: &str, out: &mut impl Write) -> Result<(), Box<dyn Er
     });
     let reply = client.registry().call("shout", "ahoy").await?;
     writeln!(out, "{}", str::from_utf8(&reply.payload)?)?;
+
+    let tasks = client.tasks();
+    let task = tasks.submit("count", "two anchors", &Submission::default()).await?;
+    let worker = tasks.worker("count", &WorkerOptions::default()).await?;
+    let working = worker.run(async |job| Ok(job.data().len().to_string().into()));
+    let waiting = async {
+        let result = task.result().await;
+        worker.stop();
+        result
+    };
+    let ((), result) = tokio::try_join!(working, waiting)?;
+    writeln!(out, "{} bytes", str::from_utf8(&result)?)?;
 
     Ok(client.close().await?)
 }

@@ -34,6 +34,10 @@ pub enum Error {
     SlowConsumer { dropped: u64 },
     /// An error from streams or the registry: an HTTP-like code, and JetStream's `err_code` or 0.
     Api { code: u16, error_code: u32, description: String },
+    /// The task has no result. `reason` is that of its dead letter, and `error` is its last worker's text.
+    TaskFailed { reason: String, error: String },
+    /// The task has no result, because it was canceled.
+    TaskCanceled,
 }
 
 impl Error {
@@ -75,6 +79,11 @@ impl fmt::Display for Error {
             }
             Error::Api { code, error_code: 0, description } => write!(out, "{description} (status {code})"),
             Error::Api { error_code, description, .. } => write!(out, "{description} (error {error_code})"),
+            Error::TaskFailed { reason, error } if error.is_empty() => {
+                write!(out, "the task failed ({reason})")
+            }
+            Error::TaskFailed { reason, error } => write!(out, "the task failed ({reason}): {error}"),
+            Error::TaskCanceled => out.write_str("the task was canceled"),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | type | use it for |
 //! |---|---|
-//! | [`Client`] | most programs: messaging, [`streams`], [`kv`] and the [`registry`], async or blocking |
+//! | [`Client`] | most programs: messaging, [`tasks`], [`streams`], [`kv`] and the [`registry`], async or blocking |
 //! | [`Connection`] | the lowest latency: one thread, borrowed messages, no locks |
 //! | [`session::Session`] | your own I/O: the protocol's state machine, without sockets or clocks |
 //!
@@ -34,6 +34,7 @@ mod options;
 pub mod registry;
 pub mod session;
 pub mod streams;
+pub mod tasks;
 
 pub use address::{Address, Endpoint, Transport};
 pub use bytes::Bytes;

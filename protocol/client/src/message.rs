@@ -3,6 +3,7 @@
 use crate::error::{Error, Result};
 use crate::headers::Headers;
 use bytes::Bytes;
+use ringbolt_protocol::ack::{AckKind, parse_ack};
 use ringbolt_protocol::command::{Compression, Priority};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::native::control::SlowConsumer;
@@ -10,6 +11,8 @@ use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
 const ACK_PREFIX: &str = "$JS.ACK.";
+/// The server keeps no more of the reason for a failure.
+const REASON_CHARS_MAX: usize = 200;
 
 /// A message to publish, or to send as a request.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +30,8 @@ pub struct Publish<'a> {
     pub(crate) is_correlated: bool,
     /// False once the message has something that a batch cannot carry.
     pub(crate) may_batch: bool,
+    /// Set for the result of a job: its publisher's reply subject, which is empty if there is none.
+    pub(crate) job_reply: Option<&'a str>,
 }
 
 impl<'a> Publish<'a> {
@@ -44,6 +49,7 @@ impl<'a> Publish<'a> {
             deadline: None,
             is_correlated: false,
             may_batch: true,
+            job_reply: None,
         }
     }
 
@@ -148,17 +154,19 @@ impl<'a> MessageRef<'a> {
         }
     }
 
-    /// The reply to this request, with its priority and correlation id. For a job from an ack group, it goes
-    /// to the job's publisher and does not acknowledge the job.
+    /// The reply to this request, with its priority and correlation id. For a job from an ack group, it is
+    /// the result, which also acknowledges the job. A server of version 0.2.0 takes no results, so there it
+    /// goes to the job's publisher and the job still needs an acknowledgement.
     #[inline]
     pub fn response(&self, payload: &'a [u8]) -> Result<Publish<'a>> {
-        let subject = match self.reply {
-            Some(reply) if reply.starts_with(ACK_PREFIX) => self.header(headers::REPLY),
-            reply => reply,
+        let (subject, job_reply) = match self.reply {
+            Some(reply) if !reply.starts_with(ACK_PREFIX) => (Some(reply), None),
+            reply if self.is_job() => (reply, Some(self.header(headers::REPLY).unwrap_or_default())),
+            reply => (reply.and(self.header(headers::REPLY)), None),
         };
         let subject = subject.ok_or_else(|| self.invalid("has no reply subject"))?;
         // Response permissions do not cover batches.
-        let publish = Publish { may_batch: false, ..Publish::new(subject, payload) };
+        let publish = Publish { may_batch: false, job_reply, ..Publish::new(subject, payload) };
         Ok(publish.priority(self.priority).correlation_id(self.correlation_id))
     }
 
@@ -168,6 +176,28 @@ impl<'a> MessageRef<'a> {
 
     pub fn deadline(&self) -> Option<SystemTime> {
         parse_time(self.header(headers::DEADLINE)?)
+    }
+
+    /// How often an ack group or a consumer has delivered this message, including this time. Otherwise 0.
+    pub fn deliveries(&self) -> u64 {
+        self.ack_tokens().and_then(|mut tokens| tokens.nth(2)?.parse().ok()).unwrap_or(0)
+    }
+
+    /// The tokens of the ack subject, starting with the stream, the consumer, the deliveries and the sequence.
+    pub(crate) fn ack_tokens(&self) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
+        let tokens = self.reply?.strip_prefix(ACK_PREFIX)?.split('.');
+        // The long form starts with a domain and an account.
+        let skipped = if tokens.clone().count() == 7 { 0 } else { 2 };
+        Some(tokens.skip(skipped))
+    }
+
+    /// Whether the message comes from an ack group of either kind.
+    #[cold]
+    fn is_job(&self) -> bool {
+        self.ack_tokens().is_some_and(|mut tokens| match (tokens.next(), tokens.next()) {
+            (Some(stream), Some("members")) if stream.starts_with("GROUP_") => true,
+            (stream, _) => stream == Some("ringbolt"),
+        })
     }
 
     pub(crate) fn ack_subject(&self) -> Result<&'a str> {
@@ -225,6 +255,11 @@ impl Message {
     pub fn deadline(&self) -> Option<SystemTime> {
         self.view().deadline()
     }
+
+    /// How often an ack group or a consumer has delivered this message, including this time. Otherwise 0.
+    pub fn deliveries(&self) -> u64 {
+        self.view().deliveries()
+    }
 }
 
 /// The answer to a message from a consumer or an ack group.
@@ -250,6 +285,28 @@ impl Ack {
             Ack::Term => "+TERM".into(),
         }
     }
+}
+
+pub(crate) fn nak_payload(delay: Option<Duration>, reason: &str) -> String {
+    let reason = one_line(reason);
+    let plain = format!("-NAK {reason}");
+    // A reason such as "5s" must not pass for a delay.
+    let is_unambiguous = matches!(parse_ack(plain.as_bytes()), Some((AckKind::Nak(None), _)));
+    match delay.map(|delay| u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX)) {
+        _ if reason.is_empty() => Ack::Nak(delay).payload().into(),
+        Some(delay) => format!("-NAK {}", serde_json::json!({ "delay": delay, "reason": reason })),
+        None if is_unambiguous => plain,
+        None => format!("-NAK {}", serde_json::json!({ "reason": reason })),
+    }
+}
+
+pub(crate) fn term_payload(reason: &str) -> String {
+    format!("+TERM {}", one_line(reason)).trim_end().to_owned()
+}
+
+fn one_line(reason: &str) -> String {
+    let letters = reason.trim().chars().take(REASON_CHARS_MAX);
+    letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 
 /// A pattern to subscribe to, with its options.

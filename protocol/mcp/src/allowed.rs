@@ -7,7 +7,7 @@ use ringbolt_protocol::subject::{Pattern, Subject, matches};
 #[derive(Args)]
 #[command(next_help_heading = "Writes (none by default; each flag can be repeated)")]
 pub struct Allowed {
-    /// Allow calls to agents by these capabilities, such as 'translate' or '>'
+    /// Allow calls to agents, and submitting and cancelling tasks, for these capabilities, such as 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
     /// Allow requests to these subjects
@@ -29,7 +29,7 @@ impl Allowed {
     /// The patterns of a tool, or `None` if the tool only reads.
     pub fn scope(&self, tool: &str) -> Option<&[String]> {
         match tool {
-            "agent_call" => Some(&self.allow_call),
+            "agent_call" | "task_submit" | "task_cancel" => Some(&self.allow_call),
             "request" => Some(&self.allow_request),
             "publish" => Some(&self.allow_publish),
             "dead_letter_replay" => Some(&self.allow_replay),

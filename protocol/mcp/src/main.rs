@@ -6,6 +6,7 @@ mod diagnosis;
 mod manual;
 mod reading;
 mod reply;
+mod tasks;
 mod writing;
 
 use bus::Bus;
@@ -42,6 +43,7 @@ impl Bus {
     /// Hosts ask the user before each call of a tool that lacks annotations, so every tool has all four.
     fn tools(&self) -> ToolRouter<Bus> {
         let mut tools = Bus::diagnosis_tools() + Bus::reading_tools() + Bus::writing_tools();
+        tools.merge(Bus::task_tools());
         tools.map.retain(|name, route| {
             let scope = self.allowed.scope(name);
             let writes = scope.is_some();

@@ -16,23 +16,35 @@ use std::time::{Duration, SystemTime};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-struct Content {
+pub struct Content {
     /// Text, such as serialized JSON.
     payload: String,
     headers: BTreeMap<String, String>,
     priority: Lane,
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
-enum Lane {
+pub enum Lane {
     Critical,
     High,
     #[default]
     Normal,
     Low,
     Background,
+}
+
+impl From<Lane> for Priority {
+    fn from(lane: Lane) -> Priority {
+        match lane {
+            Lane::Critical => Priority::Critical,
+            Lane::High => Priority::High,
+            Lane::Normal => Priority::Normal,
+            Lane::Low => Priority::Low,
+            Lane::Background => Priority::Background,
+        }
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -72,7 +84,7 @@ struct Replay {
 
 #[tool_router(router = writing_tools, vis = "pub")]
 impl Bus {
-    /// Sends a task to the least loaded healthy agent that has a capability, and returns its reply.
+    /// Sends a request to the least loaded healthy agent that has a capability, and returns its reply.
     #[tool]
     async fn agent_call(&self, Parameters(call): Parameters<Call>) -> Outcome {
         self.authorize("agent_call", &call.capability, &call.content)?;
@@ -118,7 +130,7 @@ impl Bus {
 }
 
 impl Bus {
-    fn authorize(&self, tool: &str, subject: &str, content: &Content) -> Outcome<()> {
+    pub fn authorize(&self, tool: &str, subject: &str, content: &Content) -> Outcome<()> {
         let verdict = self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers());
         let outcome = if verdict.is_ok() { "allowed" } else { "refused" };
         log(&format!("{} {outcome} {tool} {subject}", time(SystemTime::now())));
@@ -152,12 +164,6 @@ impl Content {
     }
 
     fn to<'a>(&'a self, subject: &'a str, headers: &'a Headers) -> Publish<'a> {
-        Publish::new(subject, self.payload.as_bytes()).headers(headers).priority(match self.priority {
-            Lane::Critical => Priority::Critical,
-            Lane::High => Priority::High,
-            Lane::Normal => Priority::Normal,
-            Lane::Low => Priority::Low,
-            Lane::Background => Priority::Background,
-        })
+        Publish::new(subject, self.payload.as_bytes()).headers(headers).priority(self.priority.into())
     }
 }

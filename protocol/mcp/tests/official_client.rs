@@ -28,6 +28,14 @@ fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
 }
 
 #[test]
+fn client_submits_reads_and_cancels_tasks() {
+    let Some(mut python) = python() else { return };
+    let server = Server::start(&["--shards=2"]);
+    let [_, log] = run(python.args(["tests/tasks.py", PROGRAM, &server.nats, &server.native]));
+    assert!(log.contains("refused task_cancel deploy"), "{log}");
+}
+
+#[test]
 fn example_prints_what_the_guide_shows() {
     let Some(mut python) = python() else { return };
     let server = Server::start(&["--shards=2"]);

@@ -16,7 +16,7 @@ from nats.js.api import RetentionPolicy
 
 PROGRAM, NATS, NATIVE, ADMIN, TOKEN_FILE = sys.argv[1:]
 PATIENCE = 60
-WRITERS = {"agent_call", "request", "publish", "dead_letter_replay"}
+WRITERS = {"agent_call", "request", "publish", "dead_letter_replay", "task_submit", "task_cancel"}
 
 
 def start(mode: Literal["auto", "legacy"], *flags: str) -> Client:
@@ -48,7 +48,7 @@ async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> Non
 
 async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     some, every = (await reader.list_tools()).tools, (await writer.list_tools()).tools
-    assert len(every) <= 12 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
+    assert len(every) <= 16 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
     for tool in every:
         assert tool.description and tool.annotations
         assert tool.annotations.read_only_hint == (tool.name not in WRITERS)

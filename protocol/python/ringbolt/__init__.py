@@ -9,11 +9,15 @@ from .blocking import (
     Bucket,
     Client,
     Consumer,
+    Job,
     KeyValue,
     Reader,
     Registry,
     Streams,
     Subscription,
+    Task,
+    Tasks,
+    Worker,
     connect,
 )
 from .errors import (
@@ -28,13 +32,16 @@ from .errors import (
     NotFoundError,
     ProtocolError,
     RefusedError,
+    RejectTask,
     SlowConsumerError,
+    TaskCanceledError,
+    TaskFailedError,
     TimedOutError,
     UnauthorizedError,
     UncertainError,
     WrongRevisionError,
 )
-from .types import Entry, Event, PublishAck
+from .types import Entry, Event, PublishAck, TaskStatus, TaskUpdate
 
 __all__ = [
     "Agent",
@@ -50,6 +57,7 @@ __all__ = [
     "Error",
     "Event",
     "InvalidError",
+    "Job",
     "KeyValue",
     "Message",
     "NoRespondersError",
@@ -59,12 +67,20 @@ __all__ = [
     "Reader",
     "RefusedError",
     "Registry",
+    "RejectTask",
     "SlowConsumerError",
     "Streams",
     "Subscription",
+    "Task",
+    "TaskCanceledError",
+    "TaskFailedError",
+    "TaskStatus",
+    "TaskUpdate",
+    "Tasks",
     "TimedOutError",
     "UnauthorizedError",
     "UncertainError",
+    "Worker",
     "WrongRevisionError",
     "connect",
 ]

@@ -71,8 +71,25 @@ class ApiError(Error):
 
 
 class NotFoundError(ApiError):
-    """The stream, consumer or bucket does not exist."""
+    """The task, stream, consumer or bucket does not exist."""
 
 
 class WrongRevisionError(ApiError):
     """A conditional write found another revision."""
+
+
+class TaskFailedError(Error):
+    """The task has no result. `reason` is that of its dead letter, and `error` is its worker's text."""
+
+    def __init__(self, description: str, reason: str = "", error: str = "") -> None:
+        super().__init__(description)
+        self.reason = reason
+        self.error = error
+
+
+class TaskCanceledError(Error):
+    """The task has no result, because it was canceled."""
+
+
+class RejectTask(Error):
+    """A handler raises this to fail its task without further attempts."""

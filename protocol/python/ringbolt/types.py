@@ -13,6 +13,7 @@ Compression = Literal["none", "lz4", "zstd"]
 SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-publisher"]
 Storage = Literal["file", "memory"]
 EntryOperation = Literal["put", "delete", "purge"]
+TaskState = Literal["submitted", "working", "completed", "failed", "canceled"]
 
 
 class ConnectOptions(TypedDict, total=False):
@@ -272,3 +273,32 @@ class AgentChange(TypedDict):
     event: Literal["up", "down", "healthy", "unhealthy"]
     agent: AgentInfo
     reason: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class TaskStatus:
+    """What is known about a task. The three times are on the clock of time.time()."""
+
+    id: str
+    capability: str | None
+    state: TaskState
+    attempt: int
+    """The latest attempt, or 0 before the first."""
+    worker: str | None
+    submitted: float | None
+    deadline: float | None
+    finished: float | None
+    result: bytes | None
+    reason: str | None
+    """Why the task failed: "exhausted", "expired", "rejected" or "poison"."""
+    error: str | None
+    """What the last worker of a failed task reported."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskUpdate:
+    """A change of a task's state or attempt, or a report from its worker."""
+
+    state: TaskState
+    attempt: int
+    progress: bytes | None

@@ -1,4 +1,4 @@
-//! The client: messaging, the registry, and the way to streams and buckets.
+//! The client: messaging, the registry, and the way to tasks, streams and buckets.
 
 use crate::convert::{PyEvent, payload, raise, seconds};
 use crate::driver::Driver;
@@ -8,6 +8,7 @@ use crate::message::{Message, Outgoing};
 use crate::operation::Operation;
 use crate::source::Source;
 use crate::streams::Streams;
+use crate::tasks::Tasks;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList};
 use ringbolt_bindings::{Options, choose, json, subscription};
@@ -128,11 +129,21 @@ impl Client {
         })
     }
 
-    fn ack(&self, message: &Message, kind: &str, delay: Option<f64>) -> PyResult<Operation> {
-        let nak = Ack::Nak(delay.map(|delay| seconds("delay", delay)).transpose()?);
-        let kinds = [("ack", Ack::Ack), ("nak", nak), ("progress", Ack::Progress), ("term", Ack::Term)];
+    fn ack(&self, message: &Message, kind: &str) -> PyResult<Operation> {
+        let kinds = [("ack", Ack::Ack), ("progress", Ack::Progress)];
         let (message, ack) = (message.0.message.clone(), choose("kind", kind, &kinds).map_err(raise)?);
         Operation::on(&self.0, |client| async move { client.ack(&message, ack).await })
+    }
+
+    fn nak(&self, message: &Message, delay: Option<f64>, reason: String) -> PyResult<Operation> {
+        let (message, delay) =
+            (message.0.message.clone(), delay.map(|delay| seconds("delay", delay)).transpose()?);
+        Operation::on(&self.0, |client| async move { client.nak(&message, delay, &reason).await })
+    }
+
+    fn term(&self, message: &Message, reason: String) -> PyResult<Operation> {
+        let message = message.0.message.clone();
+        Operation::on(&self.0, |client| async move { client.term(&message, &reason).await })
     }
 
     fn ack_sync(&self, message: &Message) -> PyResult<Operation> {
@@ -191,6 +202,10 @@ impl Client {
 
     fn streams(&self) -> PyResult<Streams> {
         Ok(Streams(ProcessLocal::new(self.0.get()?.streams())))
+    }
+
+    fn tasks(&self) -> PyResult<Tasks> {
+        Ok(Tasks(ProcessLocal::new(self.0.get()?.tasks())))
     }
 
     fn create_bucket(&self, config: String) -> PyResult<Operation> {

@@ -46,6 +46,10 @@ pub fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyA
         Error::NoResponders => "NoRespondersError",
         Error::BufferFull => "BufferFullError",
         Error::Uncertain(_) => "UncertainError",
+        Error::TaskCanceled => "TaskCanceledError",
+        Error::TaskFailed { ref reason, ref error } => {
+            return errors.call_method1("TaskFailedError", (text, reason, error));
+        }
         Error::Refused { code, .. } => {
             return errors.call_method1("RefusedError", (text, format!("{code:?}")));
         }

@@ -14,6 +14,7 @@ mod message;
 mod operation;
 mod source;
 mod streams;
+mod tasks;
 
 #[pyo3::pymodule]
 mod _native {
@@ -27,6 +28,7 @@ mod _native {
         operation::Operation,
         source::Source,
         streams::Streams,
+        tasks::{Job, Task, TaskWatch, Tasks, Worker},
     };
 
     #[pymodule_export]

@@ -9,7 +9,7 @@ use ringbolt_bindings::{Received, choose};
 use ringbolt_client::{Compression, Error, Headers, Priority, Publish, kv};
 use std::time::SystemTime;
 
-const PRIORITIES: [(&str, Priority); 5] = [
+pub const PRIORITIES: [(&str, Priority); 5] = [
     ("normal", Priority::Normal),
     ("critical", Priority::Critical),
     ("high", Priority::High),

@@ -31,6 +31,7 @@ pages! {
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
+    tasks_guide_runs_a_script_and_a_nats_worker: "docs/guides/tasks.md",
     consumers_guide_makes_a_dead_letter: "docs/guides/consumers.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
     publishing_guide_batches_counts_and_schedules: "docs/guides/publishing.md",

@@ -5,7 +5,7 @@ use super::wait::{race, yield_now};
 use crate::error::{Error, Result};
 use crate::event::{Event, ServerInfo, Statistics};
 use crate::headers::Headers;
-use crate::message::{Ack, Message, Publish};
+use crate::message::{Ack, Message, Publish, nak_payload, term_payload};
 use crate::options::after;
 use crate::session::{Session, Token};
 use std::fmt;
@@ -96,6 +96,16 @@ impl Client {
     /// Answers a message from a consumer or an ack group.
     pub async fn ack(&self, message: &Message, ack: Ack) -> Result<()> {
         self.publish(message.view().ack_subject()?, ack.payload().as_bytes()).await.map(drop)
+    }
+
+    /// [`Ack::Nak`] with a reason. A dead letter has the first 200 characters of the last one.
+    pub async fn nak(&self, message: &Message, delay: Option<Duration>, reason: &str) -> Result<()> {
+        self.publish(message.view().ack_subject()?, nak_payload(delay, reason)).await.map(drop)
+    }
+
+    /// [`Ack::Term`] with a reason. The dead letter has its first 200 characters.
+    pub async fn term(&self, message: &Message, reason: &str) -> Result<()> {
+        self.publish(message.view().ack_subject()?, term_payload(reason)).await.map(drop)
     }
 
     /// Waits until the server has processed all publishes. Fails if a publish of any clone since the previous
@@ -205,6 +215,17 @@ impl Client {
 
     pub(crate) fn session<T>(&self, action: impl FnOnce(&mut Session) -> T) -> T {
         self.shared().with(|state| action(&mut state.link.session))
+    }
+
+    /// Runs background work on the driver, until it ends or the driver is dropped.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Result<()> {
+        let mut work = Some(Box::pin(work));
+        // Refused work is dropped after the lock is released, because it may own a client.
+        self.shared().change(|state| {
+            state.link.session.check_open()?;
+            state.spawned.push(work.take().expect("it is taken once"));
+            Ok(())
+        })
     }
 
     /// Starts a request as soon as the send buffer has room.

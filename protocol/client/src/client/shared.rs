@@ -21,8 +21,10 @@ pub enum Topic {
     Token(Token),
     Room,
     Event,
-    /// A new connection, or the end of the client.
+    /// The start or the end of a connection, or the end of the client.
     Status,
+    /// A change of the worker or the job at this address.
+    Object(usize),
 }
 
 pub struct Shared(Mutex<State>);
@@ -46,6 +48,8 @@ pub struct State {
     holding: Vec<u32>,
     hold_until: Option<Instant>,
     last_active: Instant,
+    /// The session's connection in the previous turn.
+    connection: Option<u64>,
     /// A publisher that has written should let other tasks run.
     pub should_yield: bool,
 }
@@ -70,6 +74,7 @@ impl Shared {
             holding: Vec::new(),
             hold_until: None,
             last_active: Instant::now(),
+            connection: None,
             should_yield: false,
         }))
     }
@@ -169,7 +174,8 @@ impl State {
             self.last_active = now;
         }
         self.link.tick(now);
-        if self.link.session.statistics().connects != connects {
+        let previous = std::mem::replace(&mut self.connection, self.link.session.connection());
+        if self.link.session.statistics().connects != connects || self.connection != previous {
             self.wake(Topic::Status);
         }
         let timer = self.dispatch(now);

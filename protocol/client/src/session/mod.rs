@@ -319,6 +319,15 @@ impl Session {
         &self.options
     }
 
+    /// Identifies the connection on which messages can arrive, if there is one that is not about to end.
+    pub(crate) fn connection(&self) -> Option<u64> {
+        match self.stage {
+            Stage::Restoring => Some(self.statistics.connects + 1),
+            Stage::Ready => Some(self.statistics.connects),
+            _ => None,
+        }
+    }
+
     fn is_logged_in(&self) -> bool {
         matches!(self.stage, Stage::Restoring | Stage::Ready | Stage::Leaving { .. })
     }

@@ -1,9 +1,10 @@
 //! The send buffer: encodes, numbers and batches publishes, and keeps unsent ones across reconnects.
 
 use crate::error::{Error, Result};
-use crate::message::{Ack, MessageRef, Publish};
+use crate::message::{Ack, MessageRef, Publish, nak_payload, term_payload};
 use crate::options::ConnectOptions;
 use ringbolt_protocol::command::{self, Flags, SubjectRef};
+use ringbolt_protocol::headers;
 use ringbolt_protocol::limits::{BATCH_MESSAGES_MAX, HEADER_BYTES, PAYLOAD_BYTES_MAX_DEFAULT};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::{Control, encode_control};
@@ -13,6 +14,7 @@ use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::varint;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 /// The server routes a batch as a whole if it fits one of its buffers and has no large payload.
 const BATCH_BYTES_MAX: usize = 16 << 10;
@@ -39,6 +41,8 @@ pub struct Outbox {
     batching: bool,
     bytes_max: usize,
     pub(super) payload_bytes_max: usize,
+    /// The server would drop a result that is sent to an ack subject.
+    pub(super) drops_results: bool,
     /// The number of the next publish.
     pub(super) next: u64,
     /// One more than the number of the last publish that was not a request.
@@ -104,6 +108,16 @@ impl Outbox {
         self.send(Publish::new(message.ack_subject()?, ack.payload().as_bytes()))
     }
 
+    /// Queues [`Ack::Nak`] with a reason.
+    pub fn nak(&mut self, message: &MessageRef<'_>, delay: Option<Duration>, reason: &str) -> Result<u64> {
+        self.send(Publish::new(message.ack_subject()?, nak_payload(delay, reason).as_bytes()))
+    }
+
+    /// Queues [`Ack::Term`] with a reason.
+    pub fn term(&mut self, message: &MessageRef<'_>, reason: &str) -> Result<u64> {
+        self.send(Publish::new(message.ack_subject()?, term_payload(reason).as_bytes()))
+    }
+
     /// The bytes that the transport has not taken.
     #[inline]
     pub fn buffered_bytes(&self) -> usize {
@@ -132,6 +146,9 @@ impl Outbox {
     /// Queues a PUBLISH frame up to its payload, which `payload` must add. Returns its number.
     #[inline]
     pub(super) fn head(&mut self, publish: &Publish<'_>) -> Result<u64> {
+        if let Some(job_reply) = publish.job_reply {
+            return self.result_head(publish, job_reply);
+        }
         self.seal();
         if publish.subject != self.subject || self.subject.is_empty() {
             check_subject(publish.subject)?;
@@ -157,6 +174,21 @@ impl Outbox {
         self.frames.extend_from_slice(&headers);
         self.next += 1;
         Ok(self.next - 1)
+    }
+
+    /// Marks a result, so that the server cannot take its payload for an acknowledgement.
+    #[cold]
+    fn result_head(&mut self, result: &Publish<'_>, job_reply: &str) -> Result<u64> {
+        let result = Publish { job_reply: None, ..*result };
+        if !self.drops_results {
+            let mut block = Vec::new();
+            headers::with(result.headers, &[(headers::ACK, headers::ACK_RESULT)], &mut block);
+            self.head(&Publish { headers: &block, ..result })
+        } else if job_reply.is_empty() {
+            Err(Error::Invalid("the job has no reply subject, and this server takes no results".into()))
+        } else {
+            self.head(&Publish { subject: job_reply, ..result })
+        }
     }
 
     /// Like `send` without the payload. The caller adds it with `payload`, or else writes all output and

@@ -143,6 +143,8 @@ impl Session {
         self.link.server_ping_interval = Duration::from_millis(welcome.ping_interval_millis.into());
         self.link.is_renewing &= welcome.correlation_id == 0;
         self.outbox.payload_bytes_max = welcome.payload_bytes_max.min(FRAME_BODY_BYTES_CEILING) as usize;
+        self.outbox.drops_results =
+            ["0.1.", "0.2."].iter().any(|old| welcome.server_version.starts_with(old));
         self.info = Some(ServerInfo {
             address: self.servers.current.to_string(),
             transport: self.transport,

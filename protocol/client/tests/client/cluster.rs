@@ -6,10 +6,10 @@ use ringbolt_client::streams::DeliverPolicy;
 use ringbolt_client::*;
 use rustix::process::Signal;
 
-/// Nodes named by their index. Each test uses a loopback address of its own for the routes.
-fn cluster(size: usize, extra: &[&str]) -> Vec<Server> {
+/// Nodes named by their index. The number `test` gives each test its own loopback address for the routes.
+pub fn cluster(size: usize, test: usize, extra: &[&str]) -> Vec<Server> {
     let [low, high, ..] = std::process::id().to_le_bytes();
-    let route = |index: usize| format!("127.{}.{low}.{size}:{}", high % 60 + 192, 23_222 + index);
+    let route = |index: usize| format!("127.{}.{low}.{test}:{}", high % 60 + 192, 23_222 + index);
     let routes: Vec<String> = (0..size).map(route).collect();
     let common = ["--cluster-name", "c", "--cluster-routes", &routes.join(",")];
     let node = |index: usize| {
@@ -20,7 +20,7 @@ fn cluster(size: usize, extra: &[&str]) -> Vec<Server> {
 
 #[test]
 fn lame_duck_moves_the_client_to_a_learned_address_without_loss() {
-    let nodes = cluster(2, &["--lame-duck-grace", "10m", "--lame-duck-time", "20m"]);
+    let nodes = cluster(2, 2, &["--lame-duck-grace", "10m", "--lame-duck-time", "20m"]);
     let client = client_of(&nodes[0].native);
     eventually(|| client.server_info().unwrap().connect_urls.contains(&nodes[1].native));
     let subscriber = client.subscribe("data").done();
@@ -41,7 +41,7 @@ fn lame_duck_moves_the_client_to_a_learned_address_without_loss() {
 
 #[test]
 fn replicated_stream_continues_when_the_clients_server_and_leader_dies() {
-    let mut nodes = cluster(3, &[]);
+    let mut nodes = cluster(3, 3, &[]);
     let admin = client_of(&nodes[0].native);
     let config = kv::Config { bucket: "b".into(), num_replicas: 3, ..Default::default() };
     eventually(|| admin.streams().create_stream(&stream(3)).wait().is_ok());

@@ -10,3 +10,5 @@ mod released_api;
 mod simulation;
 mod storage;
 mod support;
+mod task_faults;
+mod tasks;

@@ -27,6 +27,7 @@ pub struct Peer {
     held: Vec<u8>,
     messages: u64,
     has_notices: bool,
+    version: &'static str,
     is_damaged: bool,
     subscriptions: BTreeMap<u32, String>,
 }
@@ -38,7 +39,7 @@ impl Peer {
             version: 1,
             server_id: "id",
             server_name: "model",
-            server_version: "1",
+            server_version: self.version,
             shard: 0,
             connection_id: 1,
             frame_bytes_max: 9000,
@@ -316,6 +317,43 @@ fn logged_in(addresses: &str, options: ConnectOptions, advertised: &str, now: In
     session.receive(&peer.to_client, &mut |_, _, _| {}).unwrap();
     session.tick(now).unwrap();
     session
+}
+
+#[test]
+fn result_goes_to_the_ack_subject_unless_the_server_would_drop_it() {
+    const ACK: &str = "$JS.ACK.ringbolt.w.1.2.2.3.0";
+    for (version, reply, expected) in [
+        ("0.3.0", "Ringbolt-Reply: inbox\r\n", Some((ACK, true))),
+        ("0.20.0", "", Some((ACK, true))),
+        ("0.2.0", "Ringbolt-Reply: inbox\r\n", Some(("inbox", false))),
+        ("0.2.0", "", None),
+    ] {
+        let (now, mut peer) = (Instant::now(), Peer { version, ..Peer::default() });
+        let mut session = logged_in("a", ConnectOptions::new(), "", now);
+        peer.welcome(false, "");
+        session.receive(&peer.to_client, &mut |_, _, _| {}).unwrap();
+        let block = format!("NATS/1.0\r\n{reply}\r\n");
+        let job = ringbolt_client::MessageRef {
+            subscription: 2,
+            subject: "jobs",
+            reply: Some(ACK),
+            headers: block.as_bytes(),
+            payload: b"",
+            priority: ringbolt_client::Priority::Normal,
+            compression: ringbolt_client::Compression::None,
+            correlation_id: 0,
+            timestamp_nanos: 0,
+        };
+        assert_eq!(session.outbox().respond(&job, b"done").is_ok(), expected.is_some(), "{version}");
+        let mut sent = String::new();
+        while let output @ [_, ..] = session.output() {
+            let bytes = output.len();
+            sent += &String::from_utf8_lossy(output);
+            session.advance(bytes);
+        }
+        let subject = [ACK, "inbox"].into_iter().find(|subject| sent.contains(subject));
+        assert_eq!(subject.map(|subject| (subject, sent.contains("Ringbolt-Ack: result"))), expected);
+    }
 }
 
 #[test]

@@ -5,16 +5,21 @@ from ._kv import Bucket, KeyValue
 from ._registry import Agent, Registry
 from ._sources import Reader, Subscription
 from ._streams import Consumer, Streams
+from ._tasks import Job, Task, Tasks, Worker
 
 __all__ = [
     "Agent",
     "Bucket",
     "Client",
     "Consumer",
+    "Job",
     "KeyValue",
     "Reader",
     "Registry",
     "Streams",
     "Subscription",
+    "Task",
+    "Tasks",
+    "Worker",
     "connect",
 ]

@@ -26,6 +26,7 @@ from ._registry import Registry
 from ._runner import Runner
 from ._sources import Subscription
 from ._streams import Streams
+from ._tasks import Tasks
 
 
 class Client:
@@ -35,6 +36,7 @@ class Client:
         self._runner = runner
         self._client = client
         self.streams = Streams(runner, client.streams())
+        self.tasks = Tasks(runner, client.tasks())
         self.kv = KeyValue(runner, client)
         self.registry = Registry(runner, client)
 
@@ -90,28 +92,28 @@ class Client:
         return await self._runner.run(self._client.gather(subject, data, options, count, timeout))
 
     async def respond(self, request: Message, data: Payload = b"", **options: Unpack[MessageOptions]) -> int:
-        """Publishes the reply to a request."""
+        """Publishes the reply to a request. For a job of an ack group, that also acknowledges it."""
         return await self._runner.run(self._client.respond(request, data, options))
 
     async def ack(self, message: Message) -> None:
         """Acknowledges a message from a consumer or an ack group."""
-        await self._runner.run(self._client.ack(message, "ack", None))
+        await self._runner.run(self._client.ack(message, "ack"))
 
     async def ack_sync(self, message: Message) -> None:
         """Like ack(), but waits for the server's confirmation."""
         await self._runner.run(self._client.ack_sync(message))
 
-    async def nak(self, message: Message, delay: float | None = None) -> None:
-        """Asks for another delivery of the message."""
-        await self._runner.run(self._client.ack(message, "nak", delay))
+    async def nak(self, message: Message, delay: float | None = None, *, reason: str = "") -> None:
+        """Asks for another delivery of the message. A dead letter has the last reason."""
+        await self._runner.run(self._client.nak(message, delay, reason))
 
     async def in_progress(self, message: Message) -> None:
         """Restarts the message's acknowledgement timer."""
-        await self._runner.run(self._client.ack(message, "progress", None))
+        await self._runner.run(self._client.ack(message, "progress"))
 
-    async def term(self, message: Message) -> None:
-        """Tells the server never to deliver the message again."""
-        await self._runner.run(self._client.ack(message, "term", None))
+    async def term(self, message: Message, *, reason: str = "") -> None:
+        """Tells the server never to deliver the message again. The dead letter has the reason."""
+        await self._runner.run(self._client.term(message, reason))
 
     async def flush(self) -> None:
         """Waits until the server has processed all publishes.

@@ -2,12 +2,15 @@
 
 import asyncio
 import time
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import ClassVar, TypeVar
 
 from .. import _native
 from ..errors import InvalidError, TimedOutError
+from ..types import Payload
 
 T = TypeVar("T")
+Handler = Callable[[T], Awaitable[Payload | None]]
 
 # Up to this many operations per period do I/O without having to wait. Faster callers get batching instead.
 EAGER_CALLS_MAX = 16
@@ -101,3 +104,23 @@ class Runner:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+
+class Activity:
+    """Runs a function in the background, as a task of the event loop."""
+
+    # The loop holds only weak references to its tasks.
+    _running: ClassVar[set[asyncio.Task[None]]] = set()
+
+    def __init__(self, function: Callable[[], Coroutine[None, None, None]]) -> None:
+        self._task = asyncio.create_task(function())
+        self._running.add(self._task)
+        self._task.add_done_callback(self._running.discard)
+
+    @property
+    def is_done(self) -> bool:
+        return self._task.done()
+
+    async def join(self) -> None:
+        """Cancelling the wait leaves the function running."""
+        await asyncio.wait([self._task])

@@ -1,0 +1,129 @@
+"""Tasks and the results of jobs, in the blocking and the asyncio client."""
+
+import asyncio
+import threading
+import time
+
+import pytest
+import ringbolt
+from conftest import Server, wait_until
+from ringbolt import Client, aio
+
+
+def test_task_is_run_and_found_again(client: Client) -> None:
+    task = client.tasks.submit("shout", "ahoy", id="doc 7", key="k", priority="high", deadline=600)
+    updates = task.progress()
+    assert next(updates) == ringbolt.TaskUpdate("submitted", 0, None)
+    with pytest.raises(TimeoutError):
+        task.result(0.01)
+
+    def shout(job: ringbolt.Job) -> bytes:
+        assert job.deadline and 500 < job.deadline - time.time() <= 600
+        job.progress(f"{job.id} {job.key} {job.attempt}")
+        return job.data.upper()
+
+    with client.tasks.work("shout", shout, name="crier"):
+        seen = list(updates)
+    assert ringbolt.TaskUpdate("working", 1, b"doc 7 k 1") in seen and seen[-1].state == "completed"
+    assert client.tasks.get("doc 7").result() == client.tasks.submit("shout", id="doc 7").result() == b"AHOY"
+    status = task.status()
+    assert (status.capability, status.worker, status.result) == ("shout", "crier", b"AHOY")
+    assert [status.id for status in client.tasks.list_tasks()] == ["doc 7"]
+    with pytest.raises(ringbolt.NotFoundError):
+        client.tasks.get("doc 8")
+
+
+@pytest.mark.parametrize(
+    ("outcome", "reason", "error"),
+    [
+        (ValueError("bad \udc80"), "exhausted", "ValueError: bad ?"),
+        (ringbolt.RejectTask("no"), "rejected", "no"),
+        (7, "exhausted", "TypeError: a payload must be bytes-like or str, not int"),
+    ],
+)
+def test_failure_reaches_the_submitter(client: Client, outcome: bytes, reason: str, error: str) -> None:
+    def handle(_: ringbolt.Job) -> bytes:
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    with client.tasks.work("work", handle, attempts=2), pytest.raises(ringbolt.TaskFailedError) as failure:
+        client.tasks.submit("work").result()
+    assert (failure.value.reason, failure.value.error) == (reason, error)
+
+
+def test_handlers_run_on_threads_and_see_a_cancellation(client: Client) -> None:
+    started, canceled = threading.Barrier(3, timeout=60), []
+
+    def handle(job: ringbolt.Job) -> None:
+        assert not job.wait_canceled(0)
+        started.wait()
+        canceled.append(job.wait_canceled(60))
+
+    with client.tasks.work("work", handle, concurrency=2):
+        tasks = [client.tasks.submit("work") for _ in range(2)]
+        started.wait()
+        wait_until(lambda: client.registry.list_agents()[0]["load"] == 1)
+        assert [task.cancel().state for task in tasks] == ["canceled"] * 2
+    assert canceled == [True, True]
+    with pytest.raises(ringbolt.TaskCanceledError):
+        tasks[0].result()
+
+
+def test_asyncio_worker_finishes_its_jobs_when_it_closes(server: Server) -> None:
+    async def main() -> None:
+        started, go = asyncio.Barrier(3), asyncio.Event()
+
+        async def handle(job: aio.Job) -> bytes:
+            await started.wait()
+            await go.wait()
+            return job.data
+
+        async with await aio.connect(server.unix, request_timeout=30) as bus:
+            worker = await bus.tasks.work("work", handle, concurrency=2)
+            tasks = [await bus.tasks.submit("work", text) for text in "ab"]
+            await started.wait()
+            closing = asyncio.create_task(worker.close())
+            assert not (await asyncio.wait([closing], timeout=0.05))[0]
+            go.set()
+            await closing
+            assert [(await task.status()).result for task in tasks] == [b"a", b"b"]
+            assert [update.state async for update in tasks[0].progress()] == ["completed"]
+            orphan = await bus.tasks.work("work", handle)
+        with pytest.raises(ringbolt.ClosedError):
+            await orphan.wait()
+
+    asyncio.run(main())
+
+
+def test_worker_and_waiting_submitter_survive_a_restart(server: Server, client: Client) -> None:
+    with client.tasks.work("work", lambda job: job.data):
+        assert client.tasks.submit("work", "before").result() == b"before"
+        server.kill()
+        server.start()
+        assert client.tasks.submit("work", "after").result() == b"after"
+
+
+def test_bad_arguments_are_refused(client: Client) -> None:
+    client.tasks.setup(max_age=3600)
+    with pytest.raises(ringbolt.InvalidError, match="max_age"):
+        client.tasks.submit("work", deadline=time.time() + 5)
+    with pytest.raises(ringbolt.InvalidError, match="capability"):
+        client.tasks.submit("two words")
+    with pytest.raises(ringbolt.InvalidError, match="concurrency"):
+        client.tasks.work("work", lambda _: None, concurrency=0)
+
+
+@pytest.mark.parametrize("group", ["w;ack;prefetch=1", "w;ack;durable;prefetch=1"])
+def test_job_has_a_count_a_result_and_a_reason(client: Client, group: str) -> None:
+    jobs, results = client.subscribe("jobs", f"{group};max=2"), client.subscribe("results")
+    for _ in range(3):
+        client.publish("jobs", headers={"Ringbolt-Result": "results"})
+    client.respond(jobs.next(), "+TERM", headers={"A": "b"})
+    assert ((result := results.next()).data, result.headers["A"]) == (b"+TERM", "b")
+    client.term(jobs.next(), reason="bad input")
+    assert results.next().headers["Ringbolt-Error"] == "bad input"
+    for count in 1, 2:
+        client.nak(job := jobs.next(), reason=f"try {count}")
+        assert job.deliveries == count
+    assert results.next().headers["Ringbolt-Error"] == "try 2"

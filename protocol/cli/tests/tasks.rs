@@ -1,0 +1,107 @@
+//! `task`, and `reply` in ack groups.
+
+use crate::support::{Background, Shell, objects};
+
+fn shell() -> Shell {
+    Shell::start(&["--shards", "2"])
+}
+
+/// Starts a worker of the capability `work`, and saves its process id in the file `worker`.
+fn work(shell: &Shell, flags: &str) -> Background {
+    shell.listen(&format!(r#"echo $$ >worker; exec "$PROGRAM" --timeout 60s task work work {flags}"#))
+}
+
+fn await_file(shell: &Shell, name: &str) {
+    shell.run(&format!("timeout 60 sh -c 'until test -s {name}; do sleep 0.02; done'"));
+}
+
+fn stop(shell: &Shell, worker: Background) {
+    shell.run("kill -TERM $(<worker)");
+    worker.exits(0);
+}
+
+#[test]
+fn script_turns_input_into_a_result_with_progress() {
+    let shell = shell();
+    assert_eq!(shell.run("ringbolt task submit work ahoy --id 'a b' --order-key k --priority high"), "a b\n");
+    shell.fails("ringbolt task result 'a b' --within 50ms", 4, "has not ended");
+    let watch = shell.listen("ringbolt task watch 'a b' --json");
+    let script = r#"echo "$TASK_ID/$TASK_ATTEMPT/$TASK_KEY/$TASK_CAPABILITY" >&2; sleep 0.5; tr a-z A-Z"#;
+    let worker = work(&shell, &format!("--name w1 --command '{script}'"));
+    assert_eq!(shell.run("ringbolt task result 'a b'"), "AHOY");
+    let updates = objects(&watch.exits(0));
+    assert!(updates.iter().any(|update| update["progress"] == "a b/1/k/work"), "{updates:?}");
+    assert_eq!(updates.last().unwrap()["state"], "completed");
+    let status = &shell.json("ringbolt task get 'a b'")[0];
+    assert_eq!([&status["result"], &status["worker"]], ["AHOY", "w1"]);
+    // The input and the output are larger than a pipe.
+    shell.run("head -c 900000 /dev/zero >big; ringbolt task submit work --file big --wait | cmp - big");
+    assert_eq!(shell.json("ringbolt task list").len(), 2);
+    shell.fails("ringbolt task cancel 'a b'", 1, "already completed");
+    shell.fails("ringbolt task get other", 5, "no task");
+    shell.fails("ringbolt task submit 'a b' x", 2, "capability");
+    stop(&shell, worker);
+}
+
+#[test]
+fn failing_script_is_retried_and_the_end_of_its_errors_is_the_reason() {
+    let shell = shell();
+    let script = r#"test "$TASK_ID" = big && exec yes; seq 5000 >&2; echo "try $TASK_ATTEMPT" >&2; exit 3"#;
+    let worker = work(&shell, &format!("--attempts 2 --command '{script}'"));
+    shell.fails("ringbolt task submit work x --wait", 1, "4999 5000 try 2 (exit status: 3)");
+    shell.fails("ringbolt task submit work x --id big --wait", 1, "the output exceeds");
+    stop(&shell, worker);
+}
+
+#[test]
+fn cancel_ends_the_script_and_its_children() {
+    let shell = shell();
+    let mut worker = work(&shell, "--command 'sleep 600 & echo $! >child; wait'");
+    shell.run("ringbolt task submit work x --id a");
+    await_file(&shell, "child");
+    assert_eq!(shell.run("ringbolt task cancel a"), "Canceled\n");
+    worker.await_note("Task a, attempt 1: stopped");
+    shell.run("! grep -qs '^State:.[^Z]' /proc/$(<child)/status");
+    shell.fails("ringbolt task result a", 1, "canceled");
+    stop(&shell, worker);
+}
+
+#[test]
+fn first_interrupt_finishes_running_jobs_and_the_second_aborts_them() {
+    let shell = shell();
+    let flags = "--command 'echo x >started-$TASK_ID; until test -e go-$TASK_ID; do sleep 0.02; done; cat'";
+    for id in ["a", "b"] {
+        let mut worker = work(&shell, flags);
+        shell.run(&format!("ringbolt task submit work done --id {id}"));
+        await_file(&shell, &format!("started-{id}"));
+        shell.run("kill -INT $(<worker)");
+        worker.await_note("Finishing");
+        shell.run(if id == "a" { "touch go-a" } else { "kill -INT $(<worker)" });
+        worker.exits(i32::from(id == "b"));
+    }
+    assert_eq!(shell.run("ringbolt task result a"), "done");
+    let worker = work(&shell, "--command 'printf $TASK_ATTEMPT'");
+    assert_eq!(shell.run("ringbolt task result b"), "2");
+    stop(&shell, worker);
+}
+
+#[test]
+fn setup_changes_the_settings_and_missing_streams_are_explained() {
+    let settings = &shell().json("ringbolt task setup --max-age 1h")[0];
+    assert_eq!(*settings, serde_json::json!({ "replicas": 1, "max_age": "1h" }));
+    Shell::start(&["--streams-directory", ""]).fails("ringbolt task submit a b", 1, "--streams-directory");
+}
+
+#[test]
+fn reply_answers_and_acknowledges_a_job() {
+    let shell = shell();
+    // With one slot, the second job arrives only if the first was acknowledged.
+    let worker = shell.listen("ringbolt reply job result -q 'w;ack;prefetch=1;wait=1h' -n 2");
+    assert_eq!(shell.run("ringbolt request job a; ringbolt request job b"), "resultresult");
+    worker.exits(0);
+    let results = shell.listen("ringbolt sub results --raw -n 2");
+    let worker = shell.listen("ringbolt reply stored result -q 'd;ack;durable;prefetch=1;wait=1h' -n 2");
+    shell.run("seq 2 | ringbolt stream pub stored --lines -H Ringbolt-Result:results");
+    worker.exits(0);
+    assert_eq!(results.exits(0), "result\nresult\n");
+}

@@ -1,0 +1,138 @@
+//! One attempt at a task, as its handler sees it.
+
+use super::delivery::{Crew, Delivery, Outcome};
+use super::names;
+use super::records::headers;
+use crate::client::race;
+use crate::error::Result;
+use crate::message::Publish;
+use bytes::Bytes;
+use std::fmt::{self, Display};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// Why an attempt has no result. Any error converts to a failure that is retried.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Failure {
+    pub(super) reason: String,
+    pub(super) is_permanent: bool,
+}
+
+impl Failure {
+    /// The task runs again if it has attempts left. The server keeps the first 200 characters of the reason.
+    pub fn retry(reason: impl Display) -> Failure {
+        Failure { reason: reason.to_string(), is_permanent: false }
+    }
+
+    /// The task fails now.
+    pub fn reject(reason: impl Display) -> Failure {
+        Failure { reason: reason.to_string(), is_permanent: true }
+    }
+}
+
+impl<E: std::error::Error> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        Failure::retry(error)
+    }
+}
+
+/// An attempt at a task. The client keeps the job from timing out until it has an outcome. Dropping the last
+/// clone without one fails the attempt.
+#[derive(Clone)]
+pub struct Job(Arc<Handle>);
+
+struct Handle {
+    crew: Arc<Crew>,
+    delivery: Arc<Delivery>,
+}
+
+impl Job {
+    pub(super) fn new(crew: Arc<Crew>, delivery: Arc<Delivery>) -> Job {
+        Job(Arc::new(Handle { crew, delivery }))
+    }
+
+    /// The id of the task.
+    pub fn id(&self) -> &str {
+        &self.0.delivery.id.text
+    }
+
+    pub fn key(&self) -> Option<&str> {
+        self.0.delivery.key.as_deref()
+    }
+
+    pub fn data(&self) -> &Bytes {
+        &self.0.delivery.message.payload
+    }
+
+    /// Counts from 1. An earlier attempt may have done some or all of the work.
+    pub fn attempt(&self) -> u64 {
+        self.0.delivery.message.deliveries()
+    }
+
+    pub fn deadline(&self) -> Option<SystemTime> {
+        self.0.delivery.message.deadline()
+    }
+
+    /// Sends a report to those who are watching the task now. It is dropped if the send buffer is full.
+    pub fn progress(&self, report: impl AsRef<[u8]>) -> Result<()> {
+        let subject = self.0.delivery.id.event("progress");
+        let headers = headers(&[(names::ATTEMPT, &self.attempt().to_string())])?;
+        match self.0.crew.tasks.client.try_send(Publish::new(&subject, report.as_ref()).headers(&headers)) {
+            Err(error) if !error.is_transient() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the handler should stop, because its outcome no longer counts: the task was canceled, has
+    /// expired or was finished elsewhere, the client has closed, or the job has a key and may have passed to
+    /// another worker.
+    pub fn is_canceled(&self) -> bool {
+        self.0.delivery.is_canceled(&self.0.crew)
+    }
+
+    /// Waits until the job [is canceled](Self::is_canceled).
+    pub async fn canceled(&self) {
+        self.0.delivery.canceled(&self.0.crew).await;
+    }
+
+    /// Ends the attempt with a result, and waits for the server's confirmation. The client goes on trying if
+    /// this future is dropped. Only the first outcome of a job counts, and none once it is canceled.
+    pub async fn complete(&self, result: impl Into<Bytes>) -> Result<()> {
+        self.finish(Outcome::Result(result.into())).await
+    }
+
+    /// Like `complete`, for an attempt without a result.
+    pub async fn fail(&self, failure: Failure) -> Result<()> {
+        self.finish(Outcome::Failure(failure)).await
+    }
+
+    /// Ends the job with the outcome of its handler. If that cannot be sent, the job is delivered again.
+    pub(super) async fn conclude(self, handling: impl Future<Output = Result<Bytes, Failure>>) {
+        let canceled = async {
+            self.canceled().await;
+            Err(Failure::retry("the job was canceled"))
+        };
+        let outcome = race(canceled, handling).await.map_or_else(Outcome::Failure, Outcome::Result);
+        self.0.delivery.conclude(&self.0.crew, outcome);
+    }
+
+    async fn finish(&self, outcome: Outcome) -> Result<()> {
+        self.0.delivery.conclude(&self.0.crew, outcome);
+        self.0.delivery.verdict(&self.0.crew).await
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.delivery.conclude(&self.crew, Outcome::Failure(Failure::retry("the worker dropped the job")));
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Job")
+            .field("id", &self.id())
+            .field("attempt", &self.attempt())
+            .finish_non_exhaustive()
+    }
+}

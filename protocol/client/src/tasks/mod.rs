@@ -1,0 +1,34 @@
+//! Tasks: work that is submitted by capability, run by any free worker, and whose result is stored.
+//!
+//! A task reaches exactly one final state, but may run more than once. Start at [`crate::Client::tasks`].
+//!
+//! ```no_run
+//! # async fn example(client: ringbolt_client::Client) -> ringbolt_client::Result<()> {
+//! use ringbolt_client::tasks::{Submission, WorkerOptions};
+//!
+//! let tasks = client.tasks();
+//! let task = tasks.submit("shout", "ahoy", &Submission::default()).await?;
+//! let worker = tasks.worker("shout", &WorkerOptions::default()).await?;
+//! if let Some(job) = worker.next().await? {
+//!     job.complete(job.data().to_ascii_uppercase()).await?;
+//! }
+//! assert_eq!(task.result().await?, "AHOY");
+//! # Ok(())
+//! # }
+//! ```
+
+mod delivery;
+mod job;
+mod names;
+mod records;
+mod setup;
+mod submit;
+mod task;
+mod worker;
+
+pub use job::{Failure, Job};
+pub use records::{State, Status};
+pub use setup::{Config, Tasks};
+pub use submit::Submission;
+pub use task::{Task, Update, Watch};
+pub use worker::{Worker, WorkerOptions};

@@ -1,0 +1,367 @@
+//! Tasks and the results of jobs, against a server with two shards.
+
+use crate::support::*;
+use ringbolt_client::streams::StreamConfig;
+use ringbolt_client::tasks::{Config, Failure, Job, State, Submission, Task, Tasks, Worker, WorkerOptions};
+use ringbolt_client::*;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn bus() -> (Server, Client, Tasks) {
+    let server = start(&["--shards", "2"]);
+    let client = client_of(&server.native);
+    let tasks = client.tasks();
+    (server, client, tasks)
+}
+
+fn with_id(id: &str) -> Submission {
+    Submission { id: Some(id.into()), ..Submission::default() }
+}
+
+fn submit(tasks: &Tasks, id: &str) -> Task {
+    tasks.submit("work", id, &with_id(id)).done()
+}
+
+fn submit_keyed(tasks: &Tasks, id: &str, key: &str) -> Task {
+    tasks.submit("work", id, &Submission { key: Some(key.into()), ..with_id(id) }).done()
+}
+
+/// A worker with a connection of its own.
+fn worker(server: &Server, options: WorkerOptions) -> (Client, Worker) {
+    let client = client_of(&server.native);
+    let worker = client.tasks().worker("work", &options).done();
+    (client, worker)
+}
+
+fn slots(concurrency: usize) -> WorkerOptions {
+    WorkerOptions { concurrency, ..WorkerOptions::default() }
+}
+
+#[track_caller]
+fn take(worker: &Worker) -> Job {
+    worker.next().done().expect("the worker has stopped")
+}
+
+fn queued(client: &Client) -> u64 {
+    client.streams().stream_info("GROUP_task-work").done().state.messages
+}
+
+fn failed(reason: &str, error: &str) -> Error {
+    Error::TaskFailed { reason: reason.into(), error: error.into() }
+}
+
+#[test]
+fn task_waits_for_a_worker_reports_progress_and_keeps_its_result() {
+    let (mut server, _client, tasks) = bus();
+    let task = submit(&tasks, "a");
+    let watch = task.watch().done();
+    let next = || watch.next().done().map(|update| (update.state, update.attempt, update.progress));
+    assert_eq!(next(), Some((State::Submitted, 0, None)));
+    let (_, worker) = worker(&server, WorkerOptions { name: Some("w1".into()), ..slots(1) });
+    let job = take(&worker);
+    assert_eq!((job.id(), &job.data()[..], job.attempt(), job.key()), ("a", &b"a"[..], 1, None));
+    assert_eq!(next(), Some((State::Working, 1, None)));
+    job.progress("half").unwrap();
+    assert_eq!(next(), Some((State::Working, 1, Some("half".into()))));
+    // This result looks like a verb.
+    job.complete("-NAK").done();
+    assert_eq!([next(), next()], [Some((State::Completed, 1, None)), None]);
+
+    server.restart();
+    let later = client_of(&server.native).tasks();
+    assert_eq!(later.get("a").done().result().done(), "-NAK");
+    let status = later.get("a").done().status().done();
+    assert_eq!((status.capability.as_deref(), status.worker.as_deref()), (Some("work"), Some("w1")));
+    assert!(status.submitted < status.finished && status.finished < status.deadline, "{status:?}");
+    assert!(matches!(later.get("b").error(), Error::Api { code: 404, .. }));
+}
+
+#[test]
+fn same_id_is_the_same_task() {
+    let (server, client, tasks) = bus();
+    std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(|| submit(&client.tasks(), "a")))));
+    assert_eq!(queued(&client), 1);
+    assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
+    let (_, worker) = worker(&server, slots(1));
+    take(&worker).complete("").done();
+    assert_eq!(tasks.submit("work", "new input", &with_id("a")).done().result().done(), "");
+    eventually(|| queued(&client) == 0);
+
+    // The queue still remembers the id when the records are gone.
+    client.streams().purge_stream("TASKS", None).done();
+    let again = submit(&tasks, "a");
+    take(&worker).complete("again").done();
+    assert_eq!(again.result().done(), "again");
+}
+
+#[test]
+fn submitter_that_died_before_the_record_leaves_one_job() {
+    let (_server, client, tasks) = bus();
+    submit(&tasks, "a");
+    client.streams().purge_stream("TASKS", None).done();
+    assert_eq!(submit(&tasks, "a").status().done().state, State::Submitted);
+    assert_eq!(queued(&client), 1);
+}
+
+#[test]
+fn urgent_tasks_start_first_and_a_busy_worker_takes_no_more() {
+    let (server, _client, tasks) = bus();
+    submit(&tasks, "normal");
+    tasks.submit("work", "", &Submission { priority: Priority::Critical, ..with_id("urgent") }).done();
+    let (_, busy) = worker(&server, slots(1));
+    let held = take(&busy);
+    assert_eq!(held.id(), "urgent");
+    let (_, free) = worker(&server, slots(1));
+    take(&free).complete("").done();
+    for id in ["a", "b", "c"] {
+        submit(&tasks, id);
+        take(&free).complete("").done();
+    }
+    let listed = tasks.list(2).done();
+    assert_eq!(Vec::from_iter(listed.iter().map(|status| &*status.id)), ["b", "c"]);
+    assert_eq!(tasks.list(100).done()[1].state, State::Working);
+}
+
+#[test]
+fn failures_are_retried_and_the_last_reason_is_kept() {
+    let (server, _client, tasks) = bus();
+    let task = submit(&tasks, "a");
+    let (_, worker) = worker(&server, WorkerOptions { attempts: Some(3), ..slots(1) });
+    drop(take(&worker));
+    // This reason looks like a delay.
+    take(&worker).fail(Failure::retry("24h")).done();
+    let last = take(&worker);
+    assert_eq!((last.attempt(), task.status().done().attempt), (3, 3));
+    last.fail(Failure::retry("out of\nmemory")).done();
+    assert_eq!(task.result().error(), failed("exhausted", "out of memory"));
+
+    let task = submit(&tasks, "b");
+    take(&worker).fail(Failure::reject("bad input")).done();
+    assert_eq!(task.result().error(), failed("rejected", "bad input"));
+    assert_eq!(task.cancel().done().state, State::Failed);
+}
+
+#[test]
+fn oversized_result_fails_the_attempt() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, WorkerOptions { attempts: Some(1), ..slots(1) });
+    let task = submit(&tasks, "a");
+    assert!(matches!(take(&worker).complete(vec![0; 2 << 20]).error(), Error::Invalid(_)));
+    assert!(task.result().error().to_string().contains("exceeds the server's limit"));
+    let task = submit(&tasks, "b");
+    take(&worker).complete(vec![7; 1_000_000]).done();
+    assert_eq!(task.result().done().len(), 1_000_000);
+}
+
+#[test]
+fn task_expires_without_any_worker() {
+    let (_server, _client, tasks) = bus();
+    let task = tasks.submit("work", "", &Submission { deadline: Some(SECOND / 10), ..with_id("a") }).done();
+    assert_eq!(task.result().error(), failed("expired", ""));
+}
+
+#[test]
+fn canceled_task_is_skipped_or_stopped_and_stays_canceled() {
+    let (server, client, tasks) = bus();
+    let (waiting, running) = (submit(&tasks, "waiting"), submit(&tasks, "running"));
+    assert_eq!(waiting.cancel().done().state, State::Canceled);
+    let (_, worker) = worker(&server, slots(1));
+    let job = take(&worker);
+    assert_eq!((job.id(), job.is_canceled()), ("running", false));
+    running.cancel().done();
+    job.canceled().wait_timeout(PATIENCE).unwrap();
+    job.complete("too late").done();
+    eventually(|| queued(&client) == 0);
+    assert_eq!(
+        [waiting.result().error(), running.result().error()],
+        [Error::TaskCanceled, Error::TaskCanceled]
+    );
+    assert_eq!(waiting.status().done().attempt, 0);
+}
+
+#[test]
+fn tasks_of_a_key_run_one_at_a_time_in_order() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(8));
+    submit_keyed(&tasks, "a1", "key a");
+    submit_keyed(&tasks, "a2", "key a");
+    let first = take(&worker);
+    assert_eq!((first.id(), first.key()), ("a1", Some("key a")));
+    let _others = [submit_keyed(&tasks, "b1", "b"), submit(&tasks, "x"), submit(&tasks, "y")];
+    let others = [take(&worker), take(&worker), take(&worker)];
+    assert!(others.iter().all(|job| job.id() != "a2"), "{others:?}");
+    first.fail(Failure::retry("again")).done();
+    let retry = take(&worker);
+    assert_eq!(retry.id(), "a1");
+    retry.complete("").done();
+    assert_eq!(take(&worker).id(), "a2");
+}
+
+#[test]
+fn running_job_outlasts_the_wait_and_a_lost_workers_job_returns() {
+    let (server, _client, tasks) = bus();
+    let options = WorkerOptions { wait: Some(2 * SECOND), ..slots(1) };
+    let (client, first) = worker(&server, options.clone());
+    let task = submit(&tasks, "a");
+    let job = take(&first);
+    let (_, second) = worker(&server, options);
+    assert!(second.next().wait_timeout(5 * SECOND).is_none(), "the job was delivered again");
+    client.close().wait().ok();
+    assert!(job.is_canceled() && first.next().error() == Error::Closed);
+    let again = take(&second);
+    assert_eq!(again.attempt(), 2);
+    again.complete("done").done();
+    assert_eq!(task.result().done(), "done");
+}
+
+#[test]
+fn restart_cancels_a_job_with_a_key_and_lets_another_run_on() {
+    let (mut server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, WorkerOptions { wait: Some(3 * SECOND), ..slots(2) });
+    let (plain, plain_job) = (submit(&tasks, "plain"), take(&worker));
+    let (keyed, keyed_job) = (submit_keyed(&tasks, "keyed", "k"), take(&worker));
+    server.restart();
+    keyed_job.canceled().wait_timeout(PATIENCE).unwrap();
+    keyed_job.complete("stale").done();
+    let again = take(&worker);
+    assert_eq!((again.id(), plain_job.is_canceled()), ("keyed", false));
+    again.complete("fresh").done();
+    plain_job.complete("first run").done();
+    assert_eq!([keyed.result().done(), plain.result().done()], ["fresh", "first run"]);
+}
+
+#[test]
+fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
+    let (server, client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(2));
+    let task = submit(&tasks, "a");
+    let job = take(&worker);
+    eventually(|| client.registry().list().done().first().is_some_and(|agent| agent.load == 0.5));
+    assert_eq!(client.registry().list().done()[0].caps, ["work"]);
+    assert_eq!(client.registry().call("work", "").error(), Error::NoResponders);
+    worker.stop();
+    eventually(|| client.registry().list().done().is_empty());
+    let later = submit(&tasks, "b");
+    assert!(!job.is_canceled());
+    job.complete("done").done();
+    assert!(worker.next().done().is_none());
+    assert_eq!((task.result().done(), later.status().done().state), ("done".into(), State::Submitted));
+    assert_eq!(task.status().done().attempt, 1);
+}
+
+#[test]
+fn handlers_run_concurrently_and_a_canceled_one_is_dropped() {
+    let (server, client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(2));
+    let handler = async |job: Job| match job.id() {
+        "endless" => std::future::pending().await,
+        _ => Ok(job.data().to_ascii_uppercase().into()),
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| worker.run(|job| handler(job)).wait_timeout(PATIENCE).unwrap().unwrap());
+        let endless = submit(&tasks, "endless");
+        eventually(|| endless.status().done().state == State::Working);
+        assert_eq!(submit(&tasks, "quick").result().done(), "QUICK");
+        endless.cancel().done();
+        worker.stop();
+    });
+    eventually(|| queued(&client) == 0);
+}
+
+#[test]
+fn full_queue_refuses_a_task_and_leaves_no_record() {
+    let (_server, client, tasks) = bus();
+    submit(&tasks, "a");
+    let config = client.streams().stream_info("GROUP_task-work").done().config;
+    client.streams().update_stream(&StreamConfig { max_msgs: 1, ..config }).done();
+    assert!(tasks.submit("work", "", &with_id("b")).error().to_string().contains("queue of work refused"));
+    assert!(matches!(tasks.get("b").error(), Error::Api { code: 404, .. }));
+    assert_eq!(submit(&tasks, "a").id(), "a");
+
+    client.streams().delete_stream("GROUP_task-work").done();
+    submit(&tasks, "b");
+    assert_eq!(queued(&client), 1);
+}
+
+#[test]
+fn odd_names_work_or_are_refused() {
+    let (server, client, tasks) = bus();
+    let capability = format!("lang.fr.{}", "x".repeat(39));
+    let worker = tasks.worker(&capability, &slots(1)).done();
+    for id in ["a.b", "a%2Eb", "*", ">", " é;$ ", &"/".repeat(66)] {
+        let task = tasks.submit(&capability, "", &Submission { key: Some(id.into()), ..with_id(id) }).done();
+        let job = take(&worker);
+        assert_eq!((job.id(), job.key()), (id, Some(id)));
+        job.complete(id.to_owned()).done();
+        assert_eq!((task.result().done(), &*tasks.list(1).done()[0].id), (id.to_owned().into(), id));
+    }
+    for id in ["", "a\r\nb", &"/".repeat(67)] {
+        assert!(matches!(tasks.submit("work", "", &with_id(id)).error(), Error::Invalid(_)), "{id}");
+    }
+    for bad in ["", "a b", "a;ack", "a~b", "a..b", "*", "a/b", &format!("{capability}x")] {
+        assert!(matches!(tasks.submit(bad, "", &with_id("z")).error(), Error::Invalid(_)), "{bad}");
+    }
+    assert!(matches!(tasks.worker("work", &slots(0)).error(), Error::Invalid(_)));
+
+    let (_, _worker) = self::worker(&server, slots(1));
+    let letters = client.subscribe("$DLQ.>").done();
+    client.streams().publish("$TASK.job.work", "no headers").done();
+    assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("the job has no valid Task-Id"));
+}
+
+#[test]
+fn job_never_outlasts_the_records_of_its_task() {
+    let (_server, _client, tasks) = bus();
+    let config = Config { replicas: None, max_age: Some(100 * SECOND) };
+    assert_eq!(tasks.setup(&Config::default()).done().max_age, Some(14 * 86_400 * SECOND));
+    assert_eq!(tasks.setup(&config).done(), Config { replicas: Some(1), ..config });
+    let status = submit(&tasks, "a").status().done();
+    assert!(status.deadline.unwrap() <= status.submitted.unwrap() + 50 * SECOND, "{status:?}");
+    let late = Submission { deadline: Some(51 * SECOND), ..with_id("b") };
+    assert!(tasks.submit("work", "", &late).error().to_string().contains("max_age"));
+    assert!(matches!(tasks.setup(&Config { replicas: Some(3), max_age: None }).error(), Error::Api { .. }));
+}
+
+#[test]
+fn missing_streams_and_a_foreign_stream_are_explained() {
+    let server = start(&["--streams-directory", ""]);
+    let tasks = client_of(&server.native).tasks();
+    let errors = [
+        tasks.submit("a", "", &with_id("a")).error(),
+        tasks.get("a").error(),
+        tasks.worker("a", &slots(1)).error(),
+    ];
+    assert!(errors.iter().all(|error| error.to_string().contains("--streams-directory")), "{errors:?}");
+
+    let (_server, client, tasks) = bus();
+    client.streams().create_stream(&StreamConfig { name: "TASKS".into(), ..Default::default() }).done();
+    assert!(tasks.submit("a", "", &with_id("a")).error().to_string().contains("stream TASKS exists"));
+}
+
+#[test]
+fn jobs_of_both_kinds_of_group_have_counts_results_and_reasons() {
+    let (_server, client, _) = bus();
+    let (results, letters) = (client.subscribe("results").done(), client.subscribe("$DLQ.>").done());
+    let mut headers = Headers::new();
+    headers.insert("Ringbolt-Result", "results").unwrap();
+    for (subject, group) in [("a", "a;ack;max=2;prefetch=1"), ("b", "b;ack;durable;max=2;prefetch=1")] {
+        let jobs = client.queue_subscribe(subject, group).done();
+        client.publish_with_headers(subject, &headers, "").done();
+        let job = next(&jobs);
+        client.nak(&job, None, "1h").done();
+        let again = next(&jobs);
+        assert_eq!((job.deliveries(), again.deliveries()), (1, 2));
+        client.respond(&again, "+TERM").done();
+        assert_eq!((next(&results).payload, again.subject), ("+TERM".into(), subject.into()));
+
+        client.publish(subject, "").done();
+        client.term(&next(&jobs), "bad\r\ninput").done();
+        assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("bad  input"));
+        client.publish(subject, "").done();
+        for _ in 0..2 {
+            client.nak(&next(&jobs), Some(Duration::from_millis(1)), "\"busy\"").done();
+        }
+        assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("\"busy\""));
+    }
+}

@@ -1,0 +1,64 @@
+"""Uses the tools for tasks, with a nats-py worker. official_client.rs starts the server and this script."""
+
+import asyncio
+import sys
+from typing import Any
+
+import nats
+from mcp import Client, StdioServerParameters
+from nats.aio.msg import Msg
+
+PROGRAM, NATS, NATIVE = sys.argv[1:]
+PATIENCE = 60
+
+
+def start(*flags: str) -> Client:
+    arguments = ["--server", NATIVE, f"--timeout={PATIENCE}s", *flags]
+    return Client(StdioServerParameters(command=PROGRAM, args=arguments))
+
+
+async def call(mcp: Client, tool: str, **arguments: object) -> Any:
+    result = await mcp.call_tool(tool, arguments)
+    assert not result.is_error, (tool, result)
+    return result.structured_content
+
+
+async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> None:
+    result = await mcp.call_tool(tool, arguments)
+    assert result.is_error and reason in str(result.content), (tool, result)
+
+
+async def shout(job: Msg) -> None:
+    await job.respond(job.data.upper() if job.data else b"+TERM no input")
+
+
+async def main() -> None:
+    async with (
+        asyncio.timeout(4 * PATIENCE),
+        await nats.connect(NATS, connect_timeout=PATIENCE) as bus,
+        start() as reader,
+        start("--allow-call=shout") as writer,
+        start("--allow-call=deploy") as deployer,
+    ):
+        assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {"task_get"}
+        assert (await call(reader, "task_get"))["tasks"] == []
+        await fails("not allowed", writer, "task_submit", capability="deploy")
+        await fails("from 1 to 600", writer, "task_submit", capability="shout", id="a", seconds=601)
+        await fails("no task", reader, "task_get", id="a")
+
+        waiting = await call(writer, "task_submit", capability="shout", payload="ahoy", id="a", seconds=1)
+        assert waiting["state"] == "submitted"
+        await bus.subscribe("$TASK.job.shout", queue="task-shout;ack;durable;prefetch=1", cb=shout)
+        assert (await call(reader, "task_get", id="a", seconds=PATIENCE))["payload"] == "AHOY"
+        assert (await call(writer, "task_cancel", id="a"))["state"] == "completed"
+        failed = await call(writer, "task_submit", capability="shout", seconds=PATIENCE)
+        assert (failed["state"], failed["reason"], failed["error"]) == ("failed", "rejected", "no input")
+
+        await call(deployer, "task_submit", capability="deploy", id="b", priority="high", deadline_seconds=600)
+        await fails("not allowed", writer, "task_cancel", id="b")
+        assert (await call(deployer, "task_cancel", id="b"))["state"] == "canceled"
+        listed = (await call(reader, "task_get"))["tasks"]
+        assert [task["state"] for task in listed] == ["canceled", "failed", "completed"]
+
+
+asyncio.run(main())
