@@ -45,6 +45,13 @@ pub fn is_result(block: &[u8], payload: &[u8]) -> bool {
     !is_verb || !block.is_empty() && headers::find(block, ACK) == Some(ACK_RESULT)
 }
 
+/// The first 200 characters of the reason in `-NAK {"reason": TEXT}`, the form that can also have a delay.
+pub fn nak_reason(payload: &[u8]) -> Option<String> {
+    let argument = payload[..payload.len().min(ACK_BYTES_MAX)].trim_ascii().strip_prefix(b"-NAK")?;
+    let fields: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(argument).ok()?;
+    Some(fields.get("reason")?.as_str()?.chars().take(200).collect())
+}
+
 /// Reads `{"delay": nanoseconds}` or a duration such as `5s`.
 fn delay(argument: &[u8]) -> Option<u64> {
     match argument.trim_ascii() {

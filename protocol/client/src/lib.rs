@@ -2,7 +2,7 @@
 //!
 //! | type | use it for |
 //! |---|---|
-//! | [`Client`] | most programs: messaging, [`tasks`], [`streams`], [`kv`] and the [`registry`], async or blocking |
+//! | [`Client`] | most programs, async or blocking: messaging, [`tasks`], [`streams`], [`kv`], [`registry`] |
 //! | [`Connection`] | the lowest latency: one thread, borrowed messages, no locks |
 //! | [`session::Session`] | your own I/O: the protocol's state machine, without sockets or clocks |
 //!

@@ -183,7 +183,7 @@ impl<'a> MessageRef<'a> {
         self.ack_tokens().and_then(|mut tokens| tokens.nth(2)?.parse().ok()).unwrap_or(0)
     }
 
-    /// The tokens of the ack subject, starting with the stream, the consumer, the deliveries and the sequence.
+    /// The ack subject's tokens, starting with the stream, the consumer, the deliveries and the sequence.
     pub(crate) fn ack_tokens(&self) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
         let tokens = self.reply?.strip_prefix(ACK_PREFIX)?.split('.');
         // The long form starts with a domain and an account.

@@ -7,7 +7,8 @@ use ringbolt_protocol::subject::{Pattern, Subject, matches};
 #[derive(Args)]
 #[command(next_help_heading = "Writes (none by default; each flag can be repeated)")]
 pub struct Allowed {
-    /// Allow calls to agents, and submitting and cancelling tasks, for these capabilities, such as 'translate' or '>'
+    /// Allow calling agents and submitting or cancelling tasks by these capabilities, such as
+    /// 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
     /// Allow requests to these subjects

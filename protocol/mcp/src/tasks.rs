@@ -49,8 +49,8 @@ struct Cancel {
 
 #[tool_router(router = task_tools, vis = "pub")]
 impl Bus {
-    /// Stores a task for the workers of a capability, and returns its id and state. Unlike a call, it waits for
-    /// a free worker, is retried, and keeps its result for task_get.
+    /// Stores a task for the workers of a capability, and returns its id and state. Unlike a call, it
+    /// waits for a free worker, is retried, and keeps its result for task_get.
     #[tool]
     async fn task_submit(&self, Parameters(wanted): Parameters<Submit>) -> Outcome {
         let Submit { capability, payload, id, key, priority, deadline_seconds, seconds } = wanted;

@@ -40,7 +40,9 @@ async def main() -> None:
         start("--allow-call=shout") as writer,
         start("--allow-call=deploy") as deployer,
     ):
-        assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {"task_get"}
+        assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {
+            "task_get"
+        }
         assert (await call(reader, "task_get"))["tasks"] == []
         await fails("not allowed", writer, "task_submit", capability="deploy")
         await fails("from 1 to 600", writer, "task_submit", capability="shout", id="a", seconds=601)
@@ -48,13 +50,17 @@ async def main() -> None:
 
         waiting = await call(writer, "task_submit", capability="shout", payload="ahoy", id="a", seconds=1)
         assert waiting["state"] == "submitted"
-        await bus.subscribe("$TASK.job.shout", queue="task-shout;ack;durable;prefetch=1", cb=shout)
+        await bus.subscribe(
+            "$TASK.job.shout", queue="task-shout;ack;durable;ordered=header:Task-Key;prefetch=1", cb=shout
+        )
         assert (await call(reader, "task_get", id="a", seconds=PATIENCE))["payload"] == "AHOY"
         assert (await call(writer, "task_cancel", id="a"))["state"] == "completed"
         failed = await call(writer, "task_submit", capability="shout", seconds=PATIENCE)
         assert (failed["state"], failed["reason"], failed["error"]) == ("failed", "rejected", "no input")
 
-        await call(deployer, "task_submit", capability="deploy", id="b", priority="high", deadline_seconds=600)
+        await call(
+            deployer, "task_submit", capability="deploy", id="b", priority="high", deadline_seconds=600
+        )
         await fails("not allowed", writer, "task_cancel", id="b")
         assert (await call(deployer, "task_cancel", id="b"))["state"] == "canceled"
         listed = (await call(reader, "task_get"))["tasks"]

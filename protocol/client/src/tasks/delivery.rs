@@ -1,4 +1,4 @@
-//! The life of a job in a worker. Each delivery has a task on the client's driver, which waits for a free slot,
+//! The life of a job in a worker. Each delivery has a task on the client's driver, which waits for a slot,
 //! records the run, keeps the job from timing out, notices a final state, and sends the outcome.
 //!
 //! The server takes back the jobs of a lost connection. A job without a key runs on, since the first result
@@ -154,7 +154,8 @@ impl Delivery {
             return Ok(());
         };
         let key = message.headers.get(names::KEY).filter(|key| !key.is_empty()).map(names::decode);
-        let (connection, lease) = (crew.connection(), Instant::now() + crew.wait);
+        // The server's timer started before the job arrived.
+        let (connection, lease) = (crew.connection(), Instant::now() + crew.wait * 9 / 10);
         if lock(&crew.roster).deliveries.iter().any(|own| own.id == id && own.adopt(&message, connection)) {
             return Ok(());
         }

@@ -11,6 +11,7 @@ pub const SUBMISSIONS: &str = "$TASK.state.*.submitted";
 pub const EVENTS: &str = "$TASK.event.>";
 /// How the names of the queues' streams start.
 pub const QUEUE_STREAMS: &str = "GROUP_task-";
+pub const CONSUMER: &str = "members";
 
 pub const ID: &str = "Task-Id";
 pub const KEY: &str = "Task-Key";
@@ -40,8 +41,8 @@ impl Name {
             Err(Error::Invalid(format!("task {kind} {text:?} is empty or has a control character")))
         } else if token.len() > TOKEN_BYTES_MAX {
             Err(Error::Invalid(format!(
-                "a task {kind} has at most {TOKEN_BYTES_MAX} bytes, where each byte other than an ASCII letter, \
-                 a digit, - or _ counts three times; this one has {}",
+                "a task {kind} has at most {TOKEN_BYTES_MAX} bytes, where each byte other than an ASCII \
+                 letter, a digit, - or _ counts three times; this one has {}",
                 token.len()
             )))
         } else {
@@ -92,8 +93,8 @@ impl Queue {
         let fits = capability.len() <= CAPABILITY_BYTES_MAX && parts.clone().count() <= CAPABILITY_PARTS_MAX;
         if !fits || !parts.clone().all(is_word) {
             return Err(Error::Invalid(format!(
-                "capability {capability:?} must be up to {CAPABILITY_PARTS_MAX} words of ASCII letters, digits, - \
-                 and _, joined by dots, and have at most {CAPABILITY_BYTES_MAX} bytes"
+                "capability {capability:?} must be up to {CAPABILITY_PARTS_MAX} words of ASCII letters, \
+                 digits, - and _, joined by dots, and have at most {CAPABILITY_BYTES_MAX} bytes"
             )));
         }
         let group = format!("task-{}", capability.replace('.', "~"));
@@ -106,6 +107,6 @@ impl Queue {
 
     /// The queue name of a subscription. `options` is empty or starts with `;`.
     pub fn name(&self, replicas: usize, options: &str) -> String {
-        format!("{};ack;durable;ordered=header:{KEY};replicas={replicas}{options}", self.group)
+        format!("{};ack;durable;ordered=header:{KEY};prefetch=1;replicas={replicas}{options}", self.group)
     }
 }

@@ -1,9 +1,11 @@
 //! Creates and configures the stream of records and the queues.
 
 use super::names::{self, Queue};
+use crate::api::{Retry, to_json};
 use crate::client::{Client, lock};
 use crate::error::{Error, Result};
-use crate::streams::{Discard, StreamConfig};
+use crate::streams::{ConsumerConfig, Discard, StreamConfig};
+use serde::de::IgnoredAny;
 use serde_json::{Map, json};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -120,15 +122,43 @@ impl Tasks {
         Ok(())
     }
 
-    /// Applies a worker's options to its queue. Returns the queue's wait, and its limits as group options.
+    /// Creates a queue or changes its limits. Returns its wait, and the group options that describe it,
+    /// which a member repeats so that the server has no difference to report.
     pub(super) async fn configure(
         &self,
         queue: &Queue,
-        settings: Settings,
-        options: &super::WorkerOptions,
+        attempts: Option<u32>,
+        wait: Option<Duration>,
     ) -> Result<(Duration, String)> {
-        let _ = (queue, settings, options);
-        Ok((Duration::ZERO, String::new()))
+        self.forget();
+        let settings = self.settings().await?;
+        self.declare(queue, settings).await?;
+        let (streams, stream) = (self.client.streams(), queue.stream());
+        let found = streams.consumer_info(&stream, names::CONSUMER).await?.config;
+        let config = ConsumerConfig {
+            ack_wait: wait.unwrap_or(found.ack_wait),
+            max_deliver: attempts.map_or(found.max_deliver, i64::from),
+            ..found.clone()
+        };
+        if config != found {
+            let subject = format!("$JS.API.CONSUMER.CREATE.{stream}.{}", names::CONSUMER);
+            let body = to_json(&json!({ "stream_name": stream, "config": config, "action": "update" }))?;
+            self.client.call_json::<IgnoredAny>(&subject, &body, Retry::Write).await?;
+        }
+        let pending = streams.stream_info(&stream).await?.config.max_msgs;
+        let wait_millis = i64::try_from(config.ack_wait.as_millis()).unwrap_or(i64::MAX);
+        let mut options = String::new();
+        // The JetStream API accepts values that no group option can express.
+        for (name, value, most, unit) in [
+            ("wait", wait_millis, 86_400_000, "ms"),
+            ("max", config.max_deliver, u16::MAX.into(), ""),
+            ("pending", pending, 1 << 20, ""),
+        ] {
+            if (1..=most).contains(&value) {
+                options += &format!(";{name}={value}{unit}");
+            }
+        }
+        Ok((config.ack_wait, queue.name(settings.replicas, &options)))
     }
 
     pub(super) fn forget(&self) {

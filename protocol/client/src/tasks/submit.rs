@@ -138,8 +138,8 @@ fn deadline(wanted: Option<Duration>, lifetime: Duration) -> Result<String> {
     let lifetime = lifetime.min(CENTURY);
     match wanted.unwrap_or(lifetime) {
         time if time.is_zero() || time > lifetime => Err(Error::Invalid(format!(
-            "a task's deadline must be above 0 and at most {lifetime:?} away, half of the max_age of stream {}, \
-             not {time:?}",
+            "a task's deadline must be above 0 and at most {lifetime:?} away, half of the max_age of \
+             stream {}, not {time:?}",
             names::STREAM
         ))),
         time => jiff::Timestamp::try_from(SystemTime::now() + time)

@@ -74,10 +74,9 @@ impl Tasks {
         let queue = Queue::of(capability)?;
         options.check()?;
         let name = options.name.as_deref().unwrap_or(capability);
-        let settings = Box::pin(self.settings()).await?;
-        let (wait, limits) = Box::pin(self.configure(&queue, settings, options)).await?;
+        let (wait, group) = Box::pin(self.configure(&queue, options.attempts, options.wait)).await?;
         let agent = Box::pin(self.register(name, capability)).await?;
-        let group = queue.name(settings.replicas, &format!("{limits};prefetch={}", options.concurrency));
+        let group = format!("{group};slots={}", options.concurrency);
         let jobs = Arc::new(self.client.queue_subscribe(&queue.subject, group).await?);
         let crew = Arc::new(Crew::new(self, (name, capability), options.concurrency, wait));
         let worker = Worker { crew: crew.clone(), jobs: jobs.clone() };

@@ -254,12 +254,14 @@ fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
 fn handlers_run_concurrently_and_a_canceled_one_is_dropped() {
     let (server, client, tasks) = bus();
     let (_, worker) = worker(&server, slots(2));
-    let handler = async |job: Job| match job.id() {
-        "endless" => std::future::pending().await,
-        _ => Ok(job.data().to_ascii_uppercase().into()),
+    let handler = |job: Job| async move {
+        match job.id() {
+            "endless" => std::future::pending().await,
+            _ => Ok(job.data().to_ascii_uppercase().into()),
+        }
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| worker.run(|job| handler(job)).wait_timeout(PATIENCE).unwrap().unwrap());
+        scope.spawn(|| worker.run(handler).wait_timeout(PATIENCE).unwrap().unwrap());
         let endless = submit(&tasks, "endless");
         eventually(|| endless.status().done().state == State::Working);
         assert_eq!(submit(&tasks, "quick").result().done(), "QUICK");
@@ -340,28 +342,35 @@ fn missing_streams_and_a_foreign_stream_are_explained() {
 }
 
 #[test]
-fn jobs_of_both_kinds_of_group_have_counts_results_and_reasons() {
+fn jobs_in_memory_have_counts_results_and_reasons() {
+    check_jobs("w;ack;max=2;prefetch=1");
+}
+
+#[test]
+fn durable_jobs_have_counts_results_and_reasons() {
+    check_jobs("w;ack;durable;max=2;prefetch=1");
+}
+
+fn check_jobs(group: &str) {
     let (_server, client, _) = bus();
     let (results, letters) = (client.subscribe("results").done(), client.subscribe("$DLQ.>").done());
     let mut headers = Headers::new();
     headers.insert("Ringbolt-Result", "results").unwrap();
-    for (subject, group) in [("a", "a;ack;max=2;prefetch=1"), ("b", "b;ack;durable;max=2;prefetch=1")] {
-        let jobs = client.queue_subscribe(subject, group).done();
-        client.publish_with_headers(subject, &headers, "").done();
-        let job = next(&jobs);
-        client.nak(&job, None, "1h").done();
-        let again = next(&jobs);
-        assert_eq!((job.deliveries(), again.deliveries()), (1, 2));
-        client.respond(&again, "+TERM").done();
-        assert_eq!((next(&results).payload, again.subject), ("+TERM".into(), subject.into()));
+    let jobs = client.queue_subscribe("jobs", group).done();
+    client.publish_with_headers("jobs", &headers, "").done();
+    let job = next(&jobs);
+    client.nak(&job, None, "1h").done();
+    let again = next(&jobs);
+    assert_eq!((job.deliveries(), again.deliveries()), (1, 2));
+    client.respond(&again, "+TERM").done();
+    assert_eq!(next(&results).payload, "+TERM");
 
-        client.publish(subject, "").done();
-        client.term(&next(&jobs), "bad\r\ninput").done();
-        assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("bad  input"));
-        client.publish(subject, "").done();
-        for _ in 0..2 {
-            client.nak(&next(&jobs), Some(Duration::from_millis(1)), "\"busy\"").done();
-        }
-        assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("\"busy\""));
+    client.publish("jobs", "").done();
+    client.term(&next(&jobs), "bad\r\ninput").done();
+    assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("bad  input"));
+    client.publish("jobs", "").done();
+    for _ in 0..2 {
+        client.nak(&next(&jobs), Some(Duration::from_millis(1)), "\"busy\"").done();
     }
+    assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("\"busy\""));
 }

@@ -7,6 +7,7 @@ use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{State, TaskId};
+use ringbolt_protocol::ack::nak_reason;
 use ringbolt_protocol::headers;
 
 /// The connection, account and permissions of an ack's sender.
@@ -54,7 +55,8 @@ impl AckGroups {
             return Some(verb);
         }
         if !words.is_empty() {
-            self.set_error(id, Some(headers::one_line(words).into()));
+            let reason = nak_reason(payload);
+            self.set_error(id, Some(headers::one_line(reason.as_deref().unwrap_or(words)).into()));
         }
         match verb {
             Verb::Nak(delay) => self.fail(id, Failure::Nak(delay), turn),

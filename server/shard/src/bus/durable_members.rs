@@ -20,6 +20,8 @@ pub struct DurableMember {
     /// The indexes of the member's subscriptions, and that of the one which had the last job.
     pub subscriptions: BTreeSet<u32>,
     pub last_subscription: u32,
+    /// The option `slots` of each subscription that has it.
+    pub slots: BTreeMap<u32, u32>,
     /// The delivery count of each unacknowledged job, by sequence.
     pub held: BTreeMap<u64, u64>,
     /// The consumer's tenure whose jobs are accepted, and its last mark.
@@ -82,7 +84,7 @@ impl DurableMembers {
         connection: ConnectionId,
         account: AccountId,
         name: &str,
-        subscription: u32,
+        (subscription, slots): (u32, Option<u32>),
         random: &mut Random,
     ) {
         let number = self.find(connection.slot, name).unwrap_or_else(|| {
@@ -96,6 +98,7 @@ impl DurableMembers {
             name: name.into(),
             subscriptions: BTreeSet::new(),
             last_subscription: 0,
+            slots: BTreeMap::new(),
             held: BTreeMap::new(),
             tenure: 0,
             mark: 0,
@@ -109,6 +112,7 @@ impl DurableMembers {
             timer: Nanos(0),
         });
         member.subscriptions.insert(subscription);
+        member.slots.extend(slots.map(|slots| (subscription, slots)));
         member.is_revoked = false;
         self.report_now(number);
     }
@@ -117,8 +121,11 @@ impl DurableMembers {
         let Some(number) = self.find(slot, name) else { return };
         let member = self.all.get_mut(&number).expect("the member is indexed");
         member.subscriptions.remove(&subscription);
+        let had_slots = member.slots.remove(&subscription).is_some();
         if member.subscriptions.is_empty() {
             member.is_revoked = is_revoked;
+        }
+        if had_slots || member.subscriptions.is_empty() {
             self.report_now(number);
         }
     }

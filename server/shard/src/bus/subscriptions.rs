@@ -32,6 +32,7 @@ impl Bus {
     ) -> Option<Key> {
         let NewSubscription { account, client_id, sid, pattern, group, .. } = wanted;
         let ack_options = wanted.ack_options.take();
+        let slots = ack_options.as_ref().and_then(|options| options.slots);
         let delivery = &mut self.sinks.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
         debug_assert!(receiver.open, "the connection must be open");
@@ -53,7 +54,7 @@ impl Bus {
             self.sinks.delivery.subscriptions[key].join(group);
         }
         if let (Some(streams), Some(name)) = (&mut self.stream_hooks, durable) {
-            streams.members.subscribe(id, account, name, key.index(), turn.random);
+            streams.members.subscribe(id, account, name, (key.index(), slots), turn.random);
         }
         debug_assert!(durable.is_none() || self.stream_hooks.is_some(), "durable groups need streams");
         let address = durable.map(address_of);

@@ -49,11 +49,17 @@ impl Client {
         turn: &mut Turn<'_>,
     ) {
         debug_assert_eq!(durable_join.client, self.id(), "the request belongs to this client");
-        let DurableJoin { pattern, group, args, .. } = durable_join;
+        let DurableJoin { pattern, group, options, args, .. } = durable_join;
         bus.sinks.delivery.resume(self.id(), turn);
         if bus.draining || !bus.sinks.delivery.is_open(self.id()) {
             return;
         }
+        // The other options belong to the group, and have been applied.
+        let group = &match (options.declares, options.slots) {
+            (true, _) => format!("{group};declare"),
+            (false, Some(slots)) => format!("{group};slots={slots}"),
+            (false, None) => group.clone(),
+        };
         match (self, args, verdict) {
             (Client::Nats(client), SubscribeArgs::Nats { sid }, Ok(())) => {
                 client.subscribe(pattern.as_bytes(), Some(group.as_bytes()), (sid, true), bus, turn);

@@ -78,6 +78,11 @@ impl NewSubscription<'_> {
     pub fn is_durable(&self) -> bool {
         self.group.and_then(durable_name).is_some()
     }
+
+    /// Whether the client wants its durable group to exist, but no subscription.
+    pub fn only_declares(&self) -> bool {
+        self.ack_options.as_ref().is_some_and(|options| options.declares)
+    }
 }
 
 /// A shard's subscriptions, stored contiguously for large fan-outs.

@@ -38,6 +38,10 @@ pub struct AckOptions {
     pub ordered_by: Option<OrderedBy>,
     /// These options replace those of an existing durable group.
     pub updates: bool,
+    /// The subscription only creates its durable group, and does not become a member.
+    pub declares: bool,
+    /// The deliveries that this subscription adds to its member's limit, in place of `prefetch`.
+    pub slots: Option<u32>,
     /// An option of a durable group that version 0.2.0 does not support, if one is given.
     pub later_option: Option<&'static str>,
 }
@@ -58,6 +62,8 @@ impl Default for AckOptions {
             replicas: 1,
             ordered_by: None,
             updates: false,
+            declares: false,
+            slots: None,
             later_option: None,
         }
     }
@@ -68,7 +74,8 @@ const PENDING_MAX: u32 = 1 << 20;
 /// The default of `inflight` in a durable group that limits its members with `prefetch`.
 const DURABLE_IN_FLIGHT_MAX: u32 = 1 << 16;
 
-const LATER_DURABLE_OPTIONS: [&str; 6] = ["prefetch", "balance", "breaker", "poison", "ordered", "update"];
+const LATER_DURABLE_OPTIONS: [&str; 7] =
+    ["slots", "prefetch", "balance", "breaker", "poison", "ordered", "update"];
 
 /// An invalid option.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -139,10 +146,12 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             "reserve" | "key" if is_durable => {
                 return Err(OptionError(format!("a durable group has no option '{key}'")));
             }
-            "replicas" | "ordered" | "update" if !is_durable => {
+            "replicas" | "ordered" | "update" | "declare" | "slots" if !is_durable => {
                 return Err(OptionError(format!("'{key}' needs the option 'durable'")));
             }
             "update" => (part == key).then(|| options.updates = true),
+            "declare" => (part == key).then(|| options.declares = true),
+            "slots" => number(value, 1, DURABLE_IN_FLIGHT_MAX).map(|most| options.slots = Some(most)),
             "ordered" => OrderedBy::parse(value).map(|key| options.ordered_by = Some(key)),
             "replicas" => number(value, 1, 5).map(|count| options.replicas = count as u8),
             "wait" => time(value).map(|nanos| options.wait_nanos = nanos),
@@ -169,9 +178,12 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
                 "'{part}' is not a valid group option: use wait=TIME, max=N, prefetch=N, inflight=N, \
                  pending=N, reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
                  key=HEADER, breaker=off, durable, replicas=1..5, ordered=subject, \
-                 ordered=header:NAME or update"
+                 ordered=header:NAME, slots=N, declare or update"
             )));
         }
+    }
+    if options.declares && options.slots.is_some() {
+        return Err(OptionError("'slots' is for a member, so it cannot go with 'declare'".to_owned()));
     }
     options.in_flight_max = match (in_flight_max, options.prefetch) {
         (Some(most), Some(prefetch)) if !is_durable => most.min(prefetch),
@@ -292,6 +304,9 @@ mod tests {
             ("w;ack;durable;replicas=6", "replicas=6"),
             ("w;ack;ordered=subject", "durable"),
             ("w;ack;update", "durable"),
+            ("w;ack;declare", "durable"),
+            ("w;ack;durable;slots=0", "slots=0"),
+            ("w;ack;durable;slots=1;declare", "declare"),
             ("w;ack;durable;ordered=header:", "ordered=header:"),
             ("w;ack;durable;reserve=1", "reserve"),
             ("w;ack;", "''"),

@@ -166,6 +166,9 @@ fn consumer_update(stream: &str) -> String {
 fn compare(join: &DurableJoin, info: &Value, setup: &mut Setup<'_>) -> Result<Option<Stage>, String> {
     let name = base_name(&join.group);
     let pending_max = u64::from(join.options.pending_max);
+    if join.options.declares && !join.options.updates {
+        return Ok(None);
+    }
     if !join.options.updates {
         let differences = group_options::differences(join, &info["config"]);
         setup.warning = (!differences.is_empty()).then(|| {

@@ -268,5 +268,16 @@ fn next_page(number: u64, member: &mut DurableMember, now: Nanos) -> MemberRepor
         _ => Presence::Ready,
     };
     let connection = (member.connection.slot, member.connection.generation);
-    MemberReport { number, connection, presence, tenure: member.tenure, mark: member.mark, from, until, held }
+    let slots = member.slots.values().copied().reduce(u32::saturating_add);
+    MemberReport {
+        number,
+        connection,
+        presence,
+        tenure: member.tenure,
+        mark: member.mark,
+        from,
+        until,
+        held,
+        slots,
+    }
 }

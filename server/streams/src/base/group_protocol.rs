@@ -69,6 +69,8 @@ pub struct MemberReport {
     pub until: Option<u64>,
     /// The sequence and delivery count of each job that the member has not acknowledged, in order.
     pub held: Vec<(u64, u64)>,
+    /// The member's own limit of deliveries, which replaces the group's `prefetch`.
+    pub slots: Option<u32>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

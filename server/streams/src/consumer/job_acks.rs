@@ -7,7 +7,7 @@ use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, parse_ack};
+use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
 
 /// The confirmations that wait for one job. A member that repeats its result needs only the last.
 const UNCONFIRMED_MAX: usize = 4;
@@ -82,6 +82,8 @@ impl Consumer {
         let is_late = is_superseded || stray.is_some();
         let is_decided = pending.death.is_some() || self.group().outcomes.contains_key(&sequence);
         match verb {
+            // A confirmation would tell the member that the key is still its own.
+            Some((AckKind::Progress, _)) if !is_current && !is_decided && self.is_ordered() => return false,
             Some((AckKind::Nak(_) | AckKind::Progress, _)) if is_decided || !is_current => {}
             Some((AckKind::Progress, _)) => {
                 let due = turn.clock.now + self.config.wait(pending.deliveries);
@@ -89,7 +91,9 @@ impl Consumer {
             }
             Some((AckKind::Nak(delay), words)) => {
                 self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
-                self.set_error(sequence, &String::from_utf8_lossy(words));
+                let reason =
+                    nak_reason(input.payload).map_or_else(|| String::from_utf8_lossy(words), Into::into);
+                self.set_error(sequence, &reason);
                 self.fail(sequence, Failure::Nak(delay), origin, turn);
             }
             // The key must stay blocked while another member works on the job.

@@ -56,6 +56,8 @@ pub struct Member {
     /// The slot and generation of its connection.
     pub connection: (u32, u32),
     pub presence: Presence,
+    /// Its own limit, which replaces the group's `prefetch`.
+    pub slots: Option<u32>,
     /// `held` includes all that the member's shard has reported, so the free slots are known.
     pub is_listed: bool,
     /// `View::changes` of its node at the last report.
@@ -107,6 +109,7 @@ impl Members {
             inbox,
             connection,
             presence: Presence::Unsubscribed,
+            slots: None,
             is_listed: false,
             node_changes: 0,
             silent_sweeps: 0,
@@ -136,7 +139,7 @@ impl Members {
         let member = &mut self.all[key];
         let result = change(member);
         let takes_jobs = member.is_listed && member.presence == Presence::Ready && !member.is_congested;
-        let slots = member.breaker.admits(self.options.prefetch.unwrap_or(HELD_MAX));
+        let slots = member.breaker.admits(member.slots.or(self.options.prefetch).unwrap_or(HELD_MAX));
         member.load.outstanding = member.held.len() as u32;
         let free_slots = if takes_jobs { slots.saturating_sub(member.load.outstanding) } else { 0 };
         let before = std::mem::replace(&mut member.free_slots, free_slots);

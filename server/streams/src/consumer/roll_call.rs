@@ -126,6 +126,7 @@ impl Consumer {
         let group = self.group();
         group.members.change(key, |member| {
             member.presence = report.presence;
+            member.slots = report.slots;
             member.is_listed |= report.until.is_none();
             member.node_changes = node_changes;
             member.silent_sweeps = 0;

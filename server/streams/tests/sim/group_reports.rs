@@ -42,6 +42,7 @@ fn a_report_counts_jobs_members_slots_and_breakers() {
             from: 0,
             until: None,
             held: Vec::new(),
+            slots: None,
         });
         let payload = postcard::to_io(&request, Vec::new()).expect("bytes");
         world.send_from("member", "$MEMBERS.GROUP_w.members", "", &payload);

@@ -157,6 +157,40 @@ fn each_member_gets_its_prefetch_and_a_free_one_gets_the_most_urgent_job() {
 }
 
 #[test]
+fn a_declared_group_stores_jobs_and_members_may_have_their_own_slots() {
+    for mut site in Site::each() {
+        let creator = site.join("prefetch=1;wait=10m;declare");
+        site.join("declare");
+        site.anywhere("A", &publish("jobs.a", "", "job").repeat(9));
+        assert_eq!(site.stored("GROUP_w"), 9);
+        let [plain, large] = ["", ";slots=3"].map(|own| site.join(&format!("prefetch=1;wait=10m{own}")));
+        site.one(plain);
+        site.exactly(3, large);
+        let second = site.subscription("prefetch=1;wait=10m;slots=2").replace(" 1\r\n", " 2\r\n");
+        site.say(large, &second);
+        site.exactly(2, large);
+        site.run(3 * SECOND);
+        assert!([creator, plain, large].iter().all(|&client| site.messages(client).is_empty()));
+        assert_eq!(site.logged("The group keeps its options"), 0);
+    }
+}
+
+#[test]
+fn only_the_current_delivery_of_a_key_has_its_progress_confirmed() {
+    for mut site in Site::each() {
+        let member = site.join("ordered=subject;wait=3s");
+        let confirmations = site.anywhere("A", "SUB confirmed 1\r\n");
+        site.submit("", "job");
+        let deliveries = [site.one(member), site.next_of(&[member]).1];
+        for (job, expected) in deliveries.iter().zip([0, 1]) {
+            site.say(member, &format!("PUB {} confirmed 4\r\n+WPI\r\n", job.reply));
+            site.run(500 * MILLISECOND);
+            assert_eq!(site.messages(confirmations).len(), expected);
+        }
+    }
+}
+
+#[test]
 fn inflight_still_limits_the_whole_group() {
     for mut site in Site::each() {
         let members = [(); 3].map(|()| site.join("inflight=2"));

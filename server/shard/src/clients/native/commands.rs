@@ -168,7 +168,9 @@ impl NativeClient {
                 .map(|()| false)
                 .map_err(|why| invalid(&why));
         }
-        bus.subscribe(self.sender.id, wanted, turn);
+        if !wanted.only_declares() {
+            bus.subscribe(self.sender.id, wanted, turn);
+        }
         Ok(true)
     }
 

@@ -163,7 +163,9 @@ impl NatsClient {
             );
             return applied.unwrap_or_else(|why| self.refuse_group(why, bus, turn));
         }
-        bus.subscribe(self.sender.id, wanted, turn);
+        if !wanted.only_declares() {
+            bus.subscribe(self.sender.id, wanted, turn);
+        }
         self.answer_ok(bus, turn);
     }
 
