@@ -42,6 +42,8 @@ const TRACE_DESTINATION: &str = "Nats-Trace-Dest";
 const TRACE_ONLY: &str = "Nats-Trace-Only";
 /// The number of replies that were delivered for a request with [`GATHER`].
 pub const GATHERED: &str = "Ringbolt-Gathered";
+/// The `Nats-Service-Error-Code` in the 503 reply to a call whose agent went away before it answered.
+pub const AGENT_LOST: u16 = 502;
 /// The number of deliveries of a message, including this one. It is absent on the first delivery.
 pub const DELIVERIES: &str = "Ringbolt-Deliveries";
 /// The publisher's reply subject, in a delivery whose own reply subject is used for the acknowledgement.
@@ -121,6 +123,22 @@ fn behind<'a>(name: &str, text: &'a [u8]) -> Option<&'a [u8]> {
 /// The first line of `text`, without surrounding whitespace.
 fn value(text: &[u8]) -> &[u8] {
     text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
+}
+
+/// The first two values of [`RESULT`]. The name counts anywhere in a line, because removing another header can
+/// move it to the start of one.
+#[doc(hidden)]
+pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
+    const NAME: &[u8] = b"Ringbolt-Result:";
+    let after = |text: &[u8]| {
+        let start = match text.len() > BY_LINE_BYTES_MAX {
+            true => memmem::find(text, NAME),
+            false => places(text, b'R').find(|&place| text[place..].starts_with(NAME)),
+        };
+        start.map(|start| start + NAME.len())
+    };
+    let rest = &block[after(block)?..];
+    Some((value(rest), after(rest).map(|start| value(&rest[start..]))))
 }
 
 /// Removes the headers that only the server may set. Returns `None` if the block has none.

@@ -190,7 +190,7 @@ counters! {
     }
     "Requests" {
         Gauge "requests_watched",
-            "Pending requests whose deadline or reply count is tracked." => RequestsWatched;
+            "Tracked calls to agents and requests with a deadline or reply count." => RequestsWatched;
         Counter "requests_unwatched",
             "Requests not tracked because too many were pending. All their replies are delivered."
             => RequestsUnwatched;
@@ -208,6 +208,8 @@ counters! {
         Counter "duplicates",
             "Messages that an ack group dropped because of a repeated message ID." => Duplicates;
         Counter "redeliveries", "Ack group messages delivered again." => Redeliveries;
+        Counter "work_hand_overs", "Waiting ack group messages taken over by a member with a free slot." =>
+            WorkHandOvers;
         Counter "acknowledgements", "Acknowledgements received from ack group members, by kind." =>
             AcknowledgementsAck by "ack": "The message was processed.",
             AcknowledgementsNak by "nak": "The member asked for redelivery.",

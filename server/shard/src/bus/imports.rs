@@ -1,5 +1,6 @@
 //! Publishes a message in the accounts that import it, and publishes by subject text for the server.
 
+use super::ack_results::without_result_headers;
 use super::mappings::Mapped;
 use super::tracing::recording::Recording;
 use super::{Bus, system_requests};
@@ -68,6 +69,9 @@ impl Bus {
         hops.reverse();
         while let Some(mut hop) = hops.pop() {
             let Some(subject) = self.resolve_hop(&mut hop, turn) else { continue };
+            if !self.requests.is_idle() && !publication.header_options.is_trace {
+                self.requests.answer_calls(hop.account, &hop.subject, publication.correlation_id, turn);
+            }
             let reply = hop.reply.as_deref();
             let foreign = self.sinks.delivery.is_foreign(reply);
             // A request or a reply starts anew in its account, wherever it came from.
@@ -111,7 +115,11 @@ impl Bus {
                 };
             }
             taken |= match hop.depth > 0 && publication.header_bytes > 0 {
-                true => self.publish_imported(&hop, &there, trace, turn),
+                true => {
+                    let copy = without_result_headers(&there, turn);
+                    let there = copy.as_ref().map_or(there, |copy| copy.of(&there));
+                    self.publish_imported(&hop, &there, trace, turn)
+                }
                 false => self.publish_in_account(&there, None, turn),
             };
             if passed_on == FORWARDING_SERVICES_MAX {

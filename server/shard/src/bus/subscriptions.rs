@@ -10,6 +10,7 @@ use crate::delivery::subscription::{NewSubscription, SUBSCRIPTION_BYTES, Subscri
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 use crate::queue_groups::options::durable_name;
+use crate::registry::api::INBOXES;
 use crate::router::{Router, Target, WIDTH_MAX};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
@@ -31,6 +32,9 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> Option<Key> {
         let NewSubscription { account, client_id, sid, pattern, group, .. } = wanted;
+        if pattern.as_str().starts_with(INBOXES) && self.sinks.delivery.is_open(id) {
+            self.mark_inbox(id, account, pattern.as_str(), turn);
+        }
         let ack_options = wanted.ack_options.take();
         let slots = ack_options.as_ref().and_then(|options| options.slots);
         let delivery = &mut self.sinks.delivery;
@@ -47,9 +51,12 @@ impl Bus {
         let mut member_bytes = 0;
         if let (Some(options), Some(name), None) = (ack_options, group, durable) {
             let member = (key, id, sid.is_empty());
-            let before = self.sinks.ack_groups.interest_bytes();
+            let before =
+                self.sinks.ack_groups.interest_bytes() + self.sinks.ack_groups.sharing.directory.bytes();
             let group = self.sinks.ack_groups.join(account, name, options, pattern.as_str(), member);
-            member_bytes = self.sinks.ack_groups.interest_bytes() - before;
+            self.announce_member(group, pattern.as_str(), turn);
+            let ack_groups = &self.sinks.ack_groups;
+            member_bytes = ack_groups.interest_bytes() + ack_groups.sharing.directory.bytes() - before;
             turn.charge(self.sinks.ack_groups.membership_steps(group));
             self.sinks.delivery.subscriptions[key].join(group);
         }
@@ -150,18 +157,25 @@ impl Bus {
         let pattern = address.as_deref().unwrap_or(&subscription.details.pattern).as_bytes();
         let pattern = Pattern::relaxed(pattern).expect("validated when subscribed");
         turn.charge(interest_steps(pattern));
+        let group = subscription.details.group.as_deref();
+        let member = subscription.ack_group().zip(group.map(|name| (account, name, pattern.as_str())));
         if !self.accounts.has(account) {
+            member.into_iter().for_each(|(key, member)| self.withdraw_member(key, member, true, turn));
             // All shards dropped the account's patterns when it was removed.
             return;
         }
-        let group = subscription.details.group.as_deref();
         let target = Target { subscription: key.index(), slot: subscription.details.slot };
         let router = &mut self.accounts.namespace(account).router;
         let before = router.bytes();
         let left = router.unsubscribe(pattern, group, target);
         let after = router.bytes();
         self.account_router_memory(before, after);
+        let is_held = group.is_none() && self.registry.held.holds(account, pattern.as_str());
+        let left = left.max(is_held.into());
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
+        if let Some((key, member)) = member {
+            self.withdraw_member(key, member, left == 0, turn);
+        }
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
             self.pause_on_interest_backlog(id, turn);
@@ -247,6 +261,9 @@ impl Bus {
         let after = namespace.router.bytes();
         namespace.invalidate(pattern);
         self.account_router_memory(before, after);
+        if !self.requests.is_idle() {
+            self.notice_closed_inbox(account, pattern.as_str());
+        }
     }
 
     /// Whether a new subscription fits the limits on memory and matching cost.
@@ -278,6 +295,7 @@ impl Bus {
     pub fn interest_taken(&self) -> usize {
         self.sinks.memory.of(MemoryKind::Interest)
             + self.sinks.ack_groups.interest_bytes()
+            + self.sinks.ack_groups.sharing.directory.bytes()
             + self.sinks.links.bytes()
     }
 
@@ -303,7 +321,7 @@ impl Bus {
 
     /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
     /// because members are chosen in proportion.
-    fn interest_changed(
+    pub(super) fn interest_changed(
         &mut self,
         account: AccountId,
         pattern: Pattern<'_>,

@@ -78,6 +78,7 @@ pub struct World {
     network: Network,
     pub seed: u64,
     pub access: Access,
+    pub shards_min: usize,
     pub shards_max: usize,
     pub rates: Rates,
     pub memory_bytes_max: usize,
@@ -92,6 +93,7 @@ impl World {
             network,
             seed,
             access: Access::default(),
+            shards_min: 1,
             shards_max: 3,
             rates: Rates::default(),
             memory_bytes_max: 1 << 30,
@@ -115,6 +117,7 @@ impl World {
 
     pub fn start(&mut self, host: Host, settings: &LinkSettings) {
         let (turn_steps, client_steps) = some_steps(self.seed);
+        let shards = self.shards_min + self.below(self.shards_max + 1 - self.shards_min);
         let limits = Limits {
             turn_steps,
             client_steps,
@@ -128,7 +131,7 @@ impl World {
             mesh_pending_bytes_max: 64 << 10,
             slow_consumer: SlowConsumerPolicy::Hold,
             ping_interval_nanos: 3600 * SECOND,
-            ..small_limits(1 + self.below(self.shards_max))
+            ..small_limits(shards)
         };
         self.network.start(host, &limits, &self.access, settings);
     }
