@@ -5,7 +5,7 @@ use crate::input::duration;
 use crate::output::Output;
 use clap::Args;
 use ringbolt_client::tasks::{Failure, Job, Worker, WorkerOptions};
-use ringbolt_client::{Client, Error, Wait};
+use ringbolt_client::{Client, Wait};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -64,17 +64,19 @@ impl Work {
         out.note(format!("Listening on the queue of {}", self.capability));
         let (work, worker, handle) = (&self, &worker, signals.handle());
         thread::scope(|scope| {
-            scope.spawn(move || obey(signals.forever(), worker, client, out));
+            let interrupts = scope.spawn(move || obey(signals.forever(), worker, client, out));
             let ended = loop {
                 match worker.next().wait() {
                     Ok(Some(job)) => drop(scope.spawn(move || work.handle(&job, client, out))),
                     Ok(None) => break Ok(()),
-                    Err(Error::Closed) => break Err(Status::Failed.because("the running jobs were aborted")),
                     Err(error) => break Err(error.into()),
                 }
             };
             handle.close();
-            ended
+            match interrupts.join() {
+                Ok(false) => ended,
+                _ => Err(Status::Failed.because("the running jobs were aborted")),
+            }
         })
     }
 
@@ -90,7 +92,11 @@ impl Work {
             Err(error) => Err(format!("cannot run the command: {error}")),
         };
         let (note, sent) = match outcome {
-            _ if job.is_canceled() => ("stopped".to_owned(), job.fail(Failure::retry("stopped")).wait()),
+            _ if job.is_canceled() => {
+                // This only frees the job's slot. If it fails, the server does so later.
+                _ = job.fail(Failure::retry("stopped")).wait();
+                ("stopped".to_owned(), Ok(()))
+            }
             Ok(output) => ("completed".to_owned(), job.complete(output).wait()),
             Err(reason) => (format!("failed: {reason}"), job.fail(Failure::retry(reason)).wait()),
         };
@@ -112,15 +118,18 @@ impl Work {
 }
 
 /// The first signal lets the running jobs finish. The second closes the client, which cancels them.
-fn obey(mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) {
+/// Returns whether there was a second.
+fn obey(mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) -> bool {
     if signals.next().is_some() {
         worker.stop();
         out.note("Finishing the running jobs; interrupt again to abort them");
     }
-    if signals.next().is_some() {
+    let aborts = signals.next().is_some();
+    if aborts {
         // Whatever is lost here, the server delivers again.
         _ = client.close().wait();
     }
+    aborts
 }
 
 /// Feeds the program and collects its output, and ends it if the job is canceled.
