@@ -6,7 +6,7 @@
 //!
 //! Locks are taken in the order client, roster, hold.
 
-use super::job::{Failure, Job};
+use super::failure::Failure;
 use super::names::{self, Name};
 use super::setup::Tasks;
 use super::task::POLL_INTERVAL;
@@ -195,6 +195,11 @@ impl Delivery {
         crew.change(|_| ());
     }
 
+    /// Fails the attempt unless it has an outcome.
+    pub fn abandon(&self, crew: &Crew) {
+        self.conclude(crew, Outcome::Failure(Failure::retry("the worker dropped the job")));
+    }
+
     pub async fn verdict(&self, crew: &Crew) -> Result<()> {
         until(&crew.tasks.client, &self.hold, |hold| hold.verdict.clone()).await?
     }
@@ -247,7 +252,7 @@ impl Delivery {
     }
 
     /// Takes a slot, records the run, and offers the job to the program.
-    async fn start(self: &Arc<Self>, crew: &Arc<Crew>) -> Result<()> {
+    async fn start(self: &Arc<Self>, crew: &Crew) -> Result<()> {
         let admit = async {
             crew.until(|roster| self.take_slot(roster, crew.concurrency).then_some(())).await?;
             crew.change(|_| ());
@@ -264,7 +269,7 @@ impl Delivery {
                 !roster.is_abandoned
             });
         if !is_offered {
-            drop(Job::new(crew.clone(), self.clone()));
+            self.abandon(crew);
         }
         Ok(())
     }

@@ -1,40 +1,16 @@
 //! One attempt at a task, as its handler sees it.
 
 use super::delivery::{Crew, Delivery, Outcome};
+use super::failure::Failure;
 use super::names;
 use super::records::headers;
 use crate::client::race;
 use crate::error::Result;
 use crate::message::Publish;
 use bytes::Bytes;
-use std::fmt::{self, Display};
+use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
-
-/// Why an attempt has no result. Any error converts to a failure that is retried.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Failure {
-    pub(super) reason: String,
-    pub(super) is_permanent: bool,
-}
-
-impl Failure {
-    /// The task runs again if it has attempts left. The server keeps the first 200 characters of the reason.
-    pub fn retry(reason: impl Display) -> Failure {
-        Failure { reason: reason.to_string(), is_permanent: false }
-    }
-
-    /// The task fails now.
-    pub fn reject(reason: impl Display) -> Failure {
-        Failure { reason: reason.to_string(), is_permanent: true }
-    }
-}
-
-impl<E: std::error::Error> From<E> for Failure {
-    fn from(error: E) -> Failure {
-        Failure::retry(error)
-    }
-}
 
 /// An attempt at a task. The client keeps the job from timing out until it has an outcome. Dropping the last
 /// clone without one fails the attempt.
@@ -124,7 +100,7 @@ impl Job {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.delivery.conclude(&self.crew, Outcome::Failure(Failure::retry("the worker dropped the job")));
+        self.delivery.abandon(&self.crew);
     }
 }
 

@@ -18,6 +18,7 @@
 //! ```
 
 mod delivery;
+mod failure;
 mod job;
 mod names;
 mod records;
@@ -26,7 +27,8 @@ mod submit;
 mod task;
 mod worker;
 
-pub use job::{Failure, Job};
+pub use failure::Failure;
+pub use job::Job;
 pub use records::{State, Status};
 pub use setup::{Config, Tasks};
 pub use submit::Submission;

@@ -1,7 +1,8 @@
 //! A worker: joins the queue of a capability, and hands its jobs to the program.
 
 use super::delivery::{Crew, Delivery, Stage};
-use super::job::{Failure, Job};
+use super::failure::Failure;
+use super::job::Job;
 use super::names::Queue;
 use super::setup::Tasks;
 use crate::client::{Subscriber, Topic, lock, race};
@@ -153,7 +154,7 @@ impl Drop for Worker {
             roster.is_abandoned = true;
             std::mem::take(&mut roster.ready)
         });
-        ready.into_iter().for_each(|delivery| drop(Job::new(self.crew.clone(), delivery)));
+        ready.iter().for_each(|delivery| delivery.abandon(&self.crew));
     }
 }
 
