@@ -28,6 +28,10 @@ impl Client {
     /// Acknowledges a message and waits until the server confirms that it will not deliver it again.
     pub async fn double_ack(&self, message: &Message) -> Result<()> {
         let (subject, payload) = (message.view().ack_subject()?, Ack::Ack.payload());
+        // An in-memory group forgets a job with its result, and would not confirm another acknowledgement.
+        if self.session(|session| session.outbox().has_answered(subject)) {
+            return self.flush().await;
+        }
         self.call(Publish::new(subject, payload.as_bytes()), Retry::Write, check_status).await
     }
 

@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+const IN_MEMORY_ACKS: &str = "$JS.ACK.ringbolt.";
+const ANSWERED_MAX: usize = 4096;
 /// The server routes a batch as a whole if it fits one of its buffers and has no large payload.
 const BATCH_BYTES_MAX: usize = 16 << 10;
 const BATCHED_PAYLOAD_BYTES_MAX: usize = 4 << 10;
@@ -43,6 +45,8 @@ pub struct Outbox {
     pub(super) payload_bytes_max: usize,
     /// The server would drop a result that is sent to an ack subject.
     pub(super) drops_results: bool,
+    /// The ack subjects of the latest results for in-memory groups.
+    answered: VecDeque<String>,
     /// The number of the next publish.
     pub(super) next: u64,
     /// One more than the number of the last publish that was not a request.
@@ -176,6 +180,11 @@ impl Outbox {
         Ok(self.next - 1)
     }
 
+    /// Whether a recent result has acknowledged the job of an in-memory group that has this ack subject.
+    pub(crate) fn has_answered(&self, subject: &str) -> bool {
+        subject.starts_with(IN_MEMORY_ACKS) && self.answered.iter().rev().any(|own| own == subject)
+    }
+
     /// Marks a result, so that the server cannot take its payload for an acknowledgement.
     #[cold]
     fn result_head(&mut self, result: &Publish<'_>, job_reply: &str) -> Result<u64> {
@@ -183,7 +192,12 @@ impl Outbox {
         if !self.drops_results {
             let mut block = Vec::new();
             headers::with(result.headers, &[(headers::ACK, headers::ACK_RESULT)], &mut block);
-            self.head(&Publish { headers: &block, ..result })
+            let number = self.head(&Publish { headers: &block, ..result })?;
+            if result.subject.starts_with(IN_MEMORY_ACKS) {
+                self.answered.drain(..self.answered.len().saturating_sub(ANSWERED_MAX - 1));
+                self.answered.push_back(result.subject.to_owned());
+            }
+            Ok(number)
         } else if job_reply.is_empty() {
             Err(Error::Invalid("the job has no reply subject, and this server takes no results".into()))
         } else {
