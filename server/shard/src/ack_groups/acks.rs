@@ -9,6 +9,7 @@ use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::{State, Task, TaskId};
+use ringbolt_protocol::ack::nak_reason;
 use ringbolt_protocol::headers;
 
 /// The connection, account and permissions of an ack's sender.
@@ -78,7 +79,8 @@ impl AckGroups {
             return Some(verb);
         }
         if !words.is_empty() {
-            self.set_error(id, Some(headers::one_line(words).into()));
+            let reason = nak_reason(payload);
+            self.set_error(id, Some(headers::one_line(reason.as_deref().unwrap_or(words)).into()));
         }
         if matches!(verb, Verb::Term | Verb::Progress) {
             self.groups[group].reviews.count_other_progress();
