@@ -259,7 +259,7 @@ mod tests {
         for _ in 0..10_000 {
             let word = random.below(1 << 29);
             let decoded = Capacity::decode(word);
-            assert_eq!(decoded.map(Capacity::encode), (word % 64 > 0).then_some(word));
+            assert_eq!(decoded.map(Capacity::encode), (!word.is_multiple_of(64)).then_some(word));
             assert!(decoded.is_none_or(|capacity| capacity.cost(u32::MAX / 2) > 0));
         }
     }

@@ -193,7 +193,7 @@ impl Bus {
         let (directory, is_own) = (&mut ack_groups.sharing.directory, id.is_on(own));
         match Capacity::decode(weight) {
             Some(capacity) => {
-                directory.set(group, Site::new(id, link, is_in_other_zone, capacity), own, turn)
+                directory.set(group, Site::new(id, link, is_in_other_zone, capacity), own, turn);
             }
             None => directory.remove(group, &id, own, turn),
         }

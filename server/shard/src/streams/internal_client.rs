@@ -174,7 +174,7 @@ impl InternalClient {
                 self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);
             }
             Pending::Join(durable_join, stage) => {
-                self.join(*durable_join, Some((stage, answer)), streams, host)
+                self.join(*durable_join, Some((stage, answer)), streams, host);
             }
             Pending::Inspect(replicas) => {
                 if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {

@@ -63,7 +63,7 @@ impl Site {
         let nodes = self.nodes;
         let counters = [Counter::ClusterMetadataCurrent, Counter::ClusterNodes, Counter::ClusterNodesDown];
         let is_up =
-            |world: &mut World, host| counters.map(|own| world.count(host, own)) == [1, nodes as u64, 0];
+            |world: &mut World, host| counters.map(|own| world.count(host, own)) == [1, u64::from(nodes), 0];
         self.until("all nodes", |world| nodes == 1 || (0..nodes).all(|host| is_up(world, host)));
         self.run(SECOND);
     }
@@ -240,7 +240,7 @@ fn a_closed_members_job_returns_at_once_and_its_completed_job_does_not() {
 #[test]
 fn the_job_of_a_member_on_a_dead_node_returns_within_seconds() {
     for victim in 0..3 {
-        let mut site = Site::new(World::new(victim as u64), 3, 2);
+        let mut site = Site::new(World::new(u64::from(victim)), 3, 2);
         let text = site.subscription("prefetch=1;wait=10m");
         let first = site.client(victim, "A", &text);
         site.run(2 * SECOND);
