@@ -132,8 +132,10 @@ fn a_stale_or_duplicated_file_is_rejected() {
             let after = world.contents("S");
             assert!(after.iter().all(|(sequence, message)| before[sequence] == *message));
             assert_eq!(after.len() as u64 + world.gauge(|gauges| gauges.lost), 40);
+            // The store itself can leave a log file with any number, so recovery removes those.
             assert!(
                 number != 99
+                    || name.kind == FileKind::Wal
                     || world.disk.files.contains_key(&FileName { number, ..name })
                         && !world.findings.is_empty()
             );
