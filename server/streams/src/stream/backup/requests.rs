@@ -181,6 +181,7 @@ impl Stream {
             TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         // The stream's own rules may have changed since the consumer was created, so they do not apply.
         let mut lenient = StreamConfig::default();
+        lenient.name.clone_from(&self.machine.config.name);
         lenient.num_replicas = self.machine.config.num_replicas;
         let mut config: ConsumerConfig = json::parse(text.as_bytes(), false)?;
         // The stream may have been scaled down, or be restored with fewer replicas than it was saved with.
