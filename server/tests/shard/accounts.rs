@@ -306,7 +306,8 @@ fn what_is_offered_to_a_shard_that_does_not_know_its_account_any_more_reaches_no
     let mut pair = Pair::new("AB");
     let stranger = pair.connect(1, "A", "SUB > 1\r\nSUB job w;ack 2\r\nPING\r\n");
     let leaving = pair.connect(0, "B", "SUB job w;ack;inflight=1 1\r\nPUB job 1\r\n1\r\nPUB job 1\r\n2\r\n");
-    let other = pair.connect(1, "B", "SUB job w;ack 1\r\nPING\r\n");
+    // A member that acknowledges would get the waiting message at once.
+    let other = pair.connect(1, "B", "SUB job w 1\r\nPING\r\n");
     pair.exchange();
     let kept = |pair: &mut Pair| {
         pair.shards.iter_mut().for_each(Shard::refresh_gauges);

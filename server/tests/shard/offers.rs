@@ -157,6 +157,8 @@ fn what_finds_no_member_where_it_was_offered_waits_for_the_next() {
 
 #[test]
 fn members_that_change_all_the_time_elsewhere_cost_one_search_a_turn() {
+    // Without the key, the message would move to the announced slot, which needs no search.
+    const GROUP: &str = "g;ack;key=K";
     let world = &mut World::new(small_limits(2), 1);
     let former = member(world, 0, Some(GROUP));
     world.clients[former].publish("job", b"do");
@@ -166,8 +168,7 @@ fn members_that_change_all_the_time_elsewhere_cost_one_search_a_turn() {
     let next = member(world, 1, None);
     let offers = world.count(Counter::MeshMessagesOut);
     for (id, pattern) in [(1, "other"), (2, "job")] {
-        // A member that acknowledges would announce a free slot, which needs no search.
-        world.clients[next].subscribe(id, pattern, GROUP.split(';').next(), SlowConsumer::Default);
+        world.clients[next].subscribe(id, pattern, Some(GROUP), SlowConsumer::Default);
         world.write(next);
         assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
     }

@@ -193,13 +193,15 @@ fn hand_over_behind(unwanted: u64) -> u64 {
         world.write(member);
         world.settle(&BTreeSet::new());
     };
-    join(&mut world, former, "w;ack;inflight=100", 1);
+    // Without the key, messages would move to the announced slots, which needs no routes.
+    const GROUP: &str = "w;ack;inflight=100;key=K";
+    join(&mut world, former, GROUP, 1);
     (0..unwanted).for_each(|number| publish(&mut world, here, &format!("a.b.{number}"), 0..1));
     (0..MESSAGES).for_each(|number| publish(&mut world, here, &format!("a.{number}"), 0..1));
     world.settle(&BTreeSet::new());
     world.crash(former);
     [here, there].into_iter().for_each(|member| join(&mut world, member, "others", MEMBERS));
-    world.clients[next].subscribe(1, "a.*", Some("w;ack;inflight=100"), SlowConsumer::Default);
+    world.clients[next].subscribe(1, "a.*", Some(GROUP), SlowConsumer::Default);
     world.write(next);
     assert!(world.receive(next, usize::MAX) && world.send_batch(1, 0) && world.receive_batch(1, 0));
     let offers = world.count(Counter::MeshMessagesOut);

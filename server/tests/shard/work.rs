@@ -539,7 +539,7 @@ fn nobody_settles_what_he_was_not_given() {
     };
     assert_eq!(asks(&mut world, producer), 0, "nobody confirms what was not settled");
     assert_eq!(asks(&mut world, client), 1);
-    say(&mut world, client, &reply, "nonsense");
+    say(&mut world, producer, &reply, "a result");
     assert_eq!(world.count(Counter::AcknowledgementsStray), 4);
     say(&mut world, client, &reply, "+ACK");
     assert_eq!(world.count(Counter::WorkMessages), 0);

@@ -356,8 +356,10 @@ impl Group {
     /// Whether a member could receive a message at once. Charges a step per member examined.
     pub fn has_slot_for(&self, task: &Task, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
         let asked = SearchState::default();
-        let has_slot =
-            (task.lane() as usize) < self.lanes_served() && self.choose(task, delivery, 0, &asked).is_some();
+        let lane = task.lane() as usize;
+        // A message behind the look-ahead would wait, even for a free member.
+        let is_seen = lane < self.lanes_served() && self.waiting[lane].len() < LOOK_AHEAD;
+        let has_slot = is_seen && self.choose(task, delivery, 0, &asked).is_some();
         turn.charge(asked.steps.get());
         has_slot
     }

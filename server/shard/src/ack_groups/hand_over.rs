@@ -65,6 +65,9 @@ impl AckGroups {
 
     /// Rechecks a group whose members changed which messages they accept.
     pub fn recheck_group(&mut self, key: Key) {
+        if let Some(group) = self.groups.get_mut(key) {
+            group.reviews.slot_opened();
+        }
         self.search_stranded(key);
         self.wake(key);
     }

@@ -23,6 +23,7 @@ mod relocation;
 pub mod report;
 pub mod reviews;
 pub mod sharing;
+pub mod sharing_state;
 mod stranded;
 mod usage;
 
@@ -46,7 +47,7 @@ use offers::Offers;
 use outbox_waits::OutboxWaits;
 use relocation::Relocations;
 use ringbolt_streams::breaker;
-use sharing::Sharing;
+use sharing_state::Sharing;
 use std::collections::{BTreeMap, BTreeSet};
 use stranded::Stranded;
 use usage::Usage;
@@ -192,6 +193,7 @@ impl AckGroups {
         if group.members.is_empty() {
             group.options = options;
         }
+        group.reviews.slot_opened();
         self.change_members(key, connection, |group| group.join(subscription, connection, pattern, native));
         self.wake(key);
         key
@@ -223,6 +225,7 @@ impl AckGroups {
         // Another subscription of the connection may take the refused message.
         self.ask_again(key, connection);
         self.change_members(key, connection, |group| group.leave(member));
+        self.groups[key].reviews.slot_opened();
         self.search_stranded(key);
         self.wake(key);
         self.forget_if_over(key);
@@ -335,6 +338,7 @@ impl AckGroups {
     pub fn ask_again(&mut self, key: Key, connection: ConnectionId) -> bool {
         let Some(group) = self.groups.get_mut(key) else { return false };
         let Some(refused) = group.members.ask_again(connection) else { return false };
+        group.reviews.slot_opened();
         self.outbox_waits.end(connection, refused.wait);
         true
     }
@@ -427,6 +431,7 @@ impl AckGroups {
                 timer.into_iter().for_each(|timer| self.timers.stop(timer));
                 debug_assert!(self.in_flight > 0, "count underflow");
                 self.in_flight -= 1;
+                group.reviews.slot_opened();
                 if group.members.release(member, id) {
                     self.forget_leaving(connection, (key, member));
                 }
@@ -464,6 +469,7 @@ impl AckGroups {
         let (connection, pattern) = (member.connection, member.pattern.clone());
         let change = BreakerChange { group, connection, pattern, state: member.breaker.state().name() };
         turn.follow_ups.push(FollowUp::Breaker(change));
+        self.groups[group].reviews.slot_opened();
         self.wake(group);
     }
 

@@ -30,8 +30,10 @@ pub struct Reviews {
     pub is_due: bool,
     pub is_watched: bool,
     pub has_free_elsewhere: bool,
-    /// An offer was declined, and its sender waits for an announcement.
+    /// An offer was declined for lack of a slot, and its sender waits for an announcement.
     pub has_declined: bool,
+    /// An offer was declined for lack of memory, which other groups may free at any time.
+    pub was_full: bool,
     /// A message has arrived. Its sender takes an announcement as a sign of life.
     pub has_arrivals: bool,
     /// The next review must announce, even without a change.
@@ -48,6 +50,13 @@ impl Reviews {
     #[inline]
     pub fn count_ack(&mut self) {
         self.acks = self.acks.wrapping_add(1);
+    }
+
+    /// Records that a member may now take a message that it could not take before. Nothing else may repeat a
+    /// declined offer, or two shards that decline each other's messages would never stop.
+    #[inline]
+    pub fn slot_opened(&mut self) {
+        self.must_announce |= std::mem::take(&mut self.has_declined);
     }
 
     pub fn count_other_progress(&mut self) {

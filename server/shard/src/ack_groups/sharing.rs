@@ -5,47 +5,17 @@
 //! nothing.
 
 use super::AckGroups;
-use super::directory::{Directory, GroupId, SiteId};
 use super::reviews::{Announced, FAST_NANOS, PROMPT_MEMBERS_MAX};
+use super::sharing_state::Sharing;
 use crate::base::ids::Nanos;
 use crate::collections::slot_map::Key;
 use crate::message::retained::TaskId;
 use crate::queue_groups::balance::Balance;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Limit on the reviews that a tick schedules.
 const WATCHED_PER_TICK: usize = 1024;
 /// Limit on the declined messages recorded per site. Further ones wait for its next announcement.
 pub const DECLINED_MAX: usize = 128;
-
-/// An unanswered offer to a site with a free slot.
-#[derive(Debug)]
-pub struct OpenOffer {
-    pub group: GroupId,
-    pub site: SiteId,
-    /// The site's number of announcements at the time.
-    pub serial: u32,
-}
-
-#[derive(Debug, Default)]
-pub struct Sharing {
-    pub directory: Directory,
-    /// The hash of this server's zone, fixed by its first use.
-    pub zone: Option<u32>,
-    /// Groups to review before this event ends, or in the next turn if there are many.
-    due: VecDeque<Key>,
-    /// Groups to review at a tick, because their announcement may become wrong without an event.
-    watched: BTreeSet<Key>,
-    watched_last: Option<Key>,
-    pub offers: BTreeMap<TaskId, OpenOffer>,
-}
-
-impl Sharing {
-    #[inline]
-    pub fn has_due(&self) -> bool {
-        !self.due.is_empty()
-    }
-}
 
 impl AckGroups {
     /// Whether this server has, or knows of, members of any ack group.
@@ -65,9 +35,7 @@ impl AckGroups {
             Announced::Free => group.waiting() == 0,
             Announced::Saturated => group.is_taken() && !group.reviews.has_free_elsewhere,
         };
-        let reviews = &mut group.reviews;
-        reviews.must_announce |= std::mem::take(&mut reviews.has_declined);
-        if holds && now.since(reviews.reviewed_at) < FAST_NANOS {
+        if holds && now.since(group.reviews.reviewed_at) < FAST_NANOS {
             self.watch(key);
         } else {
             self.review(key);
@@ -112,6 +80,7 @@ impl AckGroups {
                 let is_small = group.members.count() <= PROMPT_MEMBERS_MAX;
                 let reviews = &mut group.reviews;
                 reviews.is_watched = false;
+                reviews.must_announce |= std::mem::take(&mut reviews.was_full);
                 reviews.must_announce |= std::mem::take(&mut reviews.has_arrivals)
                     && reviews.announced == Announced::Detailed
                     && is_small;

@@ -267,7 +267,7 @@ impl Sinks {
         // The sender offers the message again after the next announcement, so a change must cause one.
         let reviews = &mut self.ack_groups.groups[key].reviews;
         if has_slot {
-            reviews.must_announce = true;
+            reviews.was_full = true;
             self.ack_groups.watch(key);
             return Err(OfferAnswer::Full);
         }
