@@ -142,8 +142,9 @@ impl Worker {
 
     /// Leaves the queue and the registry. The jobs that are running or on their way still finish.
     pub fn stop(&self) {
-        self.jobs.unsubscribe();
+        // The driver's thread takes the end of the subscription for a failure unless the flag is set first.
         self.crew.change(|roster| roster.is_stopping = true);
+        self.jobs.unsubscribe();
     }
 }
 
