@@ -125,8 +125,9 @@ fn value(text: &[u8]) -> &[u8] {
     text[..memchr(b'\n', text).unwrap_or(text.len())].trim_ascii()
 }
 
-/// The first two values of [`RESULT`]. The name counts after anything that a client takes for the end of a
-/// line, because removing another header can move it from there to the start of a line.
+/// The value of [`RESULT`], and a value that makes it ambiguous: a second one, or the first if it contains
+/// anything that a client takes for the end of a line. Removing a header from there would change the value.
+/// For the same reason, the name also counts after such a byte.
 #[doc(hidden)]
 pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     const NAME: &[u8] = b"Ringbolt-Result:";
@@ -139,6 +140,10 @@ pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
         start.map(|start| start + NAME.len())
     };
     let rest = &block[after(block)?..];
+    let line = &rest[..memchr(b'\n', rest).unwrap_or(rest.len())];
+    if line.strip_suffix(b"\r").unwrap_or(line).iter().any(ends_line) {
+        return Some((value(rest), Some(value(rest))));
+    }
     Some((value(rest), after(rest).map(|start| value(&rest[start..]))))
 }
 
@@ -395,6 +400,19 @@ mod tests {
         assert_eq!((said.flags, said.correlation_id), (flags, 42));
         assert_eq!(find(&block, "Trace"), Some(&b"a b"[..]));
         assert_eq!(find(&block, "Tra"), None);
+    }
+
+    #[test]
+    fn an_unambiguous_result_subject_survives_the_removal_of_owned_headers() {
+        let pieces = ["Ringbolt-Result:", "Ringbolt-Reply:x", "secret", " ", "\r", "\n", "\x0b", "\x1c"];
+        for number in 0..8_usize.pow(5) {
+            let lines: String = (0..5).map(|place| pieces[number >> (3 * place) & 7]).collect();
+            let block = format!("NATS/1.0\r\n{lines}\r\n\r\n").into_bytes();
+            let Some(kept) = without_owned(&block) else { continue };
+            let Some(used) = find(&kept, RESULT) else { continue };
+            let (checked, conflict) = result_subjects(&block).expect("the header is found");
+            assert!(conflict.is_some() || checked == used, "{lines:?}");
+        }
     }
 
     #[test]
