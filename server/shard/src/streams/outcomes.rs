@@ -45,6 +45,11 @@ impl ShardHost<'_, '_> {
     }
 
     pub fn send_outcome_to_stream(&mut self, outcome: Incoming<'_>) -> bool {
+        // Subjects lead to no stream until their account is loaded. The group's timer tries again.
+        let account = self.state.accounts.get(outcome.account);
+        if account.is_none_or(|&account| !self.bus.accounts.has(account)) {
+            return true;
+        }
         let Some(id) = self.stream_of(outcome.account, outcome.subject) else { return false };
         let asker = Asker { correlation_id: outcome.asker.correlation_id, ..self.server_asker() };
         let envelope = Envelope::Incoming(StreamTarget::Stream(id), Incoming { asker, ..outcome });

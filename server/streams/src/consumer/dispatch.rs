@@ -55,6 +55,10 @@ pub struct Dispatch {
     pub orphans: Sequences,
     /// The sweeps that members still have for claiming the orphans. `None` if the members cannot know them.
     pub orphan_sweeps: Option<u8>,
+    /// The same for an earlier leader's orphans without a key, which an unreachable node does not hold up,
+    /// and the sequence at which their release continues.
+    pub keyless_sweeps: Option<u8>,
+    pub keyless_from: u64,
     /// The monotonic time of the next sweep for silent members, and the member with which it continues.
     pub sweep_at: u64,
     pub sweep_from: usize,

@@ -40,6 +40,9 @@ impl Consumer {
         if self.update_dispatch(origin, turn) {
             return self.acknowledge_job(delivery, input, origin, turn);
         }
+        if self.awaits_upgrade(origin, turn) {
+            return false;
+        }
         let is_retry = matches!(job_verb(b"", input.payload), Some((AckKind::Nak(_) | AckKind::Progress, _)));
         if self.is_ordered()
             && (self.is_superseded(delivery) || is_retry && self.lanes().unsent.contains(delivery.sequence))
@@ -81,9 +84,10 @@ impl Consumer {
         // The member that has the current delivery is still working, so its slot stays taken.
         let is_late = is_superseded || stray.is_some();
         let is_decided = pending.death.is_some() || self.group().outcomes.contains_key(&sequence);
+        let has_key = self.lanes().has_key(sequence);
         match verb {
             // A confirmation would tell the member that the key is still its own.
-            Some((AckKind::Progress, _)) if !is_current && !is_decided && self.is_ordered() => return false,
+            Some((AckKind::Progress, _)) if !is_current && !is_decided && has_key => return false,
             Some((AckKind::Nak(_) | AckKind::Progress, _)) if is_decided || !is_current => {}
             Some((AckKind::Progress, _)) => {
                 self.group().progress_count += 1;
@@ -98,7 +102,7 @@ impl Consumer {
                 self.fail(sequence, Failure::Nak(delay), origin, turn);
             }
             // The key must stay blocked while another member works on the job.
-            _ if is_superseded && self.is_ordered() && !is_decided => return false,
+            _ if is_superseded && has_key && !is_decided => return false,
             Some((AckKind::Term, _)) if is_decided => {}
             Some((AckKind::Term, words)) => {
                 let reason = String::from_utf8_lossy(words.trim_ascii());

@@ -14,7 +14,7 @@ use crate::base::headers::put_headers;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::content::Content;
-use crate::context::host::{Outgoing, Reach};
+use crate::context::host::{Incident, Outgoing, Reach};
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
@@ -36,6 +36,9 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) -> Poll<Option<StopReason>> {
         if !self.update_dispatch(origin, turn) {
+            if self.awaits_upgrade(origin, turn) {
+                return self.pause_until_upgraded(origin.name, turn).map(Some);
+            }
             let is_bound = self.is_bound;
             self.lanes_mut().has_pushed |= is_bound;
             if !self.is_ordered() {
@@ -55,6 +58,20 @@ impl Consumer {
         let retry = if let StopReason::Until(due) = halt { Some(due) } else { None };
         let due = earliest([retry, self.dispatch.as_ref().and_then(|group| group.due())]);
         Poll::Ready(Some(due.map_or(halt, StopReason::Until)))
+    }
+
+    /// Postpones all that is due by a second.
+    #[cold]
+    fn pause_until_upgraded(&mut self, stream: &str, turn: &mut Turn<'_>) -> Poll<StopReason> {
+        let text = format_args!("stream {stream:?}: jobs wait until no node runs version 0.2.0");
+        turn.host.report(Incident::Refused, text);
+        let until = turn.clock.now + SECOND;
+        while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= turn.clock.now) {
+            ready!(turn.budget.take(4));
+            self.progress.reschedule(sequence, Next::Timer(until));
+        }
+        self.lanes_mut().due = None;
+        Poll::Ready(StopReason::Until(until))
     }
 
     fn run_lanes(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<StopReason> {
@@ -104,7 +121,7 @@ impl Consumer {
         };
         if self.has_reached_max_deliver(sequence) && !self.lanes().unsent.contains(sequence) {
             self.redeliver_or_give_up(sequence, origin, turn);
-        } else if self.is_ordered() && self.is_logged && origin.messages.chunks.is_durable {
+        } else if self.needs_staging(sequence) && self.is_logged && origin.messages.chunks.is_durable {
             self.reserve(sequence);
             self.lanes_mut().staged.push_back(sequence);
             if turn.common.awaiting_progress.is_empty() {
@@ -114,6 +131,11 @@ impl Consumer {
             return Poll::Ready(self.send_from_lanes(sequence, reply, origin, turn));
         }
         Poll::Ready(None)
+    }
+
+    /// A job without a key may run twice at once, and so need not wait for the disk.
+    fn needs_staging(&self, sequence: u64) -> bool {
+        if self.dispatch.is_some() { self.lanes().has_key(sequence) } else { self.is_ordered() }
     }
 
     /// Whether the receivers can take more than `count` messages.
@@ -141,7 +163,8 @@ impl Consumer {
         }
     }
 
-    /// Returns the sequence to deliver next. A retry goes first, unless a more urgent job waits.
+    /// Returns the sequence to deliver next. A retry goes first, unless a more urgent job waits or the
+    /// delivery probes a breaker. A job that has failed before would say little about the member.
     fn choose_in_lanes(
         &mut self,
         origin: &mut StreamView<'_>,
@@ -153,8 +176,9 @@ impl Consumer {
         let may_overtake = self.dispatch.as_ref().is_some_and(|group| group.overtakes < OVERTAKES_MAX);
         if may_overtake
             && let Ok(waiting) = ready!(self.choose_waiting(origin, turn))
-            && self.lanes().lane_of(waiting)
-                < ready!(urgency_of(retry, origin.messages, &mut turn.budget)).lane
+            && (self.group().members.is_probing()
+                || self.lanes().lane_of(waiting)
+                    < ready!(urgency_of(retry, origin.messages, &mut turn.budget)).lane)
         {
             self.group().overtakes += 1;
             return Poll::Ready(Ok(waiting));

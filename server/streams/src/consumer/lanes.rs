@@ -153,6 +153,15 @@ impl Lanes {
         if self.has_urgency { urgency_of(sequence, messages, budget) } else { Poll::Ready(DEFAULT_URGENCY) }
     }
 
+    pub fn is_indexed(&self) -> bool {
+        self.indexed == u64::MAX
+    }
+
+    /// Whether a deliverable or pending message holds a key. Any may while the index is being built.
+    pub fn has_key(&self, sequence: u64) -> bool {
+        self.order.as_ref().is_some_and(|order| !self.is_indexed() || order.heads.contains_key(&sequence))
+    }
+
     /// The lane of the message that [`Lanes::choose`] has just returned.
     pub fn lane_of(&self, sequence: u64) -> usize {
         let chosen = self.chosen.filter(|chosen| chosen.sequence == sequence);

@@ -220,6 +220,11 @@ impl Members {
         (node, shard, connection) == (node_of(client, turn), sender.shard, (sender.slot, sender.generation))
     }
 
+    /// Whether all free members have a half-open breaker.
+    pub fn is_probing(&self) -> bool {
+        self.available.iter().take(COMPARED_MAX).all(|&key| self.all[key].is_suspect())
+    }
+
     /// Chooses a member that can take a job now, if possible one whose number is not in `tried`.
     pub fn choose(&mut self, tried: &[u64], account: &str, turn: &mut Turn<'_>) -> Option<usize> {
         loop {

@@ -47,6 +47,14 @@ impl Consumer {
         is_wanted
     }
 
+    /// Whether a group that cannot choose its members must pause instead. An older node has joined or been
+    /// rolled back, and jobs would end without their outcomes.
+    pub(super) fn awaits_upgrade(&self, origin: &StreamView<'_>, turn: &Turn<'_>) -> bool {
+        self.is_ordered()
+            && self.config.is_group_of(origin.name)
+            && !turn.common.network.has(Features::GROUP_MEMBERS)
+    }
+
     #[cold]
     fn start_dispatch(&mut self, turn: &mut Turn<'_>) {
         let mut dispatch = Dispatch {
@@ -64,6 +72,7 @@ impl Consumer {
         // No connection outlives the restart of a standalone server.
         let sweeps = if turn.common.network.is_enabled { ORPHAN_SWEEPS } else { 0 };
         dispatch.orphan_sweeps = (!self.lanes().has_pushed).then_some(sweeps);
+        dispatch.keyless_sweeps = dispatch.orphan_sweeps;
         self.dispatch = Some(Box::new(dispatch));
     }
 
@@ -185,14 +194,14 @@ impl Consumer {
 
     /// Removes a member and frees its jobs. Unless it `is_closed`, it may still be working on them.
     fn remove_member(&mut self, key: usize, is_closed: bool, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
-        let keeps_jobs = !is_closed && self.is_ordered();
         while let Some((&sequence, _)) = self.group().members.all[key].held.first_key_value() {
             turn.budget.charge(8);
+            let keeps_job = !is_closed && self.lanes().has_key(sequence);
             let group = self.group();
             if group.members.release_stray(key, sequence) {
                 continue;
             }
-            if keeps_jobs {
+            if keeps_job {
                 group.members.release(sequence);
                 group.orphans.insert(sequence);
                 group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
@@ -224,6 +233,19 @@ impl Consumer {
                 let is_cut_off = is_ordered && network.reachable_peers().len() + 1 < network.view.nodes.len();
                 let count_down = |left: u8| if is_cut_off { ORPHAN_SWEEPS } else { left.saturating_sub(1) };
                 group.orphan_sweeps = group.orphan_sweeps.map(count_down);
+                group.keyless_sweeps = group.keyless_sweeps.map(|left| left.saturating_sub(1));
+            }
+        }
+        while self.lanes().is_indexed() && self.group().keyless_sweeps == Some(0) {
+            ready!(turn.budget.take(8));
+            let group = self.group();
+            let Some(sequence) = group.orphans.at_least(group.keyless_from) else {
+                group.keyless_sweeps = None;
+                break;
+            };
+            group.keyless_from = sequence + 1;
+            if !self.lanes().has_key(sequence) {
+                self.fail(sequence, Failure::MemberGone, origin, turn);
             }
         }
         while self.group().orphan_sweeps == Some(0)

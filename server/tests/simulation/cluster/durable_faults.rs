@@ -186,6 +186,15 @@ impl Run {
             self.break_or_mend();
         }
         self.site.await_cluster();
+        self.pass(10 * SECOND);
+        let held = Vec::from_iter(self.workers.iter().flat_map(|worker| &worker.held));
+        if self.workers.iter().any(|worker| worker.is_subscribed && worker.held.len() < PREFETCH) {
+            for number in self.accepted.iter().filter(|number| !self.sequences.contains_key(number)) {
+                let key = self.keys[*number].to_string();
+                let is_blocked = self.is_ordered && held.iter().any(|job| job.header("Key") == Some(&key));
+                assert!(is_blocked, "job {number} waits beside a free slot");
+            }
+        }
         self.add_worker();
         self.pass(3 * SECOND);
         (0..PREFETCH * self.workers.len()).for_each(|key| self.submit(KEYS + key));

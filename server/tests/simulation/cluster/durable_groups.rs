@@ -39,6 +39,9 @@ impl Site {
         (0..2).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
         world.events_per_check = 256;
         world.shards_max = shards_max;
+        if nodes == 1 {
+            world.shards_min = shards_max;
+        }
         let mut site = Site { world, nodes };
         (0..nodes).for_each(|host| site.start_node(host));
         site.await_cluster();
@@ -239,9 +242,9 @@ fn a_closed_members_job_returns_at_once_and_its_completed_job_does_not() {
 
 #[test]
 fn the_job_of_a_member_on_a_dead_node_returns_within_seconds() {
-    for victim in 0..3 {
-        let mut site = Site::new(World::new(u64::from(victim)), 3, 2);
-        let text = site.subscription("prefetch=1;wait=10m");
+    for (victim, order) in (0..3).flat_map(|victim| [(victim, ""), (victim, ";ordered=header:Key")]) {
+        let mut site = Site::new(World::new(1), 3, 2);
+        let text = site.subscription(&format!("prefetch=1;wait=10m{order}"));
         let first = site.client(victim, "A", &text);
         site.run(2 * SECOND);
         site.submit("", "lost");
@@ -485,5 +488,51 @@ fn an_ordered_group_keeps_a_keys_order_against_priorities() {
             job = site.one(member);
             assert_eq!(job.body, expected);
         }
+    }
+}
+
+#[test]
+fn an_ordered_group_takes_a_late_result_only_for_a_job_without_a_key() {
+    for mut site in Site::each() {
+        let member = site.join("ordered=header:Key;wait=3s");
+        let caller = site.anywhere("A", "SUB out 1\r\n");
+        for (header, expected) in [("Other", "late"), ("Key", "current")] {
+            site.submit(&format!("{header}: a\r\nRingbolt-Result: out"), "job");
+            let deliveries = [site.one(member), site.next_of(&[member]).1];
+            site.answer(member, &deliveries[0], "late");
+            site.answer(member, &deliveries[1], "current");
+            assert_eq!(site.one(caller).body, expected);
+        }
+    }
+}
+
+#[test]
+fn an_outcome_waits_until_its_account_is_loaded() {
+    let mut site = Site::new(World::new(0), 1, 3);
+    site.create_results(json!({}));
+    let member = site.join("max=1");
+    site.submit("Ringbolt-Result: results.a", "job");
+    site.one(member);
+    site.run(2 * SECOND);
+    site.kill(0);
+    let access = std::mem::replace(&mut site.access, accounts(&[]));
+    site.start_node(0);
+    site.run(3 * SECOND);
+    site.reload(0, &access, &LinkSettings::default());
+    site.run(10 * SECOND);
+    assert_eq!(["GROUP_w", "R"].map(|stream| site.stored(stream)), [0, 1]);
+}
+
+#[test]
+fn a_half_open_breaker_is_probed_with_a_job_that_has_not_failed() {
+    for mut site in Site::each() {
+        let member = site.join("prefetch=1;backoff=1ms..1ms");
+        site.submit("", "bad");
+        for _ in 0..3 {
+            let job = site.next_of(&[member]).1;
+            site.answer(member, &job, "-NAK");
+        }
+        site.submit("", "good");
+        assert_eq!(site.next_of(&[member]).1.body, "good");
     }
 }

@@ -79,6 +79,31 @@ fn ordered_consumers_are_refused_while_a_node_would_ignore_the_order() {
 }
 
 #[test]
+fn an_ordered_group_pauses_while_a_node_is_rolled_back() {
+    let mut cluster = Cluster::formed(0, 3);
+    cluster.create("GROUP_w", json!({ "num_replicas": 3, "retention": "workqueue" }));
+    let config = json!({
+        "durable_name": "members", "deliver_subject": "$GROUP.w", "deliver_group": "w;ack;durable",
+        "ack_policy": "explicit", "ack_wait": 20 * SECOND, "metadata": { "ringbolt.ordered_by": "subject" },
+    });
+    cluster.retry(
+        0,
+        "CONSUMER.CREATE.GROUP_w.members",
+        json!({ "stream_name": "GROUP_w", "config": config }),
+    );
+    cluster.move_leader("GROUP_w", 0);
+    cluster.publish(0, "GROUP_w.a", "", "");
+    assert!(cluster.answer("$GROUP.w").is_some());
+    restart_as(&mut cluster, 2, true);
+    cluster.publish(0, "GROUP_w.b", "", "");
+    cluster.pass(30 * SECOND);
+    assert_eq!(cluster.take("$GROUP.w"), []);
+    restart_as(&mut cluster, 2, false);
+    cluster.pass(2 * SECOND);
+    assert_eq!(cluster.take("$GROUP.w").len(), 2);
+}
+
+#[test]
 fn no_clock_command_is_logged_while_an_old_member_is_down() {
     for is_old in [true, false] {
         let mut cluster = Cluster::new(0, 3);
