@@ -208,7 +208,8 @@ impl Delivery {
     fn adopt(&self, message: &Message, connection: Option<u64>) -> bool {
         let sequence = |message: &Message| message.view().ack_tokens()?.nth(3).map(str::to_owned);
         let mut hold = lock(&self.hold);
-        let continues = hold.stage != Stage::Finishing
+        // A result that is not confirmed yet goes to the new delivery, whereas a failed job runs again.
+        let continues = !matches!(hold.outcome, Some(Outcome::Failure(_)))
             && hold.stop.is_none()
             && (self.key.is_none() || hold.connection == connection)
             && sequence(&hold.latest) == sequence(message);

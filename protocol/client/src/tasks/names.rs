@@ -55,6 +55,10 @@ impl Name {
         Name::new("id", &decode(token)).ok().filter(|name| name.token == token)
     }
 
+    pub fn claim(&self) -> String {
+        format!("$TASK.state.{}.claimed", self.token)
+    }
+
     pub fn submitted(&self) -> String {
         format!("$TASK.state.{}.submitted", self.token)
     }

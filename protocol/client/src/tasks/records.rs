@@ -130,8 +130,8 @@ impl Tasks {
             Err(Error::Api { error_code: NO_STREAM, .. }) => return Ok(Vec::new()),
             info => info?.state,
         };
-        // A task usually has three records, so the search seldom has to go back further.
-        let (mut span, mut ids) = ((limit as u64).saturating_mul(4).max(1), VecDeque::new());
+        // A task usually has three or four records, so the search seldom has to go back further.
+        let (mut span, mut ids) = ((limit as u64).saturating_mul(5).max(1), VecDeque::new());
         let mut opt_start_seq = u64::MAX;
         while ids.len() < limit && opt_start_seq > state.first_seq.max(1) {
             (opt_start_seq, span) = (state.last_seq.saturating_sub(span).max(1), span.saturating_mul(4));

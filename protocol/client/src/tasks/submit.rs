@@ -7,6 +7,7 @@ use super::task::Task;
 use crate::error::{Error, Result};
 use crate::message::Publish;
 use crate::session::Session;
+use crate::streams::StoredMessage;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::headers::{DEADLINE, MESSAGE_ID, RESULT};
 use std::time::{Duration, SystemTime};
@@ -37,6 +38,18 @@ struct Request<'a> {
     queue: Queue,
     data: &'a [u8],
     options: &'a Submission,
+}
+
+impl Request<'_> {
+    fn check_capability(&self, record: &StoredMessage) -> Result<()> {
+        match record.headers.get(names::CAPABILITY) {
+            Some(other) if other != self.capability => {
+                let description = format!("task {:?} exists with the capability {other:?}", self.id.text);
+                Err(Error::Api { code: 409, error_code: 0, description })
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Tasks {
@@ -75,6 +88,9 @@ impl Tasks {
             return Ok(());
         }
         self.declare(&request.queue, settings).await?;
+        if request.options.id.is_some() {
+            self.claim(request).await?;
+        }
         let mut message_id = request.id.token.clone();
         while let Some(earlier) = self.store_job(request, &message_id, &deadline).await? {
             // A job leaves its queue only after the final record is stored, so the order of checks matters.
@@ -94,17 +110,20 @@ impl Tasks {
     }
 
     /// Fails if the id belongs to a task of another capability.
-    async fn exists(&self, Request { id, capability, .. }: &Request<'_>) -> Result<bool> {
-        let Some(record) = self.read(&id.submitted()).await? else {
-            return Ok(self.read(&id.end()).await?.is_some());
-        };
-        match record.headers.get(names::CAPABILITY) {
-            Some(other) if other != *capability => {
-                let description = format!("task {:?} exists with the capability {other:?}", id.text);
-                Err(Error::Api { code: 409, error_code: 0, description })
-            }
-            _ => Ok(true),
+    async fn exists(&self, request: &Request<'_>) -> Result<bool> {
+        match self.read(&request.id.submitted()).await? {
+            Some(record) => request.check_capability(&record).map(|()| true),
+            None => Ok(self.read(&request.id.end()).await?.is_some()),
         }
+    }
+
+    /// Binds the id to its capability. A queue detects a concurrent submission only to itself.
+    async fn claim(&self, request: &Request<'_>) -> Result<()> {
+        let subject = request.id.claim();
+        if self.write(&subject, &headers(&[(names::CAPABILITY, request.capability)])?).await? {
+            return Ok(());
+        }
+        self.read(&subject).await?.map_or(Ok(()), |record| request.check_capability(&record))
     }
 
     /// Returns the sequence of an earlier job with this message id, if the queue remembers one.
