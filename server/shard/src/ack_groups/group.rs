@@ -1,5 +1,6 @@
 //! One ack group on one shard: its members and its backlog.
 
+use super::bookmarks::{Bookmarks, Scan};
 use super::members::{Member, Members, TABLES_BYTES};
 use super::reviews::Reviews;
 use super::stranded::Search;
@@ -18,10 +19,12 @@ use crate::message::{parsed_prefix, steps_of_header_parsing};
 use crate::queue_groups::balance::{Balance, Choice, Load};
 use crate::queue_groups::options::{AckOptions, base_name, key_header};
 use ringbolt_protocol::headers;
+use ringbolt_protocol::subject::matches;
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
-/// Messages per lane searched for one that a free member accepts.
+/// Messages per lane searched for one that a free member accepts. The search beyond them uses bookmarks.
 const LOOK_AHEAD: usize = 16;
 /// The search stops after examining this many members.
 const LOOKED_AT_MAX: usize = 1 << 15;
@@ -52,14 +55,24 @@ struct SearchState<'t> {
     unwanted: Cell<Option<Envelope<'t>>>,
 }
 
+/// The state of the searches beyond [`LOOK_AHEAD`].
+#[derive(Debug, Default)]
+struct DeepSearch {
+    /// By subscription.
+    members: Bookmarks<Key>,
+    /// By the patterns of members on other shards and servers.
+    patterns: Bookmarks<Rc<str>>,
+    is_unfinished: bool,
+}
+
 #[derive(Debug)]
 pub struct Group {
     pub account: AccountId,
     pub name: Box<str>,
     pub options: AckOptions,
     pub members: Members,
-    /// Members have, or had, different patterns.
-    mixed: bool,
+    /// Members have, or had, different patterns, or messages have entered that match none of them.
+    pub mixed: bool,
     pattern: Box<str>,
     /// Memory of the struct and its strings. The key header is counted from the name, because the options can
     /// change.
@@ -67,6 +80,8 @@ pub struct Group {
     /// The backlog per lane, ordered by deadline and then by age.
     waiting: [BTreeSet<(u64, TaskId)>; LANES],
     waiting_count: usize,
+    /// Exists only while there is a backlog.
+    deep_search: Option<Box<DeepSearch>>,
     /// The number of messages in any state.
     pub tasks: usize,
     /// The memory of those messages.
@@ -122,6 +137,7 @@ impl Group {
             bare_bytes: GROUP_BYTES + 2 * name.len() + pattern.len() + key_header(name).map_or(0, str::len),
             waiting: Default::default(),
             waiting_count: 0,
+            deep_search: None,
             tasks: 0,
             bytes: 0,
             scheduler: Scheduler::default(),
@@ -169,7 +185,20 @@ impl Group {
 
     /// Stops deliveries to a member. It keeps its unacknowledged messages.
     pub fn leave(&mut self, member: Key) {
+        if let (Some(search), Some(member)) = (&mut self.deep_search, self.members.get_mut(member)) {
+            search.members.remove(&member.subscription);
+        }
         self.members.leave(member, &self.options.balance);
+    }
+
+    /// Forgets which messages the members did not accept.
+    pub fn restart_deep_search(&mut self) {
+        self.deep_search = None;
+    }
+
+    /// Returns whether a search has run out of its budget since the last call, and must be repeated.
+    pub fn take_unfinished(&mut self) -> bool {
+        self.deep_search.as_mut().is_some_and(|search| std::mem::take(&mut search.is_unfinished))
     }
 
     pub fn put(&mut self, id: TaskId, task: &Task) {
@@ -177,6 +206,10 @@ impl Group {
         let new = self.waiting[task.lane() as usize].insert(place_of(id, task));
         debug_assert!(new, "the message is already queued");
         self.waiting_count += usize::from(new);
+        if let Some(search) = &mut self.deep_search {
+            search.members.rewind(task.lane(), place_of(id, task), &task.subject);
+            search.patterns.rewind(task.lane(), place_of(id, task), &task.subject);
+        }
     }
 
     pub fn remove(&mut self, id: TaskId, task: &Task) -> bool {
@@ -189,6 +222,9 @@ impl Group {
         }
         debug_assert!(removed && self.waiting_count > 0, "the message is waiting");
         self.waiting_count -= usize::from(removed);
+        if self.waiting_count == 0 {
+            self.deep_search = None;
+        }
         removed
     }
 
@@ -298,7 +334,11 @@ impl Group {
         let first = self.scheduler.next(&heads)?;
         let others = Lane::ALL.into_iter().take(lanes).filter(|&lane| lane != first);
         for lane in std::iter::once(first).chain(others) {
-            let Some((id, place)) = self.first_of(lane, tasks, delivery, random, asked) else { continue };
+            let found = self.first_of(lane, tasks, delivery, random, asked).or_else(|| {
+                let id = self.first_deep_in(lane, tasks, delivery, asked)?;
+                Some((id, self.choose(tasks.get(&id)?, delivery, random, asked)?))
+            });
+            let Some((id, place)) = found else { continue };
             self.remove(id, tasks.get(&id)?);
             let waits = std::array::from_fn(|lane| waits(self, lane));
             self.scheduler.served(lane, 1, waits, delivery.lane_shares());
@@ -335,17 +375,77 @@ impl Group {
         { ahead }.find_map(chosen)
     }
 
+    /// The first message of a long lane that a free member accepts, if members differ in what they accept.
+    #[cold]
+    fn first_deep_in(
+        &mut self,
+        lane: Lane,
+        tasks: &Tasks,
+        delivery: &Delivery,
+        asked: &SearchState<'_>,
+    ) -> Option<TaskId> {
+        let queue = Some(&self.waiting[lane as usize]).filter(|queue| queue.len() > LOOK_AHEAD)?;
+        let mut scan = Scan::new(lane, queue);
+        let mut first = None;
+        for member in self.members.iter() {
+            if !self.is_free(member) || !self.mixed && !member.filters_deliveries(delivery) {
+                continue;
+            }
+            let accepts = |id| tasks.get(&id).is_some_and(|task| member.wants(task.envelope(), delivery));
+            let fits = |id| tasks.get(&id).is_some_and(|task| self.members.may_have_room(member, task));
+            let search = self.deep_search.get_or_insert_default();
+            let found = search.members.first(member.subscription, &member.pattern, &mut scan, accepts);
+            search.is_unfinished |= scan.is_unfinished;
+            first = first.into_iter().chain(found.filter(|&(_, id)| fits(id))).min();
+        }
+        asked.steps.update(|count| count + self.members.count() / MEMBERS_PER_STEP + scan.steps);
+        first.map(|(_, id)| id)
+    }
+
+    /// The first message of a long lane for each of these patterns, most urgent first. `None` stands for a
+    /// receiver that needs none now.
+    fn first_matches<'p>(
+        &mut self,
+        lane: Lane,
+        tasks: &Tasks,
+        patterns: impl ExactSizeIterator<Item = Option<&'p Rc<str>>>,
+        turn: &mut Turn<'_>,
+    ) -> Vec<TaskId> {
+        let mut found = BTreeSet::new();
+        if self.waiting[lane as usize].len() > LOOK_AHEAD {
+            let mut scan = Scan::new(lane, &self.waiting[lane as usize]);
+            let search = self.deep_search.get_or_insert_default();
+            search.patterns.limit_to(patterns.len());
+            turn.charge(patterns.len() / MEMBERS_PER_STEP);
+            for pattern in patterns.flatten() {
+                let accepts = |id| tasks.get(&id).is_some_and(|task| matches(pattern, &task.subject));
+                found.extend(search.patterns.first(Rc::clone(pattern), pattern, &mut scan, accepts));
+            }
+            search.is_unfinished |= scan.is_unfinished;
+            turn.charge(scan.steps);
+        }
+        found.into_iter().take(LOOK_AHEAD).map(|(_, id)| id).collect()
+    }
+
     /// Finds the most urgent message for which `find` returns a destination. It counts as served, but stays
-    /// in the backlog.
-    pub fn next_to_share<T>(
+    /// in the backlog. `patterns` has an item for each site: its pattern, if it has a free slot.
+    pub fn next_to_share<'p, T>(
         &mut self,
         shares: Shares,
-        mut find: impl FnMut(TaskId) -> Option<T>,
+        tasks: &Tasks,
+        patterns: impl ExactSizeIterator<Item = Option<&'p Rc<str>>> + Clone,
+        turn: &mut Turn<'_>,
+        mut find: impl FnMut(TaskId, &mut Turn<'_>) -> Option<T>,
     ) -> Option<T> {
         let heads = self.waiting.each_ref().map(|lane| usize::from(!lane.is_empty()));
         let first = self.scheduler.next(&heads)?;
         std::iter::once(first).chain(Lane::ALL.into_iter().filter(|&lane| lane != first)).find_map(|lane| {
-            let found = self.waiting[lane as usize].iter().take(LOOK_AHEAD).find_map(|&(_, id)| find(id))?;
+            let near =
+                self.waiting[lane as usize].iter().take(LOOK_AHEAD).find_map(|&(_, id)| find(id, turn));
+            let found = near.or_else(|| {
+                let further = self.first_matches(lane, tasks, patterns.clone(), turn);
+                further.into_iter().find_map(|id| find(id, turn))
+            })?;
             let waits =
                 std::array::from_fn(|own| self.waiting[own].len() > usize::from(own == lane as usize));
             self.scheduler.served(lane, 1, waits, shares);
@@ -356,10 +456,8 @@ impl Group {
     /// Whether a member could receive a message at once. Charges a step per member examined.
     pub fn has_slot_for(&self, task: &Task, delivery: &Delivery, turn: &mut Turn<'_>) -> bool {
         let asked = SearchState::default();
-        let lane = task.lane() as usize;
-        // A message behind the look-ahead would wait, even for a free member.
-        let is_seen = lane < self.lanes_served() && self.waiting[lane].len() < LOOK_AHEAD;
-        let has_slot = is_seen && self.choose(task, delivery, 0, &asked).is_some();
+        let is_served = (task.lane() as usize) < self.lanes_served();
+        let has_slot = is_served && self.choose(task, delivery, 0, &asked).is_some();
         turn.charge(asked.steps.get());
         has_slot
     }

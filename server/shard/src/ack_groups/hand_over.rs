@@ -63,10 +63,18 @@ impl AckGroups {
         next
     }
 
+    /// Schedules the hand-over of messages that have entered a group without a member for them.
+    pub fn pass_on(&mut self, key: Key) {
+        self.groups[key].mixed = true;
+        self.search_stranded(key);
+        self.forget_if_over(key);
+    }
+
     /// Rechecks a group whose members changed which messages they accept.
     pub fn recheck_group(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key) {
             group.reviews.slot_opened();
+            group.restart_deep_search();
         }
         self.search_stranded(key);
         self.wake(key);

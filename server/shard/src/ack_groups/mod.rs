@@ -5,6 +5,7 @@
 
 pub mod ack_format;
 pub mod acks;
+mod bookmarks;
 pub mod capacity;
 mod check;
 pub mod dead_letters;
@@ -170,14 +171,13 @@ impl AckGroups {
         (self.dead_letters.count() as u64, self.dead_letters.bytes() as u64)
     }
 
-    /// Adds a member. The first member sets the group's options.
-    pub fn join(
+    /// A new group must get a member or a message, or be forgotten.
+    pub fn find_or_create(
         &mut self,
         account: AccountId,
         name: &str,
-        options: AckOptions,
+        options: &AckOptions,
         pattern: &str,
-        (subscription, connection, native): (Key, ConnectionId, bool),
     ) -> Key {
         let name = (account, Box::from(name));
         let known = self.names.get(&name).copied();
@@ -189,6 +189,19 @@ impl AckGroups {
             key
         });
         debug_assert_eq!(self.groups.len(), self.names.len(), "the name index matches");
+        key
+    }
+
+    /// Adds a member. The first member sets the group's options.
+    pub fn join(
+        &mut self,
+        account: AccountId,
+        name: &str,
+        options: AckOptions,
+        pattern: &str,
+        (subscription, connection, native): (Key, ConnectionId, bool),
+    ) -> Key {
+        let key = self.find_or_create(account, name, &options, pattern);
         let group = &mut self.groups[key];
         if group.members.is_empty() {
             group.options = options;

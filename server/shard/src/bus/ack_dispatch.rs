@@ -274,7 +274,9 @@ impl Sinks {
             }
             let Sinks { ack_groups, delivery, limits, .. } = self;
             let Some(waiting) = ack_groups.groups.get_mut(group) else { return };
-            let Some(assignment) = waiting.next(&ack_groups.tasks, delivery, turn) else { return };
+            let Some(assignment) = waiting.next(&ack_groups.tasks, delivery, turn) else {
+                return ack_groups.ready_later.extend(waiting.take_unfinished().then_some(group));
+            };
             let Some(task) = ack_groups.tasks.get(&assignment.id) else { return };
             *left -= 1;
             if task.deadline.is_some_and(|deadline| deadline <= turn.now) {

@@ -148,7 +148,7 @@ impl Bus {
         let MeshPublish { subject, mut publication, way } = offer;
         let namespace = self.accounts.known_namespace(publication.account);
         let (Some(name), Some(namespace)) = (way.group(), namespace) else { return OfferAnswer::Unwanted };
-        let payload = publication.payload;
+        let (payload, is_from_route) = (publication.payload, publication.source().is_route());
         let block = &payload.bytes()[..publication.header_bytes as usize];
         let read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
         publication.header_options = &read;
@@ -156,7 +156,15 @@ impl Bus {
         let (subject, subject_hash, match_set) =
             namespace.subjects.match_set(publication.subject, &namespace.router);
         turn.charge(match_set.walk_steps());
-        let Some(group) = match_set.group(name) else { return OfferAnswer::Unwanted };
+        let Some(group) = match_set.group(name) else {
+            // Only this server can reach the members on its leaf nodes. The sender has confirmed the message.
+            let header_options = &HeaderOptions { confirm: None, message_id: None, ..read };
+            let message = &Message { subject, publication: &Publication { header_options, ..publication } };
+            let mut leaves = match_set.peers.of(Some(name)).iter().filter(|peer| !peer.link.is_route());
+            let is_kept = is_from_route
+                && leaves.any(|leaf| self.sinks.keep_in_transit(std::slice::from_ref(leaf), message, turn));
+            return if is_kept { OfferAnswer::Taken } else { OfferAnswer::Unwanted };
+        };
         let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
         let message = Message { subject, publication: &publication };
         let sinks = &mut self.sinks;

@@ -58,7 +58,8 @@ impl Bus {
         // The following messages are usually similar to one for which no site has a slot.
         let mut unserved = None;
         let mut is_blocked = false;
-        let choice = group.next_to_share(shares, |id| {
+        let patterns = sites.all().iter().map(|site| takes_offers(site, own).then_some(&site.id.pattern));
+        let choice = group.next_to_share(shares, tasks, patterns, turn, |id, turn| {
             let task = tasks.get(&id).filter(|task| unserved != Some((&task.subject, task.lane())))?;
             let mut found = sites.matching(&task.subject, turn);
             found.retain(|&mut index| {
@@ -81,7 +82,9 @@ impl Bus {
             let site = &sites.all()[sites.best(&found, rank, turn)?];
             Some(Choice { id, site: site.id.clone(), link: site.link.clone(), serial: site.serial })
         });
-        if choice.is_none() && is_blocked {
+        if group.take_unfinished() {
+            self.sinks.ack_groups.review(key);
+        } else if choice.is_none() && is_blocked {
             self.sinks.ack_groups.watch(key);
         }
         choice
@@ -106,6 +109,10 @@ impl Bus {
     }
 }
 
+fn takes_offers(site: &Site, own: ShardId) -> bool {
+    !site.id.is_on(own) && site.offers < site.capacity.free && site.declined.len() < DECLINED_MAX
+}
+
 /// Whether a site on another shard has announced a slot that this message may take.
 fn has_slot(site: &Site, task: &Task, group: &str, own: ShardId) -> bool {
     let is_permitted = |link: &Rc<Link>| {
@@ -114,10 +121,8 @@ fn has_slot(site: &Site, task: &Task, group: &str, own: ShardId) -> bool {
             && (link.is_trusted || link.outgoing.allows_strictly(&task.subject, Some(group)))
             && task.payload.len() <= link.payload_bytes_max
     };
-    !site.id.is_on(own)
+    takes_offers(site, own)
         && site.capacity.has_slot_for(task.lane())
-        && site.offers < site.capacity.free
-        && site.declined.len() < DECLINED_MAX
         && site.link.as_ref().is_none_or(is_permitted)
 }
 

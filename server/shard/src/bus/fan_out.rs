@@ -62,6 +62,11 @@ pub trait Deliverable {
         true
     }
 
+    /// Whether an ack group may retain the message although no member was chosen.
+    fn may_be_kept(&self) -> bool {
+        false
+    }
+
     /// Sends `message`, its form for other servers, over a link for these queue groups.
     #[inline(always)]
     fn send(
@@ -79,6 +84,10 @@ impl Deliverable for Message<'_> {
     #[inline(always)]
     fn published(&self) -> Option<&Message<'_>> {
         Some(self)
+    }
+
+    fn may_be_kept(&self) -> bool {
+        true
     }
 
     #[inline(always)]

@@ -278,6 +278,8 @@ fn deliver_to_groups(
                 fan_out.member(group, message, turn);
             }
             (Some(group), Audience::FromShard { .. }) => fan_out.chosen(group, message, turn),
+            (None, Audience::Everyone(_) | Audience::FromShard { .. })
+                if fan_out.sinks.keep_in_transit(match_set.peers.of(Some(name)), message, turn) => {}
             (None, _) | (_, Audience::Nobody) => turn.counters.add(Counter::DropsNoQueueMember, 1),
         }
     }

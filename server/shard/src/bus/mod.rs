@@ -6,6 +6,7 @@ mod ack_hand_over;
 mod ack_relocation;
 pub mod ack_results;
 mod ack_sharing;
+mod ack_transit;
 mod advisories;
 mod bulk_write;
 mod dead_letters;

@@ -380,6 +380,7 @@ impl Bus {
         turn.charge(match_set.search_steps());
         match match_set.group(name) {
             Some(group) => fan_out.chosen(group, &message, turn),
+            None if self.sinks.keep_in_transit(match_set.peers.of(Some(name)), &message, turn) => {}
             None => turn.count_drops(Counter::DropsNoQueueMember, 1, &message),
         }
         false

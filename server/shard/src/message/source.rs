@@ -61,6 +61,11 @@ impl Source<'_> {
         words(self.queues).any(|name| name == group.as_bytes())
     }
 
+    /// Whether the peer has chosen this server for a member of the group in the message's own account.
+    pub fn is_meant_for(&self, group: &str) -> bool {
+        self.names(group) && !self.is_imported && !self.serves_all_groups
+    }
+
     /// Whether this server's streams store the message.
     pub fn is_stored(&self) -> bool {
         let group = self.link.and_then(|link| link.streams_group.as_deref());

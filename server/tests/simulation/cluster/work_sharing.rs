@@ -1,7 +1,7 @@
 //! In-memory ack groups are work-conserving: no job waits while a member anywhere has a free slot for it.
 
 use super::layouts::Layout;
-use super::world::{MILLISECOND, Message, SECOND, World, member, publish};
+use super::world::{MILLISECOND, Message, SECOND, World, hub, leaf, member, publish};
 use ringbolt_server::sim::cluster::{Host, ROUTE_PORT, Socket};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
@@ -32,6 +32,55 @@ fn an_idle_worker_gets_the_jobs_that_wait_for_a_busy_one() {
         assert_eq!(world.bodies(busy), ["0"]);
         let idle = layout.client(&mut world, "", ONE_AT_A_TIME);
         assert_eq!(work_off(&mut world, idle), Vec::from_iter((1..41).map(|number| number.to_string())));
+    }
+}
+
+#[test]
+fn an_idle_worker_finds_its_jobs_behind_a_long_backlog_for_another_pattern() {
+    for (mut world, layout) in Layout::each(4) {
+        world.events_per_check = 64;
+        layout.start(&mut world);
+        layout.client(&mut world, "", "SUB jobs.* w;ack;prefetch=1;wait=10m 1\r\n");
+        let others = publish("jobs.a", "", "").repeat(600);
+        let text = ["1", "2", "3"].map(|body| others.clone() + &publish("jobs.b", "", body)).concat();
+        layout.client(&mut world, "", &text);
+        let idle = layout.client(&mut world, "", "SUB jobs.b w;ack;prefetch=1;wait=10m 1\r\n");
+        let first = world.exactly(1, idle).remove(0);
+        world.say(idle, &publish(&first.reply, "", "-NAK 1s"));
+        assert_eq!(work_off(&mut world, idle), ["2", "3"], "{layout:?}");
+        world.run(2 * SECOND);
+        assert_eq!(work_off(&mut world, idle), ["1"], "{layout:?}");
+    }
+}
+
+#[test]
+fn jobs_on_their_way_to_a_member_that_leaves_reach_another() {
+    for mut world in World::each(3) {
+        world.cluster(3);
+        let [leaving, staying] = [0, 1].map(|host| world.client(host, "", ONE_AT_A_TIME));
+        let publisher = world.client(2, "", "");
+        world.cut(2, 0);
+        world.say(publisher, &jobs(0..20, ""));
+        world.close(leaving);
+        world.settle();
+        world.heal();
+        world.run(SECOND);
+        assert_eq!(work_off(&mut world, staying).len(), 20);
+    }
+}
+
+#[test]
+fn the_backlog_of_the_last_member_reaches_a_leaf_node_of_another_server() {
+    for mut world in World::each(3) {
+        world.cluster(2);
+        world.start(2, &leaf(hub(2), 0));
+        world.run(2 * SECOND);
+        let leaving = world.client(1, "", ONE_AT_A_TIME);
+        world.client(1, "", &jobs(0..20, ""));
+        let remote = world.client(2, "", ONE_AT_A_TIME);
+        world.close(leaving);
+        world.run(SECOND);
+        assert_eq!(work_off(&mut world, remote).len(), 20);
     }
 }
 
@@ -202,10 +251,8 @@ impl Run {
         let index = self.world.below(self.workers.len());
         match self.world.below(20) {
             0..6 => {
-                for _ in 0..self.world.pick(&[1, 1, 2, 6]) {
-                    // Members with different patterns are certain to find a job only among the first 16.
-                    let subject =
-                        if self.open.len() < 16 { self.world.pick(&["jobs.a", "jobs.b"]) } else { break };
+                let subject = self.world.pick(&["jobs.a", "jobs.b"]);
+                for _ in 0..self.world.pick(&[1, 1, 2, 6, 20]).min(60 - self.open.len()) {
                     let header = self.world.pick(&["", "", "Ringbolt-Priority: high"]);
                     let (body, publisher) = (self.published.to_string(), self.world.pick(publishers));
                     self.world.write(publisher, publish(subject, header, &body).as_bytes());
@@ -217,13 +264,8 @@ impl Run {
                 let pattern = self.world.pick(&["jobs.a", "jobs.b", "jobs.*"]);
                 self.join(pattern);
             }
-            // The first worker stays, because a job without any member is dropped. So is one that is on its
-            // way to the last member of a shard or server, as in NATS.
-            7 if index > 0 => {
-                self.quiesce();
-                self.world.close(self.workers.swap_remove(index).socket);
-                self.world.settle();
-            }
+            // The first worker stays, because a job without any member is dropped.
+            7 if index > 0 => self.world.close(self.workers.swap_remove(index).socket),
             8 if self.layout.hosts() > 1 => {
                 let [from, to] = [(); 2].map(|()| self.world.below(self.layout.hosts()) as Host);
                 if from != to {

@@ -103,6 +103,9 @@ impl FanOut<'_> {
                     link = self.draw(0, &able, key, turn);
                 }
             }
+            if link.is_none() && members == 0 && source.is_meant_for(name) && local.may_be_kept() {
+                taken |= self.sinks.keep_in_transit(alike, message, turn);
+            }
             importing.inspect(|group| group.went_elsewhere.set(link.is_some()));
             chosen.extend(link.zip(Some(name)));
         }

@@ -50,7 +50,10 @@ impl FanOut<'_> {
         turn.charge(members.len());
         let is_able = |peer: &&PeerInterest| {
             let is_direct = !peer.link.is_route() || peer.origin.is_none();
-            peer.link.is_ringbolt && is_direct && Source::LOCAL.reaches(peer, message.subject)
+            let is_passed_on = peer.link.shares_work && cause.is_none();
+            peer.link.is_ringbolt
+                && (is_direct || is_passed_on)
+                && Source::LOCAL.reaches(peer, message.subject)
         };
         let able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
         let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
