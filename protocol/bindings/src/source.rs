@@ -4,7 +4,9 @@ use crate::json;
 use async_lock::Mutex;
 use ringbolt_client::registry::{self, Agent};
 use ringbolt_client::streams::{Consumer, ConsumerConfig, Reader, StoredMessage, Streams};
-use ringbolt_client::{Bytes, Compression, Error, Headers, Message, Priority, Result, Subscriber, kv};
+use ringbolt_client::{
+    Bytes, Compression, Error, Headers, Message, Priority, Result, Subscriber, kv, objects,
+};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -89,6 +91,7 @@ enum Cursor {
     Consumer(Box<Consumer>),
     Reader(Box<Reader>),
     Watch(Box<kv::Watch>),
+    Objects(Box<objects::Watch>),
 }
 
 impl Source {
@@ -197,6 +200,11 @@ impl Cursor {
             Cursor::Watch(watch) => {
                 watch.next().await.map(|entry| Received { pending: watch.pending(), ..entry.into() })
             }
+            Cursor::Objects(watch) => {
+                let info = watch.next().await?;
+                let received = Received::new(info.name.clone(), json::print(info)?.into());
+                Ok(Received { pending: watch.pending(), ..received })
+            }
         }
     }
 }
@@ -228,6 +236,12 @@ impl From<Consumer> for Source {
 impl From<kv::Watch> for Source {
     fn from(watch: kv::Watch) -> Self {
         Self::stored(watch.pending(), Cursor::Watch(watch.into()))
+    }
+}
+
+impl From<objects::Watch> for Source {
+    fn from(watch: objects::Watch) -> Self {
+        Self::stored(watch.pending(), Cursor::Objects(watch.into()))
     }
 }
 

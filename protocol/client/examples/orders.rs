@@ -1,9 +1,10 @@
-//! Messaging, a stream, a bucket and an agent on tokio. The argument is the address of a server with streams.
+//! Messaging, a stream, a bucket, an object and an agent on tokio. The argument is the address of a server
+//! with streams.
 
 use ringbolt_client::registry::Registration;
-use ringbolt_client::streams::{ConsumerConfig, StreamConfig};
+use ringbolt_client::streams::{ConsumerConfig, Pipeline, StreamConfig};
 use ringbolt_client::tasks::{Submission, WorkerOptions};
-use ringbolt_client::{Ack, kv};
+use ringbolt_client::{Ack, kv, objects};
 use std::error::Error;
 use std::io::Write;
 use std::time::Duration;
@@ -36,6 +37,24 @@ pub async fn run(addresses: &str, out: &mut impl Write) -> Result<(), Box<dyn Er
     let settings = kv::Store::create(&client, &config).await?;
     let revision = settings.put("theme", "light").await?;
     writeln!(out, "revision {}", settings.update("theme", "dark", revision).await?)?;
+
+    let subjects = vec!["depth".into()];
+    streams.create_stream(&StreamConfig { name: "DEPTH".into(), subjects, ..Default::default() }).await?;
+    let mut pipeline = streams.pipeline(Pipeline::WINDOW)?;
+    for metres in 0..100 {
+        pipeline.publish("depth", metres.to_string()).await?;
+    }
+    pipeline.flush().await?;
+
+    let config = objects::Config { bucket: "files".into(), ..Default::default() };
+    let files = streams.create_object_store(&config).await?;
+    let mut upload = files.upload("log.txt").await?;
+    upload.write(b"fair winds\n").await?;
+    upload.finish().await?;
+    let mut download = files.download("log.txt").await?.ok_or("no such object")?;
+    while let Some(chunk) = download.next_chunk().await? {
+        out.write_all(&chunk)?;
+    }
 
     let registration =
         Registration { name: "crier".into(), caps: vec!["shout".into()], ..Default::default() };

@@ -17,7 +17,12 @@ use std::time::{Duration, SystemTime};
 /// The `error_code` when [`Store::update`] or [`Store::create_key`] finds another revision.
 pub const WRONG_REVISION: u32 = 10071;
 const OPERATION: &str = "KV-Operation";
+const PURGE: [(&str, &str); 2] = [(OPERATION, "PURGE"), ("Nats-Rollup", "sub")];
+pub(crate) const EXPECTED_REVISION: &str = "Nats-Expected-Last-Subject-Sequence";
+const STREAM_PREFIX: &str = "KV_";
+const MARKER_TTL: &str = "subject_delete_marker_ttl";
 const HISTORY_MAX: i64 = 64;
+const TTL_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
 /// Zero selects the default: one revision per key, no limits and one replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,22 +62,50 @@ pub struct Store {
     stream: String,
     prefix: String,
     allows_direct: bool,
+    has_history: bool,
+    marker_ttl: Duration,
 }
 
 /// The latest entry of each matching key, and then every change.
 pub struct Watch(Reader);
 
-impl Store {
+impl Streams {
     /// Also succeeds if the bucket exists with the same configuration.
-    pub async fn create(client: &Client, config: &Config) -> Result<Store> {
-        let Config { ref bucket, history, max_age, max_bytes, storage, num_replicas } = *config;
+    pub async fn create_bucket(&self, config: &Config) -> Result<Store> {
+        let info = self.create_stream(&config.to_stream()?).await?;
+        Ok(Store::new(self, &config.bucket, &info.config))
+    }
+
+    /// Creates a bucket whose keys can have their own TTL. An expired key leaves a marker for `marker_ttl`,
+    /// which watches receive as [`Operation::Purge`].
+    pub async fn create_bucket_with_ttl(&self, config: &Config, marker_ttl: Duration) -> Result<Store> {
+        check_ttl("the marker TTL", marker_ttl)?;
+        let mut stream = config.to_stream()?;
+        stream.extra.insert("allow_msg_ttl".into(), true.into());
+        stream.extra.insert(MARKER_TTL.into(), (marker_ttl.as_nanos() as u64).into());
+        let info = self.create_stream(&stream).await?;
+        Ok(Store::new(self, &config.bucket, &info.config))
+    }
+
+    pub async fn open_bucket(&self, bucket: &str) -> Result<Store> {
+        let info = self.stream_info(&stream_name(bucket)?).await?;
+        Ok(Store::new(self, bucket, &info.config))
+    }
+
+    pub async fn list_buckets(&self) -> Result<Vec<String>> {
+        self.names_after(STREAM_PREFIX).await
+    }
+}
+
+impl Config {
+    fn to_stream(&self) -> Result<StreamConfig> {
+        let Config { ref bucket, history, max_age, max_bytes, storage, num_replicas } = *self;
         if !(0..=HISTORY_MAX).contains(&history) {
             return Err(Error::Invalid(format!("history must be from 1 to {HISTORY_MAX}, not {history}")));
         }
-        let store = Store::new(client, bucket)?;
-        let config = StreamConfig {
-            name: store.stream.clone(),
-            subjects: vec![format!("{}>", store.prefix)],
+        Ok(StreamConfig {
+            name: stream_name(bucket)?,
+            subjects: vec![format!("$KV.{bucket}.>")],
             max_msgs_per_subject: history.max(1),
             discard: Discard::New,
             allow_direct: true,
@@ -83,58 +116,94 @@ impl Store {
             storage,
             num_replicas,
             ..StreamConfig::default()
-        };
-        store.streams.create_stream(&config).await?;
-        Ok(store)
+        })
+    }
+}
+
+impl Store {
+    /// [`Streams::create_bucket`] in the client's own domain.
+    pub async fn create(client: &Client, config: &Config) -> Result<Store> {
+        client.streams().create_bucket(config).await
     }
 
     pub async fn open(client: &Client, bucket: &str) -> Result<Store> {
-        let store = Store::new(client, bucket)?;
-        Ok(Store { allows_direct: store.status().await?.config.allow_direct, ..store })
+        client.streams().open_bucket(bucket).await
     }
 
     /// The names of all buckets.
     pub async fn list(client: &Client) -> Result<Vec<String>> {
-        let streams: Vec<String> = client.streams().list("STREAM.NAMES").await?;
-        Ok(streams.iter().filter_map(|name| name.strip_prefix("KV_")).map(str::to_owned).collect())
+        client.streams().list_buckets().await
     }
 
-    fn new(client: &Client, bucket: &str) -> Result<Store> {
-        check_name("bucket", bucket, "-_")?;
-        let (stream, prefix) = (format!("KV_{bucket}"), format!("$KV.{bucket}."));
-        Ok(Store { streams: client.streams(), stream, prefix, allows_direct: true })
+    fn new(streams: &Streams, bucket: &str, config: &StreamConfig) -> Store {
+        let marker_nanos = config.extra.get(MARKER_TTL).and_then(|nanos| nanos.as_u64());
+        Store {
+            streams: streams.clone(),
+            stream: config.name.clone(),
+            prefix: format!("$KV.{bucket}."),
+            allows_direct: config.allow_direct,
+            has_history: config.max_msgs_per_subject != 1,
+            marker_ttl: Duration::from_nanos(marker_nanos.unwrap_or(0)),
+        }
     }
 
     /// Returns the new revision.
     pub async fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64> {
-        self.write(key, value.as_ref(), &[]).await
+        self.write(key, value.as_ref(), &[], None).await
+    }
+
+    /// Like `put`, for a value that expires after a whole number of seconds. The bucket must
+    /// [allow that](Streams::create_bucket_with_ttl), and have a history of 1.
+    pub async fn put_with_ttl(&self, key: &str, value: impl AsRef<[u8]>, ttl: Duration) -> Result<u64> {
+        self.check_no_history(key)?;
+        self.write(key, value.as_ref(), &[], Some(ttl)).await
     }
 
     /// Like `put`, if the key still has this revision.
     pub async fn update(&self, key: &str, value: impl AsRef<[u8]>, revision: u64) -> Result<u64> {
-        self.write(key, value.as_ref(), &[("Nats-Expected-Last-Subject-Sequence", &revision.to_string())])
-            .await
+        self.replace(key, value.as_ref(), revision, None).await
+    }
+
+    /// Like `put_with_ttl`, if the key still has this revision. This renews a lease.
+    pub async fn update_with_ttl(
+        &self,
+        key: &str,
+        value: impl AsRef<[u8]>,
+        revision: u64,
+        ttl: Duration,
+    ) -> Result<u64> {
+        self.check_no_history(key)?;
+        self.replace(key, value.as_ref(), revision, Some(ttl)).await
     }
 
     /// Like `put`, if the key is absent or deleted.
     pub async fn create_key(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64> {
-        match self.update(key, value.as_ref(), 0).await {
-            Err(conflict @ Error::Api { error_code: WRONG_REVISION, .. }) => match self.entry(key).await? {
-                Some(Entry { operation: Operation::Put, .. }) => Err(conflict),
-                marker => self.update(key, value, marker.map_or(0, |marker| marker.revision)).await,
-            },
-            result => result,
-        }
+        self.insert(key, value.as_ref(), None).await
+    }
+
+    /// Like `put_with_ttl`, if the key is absent or deleted. The bucket may have any history.
+    pub async fn create_key_with_ttl(
+        &self,
+        key: &str,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<u64> {
+        self.insert(key, value.as_ref(), Some(ttl)).await
     }
 
     /// Deletes a key and keeps its history.
     pub async fn delete(&self, key: &str) -> Result<()> {
-        self.write(key, b"", &[(OPERATION, "DEL")]).await.map(drop)
+        self.write(key, b"", &[(OPERATION, "DEL")], None).await.map(drop)
     }
 
     /// Deletes a key and its history.
     pub async fn purge(&self, key: &str) -> Result<()> {
-        self.write(key, b"", &[(OPERATION, "PURGE"), ("Nats-Rollup", "sub")]).await.map(drop)
+        self.write(key, b"", &PURGE, None).await.map(drop)
+    }
+
+    /// Like `purge`, with a marker that expires, so that nothing of the key remains.
+    pub async fn purge_with_ttl(&self, key: &str, ttl: Duration) -> Result<()> {
+        self.write(key, b"", &PURGE, Some(ttl)).await.map(drop)
     }
 
     pub async fn get(&self, key: &str) -> Result<Option<Bytes>> {
@@ -144,7 +213,7 @@ impl Store {
     /// The latest entry of a key, which may be a deletion.
     pub async fn entry(&self, key: &str) -> Result<Option<Entry>> {
         let subject = self.subject(key)?;
-        let direct = format!("$JS.API.DIRECT.GET.{}.{subject}", self.stream);
+        let direct = self.streams.api_subject(&format!("DIRECT.GET.{}.{subject}", self.stream));
         if !self.allows_direct || Subject::new(direct.as_bytes()).is_err() {
             return Ok(self.streams.last_message(&self.stream, &subject).await?.map(Entry::new));
         }
@@ -195,10 +264,60 @@ impl Store {
         self.streams.delete_stream(&self.stream).await
     }
 
-    async fn write(&self, key: &str, value: &[u8], fields: &[(&str, &str)]) -> Result<u64> {
+    async fn insert(&self, key: &str, value: &[u8], ttl: Option<Duration>) -> Result<u64> {
+        match self.replace(key, value, 0, ttl).await {
+            Err(conflict @ Error::Api { error_code: WRONG_REVISION, .. }) => match self.entry(key).await? {
+                Some(Entry { operation: Operation::Put, .. }) => Err(conflict),
+                marker => self.replace(key, value, marker.map_or(0, |marker| marker.revision), ttl).await,
+            },
+            result => result,
+        }
+    }
+
+    async fn replace(&self, key: &str, value: &[u8], revision: u64, ttl: Option<Duration>) -> Result<u64> {
+        self.write(key, value, &[(EXPECTED_REVISION, &revision.to_string())], ttl).await
+    }
+
+    async fn write(
+        &self,
+        key: &str,
+        value: &[u8],
+        fields: &[(&str, &str)],
+        ttl: Option<Duration>,
+    ) -> Result<u64> {
         let mut headers = Headers::new();
         fields.iter().try_for_each(|(name, value)| headers.append(name, value))?;
-        Ok(self.streams.send(Publish::new(&self.subject(key)?, value).headers(&headers)).await?.sequence)
+        if let Some(ttl) = ttl {
+            headers.append("Nats-TTL", &self.ttl_header(ttl)?)?;
+        }
+        let mut subject = self.subject(key)?;
+        // A bucket's own subjects do not cross a leaf connection.
+        if self.streams.api_prefix.is_some() {
+            subject = self.streams.api_subject(&subject);
+        }
+        Ok(self.streams.send(Publish::new(&subject, value).headers(&headers)).await?.sequence)
+    }
+
+    fn ttl_header(&self, ttl: Duration) -> Result<String> {
+        check_ttl("a TTL", ttl)?;
+        // The server would raise it without notice.
+        if self.has_history && ttl < self.marker_ttl {
+            return Err(Error::Invalid(format!(
+                "in a bucket with history, a TTL must be at least the marker TTL of {:?}, not {ttl:?}",
+                self.marker_ttl
+            )));
+        }
+        Ok(format!("{}s", ttl.as_secs()))
+    }
+
+    fn check_no_history(&self, key: &str) -> Result<()> {
+        if self.has_history {
+            return Err(Error::Invalid(format!(
+                "key {key:?} would return to its previous value after the TTL; \
+                 give the TTL when you create the key, or use a bucket with a history of 1"
+            )));
+        }
+        Ok(())
     }
 
     fn subject(&self, key: &str) -> Result<String> {
@@ -206,8 +325,22 @@ impl Store {
     }
 }
 
+fn stream_name(bucket: &str) -> Result<String> {
+    check_name("bucket", bucket, "-_").map(|()| format!("{STREAM_PREFIX}{bucket}"))
+}
+
+/// Servers count TTLs in seconds.
+fn check_ttl(kind: &str, ttl: Duration) -> Result<()> {
+    if ttl.subsec_nanos() != 0 || !(1..=TTL_SECONDS_MAX).contains(&ttl.as_secs()) {
+        return Err(Error::Invalid(format!(
+            "{kind} must be whole seconds, from 1 second to 100 years, not {ttl:?}"
+        )));
+    }
+    Ok(())
+}
+
 /// NATS clients cannot address other names.
-fn check_name(kind: &str, name: &str, symbols: &str) -> Result<()> {
+pub(crate) fn check_name(kind: &str, name: &str, symbols: &str) -> Result<()> {
     if !name.chars().all(|letter| letter.is_ascii_alphanumeric() || symbols.contains(letter)) {
         Err(Error::Invalid(format!("{kind} {name:?} may contain only ASCII letters, digits and {symbols}")))
     } else if name.split('.').any(str::is_empty) {

@@ -2,7 +2,7 @@
 //!
 //! | type | use it for |
 //! |---|---|
-//! | [`Client`] | most programs, async or blocking: messaging, [`tasks`], [`streams`], [`kv`], [`registry`] |
+//! | [`Client`] | async or blocking: messaging, [`tasks`], [`streams`], [`kv`], [`objects`], [`registry`] |
 //! | [`Connection`] | the lowest latency: one thread, borrowed messages, no locks |
 //! | [`session::Session`] | your own I/O: the protocol's state machine, without sockets or clocks |
 //!
@@ -30,6 +30,7 @@ mod headers;
 mod io;
 pub mod kv;
 mod message;
+pub mod objects;
 mod options;
 pub mod registry;
 pub mod session;

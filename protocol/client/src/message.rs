@@ -222,6 +222,13 @@ pub(crate) fn parse_time(text: &str) -> Option<SystemTime> {
     text.parse::<jiff::Timestamp>().ok()?.try_into().ok()
 }
 
+/// Formats a time as RFC 3339.
+pub(crate) fn format_time(time: SystemTime) -> Result<String> {
+    let time =
+        jiff::Timestamp::try_from(time).map_err(|error| Error::Invalid(format!("invalid time: {error}")))?;
+    Ok(time.to_string())
+}
+
 /// A received message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const REPAIR_DELAY: Duration = Duration::from_millis(500);
 
@@ -126,6 +126,7 @@ impl Registry {
             registration: Mutex::new(registration),
             lease: Mutex::default(),
             last_error: Mutex::default(),
+            activity: Mutex::default(),
             has_left: false.into(),
             is_outdated: false.into(),
         });
@@ -215,7 +216,20 @@ impl Agent {
             let mut registration = lock(&self.keeper.registration);
             (registration.load, registration.healthy) = (load, Some(healthy));
         }
+        if let Some(since) = &mut lock(&self.keeper.activity).busy_since {
+            *since = Instant::now();
+        }
         self.keeper.renew().await.inspect_err(|_| self.keeper.signal(&self.keeper.is_outdated))
+    }
+
+    /// Marks the start or the end of a handler. An agent with a TTL is unhealthy while it has been busy for
+    /// longer than that without a [report](Self::report).
+    pub fn set_busy(&self, is_busy: bool) {
+        let activity = Activity { busy_since: is_busy.then(Instant::now), is_stuck: false };
+        let previous = std::mem::replace(&mut *lock(&self.keeper.activity), activity);
+        if previous.is_stuck {
+            self.keeper.signal(&self.keeper.is_outdated);
+        }
     }
 
     /// Why the last background renewal failed, if it did. The client keeps trying.
@@ -252,12 +266,20 @@ struct Lease {
     server_id: Option<String>,
 }
 
+#[derive(Default)]
+struct Activity {
+    busy_since: Option<Instant>,
+    /// The agent was last described as unhealthy because it had been busy for too long.
+    is_stuck: bool,
+}
+
 /// Keeps one agent registered, as a task of the client's driver.
 struct Keeper {
     registry: Registry,
     registration: Mutex<Registration>,
     lease: Mutex<Lease>,
     last_error: Mutex<Option<Error>>,
+    activity: Mutex<Activity>,
     has_left: AtomicBool,
     is_outdated: AtomicBool,
 }
@@ -304,7 +326,7 @@ impl Keeper {
     }
 
     async fn register(&self) -> Result<()> {
-        let (server_id, body) = (self.server_id(), json!(*lock(&self.registration)));
+        let (server_id, body) = (self.server_id(), json!(self.describe()));
         let lease = self.registry.ask("register", body, Retry::IfUnapplied).await?;
         *lock(&self.lease) = Lease { server_id, ..lease };
         Ok(())
@@ -312,9 +334,22 @@ impl Keeper {
 
     async fn renew(&self) -> Result<()> {
         let Lease { id, lease, .. } = lock(&self.lease).clone();
-        let Registration { load, healthy, .. } = *lock(&self.registration);
+        let Registration { load, healthy, .. } = self.describe();
         let body = json!({ "lease": lease, "load": load, "healthy": healthy });
         self.registry.ask::<IgnoredAny>(&format!("renew.{id}"), body, Retry::IfUnapplied).await.map(drop)
+    }
+
+    /// The registration with the current health.
+    fn describe(&self) -> Registration {
+        let (mut registration, mut activity) = (lock(&self.registration), lock(&self.activity));
+        activity.is_stuck =
+            activity.busy_since.zip(registration.ttl).is_some_and(|(since, ttl)| since.elapsed() > ttl);
+        if !activity.is_stuck {
+            return registration.clone();
+        }
+        // A later renewal without a health would leave the agent unhealthy.
+        registration.healthy.get_or_insert(true);
+        Registration { healthy: Some(false), ..registration.clone() }
     }
 
     fn release(&self, Lease { id, lease, .. }: &Lease) {

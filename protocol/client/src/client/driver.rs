@@ -9,7 +9,7 @@ use crate::options::{ConnectOptions, after};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 pub struct Driver {
     pub(super) shared: Arc<Shared>,
     epoll: Arc<OwnedFd>,
+    wire_number: Arc<AtomicI32>,
+    spin: Duration,
     tasks: Mutex<Vec<(Task, Arc<TaskWaker>)>>,
     /// Kept for the next `block_on`.
     sleepers: Mutex<Vec<Arc<Sleeper>>>,
@@ -31,24 +33,23 @@ impl ConnectOptions {
         if self.loan_slots.0 > 0 {
             return Err(Error::Invalid("loan_slots needs a Connection; a Client copies payloads".into()));
         }
-        let request_timeout = self.request_timeout;
+        let (request_timeout, spin) = (self.request_timeout, self.spin.unwrap_or_default());
         let (link, bell) = (Link::new(addresses.as_ref(), self)?, Bell::new().map_err(local_error)?);
-        let epoll = link.epoll.clone();
+        let (epoll, wire_number) = (link.epoll.clone(), link.wire_number.clone());
         epoll::add(&epoll, &bell, EventData::new_u64(0), EventFlags::IN).map_err(local_error)?;
         let shared = Arc::new(Shared::new(link, bell));
         shared.with(State::notify);
         let client = Client::new(shared.clone(), request_timeout);
-        Ok((client, Driver { shared, epoll, tasks: Mutex::default(), sleepers: Mutex::default() }))
+        Ok((
+            client,
+            Driver { shared, epoll, wire_number, spin, tasks: Mutex::default(), sleepers: Mutex::default() },
+        ))
     }
 
     /// Connects, and runs the client's I/O on a new thread. Use the client with [`Wait`] or any executor.
     pub fn connect_blocking(self, addresses: impl AsRef<str>) -> Result<Client> {
         let (client, driver) = self.open(addresses)?;
-        let run = move || {
-            while let Some(time) = driver.drive() {
-                io::sleep([driver.as_fd()], time);
-            }
-        };
+        let run = move || Arc::new(driver).run();
         std::thread::Builder::new().name("ringbolt-client".into()).spawn(run).map_err(local_error)?;
         client.connected().wait()?;
         Ok(client)
@@ -70,6 +71,13 @@ impl Driver {
         time
     }
 
+    /// Drives the client on this thread until it closes.
+    pub fn run(self: Arc<Self>) {
+        while let Some(time) = self.drive() {
+            io::sleep([self.as_fd()], time);
+        }
+    }
+
     /// Drives the client until the future finishes, or returns `None` after the timeout. Several threads may
     /// call this at once. A future that is ready at once, such as most publishes, causes no I/O.
     pub fn block_on<F: Future>(&self, future: F, timeout: Option<Duration>) -> Option<F::Output> {
@@ -81,7 +89,8 @@ impl Driver {
         let output = match future.as_mut().poll(&mut context) {
             Poll::Ready(output) => Some(output),
             Poll::Pending => {
-                let output = self.run(future, &mut context, &sleeper, timeout.unwrap_or(Duration::MAX));
+                let output =
+                    self.drive_until(future, &mut context, &sleeper, timeout.unwrap_or(Duration::MAX));
                 // Whoever else drives does not know the timers that these turns have set.
                 self.shared.with(State::notify);
                 output
@@ -107,7 +116,18 @@ impl Driver {
         self.shared.with(|state| state.link.session.is_closed())
     }
 
-    fn run<F: Future>(
+    /// The [`spin`](ConnectOptions::spin) option.
+    pub fn spin(&self) -> Duration {
+        self.spin
+    }
+
+    /// The descriptor of the current connection. This takes no lock, so that a forked child can find its
+    /// copy, which would keep the connection open after the parent has died.
+    pub fn socket_number(&self) -> Option<RawFd> {
+        Some(self.wire_number.load(SeqCst)).filter(|&number| number >= 0)
+    }
+
+    fn drive_until<F: Future>(
         &self,
         mut future: Pin<&mut F>,
         context: &mut Context<'_>,

@@ -187,6 +187,15 @@ impl Client {
         self.session(Session::take_failure).and(flushed)
     }
 
+    /// Closes the connection for all clones without waiting. Fails if a publish is unsent or unconfirmed.
+    pub fn abort(&self) -> Result<()> {
+        self.shared().change(|state| {
+            state.link.write();
+            state.link.abort();
+            state.link.session.take_failure()
+        })
+    }
+
     /// A unique subject for replies.
     pub fn new_inbox(&self) -> String {
         self.session(Session::new_inbox)
@@ -285,7 +294,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    async fn answer(&self) -> Result<Option<Message>> {
+    pub async fn answer(&self) -> Result<Option<Message>> {
         self.client.shared().until(Topic::Token(self.token), |state| state.answers.remove(&self.token)).await
     }
 

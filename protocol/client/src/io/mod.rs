@@ -15,8 +15,9 @@ use crate::session::{Outbox, Session, Token};
 use ringbolt_shm::{Interest, Stream};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime};
 use tls::Tls;
 use wire::Wire;
@@ -34,6 +35,8 @@ pub struct Link {
     /// Contains the current wire, so that callers can wait on one descriptor across reconnects.
     pub epoll: Arc<OwnedFd>,
     wire: Wire,
+    /// The descriptor of the wire, or -1. It never names one that is closed.
+    pub wire_number: Arc<AtomicI32>,
     watched: EventFlags,
     /// The next read must first look at the socket of a shared-memory wire.
     is_armed: bool,
@@ -68,6 +71,7 @@ impl Link {
             session: Session::new(addresses, options, u64::from_ne_bytes(seed), Instant::now())?,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC).map_err(local_error)?.into(),
             wire: Wire::None,
+            wire_number: Arc::new(AtomicI32::new(-1)),
             watched: EventFlags::empty(),
             is_armed: false,
             socket_check_at: Instant::now(),
@@ -268,6 +272,7 @@ impl Link {
     fn set_wire(&mut self, wire: Wire) {
         // Closing does not unregister a descriptor that a thread or a child process shares.
         self.watch(EventFlags::empty()).ok();
+        self.wire_number.store(wire.descriptor().map_or(-1, |wire| wire.as_raw_fd()), SeqCst);
         (self.wire, self.watched, self.write_error, self.filled) = (wire, EventFlags::empty(), None, 0);
     }
 

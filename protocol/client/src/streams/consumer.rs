@@ -1,6 +1,6 @@
 //! Pull consumers.
 
-use super::manage::{Streams, consumer_path};
+use super::manage::Streams;
 use super::stored::StoredMessage;
 use super::types::{ConsumerConfig, ConsumerInfo};
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status, to_json};
@@ -8,8 +8,6 @@ use crate::client::{Pending, Subscriber, race};
 use crate::error::{Error, Result};
 use crate::message::Publish;
 use crate::options::after;
-use crate::session::Session;
-use ringbolt_protocol::subject::Subject;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -44,19 +42,7 @@ struct Pull {
 impl Streams {
     /// Creates or updates a consumer.
     pub async fn create_consumer(&self, stream: &str, config: &ConsumerConfig) -> Result<Consumer> {
-        let name = config.name.clone().or(config.durable_name.clone());
-        let name = name.unwrap_or_else(|| self.client.session(Session::unique_name));
-        let mut operation = format!("CONSUMER.CREATE.{}", consumer_path(stream, &name)?);
-        // Permissions can restrict a filter that is part of the subject, but a subject has no wildcards.
-        if let Some(filter) = &config.filter_subject
-            && Subject::new(format!("$JS.API.{operation}.{filter}").as_bytes()).is_ok()
-        {
-            operation = format!("{operation}.{filter}");
-        }
-        let config = ConsumerConfig { name: Some(name), ..config.clone() };
-        let config = serde_json::to_value(config).map_err(|error| Error::Invalid(error.to_string()))?;
-        self.bind(self.idempotent(&operation, &json!({ "stream_name": stream, "config": config })).await?)
-            .await
+        self.bind(self.configure_consumer(stream, config, None).await?).await
     }
 
     pub async fn get_consumer(&self, stream: &str, consumer: &str) -> Result<Consumer> {
@@ -188,7 +174,8 @@ impl Consumer {
             "expires": wait.as_nanos() as u64,
             "no_wait": wait.is_zero(),
         }))?;
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", self.info.stream_name, self.info.name);
+        let operation = format!("CONSUMER.MSG.NEXT.{}.{}", self.info.stream_name, self.info.name);
+        let subject = self.streams.api_subject(&operation);
         let (client, reply) = (&self.streams.client, format!("{}.{}", self.inbox, self.pulls));
         client.connected().await?;
         let request =

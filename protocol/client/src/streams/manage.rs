@@ -1,16 +1,19 @@
 //! Publishing with acknowledgement, and managing streams.
 
 use super::stored::StoredMessage;
-use super::types::{ConsumerInfo, PublishAck, StreamConfig, StreamInfo};
+use super::types::{PublishAck, StreamConfig, StreamInfo};
 use crate::api::{Retry, parse_reply, to_json, token};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::message::Publish;
 use ringbolt_protocol::headers;
+use ringbolt_protocol::subject::Subject;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
+const LOCAL_API: &str = "$JS.API";
 const NO_MESSAGE: u32 = 10037;
 
 /// The streams of the client's account. Operations wait for a reconnect or an election for up to the
@@ -18,15 +21,31 @@ const NO_MESSAGE: u32 = 10037;
 #[derive(Clone, Debug)]
 pub struct Streams {
     pub(crate) client: Client,
+    /// Replaces `$JS.API` for the streams of another domain or account.
+    pub(crate) api_prefix: Option<Arc<str>>,
 }
 
 impl Client {
     pub fn streams(&self) -> Streams {
-        Streams { client: self.clone() }
+        Streams { client: self.clone(), api_prefix: None }
     }
 }
 
 impl Streams {
+    /// The streams, buckets and object stores of a JetStream domain, such as the hub of a leaf node.
+    /// Publishes are still routed by their subject alone.
+    pub fn in_domain(&self, domain: &str) -> Result<Streams> {
+        self.with_api_prefix(&format!("$JS.{}.API", token("domain", domain)?))
+    }
+
+    /// Like `in_domain`, for a JetStream API that is imported from another account under this prefix.
+    pub fn with_api_prefix(&self, prefix: &str) -> Result<Streams> {
+        let prefix = prefix.strip_suffix('.').unwrap_or(prefix);
+        Subject::new(prefix.as_bytes())
+            .map_err(|error| Error::Invalid(format!("invalid API prefix {prefix:?}: {error}")))?;
+        Ok(Streams { client: self.client.clone(), api_prefix: (prefix != LOCAL_API).then(|| prefix.into()) })
+    }
+
     /// Returns once a stream has stored the message. [`Error::NoResponders`] means that none has the subject.
     pub async fn publish(&self, subject: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<PublishAck> {
         self.send(Publish::new(subject.as_ref(), payload.as_ref())).await
@@ -93,39 +112,40 @@ impl Streams {
         self.api::<IgnoredAny>(&operation, &json!({ "seq": sequence })).await.map(drop)
     }
 
-    pub async fn consumer_info(&self, stream: &str, consumer: &str) -> Result<ConsumerInfo> {
-        self.query(&format!("CONSUMER.INFO.{}", consumer_path(stream, consumer)?), &()).await
-    }
-
-    pub async fn list_consumers(&self, stream: &str) -> Result<Vec<ConsumerInfo>> {
-        self.list(&format!("CONSUMER.LIST.{}", token("stream", stream)?)).await
-    }
-
-    pub async fn delete_consumer(&self, stream: &str, consumer: &str) -> Result<()> {
-        let operation = format!("CONSUMER.DELETE.{}", consumer_path(stream, consumer)?);
-        self.api::<IgnoredAny>(&operation, &()).await.map(drop)
-    }
-
     /// Sends any request to `$JS.API.<operation>`. A body of `&()` is empty.
     pub async fn api<T: DeserializeOwned>(&self, operation: &str, body: &impl Serialize) -> Result<T> {
-        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::IfUnapplied).await
+        self.client.call_json(&self.api_subject(operation), &to_json(body)?, Retry::IfUnapplied).await
     }
 
-    pub(super) async fn idempotent<T: DeserializeOwned>(
+    pub(crate) fn api_subject(&self, operation: &str) -> String {
+        format!("{}.{operation}", self.api_prefix.as_deref().unwrap_or(LOCAL_API))
+    }
+
+    /// The names of the streams that start with a prefix, without it.
+    pub(crate) async fn names_after(&self, prefix: &str) -> Result<Vec<String>> {
+        let names: Vec<String> = self.list("STREAM.NAMES").await?;
+        Ok(names.iter().filter_map(|name| name.strip_prefix(prefix)).map(str::to_owned).collect())
+    }
+
+    pub(crate) async fn idempotent<T: DeserializeOwned>(
         &self,
         operation: &str,
         body: &impl Serialize,
     ) -> Result<T> {
-        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::Write).await
+        self.client.call_json(&self.api_subject(operation), &to_json(body)?, Retry::Write).await
     }
 
-    async fn query<T: DeserializeOwned>(&self, operation: &str, body: &impl Serialize) -> Result<T> {
-        self.client.call_json(&format!("$JS.API.{operation}"), &to_json(body)?, Retry::Always).await
+    pub(super) async fn query<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        body: &impl Serialize,
+    ) -> Result<T> {
+        self.client.call_json(&self.api_subject(operation), &to_json(body)?, Retry::Always).await
     }
 
     async fn get(&self, stream: &str, body: Value) -> Result<Option<StoredMessage>> {
-        let (subject, body) =
-            (format!("$JS.API.STREAM.MSG.GET.{}", token("stream", stream)?), to_json(&body)?);
+        let subject = self.api_subject(&format!("STREAM.MSG.GET.{}", token("stream", stream)?));
+        let body = to_json(&body)?;
         match self.client.call(Publish::new(&subject, &body), Retry::Always, StoredMessage::from_get).await {
             Err(Error::Api { error_code: NO_MESSAGE, .. }) => Ok(None),
             result => result.map(Some),
@@ -154,8 +174,4 @@ impl Streams {
             }
         }
     }
-}
-
-pub(super) fn consumer_path(stream: &str, consumer: &str) -> Result<String> {
-    Ok(format!("{}.{}", token("stream", stream)?, token("consumer", consumer)?))
 }

@@ -199,8 +199,8 @@ impl Reader {
 
     fn discard(&mut self) {
         if let Some(consumer) = self.consumer.take() {
-            let subject = format!("$JS.API.CONSUMER.DELETE.{}.{}", self.stream, consumer.cached_info().name);
-            self.streams.client.request_and_forget(&subject, b"");
+            let operation = format!("CONSUMER.DELETE.{}.{}", self.stream, consumer.cached_info().name);
+            self.streams.client.request_and_forget(&self.streams.api_subject(&operation), b"");
         }
     }
 }

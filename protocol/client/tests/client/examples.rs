@@ -17,7 +17,8 @@ async fn examples_run_over_each_transport() {
         tokio::time::timeout(PATIENCE, orders::run(address, &mut out)).await.unwrap().unwrap();
         echo::run(address, &mut out).unwrap();
         let expected = format!(
-            "greetings.en: hello\norder {run}: two anchors\nrevision {}\nAHOY\n11 bytes\n{} {transport}\n",
+            "greetings.en: hello\norder {run}: two anchors\nrevision {}\nfair winds\nAHOY\n\
+             11 bytes\n{} {transport}\n",
             2 * run,
             "100 round trips over"
         );

@@ -1,11 +1,14 @@
 //! The client's tests: its core against a model, and its drivers against server processes.
 
 mod cluster;
+mod domains;
 mod examples;
 mod fuzz;
 mod logins;
 mod messaging;
+mod objects;
 mod outages;
+mod pipelines;
 mod released_api;
 mod simulation;
 mod storage;

@@ -208,3 +208,14 @@ fn refusal_of_a_repeated_write_is_uncertain() {
     service.close().wait().ok();
     assert!(matches!(error, Error::Uncertain(_)), "{error}");
 }
+
+#[test]
+fn abort_reports_unsent_publishes_without_a_server() {
+    let mut server = start(&[]);
+    let client = client_of(&server.native);
+    server.kill();
+    eventually(|| !client.is_connected());
+    client.publish("data", "").done();
+    assert!(matches!(client.abort(), Err(Error::Refused { .. })));
+    assert_eq!(client.publish("data", "").error(), Error::Closed);
+}

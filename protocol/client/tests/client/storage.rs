@@ -224,3 +224,67 @@ fn start_without_its_policy_names_the_policy() {
     let error = serde_json::from_str::<ConsumerConfig>(r#"{"opt_start_seq": 2}"#).unwrap_err();
     assert!(error.to_string().contains("by_start_sequence"), "{error}");
 }
+
+#[test]
+fn key_expires_after_its_own_ttl() {
+    const SECOND: Duration = Duration::from_secs(1);
+    let mut server = start(&["--shards", "2"]);
+    let streams = client_of(&server.native).streams();
+    let config = |bucket: &str, history| kv::Config { bucket: bucket.into(), history, ..Default::default() };
+    let store = streams.create_bucket_with_ttl(&config("b", 1), 10 * PATIENCE).done();
+    store.put("kept", "").done();
+    store.put_with_ttl("put", "", SECOND).done();
+    store.create_key_with_ttl("created", "", SECOND).done();
+    let revision = store.create_key_with_ttl("updated", "", 10 * PATIENCE).done();
+    store.update_with_ttl("updated", "", revision, SECOND).done();
+    store.purge_with_ttl("purged", SECOND).done();
+    server.restart();
+    eventually(|| store.keys().done() == ["kept"] && store.entry("purged").done().is_none());
+    assert_eq!(store.entry("created").done().unwrap().operation, Operation::Purge);
+    store.create_key("created", "again").done();
+    for ttl in [Duration::ZERO, SECOND * 3 / 2, Duration::from_secs(u64::MAX)] {
+        assert!(matches!(store.put_with_ttl("k", "", ttl).error(), Error::Invalid(_)));
+    }
+    let plain = streams.create_bucket(&config("plain", 1)).done();
+    assert!(plain.put_with_ttl("k", "", SECOND).error().to_string().contains("TTL"));
+    let deep = streams.create_bucket_with_ttl(&config("deep", 5), 2 * SECOND).done();
+    assert!(deep.put_with_ttl("k", "", PATIENCE).error().to_string().contains("previous value"));
+    assert!(deep.create_key_with_ttl("k", "", SECOND).error().to_string().contains("marker TTL"));
+    deep.create_key_with_ttl("k", "", 2 * SECOND).done();
+}
+
+#[test]
+fn consumers_are_added_updated_paused_and_reset() {
+    let server = start(&[]);
+    let streams = client_of(&server.native).streams();
+    streams.create_stream(&stream(1)).done();
+    streams.publish("s.a", "").done();
+    let changed = ConsumerConfig { max_deliver: 3, ..durable() };
+    assert!(matches!(streams.update_consumer("S", &changed).error(), Error::Api { .. }));
+    streams.add_consumer("S", &durable()).done();
+    assert!(matches!(streams.add_consumer("S", &changed).error(), Error::Api { .. }));
+    assert_eq!(streams.update_consumer("S", &changed).done().config.max_deliver, 3);
+    let mut consumer = streams.get_consumer("S", "C").done();
+    streams.pause_consumer("S", "C", std::time::SystemTime::now() + 10 * PATIENCE).done();
+    assert_eq!(consumer.info().done().extra["paused"], true);
+    streams.resume_consumer("S", "C").done();
+    for sequence in [None, Some(1), None] {
+        assert_eq!(consumer.next().done().sequence, 1);
+        streams.reset_consumer("S", "C", sequence).done();
+    }
+    let pinned = r#"{"name": "P", "priority_groups": ["g"], "priority_policy": "pinned_client"}"#;
+    let pinned = ConsumerConfig { inactive_threshold: PATIENCE, ..serde_json::from_str(pinned).unwrap() };
+    streams.add_consumer("S", &pinned).done();
+    streams.unpin_consumer("S", "P", "g").done();
+}
+
+#[test]
+fn agent_is_unhealthy_while_it_is_busy_for_longer_than_its_ttl() {
+    let server = start(&[]);
+    let registry = client_of(&server.native).registry();
+    let agent = registry.register(registration("a", Some(Duration::from_secs(1)))).done();
+    for is_busy in [true, false] {
+        agent.set_busy(is_busy);
+        eventually(|| registry.get(&agent.id()).done().is_some_and(|info| info.healthy != is_busy));
+    }
+}
