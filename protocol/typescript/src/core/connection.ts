@@ -1,0 +1,262 @@
+// Follows the state of a nats.js connection, and sends requests and subscriptions over it.
+//
+// Requests have an inbox of their own, because those of nats.js cannot be aborted, outlast a disconnect, and
+// hide the headers of a status reply.
+
+import {
+  createInbox,
+  type Msg,
+  type MsgHdrs,
+  type NatsConnection,
+  type Payload,
+  type Subscription,
+} from "@nats-io/nats-core";
+import { describe, hasCode, isDenial, RingboltError } from "./errors.js";
+import { header, numberHeader } from "./headers.js";
+import { Mutex } from "./mutex.js";
+import { after, ATTEMPT_TIME, bounded, ignore, type Limit, limited, type Settler, within } from "./time.js";
+
+/** A change of state, or an error that the server sent. */
+export type ConnectionEvent = "connected" | "disconnected" | "closed" | Error;
+
+export interface Outgoing {
+  subject: string;
+  data?: Payload | undefined;
+  headers?: MsgHdrs | undefined;
+}
+
+export interface Subscriber {
+  subject: string;
+  queue?: string;
+  receive: (message: Msg) => void;
+  /** Called if the subscription lacks a permission. */
+  fail: (error: Error) => void;
+}
+
+const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
+const connections = new WeakMap<NatsConnection, Connection>();
+
+export class Connection {
+  /** Counts the connects, and is undefined while there is no server. */
+  epoch: number | undefined = 1;
+  /** Set once the connection has closed for good. It has a cause unless the program closed it. */
+  closure: RingboltError | undefined;
+  readonly #listeners = new Set<(event: ConnectionEvent) => void>();
+  readonly #requests = new Map<string, Settler<Msg>>();
+  readonly #subscribing = new Mutex();
+  #inbox: string | undefined;
+  #requestCount = 0;
+
+  static of(nc: NatsConnection): Connection {
+    const connection = connections.get(nc) ?? new Connection(nc);
+    connections.set(nc, connection);
+    return connection;
+  }
+
+  private constructor(readonly nc: NatsConnection) {
+    if (!nc.info) this.epoch = undefined;
+    void this.#follow();
+  }
+
+  /** Also true just before `closure` is set, when nats.js already refuses calls. */
+  get isClosing(): boolean {
+    return this.nc.isClosed() || this.nc.isDraining();
+  }
+
+  /** Returns the function that removes the listener. */
+  listen(listener: (event: ConnectionEvent) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /** Like `limited`, but also fails when the connection closes, and passes other events to `onEvent`. */
+  wait<T>(
+    what: string,
+    limit: Limit,
+    start: (settler: Settler<T>) => (() => void) | undefined,
+    onEvent?: (event: ConnectionEvent, settler: Settler<T>) => void,
+  ): Promise<T> {
+    return limited(what, limit, (settler) => {
+      if (this.closure) throw this.closure;
+      const cleanUp = start(settler);
+      const stopListening = this.listen((event) => {
+        if (event === "closed") settler.reject(this.closure);
+        else onEvent?.(event, settler);
+      });
+      return () => {
+        cleanUp?.();
+        stopListening();
+      };
+    });
+  }
+
+  async sleep(delay: number, limit: Limit = {}, what = "the server"): Promise<void> {
+    await this.wait(what, limit, ({ resolve }) => after(delay, () => resolve(undefined)));
+  }
+
+  async connected(limit: Limit): Promise<void> {
+    while (this.epoch === undefined) {
+      await this.wait("a connection to the server", limit, ignore, (event, { resolve }) => resolve(event));
+    }
+  }
+
+  newInbox(): string {
+    return createInbox((this.nc as { options?: { inboxPrefix?: string } }).options?.inboxPrefix);
+  }
+
+  publish({ subject, data, headers }: Outgoing, reply?: string): void {
+    this.nc.publish(subject, data, { headers, reply });
+  }
+
+  /** Sends a request once. It waits for a server first, because nats.js drops what is sent without one. */
+  async request(message: Outgoing, limit: Limit): Promise<Msg> {
+    if (this.epoch === undefined) await this.connected(limit);
+    const send = (settler: Settler<Msg>): (() => void) => {
+      const inbox = `${(this.#inbox ??= this.#openInbox())}.${this.#requestCount++}`;
+      this.publish(message, inbox);
+      this.#requests.set(inbox, settler);
+      return () => this.#requests.delete(inbox);
+    };
+    const reply = await this.wait(`a reply on ${message.subject}`, limit, send, (event, { reject }) => {
+      const failure = requestFailure(message, event);
+      if (failure) reject(failure);
+    });
+    checkStatus(message.subject, reply);
+    return reply;
+  }
+
+  subscribe({ subject, queue, receive, fail }: Subscriber): Subscription {
+    const callback = (error: Error | null, message: Msg): undefined => {
+      if (error) fail(error);
+      else receive(message);
+    };
+    return this.nc.subscribe(subject, { queue, callback });
+  }
+
+  /** Returns once the server has accepted the subscription. */
+  async subscribeConfirmed(subscriber: Subscriber, callerLimit: Limit): Promise<Subscription> {
+    const limit = bounded(callerLimit);
+    for (;;) {
+      await this.connected(limit);
+      try {
+        // The server's error names no subscription, so only one may be unconfirmed.
+        return await this.#subscribing.run(limit, () => this.#trySubscription(subscriber, limit));
+      } catch (error) {
+        if (!hasCode(error, "disconnected")) throw error;
+      }
+    }
+  }
+
+  /** Creates a durable group without joining it. */
+  async declare(subject: string, group: string, limit: Limit): Promise<void> {
+    const subscriber = { subject, queue: `${group};declare`, receive: ignore, fail: ignore };
+    (await this.subscribeConfirmed(subscriber, limit)).unsubscribe();
+  }
+
+  /** Ends a subscription after the messages that are on their way. */
+  async drain(subscription: Subscription): Promise<void> {
+    await this.#roundTrip(within(ATTEMPT_TIME), () => subscription.drain()).catch(ignore);
+    if (!subscription.isClosed()) subscription.unsubscribe();
+  }
+
+  /** Gives what was published a short time to reach the server, before the program closes the connection. */
+  async flush(): Promise<void> {
+    await this.#roundTrip(within(ATTEMPT_TIME), () => this.nc.flush()).catch(ignore);
+  }
+
+  async #trySubscription(subscriber: Subscriber, limit: Limit): Promise<Subscription> {
+    const { subject } = subscriber;
+    const subscription = this.subscribe(subscriber);
+    let refusal: Error | undefined;
+    const stopListening = this.listen((event) => {
+      if (event instanceof Error && SUBSCRIPTION_ERROR.test(event.message)) {
+        refusal = new RingboltError("refused", `cannot subscribe to ${subject}: ${event.message}`);
+      } else if (isDenial(event) && event.operation === "subscription" && event.subject === subject) {
+        refusal = event;
+      }
+    });
+    try {
+      // nats.js reports an error only after the flush that follows it has returned.
+      await this.#roundTrip(limit, () => this.nc.flush().then(() => this.nc.flush()));
+      if (refusal) throw refusal;
+      return subscription;
+    } catch (error) {
+      subscription.unsubscribe();
+      throw error;
+    } finally {
+      stopListening();
+    }
+  }
+
+  /** nats.js never settles a flush that is pending when it closes. */
+  async #roundTrip(limit: Limit, flush: () => Promise<void>): Promise<void> {
+    const lost = (): Error => this.closure ?? new RingboltError("disconnected", "the connection was lost");
+    if (this.epoch === undefined) throw lost();
+    await this.wait(
+      "the server",
+      limit,
+      ({ resolve, reject }) => void flush().then(resolve, () => reject(lost())),
+      (event, { reject }) => {
+        if (event === "disconnected") reject(lost());
+      },
+    );
+  }
+
+  #openInbox(): string {
+    const inbox = this.newInbox();
+    this.subscribe({
+      subject: `${inbox}.*`,
+      receive: (reply) => this.#requests.get(reply.subject)?.resolve(reply),
+      fail: (error) => {
+        this.#inbox = undefined;
+        for (const request of this.#requests.values()) request.reject(error);
+      },
+    });
+    return inbox;
+  }
+
+  async #follow(): Promise<void> {
+    let connects = 1;
+    for await (const status of this.nc.status()) {
+      if (status.type === "error") {
+        this.#emit(status.error);
+      } else if (status.type === "reconnect") {
+        this.epoch = ++connects;
+        this.#emit("connected");
+      } else if (["disconnect", "reconnecting"].includes(status.type) && this.epoch !== undefined) {
+        this.epoch = undefined;
+        this.#emit("disconnected");
+      }
+    }
+    const cause = await this.nc.closed();
+    const detail = cause instanceof Error ? `: ${describe(cause)}` : "";
+    this.closure = new RingboltError("closed", `the connection is closed${detail}`, { cause });
+    this.epoch = undefined;
+    this.#emit("closed");
+  }
+
+  #emit(event: ConnectionEvent): void {
+    for (const listener of [...this.#listeners]) listener(event);
+  }
+}
+
+/** The error for a request if the event means that no reply will come. */
+export function requestFailure(request: Outgoing, event: ConnectionEvent): Error | undefined {
+  const { subject } = request;
+  if (event === "disconnected") {
+    return new RingboltError("disconnected", `the connection was lost during a request on ${subject}`);
+  }
+  if (!isDenial(event) || event.operation !== "publish") return undefined;
+  return [subject, header(request, "Ringbolt-Result")].includes(event.subject) ? event : undefined;
+}
+
+/** Throws if the reply is the server's status instead of an answer. */
+export function checkStatus(subject: string, reply: Msg): void {
+  const { code: status = 0, description = "" } = reply.headers ?? {};
+  if (status < 400) return;
+  if (status !== 503) throw new RingboltError("api", `${subject}: ${status} ${description}`, { status });
+  if (numberHeader(reply, "Nats-Service-Error-Code") === 502) {
+    throw new RingboltError("agent_lost", header(reply, "Nats-Service-Error") ?? "", { status: 502 });
+  }
+  throw new RingboltError("no_responders", `no responders on ${subject}`, { status });
+}

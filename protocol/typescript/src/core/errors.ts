@@ -1,0 +1,130 @@
+// The errors of the package.
+
+export type ErrorCode =
+  | "invalid"
+  | "unsupported"
+  | "timeout"
+  | "no_responders"
+  | "disconnected"
+  | "uncertain"
+  | "closed"
+  | "refused"
+  | "not_found"
+  | "api"
+  | "agent_failed"
+  | "agent_lost"
+  | "slow_consumer"
+  | "buffer_full"
+  | "failed"
+  | "canceled";
+
+/** Why a message became a dead letter. */
+export type FailureReason = "exhausted" | "expired" | "rejected" | "poison" | "unroutable";
+
+/** Receives the errors that no call can throw, such as a handler's exception. */
+export type Reporter = (context: string, cause: unknown) => void;
+
+export class RingboltError extends Error {
+  override name = "RingboltError";
+  readonly code: ErrorCode;
+  /** The status that the server or an agent replied with, such as 404. */
+  readonly status: number | undefined;
+  /** The error code of the JetStream API. */
+  readonly apiCode: number | undefined;
+
+  constructor(
+    code: ErrorCode,
+    message: string,
+    details: { status?: number; apiCode?: number; cause?: unknown } = {},
+  ) {
+    super(message, details);
+    this.code = code;
+    this.status = details.status;
+    this.apiCode = details.apiCode;
+  }
+}
+
+/** A task, or a job of a queue, became a dead letter. */
+export class TaskFailedError extends RingboltError {
+  override name = "TaskFailedError";
+
+  constructor(
+    readonly reason: FailureReason,
+    /** What the last worker reported. */
+    readonly error: string | undefined,
+  ) {
+    super("failed", `the task failed (${reason})${error ? `: ${error}` : ""}`);
+  }
+}
+
+export class TaskCanceledError extends RingboltError {
+  override name = "TaskCanceledError";
+
+  constructor() {
+    super("canceled", "the task was canceled");
+  }
+}
+
+/** Thrown by a handler to fail its job without further attempts. */
+export class Reject extends Error {
+  override name = "Reject";
+}
+
+/** Error codes of the JetStream API. */
+export const API = {
+  noPeers: 10005,
+  noLeader: 10008,
+  noMessage: 10037,
+  nameInUse: 10058,
+  noStream: 10059,
+  wrongSequence: 10071,
+  notClustered: 10074,
+  storeFailed: 10077,
+} as const;
+
+export function invalid(message: string): RingboltError {
+  return new RingboltError("invalid", message);
+}
+
+export function hasCode(error: unknown, ...codes: ErrorCode[]): boolean {
+  return error instanceof RingboltError && codes.includes(error.code);
+}
+
+export function hasStatus(error: unknown, status: number): boolean {
+  return error instanceof RingboltError && error.status === status;
+}
+
+export function hasApiCode(error: unknown, apiCode: number): error is RingboltError {
+  return error instanceof RingboltError && error.apiCode === apiCode;
+}
+
+/** The request had no effect, and may succeed later. */
+export function isUnavailable(error: unknown): boolean {
+  if (!(error instanceof RingboltError)) return false;
+  return error.status === 503 && (!error.apiCode || error.apiCode === API.noLeader);
+}
+
+export function isTransient(error: unknown): boolean {
+  return hasCode(error, "timeout", "disconnected", "uncertain") || isUnavailable(error);
+}
+
+/** Compares the name, because the program's transport may have its own copy of the class. */
+export function isDenial(error: unknown): error is Error & { operation: string; subject: string } {
+  return error instanceof Error && error.name === "PermissionViolationError";
+}
+
+/** Anything that can be thrown, as one short line that is safe in a header or a log. */
+export function describe(error: unknown): string {
+  let text: string;
+  try {
+    if (error instanceof Reject || error instanceof RingboltError) text = error.message;
+    else if (error instanceof Error || typeof error !== "object") text = String(error);
+    else text = JSON.stringify(error);
+    return text
+      .trim()
+      .slice(0, 200)
+      .replace(/[\p{Cc}\p{Cs}]/gu, " ");
+  } catch {
+    return "an exception that has no text";
+  }
+}

@@ -1,0 +1,77 @@
+// Writes and reads ringbolt's headers.
+
+import { headers, type MsgHdrs } from "@nats-io/nats-core";
+import { checkChoice } from "./checks.js";
+import { invalid } from "./errors.js";
+
+export const PRIORITIES = ["critical", "high", "normal", "low", "background"] as const;
+/** About 30 years. A larger number is a timestamp that was mistaken for a duration. */
+export const DURATION_MAX = 1e12;
+
+export type Priority = (typeof PRIORITIES)[number];
+
+/** A time, or milliseconds from now. */
+export type Deadline = Date | number;
+
+export interface MessageOptions {
+  priority?: Priority | undefined;
+  /** When the message becomes useless. The server compares this with its own clock. */
+  deadline?: Deadline | undefined;
+  headers?: MsgHdrs | Record<string, string> | undefined;
+}
+
+export const MESSAGE_OPTIONS = ["priority", "deadline", "headers"] as const;
+
+export type Fields = Record<string, string | undefined>;
+
+interface WithHeaders {
+  readonly headers?: MsgHdrs | undefined;
+}
+
+/** Combines the package's fields with the caller's options, whose headers it does not change. */
+export function buildHeaders(fields: Fields, options: MessageOptions = {}): MsgHdrs | undefined {
+  const { priority = "normal", deadline, headers: given = {} } = options;
+  checkChoice("priority", priority, PRIORITIES);
+  const built = headers();
+  for (const [name, values] of Symbol.iterator in given ? given : Object.entries(given)) {
+    for (const value of [values].flat()) built.append(name, value);
+  }
+  for (const [name, value] of Object.entries(fields)) {
+    if (value !== undefined) built.set(name, value);
+  }
+  if (priority !== "normal") built.set("Ringbolt-Priority", priority);
+  if (deadline !== undefined) built.set("Ringbolt-Deadline", toDate(deadline).toISOString());
+  return built.keys().length > 0 ? built : undefined;
+}
+
+export function toDate(deadline: Deadline): Date {
+  if (typeof deadline === "number" && Math.abs(deadline) <= DURATION_MAX)
+    return new Date(Date.now() + deadline);
+  if (deadline instanceof Date && deadline.getTime() >= 0 && deadline.getUTCFullYear() < 10_000)
+    return deadline;
+  throw invalid(`a deadline must be a valid Date or milliseconds from now, not ${String(deadline)}`);
+}
+
+/** Undefined if the header is absent or empty. */
+export function header(message: WithHeaders | undefined, name: string): string | undefined {
+  const value = message?.headers?.get(name);
+  return value === "" ? undefined : value;
+}
+
+export function numberHeader(message: WithHeaders | undefined, name: string): number {
+  return Number(header(message, name)) || 0;
+}
+
+export function timeHeader(message: WithHeaders | undefined, name: string): Date | undefined {
+  const time = Date.parse(header(message, name) ?? "");
+  return Number.isNaN(time) ? undefined : new Date(time);
+}
+
+export function priorityOf(message: WithHeaders): Priority {
+  const value = header(message, "Ringbolt-Priority");
+  return PRIORITIES.find((priority) => priority === value) ?? "normal";
+}
+
+export function deadlineOf(message: WithHeaders): Date | undefined {
+  return timeHeader(message, "Ringbolt-Deadline");
+}

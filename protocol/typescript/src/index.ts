@@ -1,0 +1,42 @@
+// The public API. Durations are milliseconds.
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+export type { Agent } from "./agents/agent.js";
+export type { Agents, RegisterOptions } from "./agents/agents.js";
+export type { CallContext, CallHandler } from "./agents/responder.js";
+export type { AgentChange, AgentInfo, AgentState, Found, Query, Registration } from "./agents/types.js";
+export { type Bus, type BusOptions, type PublishOptions, ringbolt } from "./bus.js";
+export {
+  type ErrorCode,
+  type FailureReason,
+  Reject,
+  RingboltError,
+  TaskCanceledError,
+  TaskFailedError,
+} from "./core/errors.js";
+export type { Feed } from "./core/feed.js";
+export { type Deadline, deadlineOf, type MessageOptions, type Priority, priorityOf } from "./core/headers.js";
+export { type Answer, bytesCodec, type Codec, type Content, jsonCodec, textCodec } from "./core/payload.js";
+export type { WaitOptions } from "./core/time.js";
+export type { DeadLetter, FailureClass } from "./dead-letters.js";
+export type { QueueJob } from "./queues/job.js";
+export type { QueueOptions } from "./queues/options.js";
+export type {
+  Confirmation,
+  Queue,
+  QueueHandler,
+  QueueRequestOptions,
+  QueueSubmitOptions,
+  QueueWorkOptions,
+} from "./queues/queue.js";
+export type { GatherOptions, RequestOptions } from "./requests.js";
+export type { Job } from "./tasks/job.js";
+export type { TaskState, TaskStatus } from "./tasks/records.js";
+export type { TaskStorage } from "./tasks/storage.js";
+export type { SubmitOptions } from "./tasks/submission.js";
+export type { Task, TaskUpdate } from "./tasks/task.js";
+export type { ListOptions, Tasks } from "./tasks/tasks.js";
+export type { TaskHandler, WorkOptions } from "./tasks/worker.js";
+export type * from "./typed-messages.js";
+export type { Worker } from "./workers/member.js";

@@ -1,0 +1,78 @@
+// The subjects and names of tasks.
+
+import { checkText } from "../core/checks.js";
+import { invalid } from "../core/errors.js";
+
+/** The stream of all records. It keeps the first message of each subject. */
+export const STREAM = "TASKS";
+export const RECORDS = "$TASK.state.>";
+export const SUBMISSIONS = "$TASK.state.*.submitted";
+/** Where the stream announces each record once it is stored. */
+export const EVENTS = "$TASK.event.>";
+/** How the names of the queues' streams start. */
+export const QUEUE_STREAMS = "GROUP_task-";
+
+const TOKEN_BYTES_MAX = 200;
+
+/** An id or a key, with its percent-encoded form for subjects and headers. */
+export class Name {
+  readonly token: string;
+
+  constructor(
+    kind: "id" | "key",
+    readonly text: string,
+  ) {
+    checkText(
+      `task ${kind}`,
+      text,
+      /^[^\p{Cc}\p{Cs}]+$/u,
+      "text that is not empty and has no control character",
+    );
+    const escape = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
+    this.token = encodeURIComponent(text).replace(/[.!~*'()]/g, escape);
+    if (this.token.length > TOKEN_BYTES_MAX) {
+      throw invalid(
+        `a task ${kind} has at most ${TOKEN_BYTES_MAX} bytes, where each byte other than an ASCII letter, ` +
+          `a digit, - or _ counts three times; this one has ${this.token.length}`,
+      );
+    }
+  }
+
+  /** Undefined unless the constructor would make this token. */
+  static fromToken(token = ""): Name | undefined {
+    try {
+      const name = new Name("id", decodeURIComponent(token));
+      return name.token === token ? name : undefined;
+    } catch {
+      return undefined;
+    }
+  }
+
+  /** Runs are numbered from 1 without gaps, so that they can be found without a search of the stream. */
+  record(kind: "submitted" | `working.${number}` | "final"): string {
+    return `$TASK.state.${this.token}.${kind}`;
+  }
+
+  event(kind: "progress" | "final" | ">"): string {
+    return `$TASK.event.${this.token}.${kind}`;
+  }
+}
+
+/** The durable group of a capability. */
+export class TaskQueue {
+  readonly subject: string;
+  readonly stream: string;
+  readonly #group: string;
+
+  constructor(readonly capability: string) {
+    const rule = "up to 8 words of ASCII letters, digits, - and _, joined by dots, and have at most 47 bytes";
+    checkText("capability", capability, /^(?=.{1,47}$)[\w-]+(\.[\w-]+){0,7}$/, rule);
+    this.#group = `task-${capability.replaceAll(".", "~")}`;
+    this.subject = `$TASK.job.${capability}`;
+    this.stream = `GROUP_${this.#group}`;
+  }
+
+  name(replicas: number): string {
+    return `${this.#group};ack;durable;ordered=header:Task-Key;prefetch=1;replicas=${replicas}`;
+  }
+}

@@ -1,0 +1,180 @@
+// A worker's membership of an ack group, from joining to its last job.
+
+import { deferred, type Msg, type Subscription } from "@nats-io/nats-core";
+import type { ConnectionEvent } from "../core/connection.js";
+import { describe, isDenial, RingboltError } from "../core/errors.js";
+import { ignore, type Limit, limitOf, until, type WaitOptions } from "../core/time.js";
+import { type AckSubject, failure, parseAckSubject } from "./acks.js";
+import type { Assignment, Context } from "./delivery.js";
+import { Slots } from "./slots.js";
+
+export const CONCURRENCY_MAX = 4096;
+const REJOIN_DELAY = 1000;
+
+/** Runs a handler for each job, in the background. Close it before its connection. */
+export interface Worker extends AsyncDisposable {
+  /** Waits until the worker has ended. Throws the error that ended it, if any. */
+  wait(options?: WaitOptions): Promise<void>;
+  /**
+   * Takes no more jobs, and waits for the running ones. If the timeout or the signal ends the wait, they are
+   * canceled, and go to other workers once their handlers return or the connection closes.
+   */
+  close(options?: WaitOptions): Promise<void>;
+}
+
+export interface Role extends Omit<Context, "stopping"> {
+  readonly subject: string;
+  readonly concurrency: number;
+  /** The queue name, with its options. */
+  readonly group: string;
+  /** Looks up the queue name again, after the server has refused it. */
+  refreshGroup?(limit: Limit): Promise<string>;
+  /** An exception fails the job. */
+  assign(message: Msg, ack: AckSubject): Assignment;
+  /** Receives the share of busy slots. */
+  onLoad?(load: number): void;
+  onStop?(): Promise<void>;
+}
+
+export class Member implements Worker {
+  readonly #role: Role;
+  readonly #slots: Slots;
+  readonly #stopping = new AbortController();
+  readonly #ended = deferred<undefined>();
+  readonly #stopListening: () => void;
+  #group: string;
+  #subscription: Subscription | undefined;
+  #hasJoined = false;
+  #isDrained = false;
+  #failure: Error | undefined;
+
+  static async join(role: Role, limit: Limit): Promise<Worker> {
+    const member = new Member(role);
+    try {
+      await member.#subscribe(limit);
+    } catch (error) {
+      void member.#stop();
+      throw error;
+    }
+    member.#hasJoined = true;
+    return member;
+  }
+
+  private constructor(role: Role) {
+    this.#role = role;
+    this.#group = role.group;
+    this.#slots = new Slots({ ...role, stopping: this.#stopping.signal }, role.concurrency, {
+      changed: () => {
+        role.onLoad?.(this.#slots.busy / role.concurrency);
+        this.#checkEnd();
+      },
+      failed: ({ assignment }, error) => {
+        // Without a permission, the worker would use up the attempts of every job.
+        if (isDenial(error)) this.#fail(error);
+        else if (!role.connection.isClosing)
+          role.report(`the outcome of ${assignment.label} was not confirmed`, error);
+      },
+    });
+    this.#stopListening = role.connection.listen((event) => this.#follow(event));
+  }
+
+  async wait(options: WaitOptions = {}): Promise<void> {
+    await until("the worker to end", limitOf(options), this.#ended);
+    if (this.#failure) throw this.#failure;
+  }
+
+  async close(options: WaitOptions = {}): Promise<void> {
+    void this.#stop();
+    try {
+      await this.wait(options);
+    } finally {
+      this.#slots.forEach((delivery) => delivery.cancel("the worker was closed"));
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #subscribe(limit: Limit): Promise<void> {
+    const { connection, subject } = this.#role;
+    const receive = (message: Msg): void => this.#receive(message);
+    const fail = (error: Error): void => this.#fail(error);
+    this.#subscription = await connection.subscribeConfirmed(
+      { subject, queue: this.#group, receive, fail },
+      limit,
+    );
+    if (this.#stopping.signal.aborted) this.#subscription.unsubscribe();
+  }
+
+  #receive(message: Msg): void {
+    const ack = parseAckSubject(message);
+    if (!ack) {
+      const text = `a job on ${message.subject} cannot be acknowledged; connect workers to a ringbolt server`;
+      this.#fail(new RingboltError("unsupported", text));
+      return;
+    }
+    try {
+      this.#slots.accept(this.#role.assign(message, ack), ack);
+    } catch (error) {
+      if (!this.#role.connection.isClosing) message.respond(failure(error).data);
+    }
+  }
+
+  #follow(event: ConnectionEvent): void {
+    const { closure } = this.#role.connection;
+    this.#slots.forEach((delivery) => delivery.checkHold());
+    if (closure?.cause) {
+      this.#fail(closure);
+    } else if (closure) {
+      void this.#stop();
+    } else if (event === "disconnected" && this.#subscription) {
+      // nats.js would subscribe again, but would not notice if the server refused.
+      this.#subscription.unsubscribe();
+      this.#subscription = undefined;
+      this.#rejoin().catch(ignore);
+    }
+  }
+
+  /** Fails only when the worker stops. */
+  async #rejoin(): Promise<void> {
+    const { connection, report, subject } = this.#role;
+    const limit = { signal: this.#stopping.signal, end: Infinity };
+    let reported: string | undefined;
+    for (;;) {
+      try {
+        await this.#subscribe(limit);
+        return;
+      } catch (error) {
+        await connection.sleep(REJOIN_DELAY, limit);
+        if (reported !== describe(error)) report(`the worker of ${subject} keeps trying to rejoin`, error);
+        reported = describe(error);
+        this.#group = (await this.#role.refreshGroup?.(limit).catch(ignore)) ?? this.#group;
+      }
+    }
+  }
+
+  #fail(error: Error): void {
+    if (this.#hasJoined && !this.#failure)
+      this.#role.report(`the worker of ${this.#role.subject} has ended`, error);
+    this.#failure ??= error;
+    void this.#stop();
+  }
+
+  async #stop(): Promise<void> {
+    if (this.#stopping.signal.aborted) return;
+    this.#stopping.abort();
+    await Promise.all([
+      this.#subscription && this.#role.connection.drain(this.#subscription),
+      this.#role.onStop?.(),
+    ]);
+    this.#isDrained = true;
+    this.#checkEnd();
+  }
+
+  #checkEnd(): void {
+    if (!this.#isDrained || !this.#slots.isEmpty) return;
+    this.#stopListening();
+    this.#ended.resolve();
+  }
+}

@@ -1,0 +1,104 @@
+// Tasks through lost connections, restarts and stalls.
+
+import assert from "node:assert/strict";
+import { nextStatus, start } from "./support/servers.js";
+import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
+
+for (const moment of ["during", "after"]) {
+  test(`a job without a key that ends ${moment} a restart runs once`, async (t) => {
+    const { server, nc, bus, errors } = await start(t);
+    const gate = new Gate();
+    let runs = 0;
+    const worker = await bus.tasks.work(
+      "a",
+      async () => {
+        runs++;
+        await gate.passed;
+        return "done";
+      },
+      { concurrency: 2 },
+    );
+    const task = await bus.tasks.submit("a");
+    const [result, updates] = [task.result(), collect(task.progress())];
+    await eventually(() => runs);
+    await server.kill();
+    if (moment === "during") gate.open();
+    await Promise.all([nextStatus(nc, "reconnect"), server.start()]);
+    await sleep(500);
+    gate.open();
+    assert.equal((await result).string(), "done");
+    assert.equal((await updates).at(-1)?.state, "completed");
+    await worker.close();
+    assert.deepEqual([runs, errors], [1, []]);
+  });
+}
+
+test("a job with a key is canceled with its connection, and the next attempt waits for it", async (t) => {
+  const { nc, bus } = await start(t);
+  const log: string[] = [];
+  await bus.tasks.work(
+    "a",
+    async (job) => {
+      log.push(`start ${job.attempt}`);
+      if (job.attempt > 1) return "fresh";
+      await Promise.all([nextStatus(nc, "reconnect"), nc.reconnect(), aborted(job.signal)]);
+      await sleep(500);
+      log.push("end 1");
+      return "stale";
+    },
+    { concurrency: 2 },
+  );
+  assert.equal((await (await bus.tasks.submit("a", "", { key: "k" })).result()).string(), "fresh");
+  assert.deepEqual(log, ["start 1", "end 1", "start 2"]);
+});
+
+test("a job with a key lasts while it is extended, and not through a stall of either side", async (t) => {
+  const { server, bus } = await start(t);
+  const canceled: boolean[] = [];
+  await bus.tasks.work(
+    "a",
+    async (job) => {
+      if (job.attempt === 1) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000);
+      } else if (job.attempt === 2) {
+        server.program?.child.kill("SIGSTOP");
+        await aborted(job.signal);
+        server.program?.child.kill("SIGCONT");
+      } else {
+        await sleep(4000);
+      }
+      canceled.push(job.canceled);
+      return String(job.attempt);
+    },
+    { wait: 2000 },
+  );
+  assert.equal((await (await bus.tasks.submit("a", "", { key: "k" })).result()).string(), "3");
+  assert.deepEqual(canceled, [true, true, false]);
+});
+
+test("a worker whose group is refused after a reconnect reports it and keeps trying", async (t) => {
+  const { server, bus, errors } = await start(t);
+  await bus.tasks.work("a", () => "done");
+  await server.kill();
+  await server.start([]);
+  await eventually(() => errors[0]?.message.includes("streams are not enabled"));
+  await server.kill();
+  await server.start();
+  assert.equal((await (await bus.tasks.submit("a")).result()).string(), "done");
+});
+
+test("without a server, a worker can close, and fails once nats.js gives up", async (t) => {
+  const { server, bus, errors } = await start(t);
+  const impatient = await server.connect({ maxReconnectAttempts: 1 });
+  const failing = await impatient.bus.tasks.work("a", () => "");
+  const idle = await bus.tasks.work("a", () => "");
+  await bus.tasks.submit("b");
+  const gate = new Gate();
+  const busy = await bus.tasks.work("b", () => gate.passed, { wait: 1000 });
+  await eventually(async () => (await bus.tasks.list())[0]?.state === "working");
+  await server.kill();
+  gate.open();
+  await Promise.all([idle.close(), busy.close(), assert.rejects(failing.wait(), { code: "closed" })]);
+  assert.match(errors.join(), /the outcome of task .* was not confirmed/);
+  assert.match(impatient.errors.join(), /has ended/);
+});

@@ -1,0 +1,212 @@
+// Tasks on a server that does not fail.
+
+import assert from "node:assert/strict";
+import { Reject, TaskCanceledError } from "ringbolt";
+import { Server, start, writeConfig } from "./support/servers.js";
+import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
+
+test("a task waits for a worker, reports progress and keeps its result", async (t) => {
+  const { server, bus } = await start(t);
+  const id = "résumé 7.*>%~(!')😀";
+  const task = await bus.tasks.submit("doc.read", '\uFEFF{"page":7}', { id, key: "a b", priority: "high" });
+  const gate = new Gate();
+  const seen: string[] = [];
+  for await (const { state, progress } of task.progress()) {
+    seen.push(progress?.string() ?? state);
+    if (state === "submitted") {
+      await bus.tasks.work(
+        "doc.read",
+        async (job) => {
+          await gate.passed;
+          job.progress("half");
+          return [job.id, job.key, job.priority, job.json<{ page: number }>().page].join();
+        },
+        { name: "reader", concurrency: 2 },
+      );
+    } else if (seen.length === 2) {
+      await eventually(async () => (await bus.agents.find({ name: "reader" })).agents[0]?.load === 0.5);
+      gate.open();
+    }
+  }
+  assert.deepEqual(seen, ["submitted", "working", "half", "completed"]);
+  const { capability, attempt, worker, result } = await (await bus.tasks.get(id)).cancel();
+  assert.deepEqual(
+    [capability, attempt, worker, result?.string()],
+    ["doc.read", 1, "reader", `${id},a b,high,7`],
+  );
+  assert.equal((await server.command("task", "result", id).output()).trim(), result?.string());
+});
+
+test("results that are empty, binary, large or like a verb arrive unchanged", async (t) => {
+  const { bus } = await start(t);
+  await bus.tasks.work("echo", (job) => job.data);
+  for (const data of [Buffer.of(), Buffer.from("+TERM"), Buffer.alloc(1_000_000, Buffer.of(0, 255, 13))]) {
+    assert.ok(data.equals((await (await bus.tasks.submit("echo", data)).result()).data));
+  }
+});
+
+test("an id runs once, until its records are gone", async (t) => {
+  const { server, bus } = await start(t);
+  const buses = [bus, bus, (await server.connect()).bus];
+  await Promise.all(buses.map((own) => own.tasks.submit("count", "", { id: "a" })));
+  let runs = 0;
+  const worker = await bus.tasks.work("count", () => String(++runs));
+  const run = async (): Promise<string> =>
+    (await (await bus.tasks.submit("count", "", { id: "a" })).result()).string();
+  assert.deepEqual([await run(), await run()], ["1", "1"]);
+  await assert.rejects(bus.tasks.submit("other", "", { id: "a" }), { status: 409 });
+  await worker.close();
+  await bus.request("$JS.API.STREAM.DELETE.TASKS");
+  await assert.rejects(bus.tasks.get("a"), { code: "not_found" });
+  await bus.tasks.submit("count", "", { id: "a" });
+  await bus.tasks.work("count", () => String(++runs));
+  assert.equal(await run(), "2");
+});
+
+test("every kind of failure has its reason", async (t) => {
+  const { bus } = await start(t);
+  const throwing = (value: unknown) => () => {
+    throw value;
+  };
+  const cases: [() => unknown, string, RegExp][] = [
+    [throwing(new TypeError("broken")), "exhausted", /^TypeError: broken$/],
+    [throwing("5h"), "exhausted", /^5h$/],
+    [throwing(`a${"😀".repeat(900)}`), "exhausted", /^a😀/],
+    [throwing({ status: 429 }), "exhausted", /429/],
+    [throwing(undefined), "exhausted", /undefined/],
+    [throwing(new Reject("no URL")), "rejected", /^no URL$/],
+    [() => ({}), "exhausted", /JSON.stringify/],
+    [() => new Uint8Array(2 << 20), "exhausted", /cannot send the result/],
+  ];
+  await Promise.all(
+    cases.map(async ([handler, reason, error], index) => {
+      await bus.tasks.work(`fail-${index}`, handler as never, { attempts: 2 });
+      const task = await bus.tasks.submit(`fail-${index}`);
+      await assert.rejects(task.result(), { name: "TaskFailedError", reason, error });
+      assert.equal((await task.status()).attempt, reason === "rejected" ? 1 : 2);
+    }),
+  );
+  bus.publish("$TASK.job.fail-5", "", { headers: { "Task-Id": "%zz" } });
+  await eventually(async () =>
+    (await collect(bus.storedDeadLetters())).at(-1)?.error?.includes("no valid Task-Id"),
+  );
+});
+
+test("a canceled or expired task stops its handler, or never starts", async (t) => {
+  const { bus, errors } = await start(t);
+  await (await bus.tasks.submit("hold", "skipped")).cancel();
+  const started: string[] = [];
+  const worker = await bus.tasks.work("hold", async (job) => {
+    started.push(job.string());
+    await sleep(600_000, undefined, { signal: job.signal });
+  });
+  const task = await bus.tasks.submit("hold", "running");
+  await eventually(() => started.length > 0);
+  assert.equal((await task.cancel()).state, "canceled");
+  await assert.rejects(task.result(), TaskCanceledError);
+  await assert.rejects((await bus.tasks.submit("hold", "late", { deadline: 500 })).result(), {
+    reason: "expired",
+  });
+  await worker.close();
+  assert.deepEqual([started[0], errors], ["running", []]);
+});
+
+test("tasks of one key run in order, and list returns the latest", async (t) => {
+  const { server, bus } = await start(t);
+  assert.deepEqual(await bus.tasks.list(), []);
+  const ids = Array.from({ length: 12 }, (_, index) => String(index));
+  const tasks = [];
+  for (const id of ids) tasks.push(await bus.tasks.submit("step", "", { id, key: "k" }));
+  const log: string[] = [];
+  for (const own of [bus, (await server.connect()).bus]) {
+    await own.tasks.work(
+      "step",
+      async (job) => {
+        if (job.id === "3" && job.attempt === 1) throw new Error("once");
+        log.push(job.id);
+        await sleep(5);
+        log.push(job.id);
+      },
+      { concurrency: 4 },
+    );
+  }
+  await Promise.all(tasks.map((task) => task.result()));
+  assert.deepEqual(
+    log,
+    ids.flatMap((id) => [id, id]),
+  );
+  for (const limit of [2, 50])
+    assert.deepEqual(
+      (await bus.tasks.list({ limit })).map(({ id }) => id),
+      ids.slice(-limit),
+    );
+});
+
+test("bad arguments are rejected before anything is stored", async (t) => {
+  const { bus } = await start(t);
+  await bus.tasks.work("a", () => "");
+  assert.deepEqual(await bus.tasks.setup({ replicas: 1, maxAge: 60_000 }), { replicas: 1, maxAge: 60_000 });
+  const invalid = { code: "invalid" };
+  for (const capability of ["", "a b", "a..b", "a\n", "x".repeat(48)])
+    await assert.rejects(bus.tasks.submit(capability), invalid);
+  for (const id of ["", "a\n", "\ud800", "é".repeat(34), 7])
+    await assert.rejects(bus.tasks.submit("a", "", { id } as never), invalid);
+  for (const options of [
+    { deadline: 30_001 },
+    { deadline: 0 },
+    { timeout: NaN },
+    { priority: 1 },
+    { ID: "a" },
+  ]) {
+    await assert.rejects(bus.tasks.submit("a", "", options as never), invalid);
+  }
+  for (const options of [{ concurrency: 0 }, { attempts: 101 }, { wait: 30 }, { name: "" }]) {
+    await assert.rejects(
+      bus.tasks.work("a", () => "", options),
+      invalid,
+    );
+  }
+  assert.deepEqual(await bus.tasks.list(), []);
+  await assert.rejects((await start(t, [])).bus.tasks.submit("a"), /--streams-directory/);
+});
+
+test("a missing permission is an error, and ends a worker before it uses up attempts", async (t) => {
+  const access = writeConfig(`authorization { users: [
+    { user: all, password: p, permissions: { subscribe: { deny: "_INBOX.>" } } }
+    { user: mute, password: p, permissions: { publish: { deny: "$TASK.state.>" } } }
+    { user: deaf, password: p, permissions: { subscribe: "_INBOX.>" } }
+  ] }`);
+  const server = await Server.start(t, [
+    "--streams-directory=data",
+    "--registry=no",
+    `--access-file=${access}`,
+  ]);
+  const denied = { name: "PermissionViolationError" };
+  await assert.rejects((await server.connect({ user: "all", pass: "p" })).bus.tasks.submit("a"), denied);
+  const { bus } = await server.connect({ user: "all", pass: "p", inboxPrefix: "mine" });
+  const deaf = await server.connect({ user: "deaf", pass: "p" });
+  const mute = await server.connect({ user: "mute", pass: "p" });
+  await assert.rejects(
+    deaf.bus.tasks.work("a", () => ""),
+    denied,
+  );
+  await assert.rejects(deaf.bus.deadLetters().ready, denied);
+  const worker = await mute.bus.tasks.work("a", () => "");
+  const task = await bus.tasks.submit("a");
+  await assert.rejects(worker.wait(), denied);
+  await assert.rejects((await deaf.bus.tasks.get(task.id)).result(), denied);
+  await mute.nc.close();
+  await bus.tasks.work("a", (job) => String(job.attempt));
+  assert.equal((await task.result()).string(), "2");
+});
+
+test("close() with a timeout passes the running job on, and discards its partial result", async (t) => {
+  const { bus } = await start(t);
+  const worker = await bus.tasks.work("a", (job) => aborted(job.signal).then(() => "partial"));
+  const task = await bus.tasks.submit("a");
+  await eventually(async () => (await task.status()).state === "working");
+  await assert.rejects(worker.close({ timeout: 50 }), { code: "timeout" });
+  await worker.wait();
+  await bus.tasks.work("a", () => "whole");
+  assert.equal((await task.result()).string(), "whole");
+});
