@@ -123,8 +123,8 @@ impl Connection {
         // A program that only publishes must still learn of refusals and reconnect.
         if std::mem::take(&mut self.has_polled) {
             self.link.write();
-        } else if let Some(time) = self.link.reconnect_wait().filter(|_| !self.has_event_loop) {
-            self.wait(time, None, |session| !session.is_connecting(Instant::now())).ok();
+        } else if let Some(time) = self.reconnect_wait() {
+            self.finish_reconnect(time);
         } else {
             self.wait(Duration::ZERO, None, |_| true).ok();
         }
@@ -169,14 +169,18 @@ impl Connection {
 
     /// Waits for messages, passes those of one read to the handler, and writes what the handler queued.
     /// Returns their count, which is 0 after the timeout. Dropped messages and a subscription that the
-    /// server ended each cause one error.
+    /// server ended each cause one error. Like [`write`](Self::write), it may wait for an attempt to
+    /// reconnect, even beyond the timeout.
     #[inline]
     pub fn poll(
         &mut self,
-        timeout: Duration,
+        mut timeout: Duration,
         mut handler: impl FnMut(MessageRef<'_>, &mut Outbox),
     ) -> Result<usize> {
         self.has_polled = true;
+        if let Some(time) = self.reconnect_wait().filter(|time| *time > timeout) {
+            timeout = timeout.saturating_sub(self.finish_reconnect(time));
+        }
         let Connection { link, backlog, .. } = self;
         let count = Cell::new(backlog.messages.len());
         if count.get() > 0 {
@@ -241,6 +245,19 @@ impl Connection {
 
     fn request_timeout(&self) -> Duration {
         self.link.session.options().request_timeout
+    }
+
+    #[inline]
+    fn reconnect_wait(&self) -> Option<Duration> {
+        self.link.reconnect_wait().filter(|_| !self.has_event_loop)
+    }
+
+    /// Returns how long it waited.
+    #[cold]
+    fn finish_reconnect(&mut self, limit: Duration) -> Duration {
+        let start = Instant::now();
+        self.wait(limit, None, |session| !session.is_connecting(Instant::now())).ok();
+        start.elapsed()
     }
 
     fn shut_down(&mut self) {

@@ -143,7 +143,7 @@ impl Streams {
         self.client.call_json(&self.api_subject(operation), &to_json(body)?, Retry::Always).await
     }
 
-    async fn get(&self, stream: &str, body: Value) -> Result<Option<StoredMessage>> {
+    pub(super) async fn get(&self, stream: &str, body: Value) -> Result<Option<StoredMessage>> {
         let subject = self.api_subject(&format!("STREAM.MSG.GET.{}", token("stream", stream)?));
         let body = to_json(&body)?;
         match self.client.call(Publish::new(&subject, &body), Retry::Always, StoredMessage::from_get).await {

@@ -1,5 +1,6 @@
 //! Streams and pull consumers, through the JetStream API. Start at [`crate::Client::streams`].
 
+mod checkpoint;
 mod consumer;
 mod consumer_admin;
 mod manage;

@@ -1,5 +1,6 @@
 //! Reads a stream in order through a temporary consumer, which is replaced after any gap or failure.
 
+use super::checkpoint::Checkpoint;
 use super::consumer::Consumer;
 use super::manage::Streams;
 use super::stored::StoredMessage;
@@ -25,6 +26,7 @@ pub struct Reader {
     pending: u64,
     /// The stream's creation time, which tells it from a later stream of the same name.
     created: Option<Value>,
+    checkpoint: Option<Checkpoint>,
     /// Present until the last message of each subject has been returned, if the reader starts with those.
     listing: Option<Listing>,
 }
@@ -64,12 +66,22 @@ impl Streams {
         };
         let mut info = self.stream_info(stream).await?;
         let created = info.extra.remove("created");
+        let checkpoint = Checkpoint::at_end(&info).filter(|_| config.deliver_policy == DeliverPolicy::New);
         let listing = Listing { end: info.state.last_seq, returned: 0, is_repeated: false };
         let listing = (config.deliver_policy == DeliverPolicy::LastPerSubject).then_some(listing);
         let consumer = self.create_consumer(stream, &config).await?;
         let (streams, stream) = (self.clone(), stream.to_owned());
-        let mut reader =
-            Reader { streams, stream, config, consumer: None, delivered: 0, pending: 0, created, listing };
+        let mut reader = Reader {
+            streams,
+            stream,
+            config,
+            consumer: None,
+            delivered: 0,
+            pending: 0,
+            created,
+            checkpoint,
+            listing,
+        };
         reader.adopt(consumer);
         Ok(reader)
     }
@@ -77,7 +89,8 @@ impl Streams {
 
 impl Reader {
     /// Waits for the next message. Fails only if the cause lasts, as when the stream is deleted. If the
-    /// stream was created again, one call fails with status 410, and the next reads it from its start.
+    /// stream was created again or restored to an older state, one call fails with status 410, and the next
+    /// reads it from its start.
     pub async fn next(&mut self) -> Result<StoredMessage> {
         loop {
             if let Some(message) = self.step(Duration::MAX).await? {
@@ -131,6 +144,7 @@ impl Reader {
                 _ => self.resume_after(message.sequence),
             }
             if is_new {
+                self.checkpoint = Some(Checkpoint { sequence: message.sequence, time: message.time });
                 return Ok(Some(message));
             }
         }
@@ -162,14 +176,20 @@ impl Reader {
     async fn replace(&mut self) -> Result<()> {
         let consumer = self.streams.create_consumer(&self.stream, &self.config).await?;
         // In this order, a consumer of a newer stream cannot go unnoticed.
-        let created = self.streams.stream_info(&self.stream).await?.extra.remove("created");
+        let mut info = self.streams.stream_info(&self.stream).await?;
+        let created = info.extra.remove("created");
+        let change = match self.checkpoint {
+            _ if created != self.created => Some("deleted and created again"),
+            Some(last) if last.is_lost(&self.streams, &info).await => Some("restored to an older state"),
+            _ => None,
+        };
         self.adopt(consumer);
-        if created != self.created {
+        if let Some(change) = change {
             // A pending message makes `next_stored` look at the new stream.
-            (self.created, self.pending) = (created, 1);
+            (self.created, self.checkpoint, self.pending) = (created, None, 1);
             self.resume_after(0);
             self.discard();
-            let description = format!("stream {} was deleted and created again", self.stream);
+            let description = format!("stream {} was {change}", self.stream);
             return Err(Error::Api { code: 410, error_code: 0, description });
         }
         if let Some(listing) = &mut self.listing {

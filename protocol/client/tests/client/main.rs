@@ -9,6 +9,7 @@ mod messaging;
 mod objects;
 mod outages;
 mod pipelines;
+mod recovery;
 mod released_api;
 mod simulation;
 mod storage;

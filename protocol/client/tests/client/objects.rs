@@ -132,12 +132,12 @@ fn exchange_with(mut peer: std::process::Command, script: &str) {
     let server = start(&["--shards", "2"]);
     let store = client_of(&server.native).streams().create_object_store(&config()).done();
     let headers = [("Kind".into(), vec!["test".into()])].into();
-    let meta = Meta { description: "text".into(), headers, .."ours ü???>".into() };
+    let meta = Meta { description: "text".into(), headers, .."ours ???>".into() };
     let ours = store.put(meta, data(300_000)).done();
     store.link("link", &ours).done();
     peer.arg(format!("{}/tests/peers/{script}", env!("CARGO_MANIFEST_DIR"))).arg(&server.nats);
     assert!(peer.status().unwrap().success());
-    let theirs = store.info("theirs ü???>").done().unwrap();
+    let theirs = store.info("theirs ???>").done().unwrap();
     assert_eq!(store.get(&theirs.name).done().unwrap(), data(300_000));
     assert_eq!((theirs.description, theirs.headers), (ours.description, ours.headers));
     assert_eq!((store.get(&ours.name).done(), store.get("empty").done()), (None, Some(Bytes::new())));

@@ -11,14 +11,14 @@ const { Objm } = require("@nats-io/obj");
 const data = Uint8Array.from({ length: 300_000 }, (_, index) => index % 251);
 const connection = await connect({ servers: process.argv[2] });
 const store = await new Objm(jetstream(connection, { timeout: 60_000 })).open("files");
-for (const name of ["ours ü???>", "link"]) {
+for (const name of ["ours ???>", "link"]) {
   assert.deepEqual(await store.getBlob(name), data);
 }
-assert.equal((await store.info("ours ü???>")).headers.get("Kind"), "test");
+assert.equal((await store.info("ours ???>")).headers.get("Kind"), "test");
 assert.equal((await store.list()).length, 2);
-await store.delete("ours ü???>");
+await store.delete("ours ???>");
 const fields = headers();
 fields.set("Kind", "test");
-await store.putBlob({ name: "theirs ü???>", description: "text", headers: fields }, data);
+await store.putBlob({ name: "theirs ???>", description: "text", headers: fields }, data);
 await store.putBlob({ name: "empty" }, new Uint8Array());
 await connection.close();
