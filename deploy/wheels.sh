@@ -1,0 +1,73 @@
+# shellcheck shell=bash disable=SC2154
+# The two wheels of deploy/build-packages, which sources this file and sets the variables that it reads.
+
+PACKING_TOOLS=(auditwheel==6.8.2 wheel==0.48.0)
+COMPILING_TOOLS=(maturin==1.17.1 ziglang==0.17.1)
+
+# Installs the given Python packages in the virtual environment $tools, unless it has them.
+install_tools() {
+    "$tools/bin/pip" --version &>/dev/null || python3 -m venv --clear "$tools"
+    "$tools/bin/pip" install --quiet --disable-pip-version-check "$@" >&2
+}
+
+# Packs the directory $1. auditwheel reads which symbols its binaries need, and sets the manylinux tag.
+pack_wheel() {
+    local scratch
+    scratch=$(mktemp -d -p "$work")
+    "$tools/bin/wheel" pack --dest-dir "$scratch" "$1" >/dev/null
+    # Without a patcher, a dependency on a library outside the manylinux policy is an error.
+    "$tools/bin/auditwheel" repair --patcher none --wheel-dir "$scratch/audited" "$scratch"/*.whl \
+        &>"$scratch/log" || die "auditwheel refused ${1##*/}:"$'\n'"$(<"$scratch/log")"
+    deliver "$scratch"/audited/*.whl
+}
+
+build_server_wheel() {
+    local name=ringbolt_server-$version
+    local root=$work/$name
+    local metadata=$root/$name.dist-info
+    install_tools "${PACKING_TOOLS[@]}"
+    install -D -t "$root/$name.data/scripts" "$prefix"/bin/ringbolt{,-mcp,-server}
+    install -Dm644 -t "$metadata/licenses" "$repository"/LICENSE-*
+    third_party_licenses --package=ringbolt-{cli,mcp,server} >"$metadata/licenses/THIRD-PARTY-LICENSES"
+    cat >"$metadata/METADATA" <<END
+Metadata-Version: 2.4
+Name: ringbolt-server
+Version: $version
+Summary: The ringbolt message bus: its server, command-line client and MCP server
+License-Expression: MIT OR Apache-2.0
+License-File: LICENSE-APACHE
+License-File: LICENSE-MIT
+License-File: THIRD-PARTY-LICENSES
+Classifier: Operating System :: POSIX :: Linux
+Description-Content-Type: text/plain
+
+This package installs the programs ringbolt-server, ringbolt and ringbolt-mcp.
+The Python client is the separate package ringbolt.
+END
+    cat >"$metadata/WHEEL" <<END
+Wheel-Version: 1.0
+Generator: build-packages
+Root-Is-Purelib: false
+Tag: py3-none-linux_$(uname -m)
+END
+    pack_wheel "$root"
+}
+
+# Zig compiles and links against glibc 2.17, the oldest that Rust supports, whichever version the host has.
+compile_client_wheel() {
+    install_tools "${COMPILING_TOOLS[@]}"
+    PATH=$tools/bin:$PATH maturin build --manifest-path "$repository/protocol/python/Cargo.toml" --locked \
+        --profile dist --zig --compatibility manylinux_2_17 --target-dir "$target/manylinux" \
+        --out "$work/maturin" >&2
+    echo "$work"/maturin/*.whl
+}
+
+build_client_wheel() {
+    local name=ringbolt-$version
+    [[ -n $client_wheel ]] || client_wheel=$(compile_client_wheel)
+    install_tools "${PACKING_TOOLS[@]}"
+    "$tools/bin/wheel" unpack --dest "$work" "$client_wheel" >/dev/null
+    third_party_licenses --package=ringbolt-python --features extension \
+        >"$work/$name/$name.dist-info/licenses/THIRD-PARTY-LICENSES"
+    pack_wheel "$work/$name"
+}
