@@ -4,12 +4,14 @@
 //!
 //! | block | treatment |
 //! |---|---|
-//! | first line `# NAME.EXT` | saved as that file |
+//! | first line `# NAME.EXT` or `// NAME.EXT` | saved as that file |
 //! | `sh`, `python` | run, and must succeed; a final `&` starts a server or a subscriber, which is awaited |
+//! | `python … &`, `node … &` in `sh` | awaited until it prints the last line of the next block |
 //! | `text` | lines that the previous block must print, in this order; `…` matches any text |
 //! | `toml` | must contain only known settings |
 //! | `sh no-run`, other languages | not run: builds, installation and host changes |
 
+mod packages;
 mod page;
 
 use page::{blocks, read, run};

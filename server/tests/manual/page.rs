@@ -6,24 +6,33 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use ringbolt_server::config::Sources;
 use ringbolt_server::config::settings::Setting;
 
 const PRELUDE: &str = r#"
 set -eo pipefail
-trap 'kill -9 $(jobs -p) 2>/dev/null || true; "$SERVER" cluster stop &>/dev/null || true' EXIT
-PATH=${SERVER%/*}:${CLIENT%/*}:$PATH
-python3() { command "$PYTHON" "$@"; }
+trap 'kill -9 $(jobs -p) 2>/dev/null || true; ringbolt-server cluster stop &>/dev/null || true' EXIT
 await_server() {
-    until curl -fso /dev/null "http://$RINGBOLT_ADMIN/readyz"; do kill -0 $!; sleep 0.1; done
+    until curl --noproxy "*" -fso /dev/null "http://$RINGBOLT_ADMIN/readyz"; do kill -0 $!; sleep 0.1; done
 }
 # What the subscriber prints counts as output of the next block.
 await_subscriber() {
     until grep -q '^Listening on' "$block.out"; do kill -0 $!; sleep 0.1; done
     ln "$block.out" "$((block + 1)).out"
 }
+await_line() {
+    local line
+    read -r line
+    until grep -qxF "$line" "$block.out"; do kill -0 $!; sleep 0.1; done
+}
 export RINGBOLT_URL=$RINGBOLT_NATIVE
+"#;
+
+const USE_TEST_BUILD: &str = r#"
+PATH=${SERVER%/*}:${CLIENT%/*}:$PATH
+python3() { command "$PYTHON" "$@"; }
 "#;
 
 pub struct Block<'a> {
@@ -33,16 +42,26 @@ pub struct Block<'a> {
 
 impl Block<'_> {
     fn file_name(&self) -> Option<&str> {
-        let comment = self.body.lines().next()?.strip_prefix("# ")?;
+        let line = self.body.lines().next()?;
+        let comment = line.strip_prefix("# ").or_else(|| line.strip_prefix("// "))?;
         (comment.contains('.') && !comment.contains([' ', '/'])).then_some(comment)
     }
 
+    fn starts_a_program(&self) -> bool {
+        let is_program = |line: &str| line.starts_with("python ") || line.starts_with("node ");
+        self.body.lines().any(|line| is_program(line) && line.ends_with('&'))
+    }
+
     /// The shell commands that carry out this block.
-    fn commands(&self) -> String {
+    fn commands(&self, next: Option<&Self>) -> String {
         let body = self.body;
         match (self.file_name(), self.language) {
             (Some(name), _) => format!("cat >{name} <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
             (None, "python") => format!("python3 - <<'END_OF_BLOCK'\n{body}END_OF_BLOCK\n"),
+            (None, "sh") if self.starts_a_program() => {
+                let line = next.and_then(|output| output.body.lines().last()).expect("the program's output");
+                format!("{body}await_line <<'END_OF_BLOCK'\n{line}\nEND_OF_BLOCK\n")
+            }
             (None, "sh") if body.starts_with("ringbolt ") && body.ends_with("&\n") => {
                 format!("{body}await_subscriber\n")
             }
@@ -93,20 +112,34 @@ fn matches(pattern: &str, line: &str) -> bool {
     (0..=rest.len()).filter_map(|skipped| rest.get(skipped..)).any(|rest| matches(pattern, rest))
 }
 
+/// Runs a page with the programs of the test build.
 pub fn run(text: &str, python: &OsStr) -> Result<(), String> {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    // `timeout` kills its whole process group, which includes the page's servers.
-    let mut shell = Command::new("timeout");
-    shell.args(["--signal=KILL", "120", "bash", "-c"]).current_dir(&directory);
+    let mut shell = shell(Duration::from_secs(120));
     shell.env("SERVER", env!("CARGO_BIN_EXE_ringbolt-server")).env("PYTHON", python).env("no_proxy", "*");
     shell.env("CLIENT", ringbolt_testkit::command_program());
+    run_in(shell, USE_TEST_BUILD, text)
+}
+
+pub fn shell(limit: Duration) -> Command {
+    // `timeout` kills its whole process group, which includes the page's servers.
+    let mut shell = Command::new("timeout");
+    shell.args(["--signal=KILL", &limit.as_secs().to_string(), "bash", "-c"]);
+    shell
+}
+
+/// Runs the commands `setup` and then the page, in an empty directory.
+pub fn run_in(mut shell: Command, setup: &str, text: &str) -> Result<(), String> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    // `ringbolt` must not follow the saved contexts of the user who runs the tests.
+    shell.current_dir(&directory).env("XDG_CONFIG_HOME", directory.path().join("config"));
     let text = use_free_ports(text, &mut shell);
     let blocks = blocks(&text);
     assert!(blocks.iter().any(|block| block.language == "sh"), "the page has no commands");
 
-    let mut script = PRELUDE.to_owned();
+    let mut script = PRELUDE.to_owned() + setup;
     for (index, block) in blocks.iter().enumerate() {
-        script += &format!("block={index}\nexec >>{index}.out 2>&1\n{}", block.commands());
+        let commands = block.commands(blocks.get(index + 1));
+        script += &format!("block={index}\nexec >>{index}.out 2>&1\n{commands}");
     }
     let status = shell.arg(script).status().expect("timeout and bash are installed");
     let output = |index| fs::read_to_string(directory.path().join(format!("{index}.out"))).ok();

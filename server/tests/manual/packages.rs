@@ -1,0 +1,63 @@
+//! Follows the guide "Build an agent system" with the output of `deploy/build-packages` and without Rust.
+
+use std::env;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::page::{read, run_in, shell};
+
+/// The guide's command that installs the programs.
+const INSTALL_SERVER_WHEEL: &str = r#"pip install --no-index --find-links "$DIST" ringbolt-server"#;
+
+const VERIFY_CHECKSUMS: &str = r#"
+(cd "$DIST" && sha256sum --check --strict --quiet SHA256SUMS)
+"#;
+
+/// A directory of links to the programs on the `PATH`, except those of Rust and ringbolt.
+fn path_without_rust() -> TempDir {
+    let links = tempfile::tempdir().expect("a temporary directory");
+    let path = env::var_os("PATH").expect("PATH is set");
+    for program in env::split_paths(&path).flat_map(fs::read_dir).flatten().flatten() {
+        let name = program.file_name().to_string_lossy().into_owned();
+        let is_hidden = ["cargo", "rust", "ringbolt"].iter().any(|start| name.starts_with(start));
+        let link = links.path().join(name);
+        if !is_hidden && !link.is_symlink() {
+            symlink(program.path(), link).expect("a link");
+        }
+    }
+    links
+}
+
+fn follow_guide(install_programs: &str) {
+    let packages = env::var_os("RINGBOLT_PACKAGES").expect("RINGBOLT_PACKAGES names the packages' directory");
+    let guide = read("docs/guides/agent-system.md");
+    assert!(guide.contains(INSTALL_SERVER_WHEEL), "the guide installs the server with another command");
+    let guide = guide.replace(INSTALL_SERVER_WHEEL, &format!("{install_programs}\nringbolt-mcp --version"));
+
+    let path = path_without_rust();
+    let mut shell = shell(Duration::from_secs(600));
+    shell.env("DIST", packages).env("PATH", path.path()).env_remove("PYTHONPATH");
+    run_in(shell, VERIFY_CHECKSUMS, &guide).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+#[ignore = "run by `.ci/run packages`"]
+fn agent_system_runs_from_the_server_wheel() {
+    follow_guide(INSTALL_SERVER_WHEEL);
+}
+
+#[test]
+#[ignore = "run by `.ci/run packages`"]
+fn agent_system_runs_from_the_tarball() {
+    follow_guide(r#"tar -xf "$DIST"/ringbolt-*.tar.gz --strip-components=1; PATH=$PWD/bin:$PATH"#);
+}
+
+/// `deploy/check-install` runs the package's maintainer scripts.
+#[test]
+#[ignore = "run by `.ci/run packages`"]
+fn agent_system_runs_from_the_debian_package() {
+    follow_guide(r#"dpkg-deb --extract "$DIST"/ringbolt_*.deb root; PATH=$PWD/root/usr/bin:$PATH"#);
+}
