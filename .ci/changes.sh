@@ -10,14 +10,20 @@ LOGS=${CARGO_TARGET_DIR:-target}/ci-logs
 # The inputs of every step, besides the compiler's version.
 SHARED_INPUTS='.cargo .ci/lib.sh .ci/run .ci/tools Cargo.lock Cargo.toml protocol/Cargo.toml protocol/src'
 
+PYTHON_CLIENT='protocol/bindings protocol/client protocol/messages protocol/python protocol/shm'
+# Tasks and the registry, from the clients to the store.
+AGENT_SYSTEM="$PYTHON_CLIENT protocol/cli protocol/typescript server/shard/src server/streams/src"
+
 # A step that starts a server lists the parts of the server that it talks to. Tests that always run cover
 # the other parts, and the long tier runs every step.
 declare -A INPUTS=(
     [instructions]='benches/Cargo.toml benches/benches/core benches/instructions benches/instructions.toml
         benches/lib.rs server/shard server/streams/Cargo.toml server/streams/src'
-    [bindings]='benches/python_client.py docs/guides/c.md docs/guides/python.md
-        docs/reference/binding-options.md protocol/bindings protocol/c protocol/client protocol/python
-        protocol/shm server/src/io/transport'
+    [bindings]="$PYTHON_CLIENT benches/python_client.py docs/guides/c.md docs/guides/python.md
+        docs/guides/typed-messages.md docs/reference/binding-options.md protocol/c server/src/io/transport"
+    [typescript]="$AGENT_SYSTEM docs/guides/typescript.md server/src/io/transport"
+    [packages]="$AGENT_SYSTEM deploy/build-packages deploy/debian deploy/wheels.sh docs/guides/agent-system.md
+        protocol/mcp server/src/io/admin server/tests/manual"
     [browser]='server/src/io/admin server/src/io/telemetry server/src/io/transport server/testkit server/web
         server/tests/end_to_end/live_page.cjs server/tests/end_to_end/live_page.rs
         server/tests/websocket/browser.cjs server/tests/websocket/browser.rs'

@@ -33,6 +33,9 @@ const CRATES: &[&str] = &[
 /// Written by a program, not by us.
 const GENERATED: &[&str] = &["protocol/src/native/generated/", "protocol/messages/src/generated/"];
 
+/// Build output, recorded data and installed packages.
+const UNCHECKED_FOLDERS: &[&str] = &["target", "report", "corpus", "artifacts", "fixtures", "node_modules"];
+
 /// Functions that may be longer, each with its reason.
 const LONG_FUNCTIONS: &[(&str, &str, &str)] =
     &[("protocol/src/native/control.rs", "build", "one arm for each control frame")];
@@ -59,7 +62,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-protocol"]),
     ("protocol/bindings", &["ringbolt-client"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),
-    ("protocol/python", &["ringbolt-bindings", "ringbolt-client"]),
+    ("protocol/python", &["ringbolt-bindings", "ringbolt-client", "ringbolt-messages"]),
     ("server/ring", &[]),
     ("server/streams", &["ringbolt-protocol"]),
     ("server/shard", &["ringbolt-protocol", "ringbolt-streams"]),
@@ -136,7 +139,7 @@ fn files() -> Vec<String> {
             let entry = entry.expect("a readable entry");
             let name = entry.file_name().into_string().expect("names are UTF-8");
             let path = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
-            let foreign = matches!(name.as_str(), "target" | "report" | "corpus" | "artifacts" | "fixtures")
+            let foreign = UNCHECKED_FOLDERS.contains(&name.as_str())
                 || (name.starts_with('.') && !documents::OUR_DOT_FOLDERS.contains(&name.as_str()));
             match entry.file_type().expect("a kind") {
                 kind if kind.is_dir() && !foreign => walk(root, &path, found),
