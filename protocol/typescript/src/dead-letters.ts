@@ -5,7 +5,7 @@ import { checkPattern } from "./core/checks.js";
 import type { Connection } from "./core/connection.js";
 import type { FailureReason } from "./core/errors.js";
 import { type Feed, openFeed } from "./core/feed.js";
-import { header, numberHeader, timeHeader } from "./core/headers.js";
+import { header, headersOf, numberHeader, timeHeader } from "./core/headers.js";
 import { Mailbox } from "./core/mailbox.js";
 import { Content } from "./core/payload.js";
 import { Streams } from "./core/streams.js";
@@ -19,7 +19,7 @@ export type FailureClass = "transient" | "overload" | "permanent" | "poison";
 export class DeadLetter extends Content {
   readonly subject: string;
   readonly reason: FailureReason;
-  readonly class: FailureClass;
+  readonly class: FailureClass | undefined;
   readonly deliveries: number;
   /** What the last worker reported. */
   readonly error: string | undefined;
@@ -31,11 +31,11 @@ export class DeadLetter extends Content {
     const [, reason, ...subject] = message.subject.split(".");
     this.subject = header(message, "Ringbolt-Subject") ?? subject.join(".");
     this.reason = reason as FailureReason;
-    this.class = header(message, "Ringbolt-Class") as FailureClass;
+    this.class = header(message, "Ringbolt-Class") as FailureClass | undefined;
     this.deliveries = numberHeader(message, "Ringbolt-Deliveries");
     this.error = header(message, "Ringbolt-Error");
     this.accepted = timeHeader(message, "Ringbolt-Accepted");
-    this.headers = message.headers;
+    this.headers = headersOf(message);
   }
 }
 

@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
-import { headers } from "@nats-io/transport-node";
+import { headers, MsgHdrsImpl } from "@nats-io/transport-node";
 import { deadlineOf, priorityOf } from "ringbolt";
+import { Program } from "./support/processes.js";
 import { nextStatus, start } from "./support/servers.js";
 import { aborted, collect, eventually, sleep, test } from "./support/waiting.js";
 
@@ -143,3 +144,52 @@ for (const end of ["close", "drain"] as const) {
     assert.deepEqual([await letters, errors], [[], []]);
   });
 }
+
+test("a process exits after it closes its connection in the middle of a reconnect", async (t) => {
+  const { server } = await start(t);
+  const source = `
+    import { connect } from "@nats-io/transport-node";
+    import { ringbolt } from "ringbolt";
+    const nc = await connect({ servers: "${server.nats}", reconnectTimeWait: 1 });
+    ringbolt(nc);
+    setTimeout(() => nc.reconnect());
+    for await (const { type } of nc.status()) if (type === "reconnecting") break;
+    await nc.close();`;
+  const program = new Program(t, process.execPath, ["--input-type=module", "--eval", source]);
+  await eventually(() => program.hasEnded);
+  await program.output();
+});
+
+test("a header that nats.js cannot parse ends neither an agent nor a loop over dead letters", async (t) => {
+  const { nc, bus } = await start(t);
+  const options = { headers: MsgHdrsImpl.fromRecord({ Größe: ["1"] }), timeout: 20_000 };
+  await bus.agents.register({ name: "a", caps: ["ping"] }, () => "pong");
+  assert.equal((await nc.request("$REG.call.ping", "", options)).string(), "pong");
+  const letters = bus.deadLetters();
+  await bus.queue("jobs", { group: "g", durable: true, maxDeliveries: 1 }).work(() => undefined);
+  nc.publish("jobs", "1", options);
+  assert.equal((await collect(letters, 1))[0]?.subject, "jobs");
+  await eventually(async () => (await collect(bus.storedDeadLetters()))[0]?.error?.includes("header name"));
+});
+
+test("a feed's timeout also ends a loop that always has a value waiting", async (t) => {
+  const { bus } = await start(t);
+  for (const name of ["a", "b"]) await bus.agents.register({ name }, () => "");
+  const changes = bus.agents.watch({ timeout: 1000 })[Symbol.asyncIterator]();
+  await assert.rejects(
+    async () => {
+      await changes.next();
+      await sleep(1100);
+      await changes.next();
+    },
+    { code: "timeout" },
+  );
+});
+
+test("without reconnecting, a lost connection is a worker's error", async (t) => {
+  const { server } = await start(t);
+  const { nc, bus } = await server.connect({ reconnect: false });
+  const worker = await bus.tasks.work("a", () => "");
+  await nc.reconnect();
+  await assert.rejects(worker.wait(), { code: "closed" });
+});

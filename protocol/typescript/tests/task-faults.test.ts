@@ -102,3 +102,26 @@ test("without a server, a worker can close, and fails once nats.js gives up", as
   assert.match(errors.join(), /the outcome of task .* was not confirmed/);
   assert.match(impatient.errors.join(), /has ended/);
 });
+
+for (const fault of ["reconnect", "stall"]) {
+  for (const fails of [false, true]) {
+    test(`a job that returns to its worker after a ${fault} and a ${fails ? "failure" : "result"} ends`, async (t) => {
+      const { nc, bus } = await start(t);
+      let runs = 0;
+      const worker = await bus.tasks.work(
+        "a",
+        async () => {
+          if (++runs > 1) return "second";
+          if (fault === "stall") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2800);
+          else await Promise.all([nextStatus(nc, "disconnect"), nc.reconnect()]);
+          if (fails) throw new Error("once");
+          return "first";
+        },
+        { wait: 2000 },
+      );
+      const result = await (await bus.tasks.submit("a")).result({ timeout: 30_000 });
+      await worker.close();
+      assert.deepEqual([result.string(), runs], fails ? ["second", 2] : ["first", 1]);
+    });
+  }
+}

@@ -12,7 +12,7 @@ import {
   type Subscription,
 } from "@nats-io/nats-core";
 import { describe, hasCode, isDenial, RingboltError } from "./errors.js";
-import { header, numberHeader } from "./headers.js";
+import { header, headersOf, numberHeader } from "./headers.js";
 import { Mutex } from "./mutex.js";
 import { after, ATTEMPT_TIME, bounded, ignore, type Limit, limited, type Settler, within } from "./time.js";
 
@@ -31,6 +31,12 @@ export interface Subscriber {
   receive: (message: Msg) => void;
   /** Called if the subscription lacks a permission. */
   fail: (error: Error) => void;
+}
+
+/** What the package uses of nats.js beyond its declared interface. */
+interface Internals {
+  options?: { inboxPrefix?: string; reconnect?: boolean };
+  protocol?: { transport?: { discard?(): void } };
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
@@ -101,7 +107,7 @@ export class Connection {
   }
 
   newInbox(): string {
-    return createInbox((this.nc as { options?: { inboxPrefix?: string } }).options?.inboxPrefix);
+    return createInbox((this.nc as Internals).options?.inboxPrefix);
   }
 
   publish({ subject, data, headers }: Outgoing, reply?: string): void {
@@ -228,7 +234,13 @@ export class Connection {
         this.#emit("disconnected");
       }
     }
-    const cause = await this.nc.closed();
+    let cause = await this.nc.closed();
+    if (this.epoch === undefined) {
+      const { options, protocol } = this.nc as Internals;
+      // nats.js leaves the socket of an unfinished reconnect open, which would keep the process alive.
+      protocol?.transport?.discard?.();
+      if (!cause && options?.reconnect === false) cause = new RingboltError("disconnected", "it was lost");
+    }
     const detail = cause instanceof Error ? `: ${describe(cause)}` : "";
     this.closure = new RingboltError("closed", `the connection is closed${detail}`, { cause });
     this.epoch = undefined;
@@ -252,7 +264,7 @@ export function requestFailure(request: Outgoing, event: ConnectionEvent): Error
 
 /** Throws if the reply is the server's status instead of an answer. */
 export function checkStatus(subject: string, reply: Msg): void {
-  const { code: status = 0, description = "" } = reply.headers ?? {};
+  const { code: status = 0, description = "" } = headersOf(reply) ?? {};
   if (status < 400) return;
   if (status !== 503) throw new RingboltError("api", `${subject}: ${status} ${description}`, { status });
   if (numberHeader(reply, "Nats-Service-Error-Code") === 502) {

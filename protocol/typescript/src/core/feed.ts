@@ -1,8 +1,8 @@
 // Turns a subscription into a sequence that a program iterates over and can close.
 
-import { invalid } from "./errors.js";
+import { invalid, RingboltError } from "./errors.js";
 import type { Mailbox } from "./mailbox.js";
-import { ignore, type Limit, onAbort } from "./time.js";
+import { type Limit, onAbort, timeLeft } from "./time.js";
 
 /** Values for one `for await` loop. The subscription starts at once, and ends with the loop or `close()`. */
 export interface Feed<T> extends AsyncIterable<T>, AsyncDisposable {
@@ -28,7 +28,7 @@ export function openFeed<T>(mailbox: Mailbox, { end, signal }: Limit, source: So
   };
   const stopListening = signal && onAbort(signal, close);
   const ready = source.open?.(limit) ?? mailbox.openConfirmed(limit);
-  ready.catch(ignore);
+  ready.catch(() => mailbox.close());
   let isTaken = false;
 
   async function* iterate(): AsyncGenerator<T> {
@@ -38,6 +38,7 @@ export function openFeed<T>(mailbox: Mailbox, { end, signal }: Limit, source: So
       await ready;
       for await (const value of source.read(limit)) {
         if (closing.signal.aborted) break;
+        if (timeLeft(limit) <= 0) throw new RingboltError("timeout", `timed out reading ${mailbox.subject}`);
         yield value;
       }
     } catch (error) {

@@ -52,9 +52,28 @@ export function toDate(deadline: Deadline): Date {
   throw invalid(`a deadline must be a valid Date or milliseconds from now, not ${String(deadline)}`);
 }
 
+/** nats.js parses headers on first use, and throws if a name is not ASCII. */
+export function headersOf(message: WithHeaders | undefined): MsgHdrs | undefined {
+  try {
+    return message?.headers;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Parses a stored header block, without the lines that nats.js cannot represent. */
+export function parseHeaders(block: string): MsgHdrs {
+  const parsed = headers();
+  for (const line of block.split("\r\n").slice(1)) {
+    const [, name, value = ""] = /^([!-9;-~]+):([^\r\n]*)$/.exec(line) ?? [];
+    if (name) parsed.append(name, value);
+  }
+  return parsed;
+}
+
 /** Undefined if the header is absent or empty. */
 export function header(message: WithHeaders | undefined, name: string): string | undefined {
-  const value = message?.headers?.get(name);
+  const value = headersOf(message)?.get(name);
   return value === "" ? undefined : value;
 }
 

@@ -1,10 +1,11 @@
 // The part of the JetStream API that tasks and durable groups use. Its durations are nanoseconds.
 
-import { type MsgHdrs, MsgHdrsImpl } from "@nats-io/nats-core";
+import type { MsgHdrs } from "@nats-io/nats-core";
 import { call } from "./api.js";
 import type { Connection } from "./connection.js";
 import { API, hasApiCode } from "./errors.js";
-import { fromBase64 } from "./payload.js";
+import { parseHeaders } from "./headers.js";
+import { Content, fromBase64 } from "./payload.js";
 import type { Limit } from "./time.js";
 
 export const NANOS_PER_MILLI = 1e6;
@@ -97,7 +98,7 @@ export class Streams {
     );
     if (!reply?.message) return undefined;
     const { subject, seq, time, hdrs, data } = reply.message;
-    const headers = hdrs ? MsgHdrsImpl.decode(fromBase64(hdrs)) : undefined;
+    const headers = hdrs ? parseHeaders(new Content(fromBase64(hdrs)).string()) : undefined;
     return { subject, sequence: seq, time: new Date(time), headers, data: fromBase64(data ?? "") };
   }
 

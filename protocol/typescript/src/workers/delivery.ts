@@ -114,9 +114,13 @@ export class Delivery {
     this.#controller?.abort(this.#cancellation);
   }
 
-  /** Continues this run under a new delivery of the same job, if that is possible. */
+  /** Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way to it. */
   adopt(ack: AckSubject): boolean {
-    if (this.#outcome || this.isCanceled() || ack.sequence !== this.#ack.sequence) return false;
+    if (ack.sequence !== this.#ack.sequence) return false;
+    if (this.isCanceled() || this.#isLost || this.#outcome?.isSuccess === false) {
+      this.#lose("the job was delivered again");
+      return false;
+    }
     this.#ack = ack;
     this.#epoch = this.#context.connection.epoch;
     return true;
@@ -158,6 +162,7 @@ export class Delivery {
         if (outcome.isSuccess && error instanceof Error && error.name === "InvalidArgumentError") {
           this.#context.report(`cannot send the result of ${this.assignment.label}`, error);
           outcome = failure(`cannot send the result: ${describe(error)}`);
+          this.#outcome = outcome;
           continue;
         }
         if (!isTransient(error)) throw error;
