@@ -122,7 +122,7 @@ export class Queue<T, R = void> {
     const isDurable = this.#options.durable ?? false;
     const { wait = DEFAULT_WAIT, ordered } = isDurable ? await this.#effectiveOptions(limit) : this.#options;
     const assign = (message: Msg, ack: AckSubject): Assignment => ({
-      id: isDurable ? ack.sequence : ack.subject,
+      id: isDurable ? ack.job : ack.subject,
       key:
         ordered === "subject" ? message.subject : ordered && header(message, ordered.slice("header:".length)),
       label: `a job on ${JSON.stringify(message.subject)}`,

@@ -11,8 +11,8 @@ const RESULT_HEADERS = buildHeaders({ "Ringbolt-Ack": "result" });
 export interface AckSubject {
   subject: string;
   attempt: number;
-  /** In a durable group, this is the same for all deliveries of a job. */
-  sequence: string;
+  /** Identifies a durable job across deliveries, even if its group is created again and reuses sequences. */
+  job: string;
 }
 
 export interface Outcome extends Omit<Outgoing, "subject"> {
@@ -23,8 +23,8 @@ export function parseAckSubject({ reply }: Msg): AckSubject | undefined {
   if (!reply?.startsWith(PREFIX)) return undefined;
   const tokens = reply.slice(PREFIX.length).split(".");
   // The long form starts with a domain and an account.
-  const [attempt, sequence = ""] = tokens.slice(tokens.length === 7 ? 2 : 4);
-  return { subject: reply, attempt: Number(attempt), sequence };
+  const [attempt, sequence, , stored] = tokens.slice(tokens.length === 7 ? 2 : 4);
+  return { subject: reply, attempt: Number(attempt), job: [sequence, stored].join() };
 }
 
 export function success(result?: Uint8Array): Outcome {

@@ -116,7 +116,7 @@ export class Delivery {
 
   /** Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way to it. */
   adopt(ack: AckSubject): boolean {
-    if (ack.sequence !== this.#ack.sequence) return false;
+    if (ack.job !== this.#ack.job) return false;
     if (this.isCanceled() || this.#isLost || this.#outcome?.isSuccess === false) {
       this.#lose("the job was delivered again");
       return false;
