@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -28,25 +30,35 @@ def run(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True, timeout=100)
 
 
+def in_flavor(flavor: str, code: str) -> str:
+    """Gives an asyncio program `connect`, `run` and `sleep`, and translates it for the flavor "blocking"."""
+    if flavor == "aio":
+        return f"from asyncio import run, sleep\nfrom ringbolt.aio import connect\n{code}"
+    prelude = "from time import sleep\nfrom ringbolt import connect\ndef run(result): return result\n"
+    return prelude + re.sub(r"\b(async|await) ", "", code)
+
+
 class Server:
-    """A server with one shard and streams. Its Unix socket stays the same across restarts."""
+    """A server with streams. Its Unix socket stays the same across restarts."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.unix = f"unix://{directory}/socket"
         self.address = self.nats = ""
+        self.ports: dict[str, str] = {}
         self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self, *flags: str) -> None:
+    def start(self, *flags: str, shards: int = 1) -> None:
         ports = self.directory / "ports"
         ports.unlink(missing_ok=True)
         listeners = [f"--{name}=127.0.0.1:0" for name in ("native", "nats", "admin")]
         files = ["--native-unix=socket", "--streams-directory=data", "--ports-file=ports"]
-        command = [PROGRAM, "--shards=1", "--wait=efficient", "--log=error", *listeners, *files, *flags]
+        settings = [f"--shards={shards}", "--wait=efficient", "--log=error"]
+        command = [PROGRAM, *settings, *listeners, *files, *flags]
         self.process = process = subprocess.Popen(command, cwd=self.directory)
         wait_until(lambda: process.poll() is not None or (ports.exists() and "}" in ports.read_text()))
-        addresses = json.loads(ports.read_text())
-        self.address, self.nats = addresses["native"], addresses["nats"]
+        self.ports = json.loads(ports.read_text())
+        self.address, self.nats = self.ports["native"], self.ports["nats"]
 
     def start_with_access(self, access: str) -> None:
         (self.directory / "access.conf").write_text(f"authorization {{ {access} }}")
@@ -83,13 +95,43 @@ class Server:
             return probe.connect_ex(str(self.directory / "socket")) != 0
 
 
-@pytest.fixture
-def unstarted() -> Iterator[Server]:
+@contextmanager
+def temporary_server() -> Iterator[Server]:
     # pytest's own directories can be too long for a socket's path.
     with tempfile.TemporaryDirectory() as directory:
         server = Server(Path(directory))
+        try:
+            yield server
+        finally:
+            server.kill()
+
+
+@pytest.fixture
+def unstarted() -> Iterator[Server]:
+    with temporary_server() as server:
         yield server
-        server.kill()
+
+
+@pytest.fixture
+def cluster() -> Iterator[list[Server]]:
+    """Three nodes, named node0 to node2, that are ready for replicated streams."""
+
+    def is_ready(probe: ringbolt.Client) -> bool:
+        try:
+            probe.streams.create("READY", num_replicas=3, storage="memory")
+        except ringbolt.Error:
+            return False
+        return True
+
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(temporary_server()) for _ in range(3)]
+        flags = ["--cluster=127.0.0.1:0", "--cluster-name=test", "--cluster-expected-nodes=3"]
+        for index, node in enumerate(nodes):
+            routes = [f"--cluster-routes={nodes[0].ports['cluster']}"] if index else []
+            node.start(f"--name=node{index}", "--cluster-election-timeout=1s", *flags, *routes)
+        with ringbolt.connect(nodes[0].unix) as probe:
+            wait_until(lambda: is_ready(probe))
+        yield nodes
 
 
 @pytest.fixture

@@ -216,6 +216,19 @@ def test_asyncio_publisher_lets_a_nats_subscriber_run(server: Server) -> None:
     asyncio.run(main())
 
 
+def test_polling_asyncio_client_lets_timers_and_tasks_run(server: Server) -> None:
+    async def main() -> None:
+        async with await aio.connect(server.unix.replace("unix", "shm", 1), spin=1000) as client:
+            requests = await client.subscribe("a")
+            with pytest.raises(ringbolt.TimedOutError):
+                await requests.next(0.01)
+            call = asyncio.create_task(client.request("a", timeout=60))
+            await client.respond(await requests.next(), "done")
+            assert (await call).data == b"done"
+
+    asyncio.run(main())
+
+
 def test_benchmark_runs() -> None:
     flags = ["--server", PROGRAM, "--messages=200", "--rounds=1"]
     assert "| nats-py |" in run(sys.executable, ROOT / "benches/python_client.py", *flags)

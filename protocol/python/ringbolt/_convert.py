@@ -1,4 +1,4 @@
-"""Converts options and documents to and from the text that the extension module uses."""
+"""Converts options, documents and data to and from the forms that the extension module uses."""
 
 import json
 import math
@@ -7,7 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from .errors import InvalidError
-from .types import ConnectOptions
+from .types import ConnectOptions, Payload, Readable
+
+# The extension copies what it is given, so large data crosses in pieces of this size.
+PIECE_BYTES = 1 << 20
 
 # The fields that JetStream counts in nanoseconds.
 DURATIONS = {
@@ -45,6 +48,29 @@ def load_info(text: str) -> Any:
     for info in document if isinstance(document, list) else [document]:
         info["config"] = _scale(info["config"], lambda _, nanoseconds: nanoseconds / 1e9)
     return document
+
+
+def pieces(data: Payload | Readable) -> Iterator[Payload]:
+    """Splits a payload, or reads a file to its end."""
+    if hasattr(data, "read"):
+        while piece := data.read(PIECE_BYTES):
+            yield piece
+        if piece is None:
+            raise InvalidError("the file is in non-blocking mode and has no data yet; use a blocking file")
+        return
+    view = memoryview(data.encode() if isinstance(data, str) else data)
+    view = view.cast("B") if view.c_contiguous and view.nbytes else memoryview(view.tobytes())
+    for start in range(0, len(view), PIECE_BYTES):
+        yield view[start : start + PIECE_BYTES].tobytes()
+
+
+def printable(text: str) -> str:
+    """Replaces lone surrogates, which have no form in UTF-8."""
+    return text.encode(errors="replace").decode()
+
+
+def describe(error: BaseException) -> str:
+    return printable(f"{type(error).__name__}: {error}")
 
 
 def _nanoseconds(name: str, seconds: object) -> int:

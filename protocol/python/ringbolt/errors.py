@@ -71,7 +71,7 @@ class ApiError(Error):
 
 
 class NotFoundError(ApiError):
-    """The task, stream, consumer or bucket does not exist."""
+    """The task, stream, consumer, bucket or object does not exist."""
 
 
 class WrongRevisionError(ApiError):
@@ -93,3 +93,27 @@ class TaskCanceledError(Error):
 
 class RejectTask(Error):
     """A handler raises this to fail its task without further attempts."""
+
+
+class CodecError(Error, ValueError):
+    """A typed message, an envelope or a transfer breaks its format."""
+
+
+class TooLargeError(CodecError):
+    """The uncompressed data exceeds `bytes_max`."""
+
+
+class ChecksumError(CodecError):
+    """The payload was damaged or truncated."""
+
+
+class SignatureError(CodecError):
+    """No trusted key has signed this payload for this subject."""
+
+
+class TransferAbortedError(Error):
+    """The other end of a transfer gave up, for this `reason`."""
+
+    def __init__(self, description: str, reason: str = "") -> None:
+        super().__init__(description)
+        self.reason = reason

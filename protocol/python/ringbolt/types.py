@@ -1,11 +1,14 @@
-"""Options and results. Durations are seconds. Dictionaries from the server may have more keys than listed."""
+"""Options and results. Durations are seconds unless noted. A newer server may return more keys."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from os import PathLike
-from typing import Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NotRequired, Protocol, Required, TypedDict
 
 from .errors import Error
+
+if TYPE_CHECKING:
+    from .messages import Codec
 
 Payload = bytes | bytearray | memoryview | str
 Priority = Literal["critical", "high", "normal", "low", "background"]
@@ -14,6 +17,12 @@ SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-
 Storage = Literal["file", "memory"]
 EntryOperation = Literal["put", "delete", "purge"]
 TaskState = Literal["submitted", "working", "completed", "failed", "canceled"]
+
+
+class Readable(Protocol):
+    """A binary file."""
+
+    def read(self, size: int, /) -> bytes | None: ...
 
 
 class ConnectOptions(TypedDict, total=False):
@@ -69,6 +78,16 @@ class RequestOptions(MessageOptions, total=False):
     """Matches the reply by correlation id. This is faster, but NATS clients cannot answer."""
 
 
+class TransferOptions(TypedDict, total=False):
+    """See docs/guides/typed-messages.md. Where the limits of the two ends differ, the lower one applies."""
+
+    codec: "Codec"
+    bytes_max: int
+    chunk_bytes: int
+    window: int
+    timeout: float
+
+
 @dataclass(frozen=True, slots=True)
 class Event:
     """A change of the connection, or a report of lost messages."""
@@ -117,6 +136,44 @@ class Statistics(TypedDict):
     connects: int
 
 
+class SubjectTransform(TypedDict, total=False):
+    src: str
+    dest: str
+
+
+class Republish(SubjectTransform, total=False):
+    headers_only: bool
+
+
+class External(TypedDict, total=False):
+    """The prefixes that reach a stream in another account or domain."""
+
+    api: str
+    deliver: str
+
+
+class SourceConsumer(TypedDict):
+    name: str
+    deliver_subject: str
+
+
+class StreamSource(TypedDict, total=False):
+    """The origin of a mirror, or one of a stream's sources."""
+
+    name: Required[str]
+    opt_start_seq: int
+    opt_start_time: str
+    filter_subject: str
+    subject_transforms: list[SubjectTransform]
+    external: External
+    consumer: SourceConsumer
+
+
+class ConsumerLimits(TypedDict, total=False):
+    inactive_threshold: float
+    max_ack_pending: int
+
+
 class StreamConfig(TypedDict, total=False):
     """JetStream's stream settings. Those that are not listed reach the server too."""
 
@@ -139,10 +196,34 @@ class StreamConfig(TypedDict, total=False):
     allow_rollup_hdrs: bool
     deny_delete: bool
     deny_purge: bool
+    discard_new_per_subject: bool
+    no_ack: bool
+    sealed: bool
+    first_seq: int
+    compression: Literal["none", "s2"]
+    persist_mode: Literal["default", "async"]
+    mirror: StreamSource | None
+    mirror_direct: bool
+    sources: list[StreamSource]
+    subject_transform: SubjectTransform | None
+    republish: Republish | None
+    consumer_limits: ConsumerLimits
+    allow_msg_ttl: bool
+    subject_delete_marker_ttl: float
+    allow_msg_counter: bool
+    allow_msg_schedules: bool
+    allow_atomic: bool
+    allow_batched: bool
+    pedantic: bool
 
 
 class NamedStreamConfig(StreamConfig):
     name: str
+
+
+class LostMessages(TypedDict):
+    msgs: list[int]
+    bytes: int
 
 
 class StreamState(TypedDict):
@@ -151,11 +232,67 @@ class StreamState(TypedDict):
     first_seq: int
     last_seq: int
     consumer_count: int
+    first_ts: NotRequired[str]
+    last_ts: NotRequired[str]
+    num_subjects: NotRequired[int]
+    num_deleted: NotRequired[int]
+    lost: NotRequired[LostMessages]
+
+
+class ReplicaInfo(TypedDict, total=False):
+    name: str
+    peer: str
+    current: bool
+    offline: bool
+    active: int
+    """Nanoseconds since the last contact."""
+    lag: int
+
+
+class ClusterInfo(TypedDict, total=False):
+    name: str
+    leader: str
+    leader_since: str
+    raft_group: str
+    replicas: list[ReplicaInfo]
+    system_account: bool
+    traffic_account: str
+
+
+class SourceInfo(TypedDict, total=False):
+    name: str
+    lag: int
+    active: int
+    """Nanoseconds since the last contact, or -1 before the first."""
+    seq: int
+    filter_subject: str
+    subject_transforms: list[SubjectTransform]
+    external: External
+    error: dict[str, Any]
+
+
+class Alternate(TypedDict, total=False):
+    name: str
+    cluster: str
+    domain: str
 
 
 class StreamInfo(TypedDict):
     config: NamedStreamConfig
     state: StreamState
+    created: NotRequired[str]
+    ts: NotRequired[str]
+    domain: NotRequired[str]
+    cluster: NotRequired[ClusterInfo]
+    mirror: NotRequired[SourceInfo]
+    sources: NotRequired[list[SourceInfo]]
+    alternates: NotRequired[list[Alternate]]
+    did_create: NotRequired[bool]
+    type: NotRequired[str]
+    # These three are for pages of subjects, which only Streams.api() can request.
+    total: NotRequired[int]
+    offset: NotRequired[int]
+    limit: NotRequired[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +318,7 @@ class ConsumerConfig(ReaderConfig, total=False):
     description: str
     metadata: dict[str, str]
     filter_subjects: list[str]
-    ack_policy: Literal["explicit", "all", "none"]
+    ack_policy: Literal["explicit", "all", "none", "flow_control"]
     ack_wait: float
     backoff: list[float]
     max_deliver: int
@@ -190,6 +327,30 @@ class ConsumerConfig(ReaderConfig, total=False):
     headers_only: bool
     mem_storage: bool
     num_replicas: int
+    replay_policy: Literal["instant", "original"]
+    max_waiting: int
+    max_batch: int
+    max_bytes: int
+    max_expires: float
+    sample_freq: str
+    pause_until: str
+    """An RFC 3339 time."""
+    priority_policy: Literal["none", "overflow", "pinned_client", "prioritized"]
+    priority_groups: list[str]
+    priority_timeout: float
+    deliver_subject: str
+    deliver_group: str
+    flow_control: bool
+    idle_heartbeat: float
+    rate_limit_bps: int
+    direct: bool
+    sourcing: bool
+
+
+class PriorityGroupInfo(TypedDict, total=False):
+    group: str
+    pinned_client_id: str
+    pinned_ts: str
 
 
 class Position(TypedDict):
@@ -206,10 +367,22 @@ class ConsumerInfo(TypedDict):
     num_pending: int
     num_ack_pending: int
     num_redelivered: int
+    num_waiting: NotRequired[int]
+    created: NotRequired[str]
+    ts: NotRequired[str]
+    cluster: NotRequired[ClusterInfo]
+    paused: NotRequired[bool]
+    pause_remaining: NotRequired[int]
+    """In nanoseconds."""
+    priority_groups: NotRequired[list[PriorityGroupInfo]]
+    push_bound: NotRequired[bool]
+    type: NotRequired[str]
 
 
 class BucketConfig(TypedDict, total=False):
     history: int
+    limit_marker_ttl: float | None
+    """Allows a TTL per key. An expired key leaves a "purge" entry for this many whole seconds."""
     max_age: float
     max_bytes: int
     storage: Storage
@@ -223,6 +396,48 @@ class Entry:
     revision: int
     stored_ns: int
     operation: EntryOperation
+
+
+class ObjectStoreConfig(TypedDict, total=False):
+    description: str
+    max_age: float
+    max_bytes: int
+    storage: Storage
+    num_replicas: int
+    compression: bool
+
+
+class ObjectOptions(TypedDict, total=False):
+    description: str
+    headers: Mapping[str, str | list[str]]
+    metadata: dict[str, str]
+    chunk_bytes: int
+
+
+class ObjectLink(TypedDict):
+    bucket: str
+    name: str
+
+
+class ObjectLayout(TypedDict):
+    max_chunk_size: int
+    link: NotRequired[ObjectLink]
+
+
+class ObjectInfo(TypedDict):
+    name: str
+    description: str
+    headers: dict[str, list[str]]
+    metadata: dict[str, str]
+    options: ObjectLayout
+    bucket: str
+    nuid: str
+    size: int
+    chunks: int
+    digest: str
+    mtime: str
+    """An RFC 3339 time."""
+    deleted: bool
 
 
 class Registration(TypedDict, total=False):
@@ -260,6 +475,7 @@ class AgentInfo(TypedDict):
     healthy: bool
     server: str
     subject: str
+    ttl: NotRequired[float | None]
 
 
 class Found(TypedDict):

@@ -1,18 +1,18 @@
-//! The client: messaging, the registry, and the way to tasks, streams and buckets.
+//! The client: messaging, the registry, and the way to tasks, streams and transfers.
 
 use crate::convert::{PyEvent, payload, raise, seconds};
 use crate::driver::Driver;
 use crate::fork::ProcessLocal;
-use crate::kv::Bucket;
 use crate::message::{Message, Outgoing};
 use crate::operation::Operation;
 use crate::source::Source;
 use crate::streams::Streams;
 use crate::tasks::Tasks;
+use crate::transfer::Transfers;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList};
 use ringbolt_bindings::{Options, choose, json, subscription};
-use ringbolt_client::{Ack, Error, Publish, kv};
+use ringbolt_client::{Ack, Error, Publish};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -28,7 +28,8 @@ pub fn open(py: Python<'_>, servers: &str, options: Vec<(String, String)>) -> Py
         all.build()?.open(servers)
     };
     let (client, driver) = py.detach(open).map_err(raise)?;
-    Ok((Client(ProcessLocal::new(client)), Driver::new(driver)?))
+    let is_polling = !driver.spin().is_zero() && servers.contains("shm://");
+    Ok((Client(ProcessLocal::new(client)), Driver::new(driver, is_polling)?))
 }
 
 impl Client {
@@ -177,6 +178,10 @@ impl Client {
         Operation::on(&self.0, |client| async move { client.close().await })
     }
 
+    fn abort(&self) -> PyResult<()> {
+        self.0.get()?.abort().map_err(raise)
+    }
+
     fn next_event(&self) -> PyResult<Operation> {
         Operation::on(
             &self.0,
@@ -208,18 +213,8 @@ impl Client {
         Ok(Tasks(ProcessLocal::new(self.0.get()?.tasks())))
     }
 
-    fn create_bucket(&self, config: String) -> PyResult<Operation> {
-        Operation::on(&self.0, |client| async move {
-            kv::Store::create(&client, &json::parse(&config)?).await.map(Bucket::new)
-        })
-    }
-
-    fn open_bucket(&self, name: String) -> PyResult<Operation> {
-        Operation::on(&self.0, |client| async move { kv::Store::open(&client, &name).await.map(Bucket::new) })
-    }
-
-    fn list_buckets(&self) -> PyResult<Operation> {
-        Operation::on(&self.0, |client| async move { kv::Store::list(&client).await })
+    fn transfers(&self) -> PyResult<Transfers> {
+        Ok(Transfers(ProcessLocal::new(self.0.get()?.clone())))
     }
 
     fn register(&self, registration: String) -> PyResult<Operation> {

@@ -28,6 +28,10 @@ pub fn seconds(name: &str, value: f64) -> PyResult<Duration> {
     Err(raise(Error::Invalid(format!("{name} must be 0 or more seconds, not {value}"))))
 }
 
+pub fn optional_seconds(name: &str, value: Option<f64>) -> PyResult<Option<Duration>> {
+    value.map(|value| seconds(name, value)).transpose()
+}
+
 #[cold]
 pub fn raise(error: Error) -> PyErr {
     Python::attach(|py| exception(py, &error).map_or_else(|failure| failure, PyErr::from_value))

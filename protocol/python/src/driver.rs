@@ -3,8 +3,9 @@
 use crate::fork::ProcessLocal;
 use crate::operation::{Operation, lock};
 use pyo3::prelude::*;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::event::{EventfdFlags, eventfd};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 
@@ -12,6 +13,10 @@ use std::task::{Wake, Waker};
 pub struct Driver {
     inner: ProcessLocal<Arc<ringbolt_client::Driver>>,
     wakeups: Arc<Wakeups>,
+    has_thread: AtomicBool,
+    /// The client has `spin` and shared memory, so `drive` needs no system call.
+    #[pyo3(get)]
+    is_polling: bool,
 }
 
 /// The operations that asyncio should poll again.
@@ -41,25 +46,28 @@ impl Wake for TokenWaker {
 }
 
 impl Driver {
-    pub fn new(inner: ringbolt_client::Driver) -> std::io::Result<Self> {
+    pub fn new(inner: ringbolt_client::Driver, is_polling: bool) -> std::io::Result<Self> {
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let wakeups = Arc::new(Wakeups { state: Mutex::default(), bell });
-        Ok(Self { inner: ProcessLocal::new(Arc::new(inner)), wakeups })
+        Ok(Self { inner: ProcessLocal::new(Arc::new(inner)), wakeups, has_thread: false.into(), is_polling })
     }
 }
 
 #[pymethods]
 impl Driver {
-    /// Drives the client until it closes, on a thread that never takes the GIL.
+    /// Drives the client until it closes, on a thread that never takes the GIL. Later calls do nothing.
     fn spawn(&self) -> PyResult<()> {
         let driver = self.inner.get()?.clone();
-        std::thread::Builder::new().name("ringbolt-client".into()).spawn(move || {
-            while let Some(time) = driver.drive() {
-                // An interrupted wait only causes an early turn.
-                poll(&mut [PollFd::new(&driver, PollFlags::IN)], Timespec::try_from(time).ok().as_ref()).ok();
-            }
-        })?;
+        if driver.is_closed() || self.has_thread.swap(true, Relaxed) {
+            return Ok(());
+        }
+        std::thread::Builder::new().name("ringbolt-client".into()).spawn(move || driver.run())?;
         Ok(())
+    }
+
+    /// Takes no lock, so a forked child can call it before `after_fork`.
+    fn socket_number(&self) -> PyResult<Option<RawFd>> {
+        Ok(self.inner.get()?.socket_number())
     }
 
     /// `drive` is due when one of these is readable.

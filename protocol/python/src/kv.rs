@@ -1,6 +1,6 @@
 //! Key-value buckets. Entries cross to Python as messages.
 
-use crate::convert::payload;
+use crate::convert::{optional_seconds, payload};
 use crate::fork::ProcessLocal;
 use crate::message::Message;
 use crate::operation::Operation;
@@ -20,19 +20,43 @@ impl Bucket {
 
 #[pymethods]
 impl Bucket {
-    fn put(&self, key: String, data: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    fn put(&self, key: String, data: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<Operation> {
         let value = payload(data)?.into_owned();
-        Operation::on(&self.0, |store| async move { store.put(&key, value).await })
+        let ttl = optional_seconds("ttl", ttl)?;
+        Operation::on(&self.0, |store| async move {
+            match ttl {
+                Some(ttl) => store.put_with_ttl(&key, value, ttl).await,
+                None => store.put(&key, value).await,
+            }
+        })
     }
 
-    fn create(&self, key: String, data: &Bound<'_, PyAny>) -> PyResult<Operation> {
+    fn create(&self, key: String, data: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<Operation> {
         let value = payload(data)?.into_owned();
-        Operation::on(&self.0, |store| async move { store.create_key(&key, value).await })
+        let ttl = optional_seconds("ttl", ttl)?;
+        Operation::on(&self.0, |store| async move {
+            match ttl {
+                Some(ttl) => store.create_key_with_ttl(&key, value, ttl).await,
+                None => store.create_key(&key, value).await,
+            }
+        })
     }
 
-    fn update(&self, key: String, data: &Bound<'_, PyAny>, revision: u64) -> PyResult<Operation> {
+    fn update(
+        &self,
+        key: String,
+        data: &Bound<'_, PyAny>,
+        revision: u64,
+        ttl: Option<f64>,
+    ) -> PyResult<Operation> {
         let value = payload(data)?.into_owned();
-        Operation::on(&self.0, |store| async move { store.update(&key, value, revision).await })
+        let ttl = optional_seconds("ttl", ttl)?;
+        Operation::on(&self.0, |store| async move {
+            match ttl {
+                Some(ttl) => store.update_with_ttl(&key, value, revision, ttl).await,
+                None => store.update(&key, value, revision).await,
+            }
+        })
     }
 
     fn entry(&self, key: String) -> PyResult<Operation> {
@@ -43,8 +67,14 @@ impl Bucket {
         Operation::on(&self.0, |store| async move { store.delete(&key).await })
     }
 
-    fn purge(&self, key: String) -> PyResult<Operation> {
-        Operation::on(&self.0, |store| async move { store.purge(&key).await })
+    fn purge(&self, key: String, ttl: Option<f64>) -> PyResult<Operation> {
+        let ttl = optional_seconds("ttl", ttl)?;
+        Operation::on(&self.0, |store| async move {
+            match ttl {
+                Some(ttl) => store.purge_with_ttl(&key, ttl).await,
+                None => store.purge(&key).await,
+            }
+        })
     }
 
     fn keys(&self) -> PyResult<Operation> {

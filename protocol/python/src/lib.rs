@@ -6,29 +6,39 @@
 #![cfg(feature = "extension")]
 
 mod client;
+mod codec;
 mod convert;
 mod driver;
+mod exclusive;
 mod fork;
 mod kv;
 mod message;
+mod objects;
 mod operation;
+mod pipeline;
 mod source;
 mod streams;
 mod tasks;
+mod transfer;
+mod typed;
 
 #[pyo3::pymodule]
 mod _native {
     #[pymodule_export]
     use crate::{
         client::{Client, open},
+        codec::Codec,
         driver::Driver,
         fork::after_fork,
         kv::Bucket,
         message::Message,
+        objects::{Download, ObjectStore, Upload},
         operation::Operation,
+        pipeline::{PendingAck, Pipeline},
         source::Source,
         streams::Streams,
         tasks::{Job, Task, TaskWatch, Tasks, Worker},
+        transfer::{Receiver, Sender, Transfers},
     };
 
     #[pymodule_export]

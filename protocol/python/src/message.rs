@@ -71,6 +71,18 @@ impl Message {
         self.0.message.headers.iter().collect()
     }
 
+    /// The code of a status message, such as 503 for "no responders". An ordinary message has None.
+    #[getter]
+    fn status(&self) -> Option<u16> {
+        self.0.message.headers.status().map(|(code, _)| code)
+    }
+
+    /// The description that follows the code of a status message. It can be empty.
+    #[getter]
+    fn status_text(&self) -> Option<&str> {
+        self.0.message.headers.status().map(|(_, text)| text)
+    }
+
     #[getter]
     fn priority(&self) -> &str {
         PRIORITIES[self.0.message.priority as usize].0
@@ -126,7 +138,8 @@ impl Message {
     }
 
     fn __repr__(&self) -> String {
-        format!("<Message on {:?}, {} bytes>", self.subject(), self.0.message.payload.len())
+        let status = self.status().map(|code| format!(", status {code}")).unwrap_or_default();
+        format!("<Message on {:?}{status}, {} bytes>", self.subject(), self.0.message.payload.len())
     }
 }
 

@@ -27,10 +27,23 @@ impl Operation {
         T: for<'py> IntoPyObject<'py> + Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
+        Self::raising(raise, handle, start)
+    }
+
+    /// Like `on`, for another type of error.
+    pub fn raising<H: Clone, T, E: Send + 'static, F>(
+        raise: fn(E) -> PyErr,
+        handle: &ProcessLocal<H>,
+        start: impl FnOnce(H) -> F,
+    ) -> PyResult<Self>
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
         let future = start(handle.get()?.clone());
-        let task: Task = Box::pin(async {
+        let task: Task = Box::pin(async move {
             let result = future.await;
-            Box::new(|py: Python<'_>| result.map_err(raise)?.into_py_any(py)) as Output
+            Box::new(move |py: Python<'_>| result.map_err(raise)?.into_py_any(py)) as Output
         });
         Ok(Self(ProcessLocal::new(Mutex::new(Some(task)))))
     }

@@ -60,6 +60,10 @@ impl Source {
         self.0.get()?.agent().map_err(raise)?.last_error().map(|error| exception(py, &error)).transpose()
     }
 
+    fn set_busy(&self, is_busy: bool) -> PyResult<()> {
+        self.0.get()?.agent().map(|agent| agent.set_busy(is_busy)).map_err(raise)
+    }
+
     fn report(&self, load: f64, healthy: bool) -> PyResult<Operation> {
         Operation::on(&self.0, |source| async move { source.agent()?.report(load, healthy).await })
     }

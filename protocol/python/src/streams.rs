@@ -1,8 +1,13 @@
-//! Streams and consumers. Configurations and infos are JSON text.
+//! Streams and consumers, and the way to buckets and object stores. Configurations and infos are JSON text.
 
+use crate::convert::{optional_seconds, raise};
+use crate::exclusive::Exclusive;
 use crate::fork::ProcessLocal;
+use crate::kv::Bucket;
 use crate::message::{Message, Outgoing};
+use crate::objects::ObjectStore;
 use crate::operation::Operation;
+use crate::pipeline::{PendingAck, Pipeline};
 use crate::source::Source;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -14,6 +19,10 @@ pub struct Streams(pub ProcessLocal<ringbolt_client::streams::Streams>);
 
 #[pymethods]
 impl Streams {
+    fn in_domain(&self, domain: &str) -> PyResult<Self> {
+        Ok(Self(ProcessLocal::new(self.0.get()?.in_domain(domain).map_err(raise)?)))
+    }
+
     fn publish(
         &self,
         subject: String,
@@ -24,6 +33,24 @@ impl Streams {
         Operation::on(&self.0, |streams| async move {
             streams.send(outgoing.to(&subject)).await.map(|ack| (ack.stream, ack.sequence, ack.duplicate))
         })
+    }
+
+    fn start_publish(
+        &self,
+        subject: String,
+        data: &Bound<'_, PyAny>,
+        options: &Bound<'_, PyDict>,
+    ) -> PyResult<Operation> {
+        let outgoing = Outgoing::new(data, options)?;
+        Operation::on(&self.0, |streams| async move {
+            let pending = streams.start_publish(outgoing.to(&subject)).await?;
+            Ok(PendingAck(ProcessLocal::new(Exclusive::new(pending))))
+        })
+    }
+
+    fn pipeline(&self, window: usize) -> PyResult<Pipeline> {
+        let pipeline = self.0.get()?.pipeline(window).map_err(raise)?;
+        Ok(Pipeline(ProcessLocal::new(Exclusive::new(pipeline))))
     }
 
     fn create(&self, config: String) -> PyResult<Operation> {
@@ -105,6 +132,41 @@ impl Streams {
 
     fn delete_consumer(&self, stream: String, name: String) -> PyResult<Operation> {
         Operation::on(&self.0, |streams| async move { streams.delete_consumer(&stream, &name).await })
+    }
+
+    fn create_bucket(&self, config: String, marker_ttl: Option<f64>) -> PyResult<Operation> {
+        let marker_ttl = optional_seconds("limit_marker_ttl", marker_ttl)?;
+        Operation::on(&self.0, |streams| async move {
+            let config = json::parse(&config)?;
+            Ok(Bucket::new(match marker_ttl {
+                Some(ttl) => streams.create_bucket_with_ttl(&config, ttl).await?,
+                None => streams.create_bucket(&config).await?,
+            }))
+        })
+    }
+
+    fn open_bucket(&self, name: String) -> PyResult<Operation> {
+        Operation::on(&self.0, |streams| async move { streams.open_bucket(&name).await.map(Bucket::new) })
+    }
+
+    fn list_buckets(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |streams| async move { streams.list_buckets().await })
+    }
+
+    fn create_object_store(&self, config: String) -> PyResult<Operation> {
+        Operation::on(&self.0, |streams| async move {
+            streams.create_object_store(&json::parse(&config)?).await.map(ObjectStore::new)
+        })
+    }
+
+    fn open_object_store(&self, name: String) -> PyResult<Operation> {
+        Operation::on(&self.0, |streams| async move {
+            streams.open_object_store(&name).await.map(ObjectStore::new)
+        })
+    }
+
+    fn list_object_stores(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |streams| async move { streams.list_object_stores().await })
     }
 
     fn api(&self, operation: String, body: String) -> PyResult<Operation> {

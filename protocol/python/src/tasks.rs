@@ -1,6 +1,6 @@
 //! Tasks, workers and jobs. States cross to Python as tuples.
 
-use crate::convert::{payload, raise, seconds};
+use crate::convert::{optional_seconds, payload, raise};
 use crate::fork::ProcessLocal;
 use crate::message::PRIORITIES;
 use crate::operation::Operation;
@@ -10,7 +10,7 @@ use ringbolt_bindings::choose;
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{self, Config, Failure, Status, Submission, WorkerOptions};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 #[pyclass(frozen, module = "ringbolt._native")]
 pub struct Tasks(pub ProcessLocal<tasks::Tasks>);
@@ -26,10 +26,6 @@ pub struct Worker(ProcessLocal<Arc<tasks::Worker>>);
 
 #[pyclass(frozen, module = "ringbolt._native")]
 pub struct Job(ProcessLocal<tasks::Job>);
-
-fn optional_seconds(name: &str, value: Option<f64>) -> PyResult<Option<Duration>> {
-    value.map(|value| seconds(name, value)).transpose()
-}
 
 fn unix_seconds(time: Option<SystemTime>) -> Option<f64> {
     Some(time?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs_f64())

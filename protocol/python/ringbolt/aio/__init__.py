@@ -2,24 +2,36 @@
 
 from ._client import Client, connect
 from ._kv import Bucket, KeyValue
+from ._objects import Download, Objects, ObjectStore, Upload
+from ._pipeline import PendingAck, Pipeline
 from ._registry import Agent, Registry
 from ._sources import Reader, Subscription
 from ._streams import Consumer, Streams
 from ._tasks import Job, Task, Tasks, Worker
+from ._transfers import Receiver, Sender, Transfers
 
 __all__ = [
     "Agent",
     "Bucket",
     "Client",
     "Consumer",
+    "Download",
     "Job",
     "KeyValue",
+    "ObjectStore",
+    "Objects",
+    "PendingAck",
+    "Pipeline",
     "Reader",
+    "Receiver",
     "Registry",
+    "Sender",
     "Streams",
     "Subscription",
     "Task",
     "Tasks",
+    "Transfers",
+    "Upload",
     "Worker",
     "connect",
 ]

@@ -20,17 +20,21 @@ class Bucket:
         self._runner = runner
         self._bucket = bucket
 
-    async def put(self, key: str, value: Payload) -> int:
-        """Sets a key and returns the new revision."""
-        return await self._runner.run(self._bucket.put(key, value))
+    async def put(self, key: str, value: Payload, *, ttl: float | None = None) -> int:
+        """Sets a key and returns the new revision.
 
-    async def create(self, key: str, value: Payload) -> int:
+        A `ttl`, in whole seconds, needs a bucket with limit_marker_ttl. If the bucket has a history, only
+        create() and purge() take one.
+        """
+        return await self._runner.run(self._bucket.put(key, value, ttl))
+
+    async def create(self, key: str, value: Payload, *, ttl: float | None = None) -> int:
         """Like put(), but raises WrongRevisionError if the key has a value."""
-        return await self._runner.run(self._bucket.create(key, value))
+        return await self._runner.run(self._bucket.create(key, value, ttl))
 
-    async def update(self, key: str, value: Payload, revision: int) -> int:
+    async def update(self, key: str, value: Payload, revision: int, *, ttl: float | None = None) -> int:
         """Like put(), but raises WrongRevisionError if the key has another revision."""
-        return await self._runner.run(self._bucket.update(key, value, revision))
+        return await self._runner.run(self._bucket.update(key, value, revision, ttl))
 
     async def get(self, key: str) -> bytes | None:
         """Returns None if the key is absent or deleted."""
@@ -46,9 +50,9 @@ class Bucket:
         """Deletes a key and keeps its history."""
         await self._runner.run(self._bucket.delete(key))
 
-    async def purge(self, key: str) -> None:
-        """Deletes a key and its history."""
-        await self._runner.run(self._bucket.purge(key))
+    async def purge(self, key: str, *, ttl: float | None = None) -> None:
+        """Deletes a key and its history. With a `ttl`, the marker of the deletion expires too."""
+        await self._runner.run(self._bucket.purge(key, ttl))
 
     async def keys(self) -> list[str]:
         """Returns the keys that have a value, sorted."""
@@ -73,17 +77,22 @@ class Bucket:
 class KeyValue:
     """The buckets of the client's account."""
 
-    def __init__(self, runner: Runner, client: _native.Client) -> None:
+    def __init__(self, runner: Runner, streams: _native.Streams) -> None:
         self._runner = runner
-        self._client = client
+        self._streams = streams
+
+    def in_domain(self, domain: str) -> "KeyValue":
+        """Returns the buckets of another JetStream domain."""
+        return KeyValue(self._runner, self._streams.in_domain(domain))
 
     async def create(self, bucket: str, **config: Unpack[BucketConfig]) -> Bucket:
         """Also succeeds if the bucket exists with the same configuration."""
-        operation = self._client.create_bucket(dump_config({"bucket": bucket, **config}))
+        marker_ttl = config.pop("limit_marker_ttl", None)
+        operation = self._streams.create_bucket(dump_config({"bucket": bucket, **config}), marker_ttl)
         return Bucket(self._runner, await self._runner.run(operation))
 
     async def open(self, bucket: str) -> Bucket:
-        return Bucket(self._runner, await self._runner.run(self._client.open_bucket(bucket)))
+        return Bucket(self._runner, await self._runner.run(self._streams.open_bucket(bucket)))
 
     async def list_buckets(self) -> list[str]:
-        return await self._runner.run(self._client.list_buckets())
+        return await self._runner.run(self._streams.list_buckets())

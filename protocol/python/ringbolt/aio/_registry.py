@@ -1,10 +1,12 @@
 """The agent registry."""
 
 import json
+import threading
 from contextlib import suppress
 from typing import Unpack, cast
 
 from .. import _native
+from .._lifetime import is_interrupt
 from .._native import Message
 from ..errors import ClosedError, Error
 from ..types import AgentChange, AgentInfo, Found, MessageOptions, Payload, Query, Registration
@@ -13,7 +15,36 @@ from ._sources import Reader, Subscription
 
 
 class Agent(Subscription):
-    """Yields calls, for Client.respond(). It stays registered until it leaves or is garbage-collected."""
+    """Yields calls, for Client.respond(). It stays registered until it leaves or is garbage-collected.
+
+    An agent that has taken a call must ask for the next one, or report(), within its TTL. Otherwise it is
+    unhealthy until it does.
+    """
+
+    def __init__(self, runner: Runner, source: _native.Source) -> None:
+        super().__init__(runner, source)
+        self._lock = threading.Lock()
+        self._readers = 0
+
+    async def next(self, timeout: float | None = None) -> Message:
+        """Waits for a call."""
+        return (await self.next_many(1, timeout))[0]
+
+    async def next_many(self, count: int = 1024, timeout: float | None = None) -> list[Message]:
+        """Like next(), but also takes the calls that are already queued, up to `count` in total."""
+        calls: list[Message] = []
+        with self._lock:
+            self._source.set_busy(False)
+            self._readers += 1
+        try:
+            queued = self._source.try_next() if count == 1 else None
+            calls = [queued] if queued else await super().next_many(count, timeout)
+            return calls
+        finally:
+            with self._lock:
+                self._readers -= 1
+                if calls and self._readers == 0:
+                    self._source.set_busy(True)
 
     @property
     def id(self) -> str:
@@ -32,9 +63,22 @@ class Agent(Subscription):
         """Leaves the registry. The calls in transit can still be read."""
         await self._runner.run(self._source.leave())
 
-    async def __aexit__(self, *_: object) -> None:
-        with suppress(ClosedError):
-            await self.leave()
+    async def __anext__(self) -> Message:
+        try:
+            return await self.next()
+        except ClosedError:
+            raise StopAsyncIteration from None
+
+    async def __aexit__(self, *exception: object) -> None:
+        connection = self._runner.connection
+        if any(map(is_interrupt, exception)) or not connection.client.is_connected():
+            # Renewals stop in any case, so the registration ends with its connection or its TTL.
+            with suppress(Error):
+                await self._runner.run(self._source.leave(), connection.grace)
+            await self.unsubscribe()
+        else:
+            with suppress(ClosedError):
+                await self.leave()
 
 
 class Registry:

@@ -2,11 +2,13 @@
 
 import asyncio
 import time
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import ClassVar, TypeVar
 
 from .. import _native
-from ..errors import InvalidError, TimedOutError
+from .._lifetime import Connection, warn_of_loss
+from ..errors import Error, InvalidError, TimedOutError
 from ..types import Payload
 
 T = TypeVar("T")
@@ -16,10 +18,29 @@ Handler = Callable[[T], Awaitable[Payload | None]]
 EAGER_CALLS_MAX = 16
 EAGER_SECONDS = 0.01
 
+# The only task of a loop may poll shared memory for this long before the loop's callbacks run again.
+POLL_SECONDS = 0.001
+# How long a loop that had other tasks is assumed to still have them. Listing them can be slow.
+SHARED_SECONDS = 0.1
+
 
 class Runner:
-    def __init__(self, _client: _native.Client, driver: _native.Driver) -> None:
-        self._driver = driver
+    def __init__(self, connection: Connection) -> None:
+        driver = _LoopDriver(connection)
+        self.connection = connection
+        self.run = driver.run
+        # Everything that uses the client holds its runner, but the loop holds only the driver.
+        weakref.finalize(self, driver.abandon).atexit = False
+
+    async def pause(self) -> None:
+        """Lets other tasks and the client's I/O run."""
+        await asyncio.sleep(0)
+
+
+class _LoopDriver:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._driver = driver = connection.driver
         self._loop = asyncio.get_running_loop()
         self._waiters: dict[int, asyncio.Future[None]] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -27,6 +48,11 @@ class Runner:
         self._is_closed = False
         self._eager_until = 0.0
         self._eager_calls = 0
+        self._is_polling = driver.is_polling
+        self._poll_until: float | None = None
+        self._shared_until = 0.0
+        # A loop that is closed drops its readers, and with them this object.
+        weakref.finalize(self, connection.release).atexit = False
         for descriptor in driver.descriptors():
             self._loop.add_reader(descriptor, self._drive)
 
@@ -55,6 +81,8 @@ class Runner:
                 if self._is_closed:
                     # The loop no longer watches the driver, and the operation is about to fail.
                     self._loop.call_soon(self._drive)
+                elif self._is_polling and (timeout is None or timeout >= POLL_SECONDS):
+                    self._poll(waiter)
                 await waiter
             if token not in self._waiters:
                 self._keep_up()
@@ -65,16 +93,53 @@ class Runner:
             if timer is not None:
                 timer.cancel()
 
-    async def pause(self) -> None:
-        """Lets other tasks and the client's I/O run."""
-        await asyncio.sleep(0)
+    def abandon(self) -> None:
+        """Closes a client that is garbage, on any thread. A running loop must not wait for the server."""
+        if self._connection.is_released:
+            return
+        if self._loop.is_running() and not self._is_closed:
+            self._loop.call_soon_threadsafe(self._start_closing)
+        else:
+            self._connection.release()
+
+    def _start_closing(self) -> None:
+        """Uses no task, which a loop that is about to end would cancel or leave pending."""
+        self._connection.closing = self._connection.client.close()
+        self._drive()
+
+    def _continue_closing(self, closing: _native.Operation[object]) -> None:
+        try:
+            if self._driver.poll(closing, id(closing)) is None:
+                return
+        except Error as error:
+            warn_of_loss(error)
+        self._connection.closing = None
+        self._connection.release()
+
+    def _poll(self, waiter: asyncio.Future[None]) -> None:
+        """Drives the client without the loop, each iteration of which makes a system call."""
+        if self._poll_until is None:
+            now = time.monotonic()
+            if now < self._shared_until:
+                return
+            if len(asyncio.all_tasks()) > 1:
+                self._shared_until = now + SHARED_SECONDS
+                return
+            self._poll_until = now + POLL_SECONDS
+            self._loop.call_soon(self._end_polling)
+        while not waiter.done() and time.monotonic() < self._poll_until:
+            if self._drive() != 0:
+                break
+
+    def _end_polling(self) -> None:
+        self._poll_until = None
 
     def _keep_up(self) -> None:
         """A worker with a backlog may never yield, but its replies and acknowledgements must go out."""
         if (now := time.monotonic()) >= self._eager_until:
             self._eager_until, self._eager_calls = now + EAGER_SECONDS, 0
         self._eager_calls += 1
-        if self._eager_calls <= EAGER_CALLS_MAX:
+        if self._eager_calls <= EAGER_CALLS_MAX or self._is_polling:
             self._drive()
 
     def _wake(self, token: int) -> None:
@@ -82,7 +147,7 @@ class Runner:
         if waiter is not None and not waiter.done():
             waiter.set_result(None)
 
-    def _drive(self) -> None:
+    def _drive(self) -> float | None:
         delay, tokens = self._driver.drive()
         if delay is None:
             self._is_closed = True
@@ -95,6 +160,9 @@ class Runner:
             self._timer, self._timer_due = self._loop.call_at(due, self._on_timer), due
         for token in tokens:
             self._wake(token)
+        if self._connection.closing is not None:
+            self._continue_closing(self._connection.closing)
+        return delay
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -121,6 +189,6 @@ class Activity:
     def is_done(self) -> bool:
         return self._task.done()
 
-    async def join(self) -> None:
+    async def join(self, timeout: float | None = None) -> None:
         """Cancelling the wait leaves the function running."""
-        await asyncio.wait([self._task])
+        await asyncio.wait([self._task], timeout=timeout)

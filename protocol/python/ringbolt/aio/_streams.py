@@ -17,6 +17,7 @@ from ..types import (
     StreamConfig,
     StreamInfo,
 )
+from ._pipeline import PendingAck, Pipeline
 from ._runner import Runner
 from ._sources import Reader
 
@@ -51,6 +52,10 @@ class Streams:
         self._runner = runner
         self._streams = streams
 
+    def in_domain(self, domain: str) -> "Streams":
+        """Returns the streams of another JetStream domain, such as the hub of a leaf node."""
+        return Streams(self._runner, self._streams.in_domain(domain))
+
     async def publish(
         self, subject: str, data: Payload = b"", **options: Unpack[MessageOptions]
     ) -> PublishAck:
@@ -59,6 +64,17 @@ class Streams:
         With a Nats-Msg-Id header, the client repeats an uncertain publish and the stream discards duplicates.
         """
         return PublishAck(*await self._runner.run(self._streams.publish(subject, data, options)))
+
+    async def start_publish(
+        self, subject: str, data: Payload = b"", **options: Unpack[MessageOptions]
+    ) -> PendingAck:
+        """Like publish(), but returns once the message is queued, and never sends it again."""
+        pending = await self._runner.run(self._streams.start_publish(subject, data, options))
+        return PendingAck(self._runner, pending)
+
+    def pipeline(self, window: int = 1024) -> Pipeline:
+        """Returns a publisher that has up to `window` unacknowledged messages."""
+        return Pipeline(self._runner, self._streams.pipeline(window))
 
     async def create(self, name: str, **config: Unpack[StreamConfig]) -> StreamInfo:
         """Also succeeds if the stream exists with the same configuration."""

@@ -7,11 +7,16 @@ from functools import partial
 from typing import Self
 
 from .. import _native
+from .._convert import describe, printable
+from .._lifetime import is_interrupt
 from ..errors import Error, RejectTask, TimedOutError
 from ..types import Payload, Priority, TaskStatus, TaskUpdate
 from ._runner import Activity, Handler, Runner
 
 LOG = logging.getLogger("ringbolt")
+
+# How often an interrupted worker checks that it is still connected.
+CHECK_SECONDS = 0.1
 
 
 class Task:
@@ -92,8 +97,14 @@ class Worker:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, *exception: object) -> None:
+        if not any(map(is_interrupt, exception)):
+            await self.close()
+            return
+        self._worker.stop()
+        # Without a connection, the server gives the running jobs to other workers.
+        while not self._activity.is_done and self._runner.connection.client.is_connected():
+            await self._activity.join(CHECK_SECONDS)
 
     async def _serve(self) -> None:
         running: list[Activity] = []
@@ -110,23 +121,21 @@ class Worker:
             await activity.join()
 
     async def _handle(self, job: _native.Job) -> None:
+        timeout = None
         try:
             result = await self._handler(Job(self._runner, job))
             outcome = job.complete(b"" if result is None else result)
         except RejectTask as rejection:
-            outcome = job.fail(_printable(str(rejection)), True)
+            outcome = job.fail(printable(str(rejection)), True)
         except BaseException as error:
             LOG.warning("attempt %d of task %r failed", job.attempt(), job.id(), exc_info=True)
-            outcome = job.fail(_printable(f"{type(error).__name__}: {error}"), False)
+            outcome = job.fail(describe(error), False)
+            if is_interrupt(error):
+                timeout = self._runner.connection.grace
         try:
-            await self._runner.run(outcome)
+            await self._runner.run(outcome, timeout)
         except Error as error:
             LOG.warning("the outcome of task %r was not stored: %s", job.id(), error)
-
-
-def _printable(text: str) -> str:
-    """Replaces lone surrogates, which have no form in UTF-8."""
-    return text.encode(errors="replace").decode()
 
 
 class Tasks:

@@ -9,8 +9,9 @@ from typing import Self, Unpack, cast
 
 from .. import _native
 from .._convert import option_texts
+from .._lifetime import LOG, Connection, is_interrupt
 from .._native import Message
-from ..errors import Error
+from ..errors import Error, TimedOutError
 from ..types import (
     ConnectOptions,
     Event,
@@ -23,11 +24,13 @@ from ..types import (
     Statistics,
 )
 from ._kv import KeyValue
+from ._objects import Objects
 from ._registry import Registry
 from ._runner import Runner
 from ._sources import Subscription
 from ._streams import Streams
 from ._tasks import Tasks
+from ._transfers import Transfers
 
 
 class Client:
@@ -38,8 +41,10 @@ class Client:
         self._client = client
         self.streams = Streams(runner, client.streams())
         self.tasks = Tasks(runner, client.tasks())
-        self.kv = KeyValue(runner, client)
+        self.kv = KeyValue(runner, client.streams())
+        self.objects = Objects(runner, client.streams())
         self.registry = Registry(runner, client)
+        self.transfers = Transfers(runner, client.transfers())
 
     def publish(self, subject: str, data: Payload = b"", **options: Unpack[PublishOptions]) -> int:
         """Queues a message and returns its number, which events use. Waits only for room in the buffer."""
@@ -146,16 +151,19 @@ class Client:
 
     def drain(self) -> None:
         """Like close(), but first receives the messages in transit, which subscriptions can still read."""
-        self._runner.run(self._client.drain())
+        self._end(self._client.drain())
 
     def close(self) -> None:
         """Flushes and disconnects. The client is closed even if the flush fails."""
-        self._runner.run(self._client.close())
+        self._end(self._client.close())
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, _type: object, cause: BaseException | None, _traceback: object) -> None:
+        if is_interrupt(cause):
+            self._close_promptly()
+            return
         try:
             self.close()
         except Error as error:
@@ -163,12 +171,29 @@ class Client:
                 raise
             cause.add_note(f"Closing the ringbolt client also failed: {error}")
 
+    def _end(self, closing: _native.Operation[object], timeout: float | None = None) -> None:
+        try:
+            self._runner.run(closing, timeout)
+        except BaseException as error:
+            if is_interrupt(error):
+                self._runner.connection.abort()
+            raise
+
+    def _close_promptly(self) -> None:
+        connection = self._runner.connection
+        try:
+            self._end(self._client.close(), connection.grace)
+        except TimedOutError:
+            connection.abort()
+        except Error as error:
+            LOG.warning("an interrupted ringbolt client may have lost messages: %s", error)
+
 
 def connect(servers: str | Sequence[str] = "127.0.0.1:7700", **options: Unpack[ConnectOptions]) -> Client:
     """Connects to one of the servers: HOST:PORT, tls://HOST:PORT, unix://PATH or shm://PATH."""
     addresses = servers if isinstance(servers, str) else ",".join(servers)
     client, driver = _native.open(addresses, list(option_texts(options)))
-    runner = Runner(client, driver)
+    runner = Runner(Connection(client, driver))
     try:
         runner.run(client.connected())
     except BaseException:

@@ -21,17 +21,21 @@ class Bucket:
         self._runner = runner
         self._bucket = bucket
 
-    def put(self, key: str, value: Payload) -> int:
-        """Sets a key and returns the new revision."""
-        return self._runner.run(self._bucket.put(key, value))
+    def put(self, key: str, value: Payload, *, ttl: float | None = None) -> int:
+        """Sets a key and returns the new revision.
 
-    def create(self, key: str, value: Payload) -> int:
+        A `ttl`, in whole seconds, needs a bucket with limit_marker_ttl. If the bucket has a history, only
+        create() and purge() take one.
+        """
+        return self._runner.run(self._bucket.put(key, value, ttl))
+
+    def create(self, key: str, value: Payload, *, ttl: float | None = None) -> int:
         """Like put(), but raises WrongRevisionError if the key has a value."""
-        return self._runner.run(self._bucket.create(key, value))
+        return self._runner.run(self._bucket.create(key, value, ttl))
 
-    def update(self, key: str, value: Payload, revision: int) -> int:
+    def update(self, key: str, value: Payload, revision: int, *, ttl: float | None = None) -> int:
         """Like put(), but raises WrongRevisionError if the key has another revision."""
-        return self._runner.run(self._bucket.update(key, value, revision))
+        return self._runner.run(self._bucket.update(key, value, revision, ttl))
 
     def get(self, key: str) -> bytes | None:
         """Returns None if the key is absent or deleted."""
@@ -47,9 +51,9 @@ class Bucket:
         """Deletes a key and keeps its history."""
         self._runner.run(self._bucket.delete(key))
 
-    def purge(self, key: str) -> None:
-        """Deletes a key and its history."""
-        self._runner.run(self._bucket.purge(key))
+    def purge(self, key: str, *, ttl: float | None = None) -> None:
+        """Deletes a key and its history. With a `ttl`, the marker of the deletion expires too."""
+        self._runner.run(self._bucket.purge(key, ttl))
 
     def keys(self) -> list[str]:
         """Returns the keys that have a value, sorted."""
@@ -74,17 +78,22 @@ class Bucket:
 class KeyValue:
     """The buckets of the client's account."""
 
-    def __init__(self, runner: Runner, client: _native.Client) -> None:
+    def __init__(self, runner: Runner, streams: _native.Streams) -> None:
         self._runner = runner
-        self._client = client
+        self._streams = streams
+
+    def in_domain(self, domain: str) -> "KeyValue":
+        """Returns the buckets of another JetStream domain."""
+        return KeyValue(self._runner, self._streams.in_domain(domain))
 
     def create(self, bucket: str, **config: Unpack[BucketConfig]) -> Bucket:
         """Also succeeds if the bucket exists with the same configuration."""
-        operation = self._client.create_bucket(dump_config({"bucket": bucket, **config}))
+        marker_ttl = config.pop("limit_marker_ttl", None)
+        operation = self._streams.create_bucket(dump_config({"bucket": bucket, **config}), marker_ttl)
         return Bucket(self._runner, self._runner.run(operation))
 
     def open(self, bucket: str) -> Bucket:
-        return Bucket(self._runner, self._runner.run(self._client.open_bucket(bucket)))
+        return Bucket(self._runner, self._runner.run(self._streams.open_bucket(bucket)))
 
     def list_buckets(self) -> list[str]:
-        return self._runner.run(self._client.list_buckets())
+        return self._runner.run(self._streams.list_buckets())

@@ -1,34 +1,24 @@
 """Runs operations by blocking, while a native thread does the client's I/O."""
 
-import os
 import threading
-import warnings
 import weakref
 from collections.abc import Callable
 from typing import TypeVar
 
 from .. import _native
-from ..errors import Error
+from .._lifetime import Connection
 from ..types import Payload
 
 T = TypeVar("T")
 Handler = Callable[[T], Payload | None]
 
 
-def _close(client: _native.Client, owner: int) -> None:
-    if os.getpid() != owner:
-        return
-    try:
-        client.close().wait(None)
-    except Error as error:
-        warnings.warn(f"an unclosed ringbolt client may have lost messages: {error}", stacklevel=1)
-
-
 class Runner:
-    def __init__(self, client: _native.Client, driver: _native.Driver) -> None:
-        driver.spawn()
-        # Everything that uses the client holds its runner. The finalizer also runs at exit.
-        weakref.finalize(self, _close, client, os.getpid())
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        connection.driver.spawn()
+        # Everything that uses the client holds its runner.
+        weakref.finalize(self, connection.release).atexit = False
 
     def run(self, operation: _native.Operation[T], timeout: float | None = None) -> T:
         return operation.wait(timeout)
@@ -49,8 +39,8 @@ class Activity:
     def is_done(self) -> bool:
         return self._done.is_set()
 
-    def join(self) -> None:
-        self._done.wait()
+    def join(self, timeout: float | None = None) -> None:
+        self._done.wait(timeout)
 
     def _run(self, function: Callable[[], None]) -> None:
         try:

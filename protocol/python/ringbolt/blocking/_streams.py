@@ -18,6 +18,7 @@ from ..types import (
     StreamConfig,
     StreamInfo,
 )
+from ._pipeline import PendingAck, Pipeline
 from ._runner import Runner
 from ._sources import Reader
 
@@ -52,12 +53,27 @@ class Streams:
         self._runner = runner
         self._streams = streams
 
+    def in_domain(self, domain: str) -> "Streams":
+        """Returns the streams of another JetStream domain, such as the hub of a leaf node."""
+        return Streams(self._runner, self._streams.in_domain(domain))
+
     def publish(self, subject: str, data: Payload = b"", **options: Unpack[MessageOptions]) -> PublishAck:
         """Returns once a stream has stored the message.
 
         With a Nats-Msg-Id header, the client repeats an uncertain publish and the stream discards duplicates.
         """
         return PublishAck(*self._runner.run(self._streams.publish(subject, data, options)))
+
+    def start_publish(
+        self, subject: str, data: Payload = b"", **options: Unpack[MessageOptions]
+    ) -> PendingAck:
+        """Like publish(), but returns once the message is queued, and never sends it again."""
+        pending = self._runner.run(self._streams.start_publish(subject, data, options))
+        return PendingAck(self._runner, pending)
+
+    def pipeline(self, window: int = 1024) -> Pipeline:
+        """Returns a publisher that has up to `window` unacknowledged messages."""
+        return Pipeline(self._runner, self._streams.pipeline(window))
 
     def create(self, name: str, **config: Unpack[StreamConfig]) -> StreamInfo:
         """Also succeeds if the stream exists with the same configuration."""
