@@ -54,7 +54,7 @@ fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Ve
         }
     }
     if !address.ip().is_loopback() || config.tls.contains_key(&Listener::Admin) {
-        let cure = "run this on the server's host as root or its user, or use curl";
+        let cure = "run this on the server's host as root or its user, or use the `ringbolt` command";
         return Err(format!("{address}: this command has no TLS and sends no token to other hosts: {cure}"));
     }
     if let Some(token) = &config.security.admin.tokens[Role::Operator as usize] {

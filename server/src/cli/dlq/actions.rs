@@ -1,15 +1,11 @@
-//! `ringbolt-server dlq`: the dead letters of a running server, over its admin address.
+//! The `dlq` commands. The `ringbolt` program includes this file through a symbolic link.
 
-use super::admin_client::ask;
-use super::words::{EXIT_HOST, complain, say, write_exactly};
-use crate::config::Config;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use ringbolt_protocol::text;
 use serde_json::Value;
-use std::io::IsTerminal;
-use std::process::ExitCode;
+use std::fmt::Display;
 
 const RAW_HELP: &str = "Print only the payload: its exact bytes, unless the output is a terminal";
 
@@ -22,7 +18,6 @@ pub fn command() -> Command {
     };
     Command::new("dlq")
         .about("List, replay or purge a running server's dead letters")
-        .after_help("Run on the server's host as root, as the server's user, or with --admin-token-file.")
         .subcommand_required(true)
         .subcommand(Command::new("list").about("List dead letters, oldest first within each shard"))
         .subcommand(
@@ -35,77 +30,62 @@ pub fn command() -> Command {
         .subcommand(some("purge", "Delete dead letters"))
 }
 
-pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
-    let Some((name, matches)) = matches.subcommand().and_then(|(_, below)| below.subcommand()) else {
-        unreachable!("clap wants one of them");
-    };
-    match run(name, matches, config) {
-        Ok(Output::Text(text)) => say(&text),
-        Ok(Output::Payload(bytes)) if std::io::stdout().is_terminal() => say(&(text::lines(bytes) + "\n")),
-        Ok(Output::Payload(bytes)) => write_exactly(&bytes),
-        Err(error) => {
-            complain(error);
-            ExitCode::from(EXIT_HOST)
-        }
-    }
-}
-
-enum Output {
+pub enum Output {
     Text(String),
     Payload(Vec<u8>),
 }
 
-fn run(name: &str, matches: &ArgMatches, config: &Config) -> Result<Output, String> {
-    let which = || match matches.get_one::<String>("id") {
-        Some(id) => format!("id={id}"),
-        None => "all=1".to_owned(),
-    };
+/// Returns the server's answer and its printable form. `ask` sends a method and a URL-encoded target to the
+/// admin API, and `warn` prints a line on standard error.
+pub fn run<E: From<String> + Display>(
+    (name, matches): (&str, &ArgMatches),
+    ask: impl Fn(&str, &str) -> Result<Value, E>,
+    warn: impl Fn(&str),
+) -> Result<(Value, Output), E> {
     let id = matches.try_get_one::<String>("id").ok().flatten();
     if id.is_some_and(|id| !id.bytes().all(|byte| byte.is_ascii_graphic())) {
-        return Err("invalid dead letter ID: use an ID shown by `dlq list`".to_owned());
+        return Err("invalid dead letter ID: use an ID shown by `dlq list`".to_owned().into());
     }
-    match name {
-        "list" => ask(config, "GET", "/dead-letters").map(|letters| Output::Text(list(&letters))),
-        "show" => {
-            let letter = ask(config, "GET", &format!("/dead-letters?{}", which()))?;
-            Ok(if matches.get_flag("raw") {
-                Output::Payload(payload(&letter))
-            } else {
-                Output::Text(show(&letter))
-            })
-        }
-        _ => {
-            let answer = ask(config, "POST", &format!("/dead-letters/{name}?{}", which()))?;
-            if let Some(id) = matches.get_one::<String>("id").filter(|_| answer["count"] == 0) {
-                match ask(config, "GET", &format!("/dead-letters?id={id}")) {
-                    Ok(_) if name == "replay" => {
-                        complain(format_args!(
-                            "dead letter {id} was kept: no subscriber or stream accepted it"
-                        ));
-                    }
-                    Ok(_) => complain(format_args!("dead letter {id} could not be deleted")),
-                    Err(error) => complain(format_args!("{error}; `dlq list` shows the IDs")),
-                }
+    let which = match id {
+        Some(id) => form_urlencoded::Serializer::new(String::new()).append_pair("id", id).finish(),
+        None => "all=1".to_owned(),
+    };
+    let look_up = || ask("GET", &format!("/dead-letters?{which}"));
+    let answer = match name {
+        "list" => ask("GET", "/dead-letters")?,
+        "show" => look_up()?,
+        _ => ask("POST", &format!("/dead-letters/{name}?{which}"))?,
+    };
+    if let Some(id) = id.filter(|_| answer["count"] == 0) {
+        warn(&match look_up() {
+            Ok(_) if name == "replay" => {
+                format!("dead letter {id} was kept: no subscriber or stream accepted it")
             }
-            if name == "replay" && id.is_none() {
-                report_remaining(config);
-            }
-            let word = if name == "replay" { "replayed" } else { "purged" };
-            Ok(Output::Text(format!("{} {word}\n", answer["count"])))
-        }
+            Ok(_) => format!("dead letter {id} could not be deleted"),
+            Err(error) => format!("{error}; `dlq list` shows the IDs"),
+        });
     }
+    if name == "replay" && id.is_none() {
+        report_remaining(ask("GET", "/dead-letters?limit=20"), warn);
+    }
+    let output = match name {
+        "list" => Output::Text(list(&answer)),
+        "show" if matches.get_flag("raw") => Output::Payload(payload(&answer)),
+        "show" => Output::Text(show(&answer)),
+        "replay" => Output::Text(format!("{} replayed\n", answer["count"])),
+        _ => Output::Text(format!("{} purged\n", answer["count"])),
+    };
+    Ok((answer, output))
 }
 
-fn report_remaining(config: &Config) {
-    match ask(config, "GET", "/dead-letters?limit=20") {
+fn report_remaining(oldest: Result<Value, impl Display>, warn: impl Fn(&str)) {
+    match oldest {
         Ok(letters) if letters.get(0).is_none() => {}
         Ok(letters) => {
-            complain("dead letters remain that are new, or that no subscriber or stream accepted. Oldest:");
-            for row in list(&letters).lines() {
-                complain(row);
-            }
+            warn("dead letters remain that are new, or that no subscriber or stream accepted. Oldest:");
+            list(&letters).lines().for_each(warn);
         }
-        Err(error) => complain(format_args!("cannot tell whether dead letters remain: {error}")),
+        Err(error) => warn(&format!("cannot tell whether dead letters remain: {error}")),
     }
 }
 

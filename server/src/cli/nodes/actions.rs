@@ -1,7 +1,5 @@
-//! `ringbolt-server nodes`: inspects and changes a cluster with replicated streams.
+//! The `nodes` commands. The `ringbolt` program includes this file through a symbolic link.
 
-use super::admin_client::ask;
-use crate::config::Config;
 use clap::{Arg, ArgMatches, Command, arg};
 use ringbolt_protocol::text;
 use serde_json::Value;
@@ -18,9 +16,7 @@ pub fn command() -> Command {
     };
     Command::new("nodes")
         .about("Show and manage the nodes and replicas of a running cluster")
-        .after_help("Run on a node's host. Changes need root, the server's user, or --admin-token-file.")
         .subcommand_required(true)
-        .arg(arg!(--json "Print the server's answer as JSON").global(true))
         .subcommands([
             Command::new("list").about("Show each node's role, health and load"),
             Command::new("streams").about("Show each stream's leader, and the lag of its followers"),
@@ -46,22 +42,27 @@ pub fn command() -> Command {
         ])
 }
 
-pub fn main((name, matches): (&str, &ArgMatches), config: &Config) -> Result<String, String> {
+/// Returns the server's answer and its printable form. `ask` sends a method and a URL-encoded target to the
+/// admin API.
+pub fn run<E: From<String>>(
+    (name, matches): (&str, &ArgMatches),
+    ask: impl Fn(&str, &str) -> Result<Value, E>,
+) -> Result<(Value, String), E> {
     let (method, target, render): (_, _, fn(&Value) -> String) = match name {
         "list" => ("GET", "/cluster".to_owned(), nodes),
         "streams" => ("GET", "/cluster/streams".to_owned(), streams),
-        "recover" if !matches.get_flag("accept-data-loss") => return Err(RECOVER_WARNING.to_owned()),
+        "recover" if !matches.get_flag("accept-data-loss") => return Err(RECOVER_WARNING.to_owned().into()),
         _ => ("POST", format!("/cluster/{name}?{}", query(matches)), |_| "accepted\n".to_owned()),
     };
-    let answer = ask(config, method, &target).map_err(|body| {
-        let refusal: Value = serde_json::from_str(&body).unwrap_or_default();
-        refusal["error"]["description"].as_str().map_or(body, text::line)
-    })?;
-    Ok(if matches.get_flag("json") {
-        text::json(&format!("{answer:#}\n")).into_owned()
-    } else {
-        render(&answer)
-    })
+    let answer = ask(method, &target)?;
+    let text = render(&answer);
+    Ok((answer, text))
+}
+
+/// The description in the body of a refusal, or else the whole body.
+pub fn reason(body: String) -> String {
+    let refusal: Value = serde_json::from_str(&body).unwrap_or_default();
+    refusal["error"]["description"].as_str().map_or(body, text::line)
 }
 
 fn query(matches: &ArgMatches) -> String {
