@@ -1,15 +1,15 @@
 //! A client of the admin API, and its flags.
 
 use crate::failure::{Failure, Result, Status};
+use crate::secret_files::{https_config, token};
 use clap::Args;
-use rustls::crypto::aws_lc_rs::default_provider;
 use serde_json::Value;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use ureq::http::{Request, Uri};
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, TlsConfig};
 
+pub const DEFAULT_ADMIN: &str = "127.0.0.1:9090";
 /// The tables under `/overview`.
 pub const TABLES: [&str; 13] = [
     "connections",
@@ -26,28 +26,29 @@ pub const TABLES: [&str; 13] = [
     "stalls",
     "hints",
 ];
+pub const NO_TOKEN: &str = "authentication required: give --admin-token-file, here and to the server";
 /// Enough for a dead letter with the largest payload.
 const RESPONSE_BYTES_MAX: u64 = 128 << 20;
 
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(next_help_heading = "Admin API")]
 pub struct AdminFlags {
     /// Admin listener: [https://]HOST:PORT[/BASE_PATH]
-    #[arg(long, value_name = "URL", default_value = "127.0.0.1:9090")]
+    #[arg(long, value_name = "URL", default_value = DEFAULT_ADMIN)]
     #[arg(env = "RINGBOLT_ADMIN", hide_env_values = true)]
-    admin: String,
+    pub admin: String,
     /// File with the token of a reader or an administrator
     #[arg(long, value_name = "FILE", env = "RINGBOLT_ADMIN_TOKEN_FILE", hide_env_values = true)]
-    admin_token_file: Option<PathBuf>,
+    pub admin_token_file: Option<PathBuf>,
     /// Use HTTPS and trust these CA certificates
     #[arg(long, value_name = "FILE")]
-    admin_ca: Option<PathBuf>,
+    pub admin_ca: Option<PathBuf>,
     /// Use HTTPS and present this client certificate
     #[arg(long, value_name = "FILE", requires = "admin_key")]
-    admin_cert: Option<PathBuf>,
+    pub admin_cert: Option<PathBuf>,
     /// Private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "admin_cert")]
-    admin_key: Option<PathBuf>,
+    pub admin_key: Option<PathBuf>,
 }
 
 #[derive(Clone)]
@@ -65,7 +66,8 @@ impl AdminFlags {
         token_file.as_deref().map(token).transpose()?;
         let mut config = ureq::Agent::config_builder().timeout_global(Some(timeout));
         if url.starts_with("https") {
-            config = config.tls_config(self.tls()?);
+            let own = self.admin_cert.as_deref().zip(self.admin_key.as_deref());
+            config = config.tls_config(https_config(self.admin_ca.as_deref(), own)?);
         }
         let agent = config.http_status_as_error(false).max_redirects(0).proxy(None).build().into();
         Ok(Admin {
@@ -96,23 +98,6 @@ impl AdminFlags {
             _ => Ok(url),
         }
     }
-
-    fn tls(&self) -> Result<TlsConfig> {
-        let roots = match &self.admin_ca {
-            Some(file) => certificates(file)?,
-            None => {
-                let system = rustls_native_certs::load_native_certs().certs;
-                system.iter().map(|root| Certificate::from_der(root).to_owned()).collect()
-            }
-        };
-        let provider = default_provider().into();
-        let mut tls =
-            TlsConfig::builder().root_certs(roots.into()).unversioned_rustls_crypto_provider(provider);
-        if let Some((chain, key)) = self.admin_cert.as_ref().zip(self.admin_key.as_ref()) {
-            tls = tls.client_cert(Some(identity(chain, key)?));
-        }
-        Ok(tls.build())
-    }
 }
 
 impl Admin {
@@ -126,7 +111,12 @@ impl Admin {
         for (key, value) in query.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
             encoded.append_pair(key, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         }
-        let url = format!("{}{path}?{}", self.url, encoded.finish());
+        self.send(method, &format!("{path}?{}", encoded.finish()))
+    }
+
+    /// `target` is a path with a URL-encoded query.
+    pub fn send(&self, method: &str, target: &str) -> Result<Value> {
+        let url = format!("{}{target}", self.url);
         let mut request = Request::builder().method(method).uri(url).header("Ringbolt-Admin", "1");
         if let Some(file) = &self.token_file {
             request = request.header("Authorization", format!("Bearer {}", token(file)?));
@@ -143,8 +133,9 @@ impl Admin {
             200 => serde_json::from_slice(&body).map_err(|_| foreign()),
             400 => Err(Status::Usage.because(text)),
             401 if self.has_credentials => denied("the credentials were not accepted"),
-            401 => denied("authentication required: give --admin-token-file"),
-            404 if path.starts_with("/overview") => Err(foreign()),
+            401 => denied(NO_TOKEN),
+            404 if target.starts_with("/overview") => Err(foreign()),
+            404 if target.starts_with("/dead-letters") => Err(Status::NotFound.because(text)),
             _ => Err(Status::Failed.because(text)),
         }
     }
@@ -156,39 +147,4 @@ impl Admin {
         };
         failure.about(&self.url)
     }
-}
-
-fn bad_file(file: &Path, problem: impl std::fmt::Display) -> Failure {
-    Status::Usage.because(problem).about(file.display())
-}
-
-/// The text without byte order marks, carriage returns and indentation.
-fn read(file: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(file).map_err(|error| bad_file(file, error))?.replace('\u{feff}', "");
-    Ok(text.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n"))
-}
-
-fn token(file: &Path) -> Result<String> {
-    let token = Some(read(file)?).filter(|text| !text.is_empty() && !text.contains(char::is_control));
-    token.ok_or_else(|| bad_file(file, "expected one line with a token"))
-}
-
-/// ureq panics on a key that does not match its certificate.
-fn identity(chain: &Path, file: &Path) -> Result<ClientCert> {
-    let chain = certificates(chain)?;
-    let key = PrivateKey::from_pem(read(file)?.as_bytes()).map_err(|error| bad_file(file, error))?;
-    let secret = key.der().to_vec().try_into().map_err(|error| bad_file(file, error))?;
-    rustls::sign::CertifiedKey::from_der(vec![chain[0].der().to_vec().into()], secret, &default_provider())
-        .map_err(|error| bad_file(file, error))?;
-    Ok(ClientCert::new_with_certs(&chain, key))
-}
-
-fn certificates(file: &Path) -> Result<Vec<Certificate<'static>>> {
-    let mut found = Vec::new();
-    for item in ureq::tls::parse_pem(read(file)?.as_bytes()) {
-        if let PemItem::Certificate(certificate) = item.map_err(|error| bad_file(file, error))? {
-            found.push(certificate);
-        }
-    }
-    if found.is_empty() { Err(bad_file(file, "no PEM certificate found")) } else { Ok(found) }
 }

@@ -1,14 +1,13 @@
 //! The connection flags.
 
-use crate::failure::{Failure, Result, Status};
+use crate::failure::{Result, Status};
 use crate::input::duration;
-use crate::output::Output;
 use clap::Args;
-use ringbolt_client::{Client, ConnectOptions, Error, Event, Wait};
+use ringbolt_client::ConnectOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const DEFAULT_SERVER: &str = "127.0.0.1:7700";
+pub const DEFAULT_SERVER: &str = "127.0.0.1:7700";
 
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
@@ -19,56 +18,47 @@ pub struct Flags {
     pub server: String,
     /// User name
     #[arg(long, global = true, env = "RINGBOLT_USER", hide_env_values = true)]
-    user: Option<String>,
+    pub user: Option<String>,
     /// Password; the variable keeps it out of the process list
     #[arg(long, global = true, env = "RINGBOLT_PASSWORD", hide_env_values = true)]
-    password: Option<String>,
+    pub password: Option<String>,
     /// Token
     #[arg(long, global = true, env = "RINGBOLT_TOKEN", hide_env_values = true)]
-    token: Option<String>,
+    pub token: Option<String>,
     /// Credentials file or NKey seed file
     #[arg(long, global = true, value_name = "FILE", env = "RINGBOLT_CREDS", hide_env_values = true)]
-    creds: Option<PathBuf>,
+    pub creds: Option<PathBuf>,
     /// Use TLS and trust these CA certificates
     #[arg(long, global = true, value_name = "FILE", env = "RINGBOLT_CA", hide_env_values = true)]
-    ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Use TLS and present this client certificate
     #[arg(long, global = true, value_name = "FILE")]
-    cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// Private key of the client certificate
     #[arg(long = "key", global = true, value_name = "FILE")]
-    cert_key: Option<PathBuf>,
+    pub cert_key: Option<PathBuf>,
     /// Start reply subjects with this instead of _INBOX
     #[arg(long, global = true, value_name = "PREFIX")]
-    inbox_prefix: Option<String>,
+    pub inbox_prefix: Option<String>,
     /// How long to wait for the connection and for each reply
     #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub timeout: Duration,
+    /// A user JWT and its seed. This and the fields below come only from a context.
+    #[arg(skip)]
+    pub jwt: Option<(String, String)>,
+    /// Use TLS, even with `nats://` addresses.
+    #[arg(skip)]
+    pub tls: bool,
+    /// The NATS listener starts with the TLS handshake.
+    #[arg(skip)]
+    pub tls_first: bool,
 }
 
 impl Flags {
-    pub fn connect(&self, reconnects: bool, out: Output) -> Result<Client> {
-        let options = self.options()?.max_reconnects((!reconnects).then_some(0));
-        let client = options.connect_blocking(&self.server).map_err(|error| match error {
-            Error::Connect(ref reason) if self.cert.is_none() && reason.contains("CertificateRequired") => {
-                Status::Connection.because(format!("{error} (give --cert and --key)"))
-            }
-            Error::Connect(ref reason) if self.server == DEFAULT_SERVER && reason.contains("refused") => {
-                Status::Connection.because(format!("{error} (start ringbolt-server, or set --server)"))
-            }
-            error => Failure::from(error),
-        })?;
-        if reconnects {
-            let client = client.clone();
-            std::thread::spawn(move || report_reconnects(&client, out).wait());
-        }
-        Ok(client)
-    }
-
     /// Checks the combinations itself, because clap does not relate global flags across subcommands.
     pub fn options(&self) -> Result<ConnectOptions> {
         let options = ConnectOptions::new().name("ringbolt").connection_timeout(self.timeout);
-        let mut options = options.request_timeout(self.timeout);
+        let mut options = options.request_timeout(self.timeout).require_tls(self.tls || self.tls_first);
         options = match (&self.user, &self.password, &self.token) {
             (None, None, None) => options,
             (Some(user), Some(password), None) => options.user_and_password(user, password),
@@ -86,26 +76,12 @@ impl Flags {
         if let Some(file) = &self.creds {
             options = options.credentials_file(file);
         }
+        if let Some((jwt, seed)) = &self.jwt {
+            options = options.jwt(jwt, seed);
+        }
         if let Some(prefix) = &self.inbox_prefix {
             options = options.custom_inbox_prefix(prefix);
         }
         Ok(options)
-    }
-}
-
-async fn report_reconnects(client: &Client, out: Output) {
-    let mut was_lost = false;
-    while let Some(event) = client.next_event().await {
-        match event {
-            Event::Disconnected(error) if !was_lost => {
-                was_lost = true;
-                out.note(format!("Reconnecting: {error}"));
-            }
-            Event::Connected if was_lost => {
-                was_lost = false;
-                out.note("Reconnected");
-            }
-            _ => {}
-        }
     }
 }

@@ -9,10 +9,10 @@ pub const HELP: &str = "Exit status:
   2    invalid arguments or input
   3    no connection, or the login failed
   4    timeout, or the outcome is unknown
-  5    no such task, stream, message, bucket, key or agent, or no responders
+  5    no such task, stream, consumer, message, bucket, key, object or agent, or no responders
   141  the reader of the output has gone";
 
-const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";
+pub const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Status {
@@ -48,6 +48,19 @@ impl Failure {
 /// Converts the error of a request, with `message` for the case that nobody listens.
 pub fn unanswered(error: Error, message: impl Display) -> Failure {
     if error == Error::NoResponders { Status::NotFound.because(message) } else { error.into() }
+}
+
+impl Display for Failure {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.message)
+    }
+}
+
+/// The commands that are shared with the server describe invalid arguments in a string.
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Failure { status: Status::Usage, message }
+    }
 }
 
 impl From<Error> for Failure {

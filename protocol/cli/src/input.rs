@@ -11,11 +11,23 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 const DURATION_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
+const BUFFER_BYTES: usize = 1 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
     let time = humantime::parse_duration(text).ok().filter(|time| !time.is_zero() && *time <= DURATION_MAX);
     time.ok_or("expected a positive time with a unit, such as 500ms, 5s or 7d")
+}
+
+pub fn size(text: &str) -> std::result::Result<i64, &'static str> {
+    let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
+    bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 512MiB or 10GiB")
+}
+
+/// Replaces the placeholder for a message's number, in the spellings of the `nats` command.
+pub fn with_count(text: &str, number: u64) -> String {
+    let spellings = ["{{Count}}", "{{ Count }}", "{{.Count}}", "{{ .Count }}"];
+    spellings.iter().fold(text.to_owned(), |text, placeholder| text.replace(placeholder, &number.to_string()))
 }
 
 #[derive(Args)]
@@ -33,51 +45,17 @@ impl Payload {
         self.split(false, client, out)?.next().expect("unsplit input is one payload")
     }
 
-    /// The whole input as one payload, or else each of its lines. It holds one payload at a time.
-    pub fn split(
-        &self,
-        by_line: bool,
-        client: &Client,
-        out: Output,
-    ) -> Result<impl Iterator<Item = Result<Vec<u8>>>> {
+    /// The whole input as one payload, or else each of its lines.
+    pub fn split(&self, by_line: bool, client: &Client, out: Output) -> Result<Payloads<'_>> {
         let bytes_max = client.server_info().ok_or(ringbolt_client::Error::Closed)?.payload_bytes_max;
-        let (mut input, mut count) = (self.open(out)?, 0_u64);
-        let mut next = move || {
-            let mut data = Vec::new();
-            let mut input = input.by_ref().take((BYTE_ORDER_MARK.len() + bytes_max + "\r\n".len()) as u64);
-            let read =
-                if by_line { input.read_until(b'\n', &mut data) } else { input.read_to_end(&mut data) };
-            read.map_err(|error| self.unreadable(&error))?;
-            count += 1;
-            if by_line {
-                if count == 1 && matches!(data[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-                    return Err(Status::Usage.because("--lines cannot split UTF-16: convert it to UTF-8"));
-                }
-                if count == 1 && data.starts_with(BYTE_ORDER_MARK) {
-                    data.drain(..BYTE_ORDER_MARK.len());
-                }
-                if data.is_empty() {
-                    return Ok(None);
-                }
-                if data.pop_if(|last| *last == b'\n').is_some() {
-                    data.pop_if(|last| *last == b'\r');
-                }
-            }
-            if data.len() > bytes_max {
-                let what = if by_line { format!("line {count}") } else { "the payload".into() };
-                return Err(Status::Usage.because(format!("{what} exceeds the server's {bytes_max} bytes")));
-            }
-            Ok(Some(data))
-        };
-        Ok(std::iter::from_fn(move || next().transpose()).take(if by_line { usize::MAX } else { 1 }))
+        let input = BufReader::with_capacity(BUFFER_BYTES, self.open(out)?);
+        Ok(Payloads { source: self, input, by_line, bytes_max, count: 0 })
     }
 
-    fn open(&self, out: Output) -> Result<Box<dyn BufRead + '_>> {
+    fn open(&self, out: Output) -> Result<Box<dyn Read + '_>> {
         Ok(match (&self.payload, &self.file) {
             (Some(payload), _) => Box::new(payload.as_encoded_bytes()),
-            (_, Some(path)) => {
-                Box::new(BufReader::new(File::open(path).map_err(|why| self.unreadable(&why))?))
-            }
+            (_, Some(path)) => Box::new(File::open(path).map_err(|why| self.unreadable(&why))?),
             (None, None) => {
                 if io::stdin().is_terminal() {
                     out.note("Type the payload, then Ctrl-D");
@@ -90,6 +68,58 @@ impl Payload {
     fn unreadable(&self, error: &io::Error) -> Failure {
         let source = self.file.as_ref().map_or("standard input".into(), |path| path.to_string_lossy());
         Status::Usage.because(format!("cannot read {source}: {error}"))
+    }
+}
+
+pub struct Payloads<'a> {
+    source: &'a Payload,
+    input: BufReader<Box<dyn Read + 'a>>,
+    by_line: bool,
+    bytes_max: usize,
+    count: u64,
+}
+
+impl Payloads<'_> {
+    /// Whether another line is available without waiting for input.
+    pub fn has_line(&self) -> bool {
+        self.input.buffer().contains(&b'\n')
+    }
+
+    fn read(&mut self) -> Result<Option<Vec<u8>>> {
+        let (by_line, bytes_max) = (self.by_line, self.bytes_max);
+        let mut data = Vec::new();
+        let mut input = self.input.by_ref().take((BYTE_ORDER_MARK.len() + bytes_max + "\r\n".len()) as u64);
+        let read = if by_line { input.read_until(b'\n', &mut data) } else { input.read_to_end(&mut data) };
+        read.map_err(|error| self.source.unreadable(&error))?;
+        self.count += 1;
+        let count = self.count;
+        if by_line {
+            if count == 1 && matches!(data[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+                return Err(Status::Usage.because("--lines cannot split UTF-16: convert it to UTF-8"));
+            }
+            if count == 1 && data.starts_with(BYTE_ORDER_MARK) {
+                data.drain(..BYTE_ORDER_MARK.len());
+            }
+            if data.is_empty() {
+                return Ok(None);
+            }
+            if data.pop_if(|last| *last == b'\n').is_some() {
+                data.pop_if(|last| *last == b'\r');
+            }
+        }
+        if data.len() > bytes_max {
+            let what = if by_line { format!("line {count}") } else { "the payload".into() };
+            return Err(Status::Usage.because(format!("{what} exceeds the server's {bytes_max} bytes")));
+        }
+        Ok(Some(data))
+    }
+}
+
+impl Iterator for Payloads<'_> {
+    type Item = Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.by_line || self.count == 0 { self.read().transpose() } else { None }
     }
 }
 
@@ -140,6 +170,13 @@ impl Outgoing {
             headers.append(name, value.trim())?;
         }
         Ok(headers)
+    }
+
+    /// This message without its payload, with `{{Count}}` replaced in the subject and the headers.
+    pub fn numbered(&self, number: u64) -> Outgoing {
+        let fill = |text: &String| with_count(text, number);
+        let (subject, header) = (fill(&self.subject), self.header.iter().map(fill).collect());
+        Outgoing { subject, header, body: Payload { payload: None, file: None }, ..*self }
     }
 
     pub fn publish<'a>(&'a self, headers: &'a Headers, payload: &'a [u8]) -> Publish<'a> {

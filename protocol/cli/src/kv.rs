@@ -1,14 +1,19 @@
 //! `ringbolt kv`.
 
 use crate::failure::{Failure, Result, Status};
-use crate::input::Payload;
+use crate::info::{self, Layout};
+use crate::input::{Payload, duration};
 use crate::messaging::Until;
 use crate::output::{self, Output};
 use crate::stream::{Force, Storage};
 use clap::{Args, Subcommand, value_parser};
-use ringbolt_client::Client;
 use ringbolt_client::kv::{Entry, Operation, Store};
+use ringbolt_client::streams::Streams;
+use ringbolt_client::{Client, Error};
 use serde_json::{Value, json};
+use std::time::Duration;
+
+const TTL_DISABLED: u32 = 10166;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -19,6 +24,9 @@ pub enum Action {
         /// Revisions to keep of each key
         #[arg(long, value_name = "N", default_value = "1", value_parser = value_parser!(u8).range(1..=64))]
         history: u8,
+        /// Allow a TTL per key, and show watchers an expired key for this long
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        marker_ttl: Option<Duration>,
         #[command(flatten)]
         storage: Storage,
     },
@@ -29,7 +37,12 @@ pub enum Action {
         bucket: Option<String>,
     },
     /// Show the configuration and state of a bucket's stream
-    Info(Bucket),
+    Info {
+        #[command(flatten)]
+        bucket: Bucket,
+        #[command(flatten)]
+        layout: Layout,
+    },
     /// Set a key
     Put(Put),
     /// Print a key's value
@@ -53,6 +66,9 @@ pub enum Action {
         /// Also remove its history
         #[arg(long)]
         purge: bool,
+        /// Remove the record of the purge after this time
+        #[arg(long, value_name = "TIME", value_parser = duration, requires = "purge")]
+        ttl: Option<Duration>,
     },
     /// Delete a bucket with all its keys
     Rm {
@@ -91,11 +107,14 @@ pub struct Put {
     /// Fail unless this is the key's latest revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
+    /// Remove the key after this many whole seconds, such as 30s; the bucket needs --marker-ttl
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    ttl: Option<Duration>,
 }
 
 impl Bucket {
-    async fn open(&self, client: &Client) -> Result<Store> {
-        let store = Store::open(client, &self.name).await;
+    async fn open(&self, streams: &Streams) -> Result<Store> {
+        let store = streams.open_bucket(&self.name).await;
         store.map_err(|error| Failure::from(error).about(format!("bucket {}", self.name)))
     }
 }
@@ -107,35 +126,40 @@ impl Key {
 }
 
 impl Action {
-    pub async fn run(self, client: &Client, out: Output) -> Result {
+    pub async fn run(self, client: &Client, streams: &Streams, out: Output) -> Result {
         match self {
-            Self::Add { bucket: Bucket { name }, history, storage } => {
-                Store::create(client, &storage.configure(json!({ "bucket": name, "history": history }))?)
-                    .await?;
+            Self::Add { bucket: Bucket { name }, history, marker_ttl, storage } => {
+                let config = storage.configure(json!({ "bucket": name, "history": history }))?;
+                match marker_ttl {
+                    Some(ttl) => streams.create_bucket_with_ttl(&config, ttl).await?,
+                    None => streams.create_bucket(&config).await?,
+                };
                 out.line(&json!({ "bucket": name }), format!("Created bucket {name}"))
             }
             Self::List { bucket } => {
                 let (member, mut names) = match bucket {
-                    Some(name) => ("key", Bucket { name }.open(client).await?.keys().await?),
-                    None => ("bucket", Store::list(client).await?),
+                    Some(name) => ("key", Bucket { name }.open(streams).await?.keys().await?),
+                    None => ("bucket", streams.list_buckets().await?),
                 };
                 names.sort();
                 names.iter().try_for_each(|name| out.line(&json!({ member: name }), name))
             }
-            Self::Info(bucket) => out.fields(&json!(bucket.open(client).await?.status().await?)),
-            Self::Put(put) => put.run(client, out).await,
-            Self::Get(key) => match key.bucket.open(client).await?.entry(&key.name).await? {
+            Self::Info { bucket, layout } => {
+                layout.print(info::BUCKET, &json!(bucket.open(streams).await?.status().await?), out)
+            }
+            Self::Put(put) => put.run(client, streams, out).await,
+            Self::Get(key) => match key.bucket.open(streams).await?.entry(&key.name).await? {
                 Some(entry) if entry.operation == Operation::Put => {
                     out.payload(&entry_json(&entry), &entry.value, b"")
                 }
                 _ => Err(key.missing()),
             },
-            Self::History(key) => match &key.bucket.open(client).await?.history(&key.name).await?[..] {
+            Self::History(key) => match &key.bucket.open(streams).await?.history(&key.name).await?[..] {
                 [] => Err(key.missing()),
                 entries => entries.iter().try_for_each(|entry| print(entry, out)),
             },
             Self::Watch { bucket, pattern, until } => {
-                let (mut watch, mut seen) = (bucket.open(client).await?.watch(&pattern).await?, 0);
+                let (mut watch, mut seen) = (bucket.open(streams).await?.watch(&pattern).await?, 0);
                 out.note(format!("Listening on bucket {}", bucket.name));
                 while let Some(entry) = until.next(seen, client, watch.next()).await? {
                     print(&entry?, out)?;
@@ -143,13 +167,17 @@ impl Action {
                 }
                 Ok(())
             }
-            Self::Del { key: Key { bucket, name }, purge } => {
-                let store = bucket.open(client).await?;
-                if purge { store.purge(&name).await } else { store.delete(&name).await }?;
+            Self::Del { key: Key { bucket, name }, purge, ttl } => {
+                let store = bucket.open(streams).await?;
+                match ttl {
+                    Some(ttl) => store.purge_with_ttl(&name, ttl).await?,
+                    None if purge => store.purge(&name).await?,
+                    None => store.delete(&name).await?,
+                }
                 out.line(&json!({ "deleted": name }), format!("Deleted key {name}"))
             }
             Self::Rm { bucket, .. } => {
-                bucket.open(client).await?.destroy().await?;
+                bucket.open(streams).await?.destroy().await?;
                 out.line(&json!({ "deleted": bucket.name }), format!("Deleted bucket {}", bucket.name))
             }
         }
@@ -157,15 +185,24 @@ impl Action {
 }
 
 impl Put {
-    async fn run(self, client: &Client, out: Output) -> Result {
-        let (store, key) = (self.key.bucket.open(client).await?, &self.key.name);
+    async fn run(self, client: &Client, streams: &Streams, out: Output) -> Result {
+        let (store, key) = (self.key.bucket.open(streams).await?, &self.key.name);
         let value = self.value.read(client, out)?;
-        let stored = match self.revision {
-            Some(revision) => store.update(key, &value, revision).await,
-            None if self.create => store.create_key(key, &value).await,
-            None => store.put(key, &value).await,
+        let stored = match (self.revision, self.ttl) {
+            (Some(revision), Some(ttl)) => store.update_with_ttl(key, &value, revision, ttl).await,
+            (Some(revision), None) => store.update(key, &value, revision).await,
+            (None, Some(ttl)) if self.create => store.create_key_with_ttl(key, &value, ttl).await,
+            (None, None) if self.create => store.create_key(key, &value).await,
+            (None, Some(ttl)) => store.put_with_ttl(key, &value, ttl).await,
+            (None, None) => store.put(key, &value).await,
         };
-        let revision = stored.map_err(|error| Failure::from(error).about(format!("cannot set {key}")))?;
+        let revision = stored.map_err(|error| match error {
+            Error::Api { error_code: TTL_DISABLED, .. } => Status::Failed.because(format!(
+                "cannot set {key}: allow TTLs with `ringbolt stream edit KV_{} --marker-ttl 1m`",
+                self.key.bucket.name
+            )),
+            error => Failure::from(error).about(format!("cannot set {key}")),
+        })?;
         out.line(&json!({ "key": key, "revision": revision }), format!("Stored {key} as revision {revision}"))
     }
 }

@@ -5,6 +5,7 @@ pub mod connection;
 pub mod failure;
 pub mod input;
 pub mod output;
+pub mod secret_files;
 
 /// Makes an empty environment variable count as unset.
 pub fn ignore_empty_variables(command: clap::Command) -> clap::Command {

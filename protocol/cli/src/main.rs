@@ -1,11 +1,23 @@
 //! The `ringbolt` command: a client for the shell.
 
 mod agents;
+mod changes;
+mod consumer;
+mod context;
+mod handover;
+mod info;
 mod kv;
+mod locate;
 mod manual;
 mod messaging;
 mod migrate;
+mod object;
+mod program;
+mod remote;
+mod reply;
 mod stream;
+mod stream_edit;
+mod stream_pub;
 mod task;
 mod task_worker;
 mod top;
@@ -14,6 +26,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::{Failure, Result, Status};
 use output::Output;
+use ringbolt_cli::admin::{Admin, AdminFlags};
 use ringbolt_cli::{connection, failure, input, output};
 use ringbolt_client::Wait;
 use std::process::ExitCode;
@@ -29,6 +42,8 @@ struct Arguments {
     json: bool,
     #[command(flatten)]
     connection: connection::Flags,
+    #[command(flatten)]
+    scope: context::Scope,
 }
 
 #[derive(Subcommand)]
@@ -43,27 +58,36 @@ enum Action {
     #[command(alias = "req")]
     Request(input::Outgoing),
     /// Answer requests, or the jobs of an ack group, which that acknowledges
-    Reply(messaging::Reply),
+    Reply(reply::Reply),
     /// Submit tasks, get their results, and run workers
     #[command(subcommand)]
     Task(task::Action),
     /// Create, write and read streams
     #[command(subcommand)]
     Stream(stream::Action),
+    /// Create, inspect and read the consumers of a stream
+    #[command(subcommand)]
+    Consumer(consumer::Action),
     /// Create, write and read key-value buckets
     #[command(subcommand)]
     Kv(kv::Action),
+    /// Store and fetch files of any size
+    #[command(subcommand, alias = "obj")]
+    Object(object::Action),
     /// Register, find, watch and call agents
     #[command(subcommand)]
     Agents(agents::Action),
     /// Watch a server: rates, latency, slow consumers, streams, nodes and agents
     Top(top::Top),
+    /// Save and select connection settings
+    #[command(subcommand, alias = "ctx")]
+    Context(context::Action),
     /// Copy streams, consumers, buckets and objects from nats-server, and verify them
     Migrate(migrate::Migrate),
 }
 
 fn command() -> Command {
-    let command = ringbolt_cli::ignore_empty_variables(Arguments::command());
+    let command = ringbolt_cli::ignore_empty_variables(Arguments::command().subcommands(remote::commands()));
     command.subcommands(manual::commands()).max_term_width(100)
 }
 
@@ -73,21 +97,43 @@ fn with_short_help(command: Command) -> Command {
     let hidden: Vec<_> = shared.map(|flag| flag.clone().hide(true)).collect();
     command.mut_subcommands(|command| {
         let help = match command.get_name() {
-            "top" => "Of the connection flags in 'ringbolt --help', only --timeout applies.",
+            "top" | "dlq" | "nodes" => {
+                "Of the connection flags in 'ringbolt --help', only --context and --timeout apply."
+            }
             _ => "For the connection flags, see 'ringbolt --help'.",
         };
         command.args(&hidden).after_help(help)
     })
 }
 
-fn refuse_connection_flags(matches: &ArgMatches) -> Result {
+/// Refuses the connection flags that the subcommand would ignore.
+fn refuse_unused_flags(name: &str, matches: &ArgMatches) -> Result {
+    let is_admin = matches!(name, "top" | "dlq" | "nodes");
+    let is_used = |id: &str| match name {
+        _ if is_admin => matches!(id, "timeout" | "context"),
+        "context" if matches.subcommand_name() == Some("add") => id != "context",
+        "context" => false,
+        "stream" | "consumer" | "kv" | "object" => true,
+        _ => id != "domain",
+    };
     let command = Arguments::command();
     let mut flags = command.get_arguments().filter(|flag| flag.get_help_heading().is_some());
-    let is_given = |id: &str| id != "timeout" && matches.value_source(id) == Some(ValueSource::CommandLine);
-    match flags.find(|flag| is_given(flag.get_id().as_str())).and_then(|flag| flag.get_long()) {
-        Some(flag) => Err(Status::Usage.because(format!("top takes the --admin flags, not --{flag}"))),
+    let is_refused = |id: &str| !is_used(id) && matches.value_source(id) == Some(ValueSource::CommandLine);
+    match flags.find(|flag| is_refused(flag.get_id().as_str())).and_then(|flag| flag.get_long()) {
+        Some(flag) if is_admin => {
+            Err(Status::Usage.because(format!("{name} takes the --admin flags, not --{flag}")))
+        }
+        Some(flag) => Err(Status::Usage.because(format!("--{flag} does not apply to this {name} command"))),
         None => Ok(()),
     }
+}
+
+fn admin(matches: &ArgMatches, out: Output) -> Result<Admin> {
+    let mut flags = AdminFlags::from_arg_matches(matches).expect("clap checked it");
+    let mut timeout = *matches.get_one("timeout").expect("it has a default");
+    let is_default = context::apply_to_admin(matches, &mut flags, &mut timeout)?.is_none()
+        && matches.value_source("admin") == Some(ValueSource::DefaultValue);
+    locate::admin(flags, is_default, timeout, out)
 }
 
 fn run(matches: &ArgMatches, out: Output) -> Result {
@@ -103,27 +149,45 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
     if out.json && levels.any(|flags| matches!(flags.try_get_one("raw"), Ok(Some(true)))) {
         return Err(Status::Usage.because("give either --json or --raw"));
     }
-    let Arguments { action, connection, .. } = Arguments::from_arg_matches(matches).expect("clap checked it");
-    if let Action::Top(top) = action {
-        refuse_connection_flags(matches)?;
-        return top.run(connection.timeout, out);
+    let (name, flags) = matches.subcommand().expect("clap requires it");
+    refuse_unused_flags(name, flags)?;
+    if matches!(name, "dlq" | "nodes") {
+        return remote::run(name, flags, &admin(flags, out)?, out);
     }
-    if let Action::Migrate(migrate) = action {
-        return migrate.run(matches, out);
+    let arguments = Arguments::from_arg_matches(matches).expect("clap checked it");
+    match arguments.action {
+        Action::Top(top) => top.run(admin(flags, out)?, out),
+        Action::Migrate(migrate) => migrate.run(matches, out),
+        Action::Context(action) => action.run(flags.subcommand().expect("clap requires it").1, out),
+        _ => run_with_client(arguments, matches, out),
     }
+}
+
+fn run_with_client(arguments: Arguments, matches: &ArgMatches, out: Output) -> Result {
+    let Arguments { action, mut connection, mut scope, .. } = arguments;
+    let context = context::apply_to_client(matches, &mut connection, &mut scope)?;
+    let is_default = context.is_none() && matches.value_source("server") == Some(ValueSource::DefaultValue);
     // A registration ends with its connection, and a watcher of the registry would miss changes.
-    let client = &connection.connect(!matches!(action, Action::Agents(_)), out)?;
-    match action {
+    let reconnects = !matches!(action, Action::Agents(_));
+    let client =
+        &locate::connect(&connection, is_default, reconnects, out).map_err(|failure| match context {
+            Some(name) => failure.about(format!("context {name}")),
+            None => failure,
+        })?;
+    let result = match action {
         Action::Pub(action) => action.run(client, out).wait(),
         Action::Sub(action) => action.run(client, out).wait(),
         Action::Request(message) => messaging::request(&message, client, out).wait(),
         Action::Reply(action) => action.run(client, out).wait(),
         Action::Task(action) => action.run(client, out).wait(),
-        Action::Stream(action) => action.run(client, out).wait(),
-        Action::Kv(action) => action.run(client, out).wait(),
+        Action::Stream(action) => action.run(client, &scope.streams(client)?, out).wait(),
+        Action::Consumer(action) => action.run(client, &scope.streams(client)?, out).wait(),
+        Action::Kv(action) => action.run(client, &scope.streams(client)?, out).wait(),
+        Action::Object(action) => action.run(client, &scope.streams(client)?, out).wait(),
         Action::Agents(action) => action.run(client, out).wait(),
-        Action::Top(_) | Action::Migrate(_) => unreachable!("top needs no client"),
-    }
+        Action::Top(_) | Action::Migrate(_) | Action::Context(_) => unreachable!("these need no client"),
+    };
+    result.map_err(|failure| scope.explain(failure))
 }
 
 fn main() -> ExitCode {

@@ -1,10 +1,11 @@
-//! `pub`, `sub`, `request` and `reply`.
+//! `pub`, `sub` and `request`.
 
 use crate::failure::{Failure, Result, Status, unanswered};
-use crate::input::{Outgoing, Payload, duration};
+use crate::handover::{Handover, Holding};
+use crate::input::{Outgoing, duration, with_count};
 use crate::output::{Output, message_json};
 use clap::Args;
-use ringbolt_client::{Ack, Client, Error, Message};
+use ringbolt_client::{Ack, Client, Error, Message, Publish};
 use serde_json::json;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -14,8 +15,14 @@ pub struct Pub {
     #[command(flatten)]
     message: Outgoing,
     /// Publish each line of the data as a message
-    #[arg(long)]
+    #[arg(long, group = "several")]
     lines: bool,
+    /// Publish this many messages; {{Count}} in the subject, a header or the text becomes 1, 2, ...
+    #[arg(short = 'n', long, value_name = "N", group = "several")]
+    count: Option<NonZeroU64>,
+    /// Wait this long between messages
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "several")]
+    sleep: Option<Duration>,
     /// Subject for replies
     #[arg(long, value_name = "SUBJECT")]
     reply: Option<String>,
@@ -34,18 +41,7 @@ pub struct Sub {
 }
 
 #[derive(Args)]
-pub struct Reply {
-    #[command(flatten)]
-    listener: Listener,
-    #[command(flatten)]
-    body: Payload,
-    /// Answer with the payload of the request
-    #[arg(long, conflicts_with_all = ["payload", "file"])]
-    echo: bool,
-}
-
-#[derive(Args)]
-struct Listener {
+pub struct Listener {
     /// A subject, in which * matches one token and a final > the rest; quote it
     pattern: String,
     /// Share the messages with the other members of this queue group
@@ -59,7 +55,7 @@ struct Listener {
 pub struct Until {
     /// Exit after this many messages
     #[arg(short = 'n', long, value_name = "N")]
-    count: Option<NonZeroU64>,
+    pub count: Option<NonZeroU64>,
     /// Exit after this long without a message; a timeout if --count was not reached
     #[arg(long, value_name = "TIME", value_parser = duration)]
     idle: Option<Duration>,
@@ -92,34 +88,55 @@ impl Until {
 
 impl Pub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
-        let (headers, subject, mut count) = (self.message.headers()?, &self.message.subject, 0_u64);
-        let sending = async {
-            for payload in self.message.body.split(self.lines, client, out)? {
-                let payload = payload?;
-                let publish = self.message.publish(&headers, &payload);
-                client.send(self.reply.as_ref().map_or(publish, |reply| publish.reply(reply))).await?;
-                count += 1;
-                // The input may never end, so a failure cannot wait for the last flush.
-                let statistics = client.statistics();
-                if statistics.refused + statistics.uncertain > 0 {
-                    break;
-                }
-            }
-            Ok(())
-        };
+        let (subject, mut count) = (&self.message.subject, 0);
         // The lines before a bad one still go out.
-        let sent: Result = sending.await;
+        let sent = self.send_all(&mut count, client, out).await;
         client.flush().await.map_err(|error| Failure::from(error).about(subject)).and(sent)?;
         let text = format!("Published {count} message{} to {subject}", if count == 1 { "" } else { "s" });
         out.line(&json!({ "subject": subject, "published": count }), text)
+    }
+
+    async fn send_all(&self, count: &mut u64, client: &Client, out: Output) -> Result {
+        let headers = self.message.headers()?;
+        // Returns whether to continue. The input may never end, so a failure cannot wait for the last flush.
+        let mut send = async |publish: Publish<'_>| -> Result<bool> {
+            if let Some(time) = self.sleep.filter(|_| *count > 0) {
+                client.sleep(time).await;
+            }
+            client.send(self.reply.as_ref().map_or(publish, |reply| publish.reply(reply))).await?;
+            *count += 1;
+            let statistics = client.statistics();
+            Ok(statistics.refused + statistics.uncertain == 0)
+        };
+        if let Some(total) = self.count {
+            let template = self.message.body.read(client, out)?;
+            let text = str::from_utf8(&template).ok().filter(|text| text.contains("{{"));
+            for number in 1..=total.get() {
+                let (message, text) =
+                    (self.message.numbered(number), text.map(|text| with_count(text, number)));
+                let payload = text.as_ref().map_or(&template[..], String::as_bytes);
+                if !send(message.publish(&message.headers()?, payload)).await? {
+                    break;
+                }
+            }
+        } else {
+            for payload in self.message.body.split(self.lines, client, out)? {
+                if !send(self.message.publish(&headers, &payload?)).await? {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
 impl Sub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
-        let print = async |message: &Message| {
+        let mut handover = self.ack.then(|| Handover::new(out)).transpose()?;
+        let print = async |message: &Message, holding: &mut Holding<'_>| {
             out.message(&message_json(message), &message.subject, message, self.raw)?;
-            if self.ack {
+            if let Some(handover) = &mut handover {
+                handover.await_reader(|| holding.extend(message))?;
                 client.ack(message, Ack::Ack).await?;
             }
             Ok(true)
@@ -128,27 +145,13 @@ impl Sub {
     }
 }
 
-impl Reply {
-    pub async fn run(self, client: &Client, out: Output) -> Result {
-        let fixed = if self.echo { None } else { Some(self.body.read(client, out)?) };
-        let answer = async |request: &Message| {
-            out.message(&message_json(request), &request.subject, request, false)?;
-            let answered = client.respond(request, fixed.as_deref().unwrap_or(&request.payload)).await;
-            let answered = answered.and(client.flush().await);
-            // One bad request must not stop the service.
-            Ok(answered.inspect_err(|error| out.note(format!("Not answered: {error}"))).is_ok())
-        };
-        self.listener.listen(client, out, answer).await
-    }
-}
-
 impl Listener {
     /// `handle` returns whether the message counts.
-    async fn listen(
+    pub async fn listen(
         &self,
         client: &Client,
         out: Output,
-        handle: impl AsyncFn(&Message) -> Result<bool>,
+        mut handle: impl AsyncFnMut(&Message, &mut Holding<'_>) -> Result<bool>,
     ) -> Result {
         let messages = match &self.queue {
             Some(group) => client.queue_subscribe(&self.pattern, group).await?,
@@ -157,9 +160,9 @@ impl Listener {
         client.flush().await?;
         out.note(format!("Listening on {}", self.pattern));
         let listening = async {
-            let mut seen = 0;
-            while let Some(message) = self.until.next(seen, client, messages.next()).await? {
-                seen += u64::from(handle(&message.ok_or(Error::Closed)??).await?);
+            let (mut holding, mut seen) = (Holding::new(client, Some(&messages)), 0);
+            while let Some(message) = self.until.next(seen, client, holding.next()).await? {
+                seen += u64::from(handle(&message?, &mut holding).await?);
             }
             Ok(())
         };

@@ -1,12 +1,17 @@
 //! `ringbolt stream`.
 
-use crate::failure::{Result, Status, unanswered};
-use crate::input::{Outgoing, duration};
+use crate::failure::{Result, Status};
+use crate::handover::{Handover, Holding};
+use crate::info::{self, Layout};
+use crate::input::{duration, size};
 use crate::messaging::Until;
 use crate::output::{self, Output, message_json};
+use crate::{stream_edit, stream_pub};
 use clap::{Args, Subcommand, value_parser};
-use ringbolt_client::streams::{Consumer, ConsumerConfig, DeliverPolicy, StoredMessage};
-use ringbolt_client::{Client, Error};
+use ringbolt_client::streams::{
+    Consumer, ConsumerConfig, ConsumerInfo, DeliverPolicy, StoredMessage, Streams,
+};
+use ringbolt_client::{Ack, Client, Error};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::num::NonZeroU64;
@@ -31,19 +36,21 @@ pub enum Action {
         #[command(flatten)]
         storage: Storage,
     },
+    /// Change a stream's subjects, limits or replicas
+    #[command(alias = "update")]
+    Edit(Box<stream_edit::Edit>),
     /// List streams
     #[command(alias = "ls")]
     List,
     /// Show a stream's configuration and state
-    Info(Stream),
-    /// Publish a message and wait until a stream has stored it
-    Pub {
+    Info {
         #[command(flatten)]
-        message: Outgoing,
-        /// Publish each line of the data as a message
-        #[arg(long)]
-        lines: bool,
+        stream: Stream,
+        #[command(flatten)]
+        layout: Layout,
     },
+    /// Publish a message and wait until a stream has stored it
+    Pub(stream_pub::Pub),
     /// Print the payload of one message
     Get {
         #[command(flatten)]
@@ -92,7 +99,7 @@ pub enum Action {
 pub struct Stream {
     /// The stream's name
     #[arg(value_name = "STREAM")]
-    name: String,
+    pub name: String,
 }
 
 #[derive(Args)]
@@ -135,11 +142,6 @@ pub struct Reading {
     until: Until,
 }
 
-fn size(text: &str) -> std::result::Result<i64, &'static str> {
-    let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
-    bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 512MiB or 10GiB")
-}
-
 impl Storage {
     /// Completes the configuration of a stream or a bucket.
     pub fn configure<T: DeserializeOwned>(&self, mut config: Value) -> Result<T> {
@@ -152,8 +154,7 @@ impl Storage {
 }
 
 impl Action {
-    pub async fn run(self, client: &Client, out: Output) -> Result {
-        let streams = client.streams();
+    pub async fn run(self, client: &Client, streams: &Streams, out: Output) -> Result {
         match self {
             Self::Add { stream: Stream { name }, subjects, retention, max_msgs, storage } => {
                 let mut config = json!({ "name": name, "subjects": subjects, "retention": retention });
@@ -166,15 +167,18 @@ impl Action {
                     streams.list_streams().await?.iter().map(|info| json!(info)).collect();
                 out.table(&["/config/name", "/state/messages", "/state/bytes", "/config/subjects"], &infos)
             }
-            Self::Info(stream) => out.fields(&json!(streams.stream_info(&stream.name).await?)),
-            Self::Pub { message, lines } => publish(&message, lines, client, out).await,
+            Self::Info { stream, layout } => {
+                layout.print(info::STREAM, &json!(streams.stream_info(&stream.name).await?), out)
+            }
+            Self::Pub(action) => action.run(client, streams, out).await,
+            Self::Edit(edit) => edit.run(streams, out).await,
             Self::Get { stream: Stream { name }, sequence } => {
                 let missing = || Status::NotFound.because(format!("{name} has no message {sequence}"));
                 let message = streams.get_message(&name, sequence.get()).await?.ok_or_else(missing)?;
                 out.payload(&stored_json(&message), &message.payload, b"")
             }
-            Self::Read { reading, from } => reading.read(from.get(), client, out).await,
-            Self::Consume { reading, consumer } => reading.consume(&consumer, client, out).await,
+            Self::Read { reading, from } => reading.read(from.get(), client, streams, out).await,
+            Self::Consume { reading, consumer } => reading.consume(&consumer, client, streams, out).await,
             Self::Purge { stream: Stream { name }, subject, .. } => {
                 let count = streams.purge_stream(&name, subject.as_deref()).await?;
                 out.line(&json!({ "purged": count }), format!("Purged {count} from {name}"))
@@ -191,22 +195,10 @@ impl Action {
     }
 }
 
-async fn publish(message: &Outgoing, by_line: bool, client: &Client, out: Output) -> Result {
-    let headers = message.headers()?;
-    for payload in message.body.split(by_line, client, out)? {
-        let ack = client.streams().send(message.publish(&headers, &payload?)).await;
-        let ack = ack.map_err(|error| unanswered(error, format!("no stream stores {}", message.subject)))?;
-        let verb = if ack.duplicate { "Already stored" } else { "Stored" };
-        let value = json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
-        out.line(&value, format!("{verb} in {} as {}", ack.stream, ack.sequence))?;
-    }
-    Ok(())
-}
-
 impl Reading {
-    async fn read(&self, from: u64, client: &Client, out: Output) -> Result {
+    async fn read(&self, from: u64, client: &Client, streams: &Streams, out: Output) -> Result {
         let start = DeliverPolicy::ByStartSequence { opt_start_seq: from };
-        let mut reader = client.streams().read(&self.stream.name, self.subject.as_deref(), start).await?;
+        let mut reader = streams.read(&self.stream.name, self.subject.as_deref(), start).await?;
         let mut seen = 0;
         let mut next =
             async || if self.follow { reader.next().await.map(Some) } else { reader.next_stored().await };
@@ -219,17 +211,47 @@ impl Reading {
         Ok(())
     }
 
-    async fn consume(&self, name: &str, client: &Client, out: Output) -> Result {
-        let (streams, stream) = (client.streams(), &self.stream.name);
-        let mut consumer = match streams.get_consumer(stream, name).await {
+    async fn consume(&self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
+        let (handover, stream) = (Handover::new(out)?, &self.stream.name);
+        let consumer = match streams.get_consumer(stream, name).await {
             Err(Error::Api { code: 404, .. }) => {
                 let (durable_name, filter_subject) = (Some(name.into()), self.subject.clone());
                 let config = ConsumerConfig { durable_name, filter_subject, ..ConsumerConfig::default() };
-                streams.create_consumer(stream, &config).await?
+                let consumer = streams.create_consumer(stream, &config).await?;
+                out.note(format!("Created the durable consumer {name} on stream {stream}"));
+                consumer
             }
             found => found?,
         };
-        if self.subject.is_some() && consumer.info().await?.config.filter_subject != self.subject {
+        self.drain(consumer, handover, client, out).await.map(drop)
+    }
+
+    /// `consumer next`, which needs an existing consumer and takes one message by default.
+    pub async fn next(mut self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
+        let handover = Handover::new(out)?;
+        if !self.follow {
+            self.until.count.get_or_insert(NonZeroU64::MIN);
+        }
+        let consumer = streams.get_consumer(&self.stream.name, name).await?;
+        if !self.follow && consumer.cached_info().extra.get("paused") == Some(&Value::Bool(true)) {
+            return Err(Status::NotFound.because(format!("the consumer {name} is paused")));
+        }
+        match self.drain(consumer, handover, client, out).await? {
+            0 if !self.follow => Err(Status::NotFound.because(format!("the consumer {name} has no message"))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Prints and acknowledges messages, and returns their number.
+    async fn drain(
+        &self,
+        mut consumer: Consumer,
+        mut handover: Handover,
+        client: &Client,
+        out: Output,
+    ) -> Result<u64> {
+        let ConsumerInfo { name, config, .. } = consumer.cached_info();
+        if self.subject.is_some() && config.filter_subject != self.subject {
             return Err(Status::Usage.because(format!("the consumer {name} exists with another --subject")));
         }
         // One message at a time, so that exiting leaves none waiting for its redelivery.
@@ -238,7 +260,13 @@ impl Reading {
         while let Some(fetched) = self.until.next(seen, client, consumer.fetch(1, wait)).await?
             && let Some(message) = fetched?.pop()
         {
-            self.print(&message, out)?;
+            let mut holding = Holding::new(client, None);
+            let printed = self.print(&message, out);
+            if let Err(failure) = printed.and_then(|()| handover.await_reader(|| holding.extend(&message))) {
+                // This keeps the message first in line. Otherwise it returns after the ack wait.
+                _ = client.ack(&message, Ack::Nak(None)).await.and(client.flush().await);
+                return Err(failure);
+            }
             match client.double_ack(&message).await {
                 Err(error) if self.follow && error.is_transient() => {
                     out.note(format!("Retrying the acknowledgement of {}: {error}", message.sequence));
@@ -249,7 +277,7 @@ impl Reading {
             }
             seen += 1;
         }
-        Ok(())
+        Ok(seen)
     }
 
     fn print(&self, message: &StoredMessage, out: Output) -> Result {

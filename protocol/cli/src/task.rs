@@ -42,7 +42,7 @@ pub enum Action {
         /// Copies of each task [at first: 3 in a cluster, otherwise 1]
         #[arg(long, value_name = "N")]
         replicas: Option<usize>,
-        /// How long states and results are kept [at first: 14d]
+        /// How long states and results are kept, at least 10s [at first: 14d]
         #[arg(long, value_name = "TIME", value_parser = duration)]
         max_age: Option<Duration>,
     },

@@ -2,9 +2,16 @@
 
 mod agents;
 mod connecting;
+mod consumers;
+mod contexts;
 mod help;
+mod locating;
 mod messaging;
 mod migrating;
+mod objects;
+mod remote;
+mod repeating;
+mod replying;
 mod storage;
 mod support;
 mod tasks;

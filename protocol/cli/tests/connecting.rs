@@ -43,7 +43,6 @@ fn local_transports_work_and_wrong_addresses_are_explained() {
     let shell = Shell::start(&["--native-unix", "socket"]);
     shell.run(r#"ringbolt pub a x -s "unix://$PWD/socket"; ringbolt pub a x -s "shm://$PWD/socket""#);
     shell.fails(r#"ringbolt pub a x -s "unix://$PWD/missing""#, 3, "missing");
-    shell.fails(&format!("ringbolt pub a x -s {}", shell.0.nats), 3, "NATS");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `ringbolt migrate` from real nats-servers. `migrating.py` has the scenario.
 
-use crate::support::PROGRAM;
+use crate::support::{PROGRAM, isolated};
 use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python};
 use std::process::Command;
 
@@ -20,4 +20,16 @@ fn streams_consumers_buckets_and_objects_arrive_unchanged() {
 #[test]
 fn the_same_holds_for_nats_server_2_10() {
     migrate_from(nats_server_2_10());
+}
+
+#[test]
+fn native_port_is_named_as_such() {
+    isolated(
+        r#"serve
+        migrate() { [[ $("$PROGRAM" migrate --timeout 500ms "$1" "$2" 2>&1) = *$3*'native dialect'* ]]; }
+        await migrate 127.0.0.1:7700 127.0.0.1:4222 source
+        await migrate 127.0.0.1:4222 127.0.0.1:7700 target
+        stop; "$SERVER" dev-certs .; serve --tls-cert-file server.pem --tls-key-file server-key.pem
+        await migrate 127.0.0.1:7700 127.0.0.1:4222 source"#,
+    );
 }

@@ -1,6 +1,6 @@
 //! `stream` and `kv`.
 
-use crate::support::Shell;
+use crate::support::{Shell, isolated};
 use serde_json::json;
 
 #[test]
@@ -101,5 +101,76 @@ fn following_consumer_outlasts_a_stalled_server() {
         until timeout 100 "$PROGRAM" --timeout 500ms stream consume S c -fn 1 2>&1 | stall; do
             [[ ! -e stalled ]]; ((SECONDS < 60))
         done"#,
+    );
+}
+
+#[test]
+fn edit_changes_only_what_is_given_and_asks_before_deleting() {
+    let shell = Shell::start(&["--shards", "2"]);
+    let config = json!({"name": "S", "subjects": ["a"], "max_msgs": 9, "metadata": {"team": "x"}});
+    shell.run(&format!("ringbolt request '$JS.API.STREAM.CREATE.S' '{config}'"));
+    shell.run("seq 3 | ringbolt stream pub a --lines");
+    let mut expected = shell.json("ringbolt stream info S")[0]["config"].take();
+    (expected["subjects"], expected["max_msgs"]) = (json!(["a", "b"]), json!(-1));
+    assert_eq!(
+        shell.json("ringbolt stream edit S --subjects a,b --max-msgs unlimited")[0]["config"],
+        expected
+    );
+    for flag in ["--max-msgs 1", "--max-bytes 9", "--max-age 1s", "--retention interest"] {
+        shell.fails(&format!("ringbolt stream edit S {flag}"), 2, "--force");
+    }
+    shell.fails("ringbolt stream edit S", 2, "a setting");
+    shell.fails("ringbolt stream edit T --discard new", 5, "not found");
+    shell.run("ringbolt stream edit S --max-msgs 2 --max-age 110s --force");
+    assert_eq!(shell.run("ringbolt stream read S --raw"), "2\n3\n");
+}
+
+#[test]
+fn info_has_units_for_people_and_every_field_in_a_pipe() {
+    let shell = Shell::start(&[]);
+    shell.run(
+        r"ringbolt stream add S s --max-age 90d --max-bytes 1GiB --max-msgs 1002003
+        ringbolt stream edit S --description $'a\e[2J'
+        prints 0 'config.max_age: 7776000000000000' ringbolt stream info S
+        prints 0 'a?u{1b}*90d*1.0 GiB*1,002,003*unlimited' ringbolt stream info S --pretty",
+    );
+    let Some(_) = ringbolt_testkit::tool("script") else { return };
+    let shown = shell.run(r#"script -qec '"$PROGRAM" stream info S --timeout 60s' /dev/null"#);
+    assert!(shown.replace('\r', "").ends_with(&shell.run("ringbolt stream info S --pretty")), "{shown}");
+}
+
+#[test]
+fn keys_expire_after_their_own_ttl() {
+    let shell = Shell::start(&[]);
+    shell.run(
+        "ringbolt kv add OLD; ringbolt kv add B --marker-ttl 1m
+        prints 1 --marker-ttl ringbolt kv put OLD k v --ttl 1s
+        ringbolt stream edit KV_OLD --marker-ttl 1m; ringbolt kv put OLD k v --ttl 1s
+        ringbolt kv put B renewed v --ttl 1h --create; ringbolt kv put B renewed v --ttl 1s --revision 1
+        ringbolt kv put B created v --ttl 1s --create; ringbolt kv put B kept v
+        ringbolt kv put B purged v; ringbolt kv del B purged --purge --ttl 1s
+        for words in 'get OLD k' 'get B renewed' 'get B created' 'history B purged'; do
+            await prints 5 'no key' ringbolt kv $words
+        done",
+    );
+    assert_eq!(shell.run("ringbolt kv list B"), "kept\n");
+}
+
+#[test]
+fn domain_reaches_the_storage_of_a_hub() {
+    isolated(
+        "serve --streams-directory hub --streams-domain hub --name hub --leaf 127.0.0.1:7422 \
+            --native 127.0.0.1:7701 --nats off --admin off
+        serve --streams-directory leaf --streams-domain leaf --leaf-remote-urls nats://127.0.0.1:7422
+        await ringbolt stream add S s --domain hub
+        context add far --domain hub --select
+        await ringbolt stream pub s one; ringbolt consumer add S c; prints 0 one ringbolt consumer next S c
+        ringbolt kv add B; ringbolt kv put B k value; prints 0 value ringbolt kv get B k
+        ringbolt object add O; echo data | ringbolt object put O --name n
+        prints 0 data ringbolt object get O n
+        prints 0 'KV_B*OBJ_O*S' ringbolt stream list -s 127.0.0.1:7701
+        prints 5 'not found' ringbolt stream info S --domain ''
+        prints 1 'domain typo' ringbolt stream list --domain typo
+        prints 2 --domain ringbolt task list --domain hub",
     );
 }

@@ -1,13 +1,26 @@
 //! Runs shell lines in which `ringbolt` talks to a test server.
 
-use ringbolt_testkit::{Server, server_program};
+use ringbolt_testkit::{Server, server_program, skip, tool};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt");
 /// A slow machine must not cause a timeout, and a hanging command must not hang the test.
-const PRELUDE: &str = r#"set -eo pipefail; ringbolt() { timeout 100 "$PROGRAM" --timeout 60s "$@"; }"#;
+const PRELUDE: &str = r#"
+    set -Eeo pipefail
+    trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+    ringbolt() { timeout 100 "$PROGRAM" --timeout 60s "$@"; }
+    context() { "$PROGRAM" context "$@"; }
+    await() { until "$@"; do ((SECONDS < 100)); sleep 0.05; done; }
+    # Usage: prints STATUS PATTERN COMMAND...
+    prints() {
+        local status=0 text
+        text=$("${@:3}" 2>&1) || status=$?
+        [[ $status = "$1" && $text = *$2* ]] || { echo "${*:3}: status $status: $text" >&2; return 1; }
+    }"#;
+const ISOLATION: [&str; 6] = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 pub struct Shell(pub Server);
 
@@ -19,10 +32,8 @@ impl Shell {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut bash = Command::new("bash");
-        bash.args(["-c", &format!("{PRELUDE}\n{line}")]).current_dir(&self.0.directory).stdin(Stdio::null());
-        bash.env("PROGRAM", PROGRAM).env("SERVER", server_program()).env("RINGBOLT_URL", &self.0.native);
-        bash.env("RINGBOLT_ADMIN", &self.0.admin);
+        let mut bash = script(Command::new("bash"), line, self.0.directory.path());
+        bash.env("RINGBOLT_URL", &self.0.native).env("RINGBOLT_ADMIN", &self.0.admin);
         bash
     }
 
@@ -69,6 +80,32 @@ impl Background {
         assert_eq!(output.status.code(), Some(status), "{:?}", std::io::read_to_string(self.1));
         String::from_utf8(output.stdout).unwrap()
     }
+}
+
+/// Runs a script with its own network and processes, so that it can use the default ports and need not stop
+/// its servers. `serve FLAGS...` starts one.
+#[track_caller]
+pub fn isolated(lines: &str) {
+    let Some(_) = tool("unshare").zip(tool("ip")) else { return };
+    if !Command::new("unshare").args(ISOLATION).arg("true").status().unwrap().success() {
+        return skip("needs user namespaces");
+    }
+    let start = r#"ip link set lo up
+        export RINGBOLT_SHARDS=2 RINGBOLT_WAIT=efficient RINGBOLT_LOG=error
+        serve() { rm -f ports; RINGBOLT_PORTS_FILE=ports "$SERVER" "$@" & await test -s ports; }
+        stop() { kill -INT $!; wait $!; }"#;
+    let (directory, mut unshare) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
+    unshare.args(ISOLATION).arg("bash");
+    let output = script(unshare, &format!("{start}\n{lines}"), directory.path()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// `home` is the working and the home directory, which keeps the user's contexts out of the tests.
+fn script(mut bash: Command, lines: &str, home: &Path) -> Command {
+    bash.args(["-c", &format!("{PRELUDE}\n{lines}")]).current_dir(home).stdin(Stdio::null());
+    bash.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    bash.env("HOME", home).env("PROGRAM", PROGRAM).env("SERVER", server_program());
+    bash
 }
 
 pub fn objects(lines: &str) -> Vec<Value> {

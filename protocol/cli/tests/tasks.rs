@@ -1,6 +1,6 @@
 //! `task`, and `reply` in ack groups.
 
-use crate::support::{Background, Shell, objects};
+use crate::support::{Background, Shell, isolated, objects};
 
 fn shell() -> Shell {
     Shell::start(&["--shards", "2"])
@@ -104,4 +104,40 @@ fn reply_answers_and_acknowledges_a_job() {
     shell.run("seq 2 | ringbolt stream pub stored --lines -H Ringbolt-Result:results");
     worker.exits(0);
     assert_eq!(results.exits(0), "result\nresult\n");
+}
+
+#[test]
+fn killed_worker_or_service_takes_its_program_with_it() {
+    let shell = Shell::start(&[]);
+    // The sleep is a child of the program, and holds the lock for as long as it lives.
+    let program = "exec 9>lock; flock 9; sleep 45 & kill -KILL $PPID; wait";
+    for (worker, job) in [("task work a", "task submit a x"), ("reply a", "pub a x --reply b")] {
+        let worker = shell.listen(&format!("ringbolt {worker} --command '{program}'"));
+        shell.run(&format!("ringbolt {job}"));
+        worker.exits(137);
+        shell.run("flock --timeout 30 lock true");
+    }
+}
+
+#[test]
+fn exit_status_65_rejects_a_task_without_retries() {
+    Shell::start(&[]).run(
+        r#""$PROGRAM" --timeout 60s task work a --command 'echo ran >>runs; echo no URL >&2; exit 65' &
+        trap 'kill $!' EXIT
+        prints 1 'no URL' ringbolt task submit a x --wait
+        [[ $(<runs) = ran ]]"#,
+    );
+}
+
+#[test]
+fn worker_starts_once_a_stalled_cluster_answers_again() {
+    isolated(
+        r#""$SERVER" cluster start --streams >nodes; ringbolt task submit a ahoy --id first
+        others=$(awk 'NR > 2 { print $2 }' nodes); kill -STOP $others
+        # On a busy machine, the connection itself may time out.
+        work() { "$PROGRAM" -s $(awk 'NR == 2 { print $4 }' nodes) --timeout 2s task work b --command cat; }
+        until work || (($? != 3)); do :; done 2>log &
+        await grep -q Retrying log; kill -CONT $others; await grep -q Listening log
+        await prints 0 ahoy ringbolt task submit b ahoy --id second --wait"#,
+    );
 }

@@ -16,8 +16,8 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
     let (text, path) =
         (|id| flags.get_one::<String>(id).cloned(), |id| flags.get_one::<PathBuf>(id).cloned());
     let is_given = |id| flags.value_source(id) == Some(ValueSource::CommandLine);
-    if is_given("server") {
-        return Err(Status::Usage.because("migrate takes its servers as arguments: remove --server"));
+    if let Some(flag) = ["server", "context"].into_iter().find(|flag| is_given(flag)) {
+        return Err(Status::Usage.because(format!("migrate takes its servers as arguments: remove --{flag}")));
     }
     let timeout = *flags.get_one("timeout").expect("it has a default");
     let mut options = ConnectOptions::new()

@@ -1,8 +1,9 @@
 //! The JetStream API of one side of a migration.
 
 use crate::failure::{Failure, Result, Status};
+use crate::locate::probe;
 use crate::output::Output;
-use async_nats::{Client, ConnectOptions, Event, RequestErrorKind, ServerAddr};
+use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, RequestErrorKind, ServerAddr};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -51,9 +52,16 @@ impl Server {
                 out.note(format!("{role}: {error}"));
             }
         });
-        let failed =
-            |error| Status::Connection.because(format!("{role} {}:{}: {error}", url.host(), url.port()));
-        Ok(Server { client: options.connect(url).await.map_err(failed)?, role })
+        let error = match options.connect(url).await {
+            Ok(client) => return Ok(Server { client, role }),
+            Err(error) => error,
+        };
+        let (host, port) = (url.host(), url.port());
+        // A native listener waits for the client to send first, and closes a silent connection.
+        let is_silent = matches!(error.kind(), ConnectErrorKind::TimedOut | ConnectErrorKind::Io);
+        let reason = is_silent.then(|| probe::instead_of_nats((host, port))).flatten();
+        let reason = reason.map_or_else(|| error.to_string(), str::to_owned);
+        Err(Status::Connection.because(format!("{role} {host}:{port}: {reason}")))
     }
 
     pub fn failure(&self, why: impl Display) -> Failure {

@@ -50,10 +50,9 @@ pub struct Top {
 }
 
 impl Top {
-    pub fn run(self, timeout: Duration, out: Output) -> Result {
-        let Top { table, sort, filter, limit, interval, once, admin } = self;
+    pub fn run(self, admin: Admin, out: Output) -> Result {
+        let Top { table, sort, filter, limit, interval, once, .. } = self;
         let selection = Selection { table, sort, filter: filter.unwrap_or_default(), limit, reverse: false };
-        let admin = admin.client(timeout)?;
         let summary = admin.get(SUMMARY, &Value::Null)?;
         if once || out.json || !io::stdout().is_terminal() {
             return print(summary, admin.get(&selection.path(), &selection.query())?, out);

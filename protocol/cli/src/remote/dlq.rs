@@ -1,0 +1,1 @@
+../../../../server/src/cli/dlq/actions.rs

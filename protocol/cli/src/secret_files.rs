@@ -1,0 +1,74 @@
+//! Reads tokens, certificates and keys, and makes TLS configurations from them.
+
+use crate::failure::{Failure, Result, Status};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::{ClientConfig, RootCertStore};
+use std::path::Path;
+use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, TlsConfig};
+
+/// For HTTPS. `own` names the client's certificate and its key.
+pub fn https_config(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig> {
+    let tls = TlsConfig::builder().root_certs(roots(ca)?.into());
+    let tls = tls.client_cert(own.map(|(chain, key)| identity(chain, key)).transpose()?);
+    Ok(tls.unversioned_rustls_crypto_provider(default_provider().into()).build())
+}
+
+/// Like [`https_config`], for other protocols.
+pub fn tls_config(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<ClientConfig> {
+    let mut trusted = RootCertStore::empty();
+    trusted.add_parsable_certificates(roots(ca)?.iter().map(|root| root.der().into()));
+    let tls = ClientConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .with_root_certificates(trusted);
+    let Some((chain, file)) = own else { return Ok(tls.with_no_client_auth()) };
+    let own = identity(chain, file)?;
+    let chain = own.certs().iter().map(|certificate| certificate.der().to_vec().into()).collect();
+    let key = own.private_key().der().to_vec().try_into().map_err(|error| bad_file(file, error))?;
+    tls.with_client_auth_cert(chain, key).map_err(|error| bad_file(file, error))
+}
+
+pub fn token(file: &Path) -> Result<String> {
+    let token = Some(read(file)?).filter(|text| !text.is_empty() && !text.contains(char::is_control));
+    token.ok_or_else(|| bad_file(file, "expected one line with a token"))
+}
+
+fn roots(ca: Option<&Path>) -> Result<Vec<Certificate<'static>>> {
+    match ca {
+        Some(file) => certificates(file),
+        None => {
+            let system = rustls_native_certs::load_native_certs().certs;
+            Ok(system.iter().map(|root| Certificate::from_der(root).to_owned()).collect())
+        }
+    }
+}
+
+fn bad_file(file: &Path, problem: impl std::fmt::Display) -> Failure {
+    Status::Usage.because(problem).about(file.display())
+}
+
+/// The text without byte order marks, carriage returns and indentation.
+fn read(file: &Path) -> Result<String> {
+    let text = std::fs::read_to_string(file).map_err(|error| bad_file(file, error))?.replace('\u{feff}', "");
+    Ok(text.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n"))
+}
+
+/// ureq panics on a key that does not match its certificate.
+fn identity(chain: &Path, file: &Path) -> Result<ClientCert> {
+    let chain = certificates(chain)?;
+    let key = PrivateKey::from_pem(read(file)?.as_bytes()).map_err(|error| bad_file(file, error))?;
+    let secret = key.der().to_vec().try_into().map_err(|error| bad_file(file, error))?;
+    rustls::sign::CertifiedKey::from_der(vec![chain[0].der().to_vec().into()], secret, &default_provider())
+        .map_err(|error| bad_file(file, error))?;
+    Ok(ClientCert::new_with_certs(&chain, key))
+}
+
+fn certificates(file: &Path) -> Result<Vec<Certificate<'static>>> {
+    let mut found = Vec::new();
+    for item in ureq::tls::parse_pem(read(file)?.as_bytes()) {
+        if let PemItem::Certificate(certificate) = item.map_err(|error| bad_file(file, error))? {
+            found.push(certificate);
+        }
+    }
+    if found.is_empty() { Err(bad_file(file, "no PEM certificate found")) } else { Ok(found) }
+}

@@ -1,0 +1,114 @@
+//! `ringbolt stream pub`. Lines that are available together share a round trip and a disk sync.
+
+use crate::failure::{Failure, Result, unanswered};
+use crate::input::Outgoing;
+use crate::output::Output;
+use clap::Args;
+use ringbolt_client::streams::{PublishAck, Streams};
+use ringbolt_client::{Client, Error, Publish};
+use serde_json::json;
+use std::num::NonZeroU16;
+
+type Outcome = ringbolt_client::Result<PublishAck>;
+
+#[derive(Args)]
+pub struct Pub {
+    #[command(flatten)]
+    message: Outgoing,
+    /// Publish each line of the data as a message
+    #[arg(long)]
+    lines: bool,
+    /// Send up to this many lines before waiting; with 1, no line is stored after one that failed
+    #[arg(long, value_name = "N", default_value = "1024", requires = "lines")]
+    window: NonZeroU16,
+}
+
+impl Pub {
+    pub async fn run(self, client: &Client, streams: &Streams, out: Output) -> Result {
+        let headers = self.message.headers()?;
+        let mut input = self.message.body.split(self.lines, client, out)?;
+        let mut line = 1;
+        while let Some(first) = input.next() {
+            let (mut payloads, mut read) = (vec![first?], Ok(()));
+            while read.is_ok() && payloads.len() < self.window.get().into() && input.has_line() {
+                read = input.next().transpose().map(|payload| payloads.extend(payload));
+            }
+            let batch: Vec<_> =
+                payloads.iter().map(|payload| self.message.publish(&headers, payload)).collect();
+            // The lines before a bad one still go out.
+            self.report(line, &store(&batch, streams).await?, out).and(read)?;
+            line += batch.len();
+        }
+        Ok(())
+    }
+
+    /// Prints the acknowledgements. After a failure, it accounts for each line from `first_line` on.
+    fn report(&self, first_line: usize, outcomes: &[Outcome], out: Output) -> Result {
+        for ack in outcomes.iter().flatten() {
+            let verb = if ack.duplicate { "Already stored" } else { "Stored" };
+            let value = json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
+            out.line(&value, format!("{verb} in {} as {}", ack.stream, ack.sequence))?;
+        }
+        let Some(first) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) else { return Ok(()) };
+        if self.lines {
+            let mut line = first_line;
+            for run in outcomes.chunk_by(|one, next| one.as_ref().err() == next.as_ref().err()) {
+                match (&run[0], line + run.len() - 1) {
+                    (Ok(_), _) => {}
+                    (Err(error), last) if last == line => {
+                        out.note(format!("Line {line}: {}", self.failure(error)))
+                    }
+                    (Err(error), last) => {
+                        out.note(format!("Lines {line} to {last}: {}", self.failure(error)))
+                    }
+                }
+                line += run.len();
+            }
+            out.note(format!("Stopped after line {}; any other lines up to there are stored", line - 1));
+        }
+        Err(self.failure(first))
+    }
+
+    fn failure(&self, error: &Error) -> Failure {
+        unanswered(error.clone(), format!("no stream stores {}", self.message.subject))
+    }
+}
+
+/// The outcomes, in order. After a failure, the messages without an outcome are not stored.
+async fn store(batch: &[Publish<'_>], streams: &Streams) -> Result<Vec<Outcome>> {
+    let mut outcomes = Vec::new();
+    loop {
+        if let rest @ [_, _, ..] = &batch[outcomes.len()..] {
+            outcomes.extend(pipelined(rest, streams).await?);
+        }
+        // What an election or a restart has turned away can be sent again, unless a later message is stored.
+        while outcomes.pop_if(|outcome| outcome.as_ref().is_err_and(is_turned_away)).is_some() {}
+        if outcomes.len() < batch.len() && outcomes.iter().all(Outcome::is_ok) {
+            // Unlike a pipeline, this waits for the stream to return.
+            outcomes.push(streams.send(batch[outcomes.len()]).await);
+        }
+        if outcomes.len() == batch.len() || outcomes.iter().any(Outcome::is_err) {
+            return Ok(outcomes);
+        }
+    }
+}
+
+async fn pipelined(batch: &[Publish<'_>], streams: &Streams) -> Result<Vec<Outcome>> {
+    let (mut pipeline, mut unsent) = (streams.pipeline(batch.len())?, None);
+    for &publish in batch {
+        if let Err(error) = pipeline.send(publish).await {
+            unsent = Some(Err(error));
+            break;
+        }
+    }
+    let mut outcomes = Vec::new();
+    while let Some(outcome) = pipeline.next_ack().await {
+        outcomes.push(outcome);
+    }
+    outcomes.extend(unsent);
+    Ok(outcomes)
+}
+
+fn is_turned_away(error: &Error) -> bool {
+    error.is_transient() && matches!(error, Error::NoResponders | Error::Refused { .. } | Error::Api { .. })
+}

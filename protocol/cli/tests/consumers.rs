@@ -1,0 +1,72 @@
+//! `consumer`, and when printed messages are acknowledged.
+
+use crate::support::Shell;
+use serde_json::json;
+
+fn with_messages() -> Shell {
+    let shell = Shell::start(&["--shards", "2"]);
+    shell.run("ringbolt stream add S 's.*'; seq 4 | ringbolt stream pub s.a --lines");
+    shell
+}
+
+#[test]
+fn consumers_are_created_changed_paused_and_deleted() {
+    let mut shell = with_messages();
+    shell.fails("ringbolt consumer next S c", 5, "not found");
+    shell.run("ringbolt consumer add S c --deliver 2 --filter s.a --max-deliver 7");
+    shell.fails("ringbolt consumer add S c --deliver 2", 1, "exists");
+    assert_eq!(shell.run("ringbolt consumer next S c"), "2 s.a 2\n");
+    shell.run("ringbolt consumer edit S c --filter s.a --filter s.b --ack-wait 1m");
+    shell.run("ringbolt consumer pause S c 1h");
+    shell.0.restart();
+    let info = &shell.json("ringbolt consumer list S")[0];
+    let values = ["filter_subjects", "max_deliver", "ack_wait"].map(|key| &info["config"][key]);
+    assert_eq!(json!(values), json!([["s.a", "s.b"], 7, 60_000_000_000_u64]));
+    shell.run("prints 0 'Paused for*Not yet delivered     2' ringbolt consumer info S c --pretty");
+    shell.fails("ringbolt consumer next S c", 5, "paused");
+    shell.run("ringbolt consumer resume S c; ringbolt consumer edit S c --filter s.a");
+    assert_eq!(shell.run("ringbolt consumer next S c -n 9 --raw"), "3\n4\n");
+    shell.fails("ringbolt consumer next S c", 5, "no message");
+    for (start, expected) in [("1h", "1\n"), ("last", "4\n"), ("subject", "4\n")] {
+        shell.run(&format!("ringbolt consumer rm S c --force; ringbolt consumer add S c --deliver {start}"));
+        assert_eq!(shell.run("ringbolt consumer next S c --raw"), expected);
+    }
+}
+
+#[test]
+fn consume_reports_that_it_creates_a_consumer() {
+    let (shell, line) = (with_messages(), "ringbolt stream consume S typo -n 1 2>&1 >/dev/null");
+    assert_eq!(shell.run(line), "Created the durable consumer typo on stream S\n");
+    assert_eq!(shell.run(line), "");
+}
+
+#[test]
+fn closed_output_acknowledges_nothing() {
+    let shell = with_messages();
+    for words in ["stream consume S c", "consumer next S c", "sub jobs -q 'w;ack' --ack --idle 1s"] {
+        for output in [">&-", "1</dev/null"] {
+            shell.fails(&format!("ringbolt {words} {output}"), 1, "output is closed");
+        }
+    }
+    // Python's subprocess.DEVNULL is open in both directions, like Rust's substitute for a closed output.
+    shell.run("ringbolt stream consume S c -n 1 1<>/dev/null");
+    assert_eq!(shell.run("ringbolt stream consume S c --raw"), "2\n3\n4\n");
+}
+
+#[test]
+fn messages_left_in_a_pipe_are_not_acknowledged() {
+    let shell = with_messages();
+    shell.fails("ringbolt stream consume S c | { read; sleep 0.5; }", 141, "");
+    assert_eq!(shell.run("ringbolt stream consume S c --raw"), "2\n3\n4\n");
+    let member = "ringbolt sub jobs -q 'w;ack;durable' --ack --raw";
+    let first = shell.listen(&format!("{member} -n 3 | {{ read; sleep 0.5; }}"));
+    shell.run("seq 3 | ringbolt pub jobs --lines");
+    first.exits(141);
+    assert_eq!(shell.run(&format!("{member} -n 2 | sort")), "2\n3\n");
+}
+
+#[test]
+fn caller_may_read_the_pipe_after_the_command_has_exited() {
+    let line = "{ ringbolt stream consume S c --raw; touch ended; } | { await test -e ended; cat; }";
+    assert_eq!(with_messages().run(line), "1\n2\n3\n4\n");
+}

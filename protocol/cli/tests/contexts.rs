@@ -1,0 +1,57 @@
+//! Saved contexts, and those of the `nats` command.
+
+use crate::support::isolated;
+
+const NATS_CONTEXT: &str = include_str!("fixtures/nats-context.json");
+
+#[test]
+fn secrets_are_private_and_go_only_to_the_server_of_their_context() {
+    // Both servers accept the token, so a refusal shows that it was not sent.
+    isolated(
+        r#"echo 'authorization { token: sesame }' >access; umask 0
+        serve --access-file access; serve --access-file access --native 127.0.0.1:7701 --nats off --admin off
+        RINGBOLT_TOKEN=sesame context add prod -s 127.0.0.1:7701 --select
+        context add inline -s sesame@127.0.0.1:7701
+        [[ -z $(find .config -perm /077) ]]
+        [[ $(context list --json; context info; context info inline) != *sesame* ]]
+        ringbolt pub a x; RINGBOLT_CONTEXT=inline ringbolt pub a x
+        refused() { prints 3 'not authorized' ringbolt pub a x "$@"; }
+        refused -s 127.0.0.1:7700; refused --token wrong
+        RINGBOLT_URL=127.0.0.1:7700 refused
+        RINGBOLT_CONTEXT=prod refused -s 127.0.0.1:7700
+        RINGBOLT_URL=127.0.0.1:7700 RINGBOLT_TOKEN=wrong ringbolt pub a x --context prod
+        prints 2 either ringbolt --context prod pub a x -s 127.0.0.1:7700
+        RINGBOLT_CONTEXT=prod RINGBOLT_URL=127.0.0.1:7700 prints 2 either ringbolt pub a x
+        prints 2 'no admin address' ringbolt dlq purge --all
+        prints 1 exists context add prod
+        RINGBOLT_URL=127.0.0.1:7700 context add prod --from prod --description changed
+        prints 0 'changed*7701' context info; ringbolt pub a x
+        context unselect; refused
+        context select prod; context rm prod; refused
+        prints 2 'no context prod' ringbolt pub a x --context prod
+        prints 2 'invalid context name' context add ../x
+        prints 2 missing context add x --creds missing
+        prints 2 scheme context add x -s http://localhost"#,
+    );
+}
+
+#[test]
+fn nats_contexts_are_read_as_editors_save_them_and_used_only_on_request() {
+    let script = r#"echo 'authorization { user: ops, password: sesame }' >access; serve --access-file access
+        export XDG_CONFIG_HOME=$PWD/xdg; mkdir -p xdg/nats/context; file=xdg/nats/context/n.json
+        cp clean $file; echo n >xdg/nats/context.txt
+        prints 3 'not authorized' ringbolt pub a x
+        context select n; printf '\xef\xbb\xbfn\r\n' >xdg/ringbolt/context.txt; context info >expected
+        for filter in cat 'sed 1s/^/\xef\xbb\xbf/;s/$/\r/' 'iconv -f UTF-8 -t UTF-16' 'sed s,nats://,,'; do
+            $filter <clean >$file; context info | cmp - expected; ringbolt pub a x
+        done
+        prints 2 'nats context rm' context rm n
+        context add own --from n -s 127.0.0.1:7700; ringbolt pub a x --context own
+        sed s,sesame,env://SECRET, clean >$file
+        SECRET=sesame ringbolt pub a x; RINGBOLT_PASSWORD=sesame ringbolt pub a x
+        prints 2 SECRET ringbolt pub a x
+        sed '/socks/s/""/"localhost"/' clean >$file; prints 2 'n.json*socks_proxy' ringbolt pub a x
+        head -3 clean >$file; prints 2 'n.json*line 4' ringbolt pub a x
+        prints 0 'n.json*own' context list"#;
+    isolated(&format!("echo '{NATS_CONTEXT}' >clean\n{script}"));
+}

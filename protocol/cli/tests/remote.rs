@@ -1,0 +1,53 @@
+//! `dlq` and `nodes`.
+
+use crate::support::isolated;
+
+#[test]
+fn dead_letters_are_managed_over_tls_with_a_token() {
+    isolated(
+        r#""$SERVER" dev-certs .; "$SERVER" keys new token token; "$SERVER" keys new token wrong
+        serve --tls-cert-file server.pem --tls-key-file server-key.pem --tls-admin required \
+            --admin 127.0.0.1:9443 --admin-token-file token
+        admin='--admin localhost:9443 --admin-ca ca.pem'
+        prints 3 --admin-token-file ringbolt dlq list $admin
+        prints 3 'not accepted' ringbolt dlq $admin list --admin-token-file wrong
+        context add far --ca ca.pem $admin --admin-token-file token --select
+        prints 3 'authentication required' ringbolt dlq list $admin
+        ringbolt reply jobs -q 'w;ack;max=999' --command 'test -e fixed || exit 65; cat >result' 2>log &
+        await grep -q Listening log
+        ringbolt pub jobs 'job {{Count}}' --count 2; await prints 0 'jobs*jobs' ringbolt dlq list
+        diff <(ringbolt dlq list) <("$SERVER" dlq list --admin 127.0.0.1:9443)
+        [[ $(ringbolt dlq list --json | wc -l) = 2 ]]
+        id=$(ringbolt dlq list | awk 'NR == 2 { print $1 }')
+        prints 0 'exit status: 65' ringbolt dlq show $id
+        [[ $(ringbolt dlq show $id --raw) = 'job 1' ]]
+        prints 5 'not found' ringbolt dlq purge "$id#x"
+        touch fixed; prints 0 '1 replayed' ringbolt dlq replay $id; await grep -q 'job 1' result
+        prints 0 '1 purged' ringbolt dlq purge --all
+        prints 2 'takes the --admin flags' ringbolt dlq list --token x"#,
+    );
+}
+
+#[test]
+fn cluster_is_found_and_managed_even_without_its_first_node() {
+    isolated(
+        r#"mkdir -p project/below; cd project; "$SERVER" keys new token token
+        "$SERVER" cluster start --streams -- --admin-token-file token
+        ringbolt stream add S s; ringbolt stream edit S --replicas 3
+        ringbolt pub a x -s nats://localhost:4223
+        prints 0 node1 ringbolt top
+        (cd below; prints 0 'node1*node2*node3' ringbolt nodes list)
+        (cd ..; prints 3 'add --server*cluster status' ringbolt pub a x; prints 3 'add --admin' ringbolt top)
+        prints 3 --admin-token-file ringbolt nodes balance
+        export RINGBOLT_ADMIN_TOKEN_FILE=token
+        prints 2 --accept-data-loss ringbolt nodes recover
+        prints 1 'ringbolt: stream not found' ringbolt nodes step-down --stream T
+        await prints 0 'Followers             node?, node?' ringbolt stream info S --pretty
+        await prints 0 accepted ringbolt nodes step-down --stream S
+        prints 0 '"name":"S"' ringbolt nodes streams --json
+        kill -KILL $("$SERVER" cluster status | awk '$1 == "node1" { print $2 }')
+        await prints 0 'as seen by node2' ringbolt nodes list
+        ringbolt pub a x
+        prints 3 refused ringbolt pub a x -s 127.0.0.1:7700"#,
+    );
+}
