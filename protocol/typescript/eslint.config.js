@@ -9,6 +9,7 @@ export default defineConfig({ ignores: ["dist", "out"] }, js.configs.recommended
   extends: [ts.configs.strictTypeChecked],
   languageOptions: { parserOptions: { project: ["tsconfig.json", "tests/tsconfig.json"] } },
   rules: {
+    curly: ["error", "multi-line"],
     "max-lines": ["error", 1000],
     "max-lines-per-function": ["error", 100],
     "@typescript-eslint/explicit-module-boundary-types": "error",

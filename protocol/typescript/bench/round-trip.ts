@@ -22,8 +22,9 @@ interface Cost {
 async function measure(roundTrip: () => Promise<Uint8Array>, concurrency: number): Promise<Cost> {
   const [start, usage] = [performance.now(), process.cpuUsage()];
   const loop = async (): Promise<void> => {
-    for (let count = 0; count < TASKS_PER_ROUND / concurrency; count++)
+    for (let count = 0; count < TASKS_PER_ROUND / concurrency; count++) {
       assert.ok(INPUT.equals(await roundTrip()));
+    }
   };
   await Promise.all(Array.from({ length: concurrency }, loop));
   const { user, system } = process.cpuUsage(usage);

@@ -118,7 +118,12 @@ test("behind a nats-server leaf node, an agent gets a TTL", async (t) => {
   const nc = await connect({ servers });
   t.after(() => nc.close());
   assert.throws(() => ringbolt(nc), /not a ringbolt server/);
-  const { agents } = ringbolt(nc, { behindLeaf: true });
+  const far = ringbolt(nc, { behindLeaf: true });
+  await assert.rejects(
+    far.queue("jobs", { group: "g" }).work(() => undefined),
+    { code: "unsupported" },
+  );
+  const { agents } = far;
   await eventually(() => agents.list().catch(() => false));
   const agent = await agents.register({ name: "far", caps: ["ping"] }, () => "pong");
   assert.equal((await bus.agents.get(agent.id))?.ttl, 30_000);

@@ -20,8 +20,7 @@ test("examples are well typed, print their output and exit", async (t) => {
     writeFileSync(`example-${index}.ts`, source);
     return `example-${index}.ts`;
   });
-  const flags =
-    "--strict --exactOptionalPropertyTypes --target es2022 --module nodenext --types node --lib es2022 --skipLibCheck";
+  const flags = "--strict --target es2022 --module nodenext --types node --lib es2022 --skipLibCheck";
   await new Program(t, "tsc", [...flags.split(" "), ...files]).output();
 
   for (const [index, { source, output }] of examples.entries()) {

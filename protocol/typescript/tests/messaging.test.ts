@@ -44,8 +44,9 @@ test("a request's timeout is its deadline unless that is turned off", async (t) 
 
 test("gather ends at its count or its timeout, without the marker", async (t) => {
   const { nc, bus } = await start(t);
-  for (let count = 0; count < 3; count++)
+  for (let count = 0; count < 3; count++) {
     nc.subscribe("stock", { callback: (_, call) => void call.respond("") });
+  }
   const options = [
     { count: 2, timeout: Infinity },
     { count: 9, deadline: 2000, timeout: Infinity },

@@ -11,8 +11,9 @@ for (const kind of [{ group: "memory" }, { group: "disk", durable: true }] as co
     const queue = bus.queue("echo", { ...kind, codec: textCodec, resultCodec: textCodec });
     await queue.work((job) => job.data);
     for (const text of ["é", "", "-NAK"]) assert.equal(await queue.request(text), text);
-    for (const duplicate of [false, true])
+    for (const duplicate of [false, true]) {
       assert.equal((await queue.submit("", { id: "7" })).duplicate, duplicate);
+    }
     const silent = bus.queue<number, undefined>("silent", { ...kind, group: "silent" });
     await silent.work(() => undefined);
     await silent.request(1);

@@ -105,7 +105,7 @@ test("without a server, a worker can close, and fails once nats.js gives up", as
 
 for (const fault of ["reconnect", "stall"]) {
   for (const fails of [false, true]) {
-    test(`a job that returns to its worker after a ${fault} and a ${fails ? "failure" : "result"} ends`, async (t) => {
+    test(`a ${fails ? "failed" : "finished"} job that returns after a ${fault} ends`, async (t) => {
       const { nc, bus } = await start(t);
       let runs = 0;
       const worker = await bus.tasks.work(

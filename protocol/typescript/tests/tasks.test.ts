@@ -135,11 +135,12 @@ test("tasks of one key run in order, and list returns the latest", async (t) => 
     log,
     ids.flatMap((id) => [id, id]),
   );
-  for (const limit of [2, 50])
+  for (const limit of [2, 50]) {
     assert.deepEqual(
       (await bus.tasks.list({ limit })).map(({ id }) => id),
       ids.slice(-limit),
     );
+  }
 });
 
 test("bad arguments are rejected before anything is stored", async (t) => {
@@ -147,10 +148,12 @@ test("bad arguments are rejected before anything is stored", async (t) => {
   await bus.tasks.work("a", () => "");
   assert.deepEqual(await bus.tasks.setup({ replicas: 1, maxAge: 60_000 }), { replicas: 1, maxAge: 60_000 });
   const invalid = { code: "invalid" };
-  for (const capability of ["", "a b", "a..b", "a\n", "x".repeat(48)])
+  for (const capability of ["", "a b", "a..b", "a\n", "x".repeat(48)]) {
     await assert.rejects(bus.tasks.submit(capability), invalid);
-  for (const id of ["", "a\n", "\ud800", "é".repeat(34), 7])
+  }
+  for (const id of ["", "a\n", "\ud800", "é".repeat(34), 7]) {
     await assert.rejects(bus.tasks.submit("a", "", { id } as never), invalid);
+  }
   for (const options of [
     { deadline: 30_001 },
     { deadline: 0 },
@@ -209,4 +212,21 @@ test("close() with a timeout passes the running job on, and discards its partial
   await worker.wait();
   await bus.tasks.work("a", () => "whole");
   assert.equal((await task.result()).string(), "whole");
+});
+
+test("of concurrent submissions of one id, only one capability gets a job", async (t) => {
+  const { bus } = await start(t);
+  const queues: string[] = [];
+  const capabilities = ["a", "b"];
+  for (const capability of capabilities) await bus.tasks.submit(capability);
+  const outcomes = await Promise.allSettled(
+    capabilities.map((capability) => bus.tasks.submit(capability, "", { id: "x" })),
+  );
+  for (const [index, capability] of capabilities.entries()) {
+    const reply = await bus.request(`$JS.API.STREAM.INFO.GROUP_task-${capability}`);
+    queues.push(
+      [outcomes[index]?.status, reply.json<{ state: { messages: number } }>().state.messages].join(),
+    );
+  }
+  assert.deepEqual(queues.sort(), ["fulfilled,2", "rejected,1"]);
 });

@@ -171,7 +171,14 @@ export class Connection {
   }
 
   async #trySubscription(subscriber: Subscriber, limit: Limit): Promise<Subscription> {
-    const { subject } = subscriber;
+    const { subject, queue } = subscriber;
+    if (queue && this.nc.info && !("ringbolt" in this.nc.info)) {
+      // nats-server would take the options for the name of a plain group, and lose its jobs.
+      throw new RingboltError(
+        "unsupported",
+        `the queue of ${subject} needs a connection to a ringbolt server`,
+      );
+    }
     const subscription = this.subscribe(subscriber);
     let refusal: Error | undefined;
     const stopListening = this.listen((event) => {
@@ -252,7 +259,7 @@ export class Connection {
   }
 }
 
-/** The error for a request if the event means that no reply will come. */
+/** The error for a request, if the event means that no reply will come. */
 export function requestFailure(request: Outgoing, event: ConnectionEvent): Error | undefined {
   const { subject } = request;
   if (event === "disconnected") {

@@ -115,11 +115,11 @@ export function isDenial(error: unknown): error is Error & { operation: string; 
 
 /** Anything that can be thrown, as one short line that is safe in a header or a log. */
 export function describe(error: unknown): string {
+  const hasText: boolean = error instanceof Error || typeof error !== "object";
   let text: string;
   try {
     if (error instanceof Reject || error instanceof RingboltError) text = error.message;
-    else if (error instanceof Error || typeof error !== "object") text = String(error);
-    else text = JSON.stringify(error);
+    else text = hasText ? String(error) : JSON.stringify(error);
     return text
       .trim()
       .slice(0, 200)

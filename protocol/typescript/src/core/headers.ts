@@ -45,10 +45,12 @@ export function buildHeaders(fields: Fields, options: MessageOptions = {}): MsgH
 }
 
 export function toDate(deadline: Deadline): Date {
-  if (typeof deadline === "number" && Math.abs(deadline) <= DURATION_MAX)
+  if (typeof deadline === "number" && Math.abs(deadline) <= DURATION_MAX) {
     return new Date(Date.now() + deadline);
-  if (deadline instanceof Date && deadline.getTime() >= 0 && deadline.getUTCFullYear() < 10_000)
+  }
+  if (deadline instanceof Date && deadline.getTime() >= 0 && deadline.getUTCFullYear() < 10_000) {
     return deadline;
+  }
   throw invalid(`a deadline must be a valid Date or milliseconds from now, not ${String(deadline)}`);
 }
 

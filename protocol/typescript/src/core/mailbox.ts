@@ -78,7 +78,7 @@ export class Mailbox {
     for (;;) {
       const message = await this.next(limit);
       if (this.dropped > 0) {
-        const text = `${this.dropped} messages on ${this.subject} were dropped because they were read too slowly`;
+        const text = `the reader of ${this.subject} was too slow, and missed ${this.dropped} messages`;
         throw new RingboltError("slow_consumer", text);
       }
       if (message) yield message;

@@ -73,15 +73,16 @@ const DURABLE = ["replicas", "inflight", "ordered", "update"] as const;
 function check(options: QueueOptions): void {
   checkOptions(options, [...COMMON, ...MEMORY, ...DURABLE]);
   const { durable, backoff, key, ordered } = options;
-  for (const name of ["durable", "breaker", "update"] as const)
+  for (const name of ["durable", "breaker", "update"] as const) {
     checkChoice(name, options[name], [true, false]);
+  }
   for (const name of durable ? MEMORY : DURABLE) {
     if (options[name] === undefined) continue;
     throw invalid(durable ? `a durable group has no option ${name}` : `${name} needs the option durable`);
   }
-  if (durable)
+  if (durable) {
     checkText("group", options.group, /^[^\s\p{Cc};.*>/\\]+$/u, "one word without ; . * > or slashes");
-  else checkText("group", options.group, /^[^\s\p{Cc};]+$/u, "one word without ;");
+  } else checkText("group", options.group, /^[^\s\p{Cc};]+$/u, "one word without ;");
   checkInteger("wait", options.wait, 1, DAY);
   checkInteger("maxDeliveries", options.maxDeliveries, 1, 65_535);
   checkInteger("pending", options.pending, 1, COUNT_MAX);
@@ -96,10 +97,12 @@ function check(options: QueueOptions): void {
     checkInteger("backoff.max", backoff.max || 0, backoff.min, DAY);
   }
   if (key !== undefined) checkText("key", key, /^[!-9<-~]+$/, "the name of a header");
-  if (key !== undefined && options.balance)
+  if (key !== undefined && options.balance) {
     throw invalid("key chooses the worker, so it cannot go with balance");
-  if (ordered !== undefined)
+  }
+  if (ordered !== undefined) {
     checkText("ordered", ordered, /^(subject|header:[!-9<-~]+)$/, "subject or header:NAME");
+  }
 }
 
 /** The queue name, without the options that belong to one subscription. */

@@ -49,7 +49,7 @@ export class Name {
   }
 
   /** Runs are numbered from 1 without gaps, so that they can be found without a search of the stream. */
-  record(kind: "submitted" | `working.${number}` | "final"): string {
+  record(kind: "claimed" | "submitted" | `working.${number}` | "final"): string {
     return `$TASK.state.${this.token}.${kind}`;
   }
 

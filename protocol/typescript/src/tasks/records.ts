@@ -115,7 +115,7 @@ export class Records {
     const oldest = Math.max(state?.first_seq ?? 1, 1);
     let last = state?.last_seq ?? 0;
     let ids: Name[] = [];
-    // A task usually has three records, so the search seldom has to go back further.
+    // A task usually has three or four records, so the search seldom has to go back further.
     for (let span = 4 * count; ids.length < count && last >= oldest; span *= 2) {
       const first = Math.max(last - span, oldest);
       const older: Name[] = [];

@@ -153,7 +153,7 @@ export class Storage {
       !config.discard_new_per_subject ||
       config.subjects?.join() !== RECORDS
     ) {
-      const text = `stream ${STREAM} exists, but does not keep the first message of each subject in ${RECORDS}`;
+      const text = `stream ${STREAM} does not keep the first message of each subject in ${RECORDS}`;
       throw new RingboltError("api", text, { status: 400, apiCode: API.nameInUse });
     }
     return config;

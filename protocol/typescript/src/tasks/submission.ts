@@ -6,7 +6,7 @@ import { checkChoice } from "../core/checks.js";
 import { API, hasApiCode, hasCode, invalid, RingboltError } from "../core/errors.js";
 import { buildHeaders, type Deadline, header, PRIORITIES, type Priority, toDate } from "../core/headers.js";
 import { toBytes } from "../core/payload.js";
-import type { PublishAck } from "../core/streams.js";
+import type { PublishAck, StoredMessage } from "../core/streams.js";
 import { type Limit, limitOf, type WaitOptions } from "../core/time.js";
 import { Name, STREAM, TaskQueue } from "./names.js";
 import type { Records } from "./records.js";
@@ -59,6 +59,7 @@ export class Submission {
     if (this.#options.id !== undefined && (await this.#exists())) return;
     const deadline = formatDeadline(this.#options.deadline ?? lifetime, lifetime);
     await storage.declare(this.#queue, replicas, this.#limit);
+    if (this.#options.id !== undefined) await this.#claim();
     let ack = await this.#storeJob(this.id.token, deadline);
     // A job leaves its queue only after the final record is stored, so the order of checks matters.
     while (ack.duplicate && !(await storage.streams.get(this.#queue.stream, { seq: ack.seq }, this.#limit))) {
@@ -74,12 +75,25 @@ export class Submission {
   async #exists(): Promise<boolean> {
     const record = await this.#records.read(this.id.record("submitted"), this.#limit);
     if (!record) return (await this.#records.read(this.id.record("final"), this.#limit)) !== undefined;
+    this.#checkCapability(record);
+    return true;
+  }
+
+  /** Each queue drops only its own duplicates, so concurrent submitters first agree on the capability. */
+  async #claim(): Promise<void> {
+    const subject = this.id.record("claimed");
+    if (await this.#records.write(subject, { "Task-Capability": this.#queue.capability }, this.#limit)) {
+      return;
+    }
+    this.#checkCapability(await this.#records.read(subject, this.#limit));
+  }
+
+  #checkCapability(record: StoredMessage | undefined): void {
     const other = header(record, "Task-Capability");
     if (other !== undefined && other !== this.#queue.capability) {
       const text = `task ${JSON.stringify(this.id.text)} exists with the capability ${JSON.stringify(other)}`;
       throw new RingboltError("api", text, { status: 409 });
     }
-    return true;
   }
 
   async #storeJob(messageId: string, deadline: string): Promise<PublishAck> {

@@ -169,8 +169,9 @@ export class Delivery {
         // An in-memory group confirms nothing about a job that it no longer has.
         if (!isDurable) return;
         // A result is worth waiting for a server, unless the program wants to exit or the queue is gone.
-        if (performance.now() - start > wait && (stopping.aborted || hasCode(error, "no_responders")))
+        if (performance.now() - start > wait && (stopping.aborted || hasCode(error, "no_responders"))) {
           throw error;
+        }
       }
       await connection.sleep(RETRY_DELAY);
     }

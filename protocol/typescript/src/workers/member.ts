@@ -71,8 +71,9 @@ export class Member implements Worker {
       failed: ({ assignment }, error) => {
         // Without a permission, the worker would use up the attempts of every job.
         if (isDenial(error)) this.#fail(error);
-        else if (!role.connection.isClosing)
+        else if (!role.connection.isClosing) {
           role.report(`the outcome of ${assignment.label} was not confirmed`, error);
+        }
       },
     });
     this.#stopListening = role.connection.listen((event) => this.#follow(event));
@@ -155,8 +156,9 @@ export class Member implements Worker {
   }
 
   #fail(error: Error): void {
-    if (this.#hasJoined && !this.#failure)
+    if (this.#hasJoined && !this.#failure) {
       this.#role.report(`the worker of ${this.#role.subject} has ended`, error);
+    }
     this.#failure ??= error;
     void this.#stop();
   }

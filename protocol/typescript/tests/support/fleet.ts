@@ -100,10 +100,12 @@ export class Fleet {
   }
 
   #spawn(language: Language): Program {
-    if (language === "rust")
+    if (language === "rust") {
       return this.#command("task", "work", "shared", "--name=rust", "--command", SHELL_WORKER);
-    if (language === "typescript")
+    }
+    if (language === "typescript") {
       return new Program(this.scope, process.execPath, ["tests/programs/worker.js", this.#addresses("nats")]);
+    }
     const script = join(setting("RINGBOLT_CHECKOUT"), "protocol/typescript/tests/programs/worker.py");
     return new Program(this.scope, setting("RINGBOLT_PYTHON"), [script, this.#addresses("native")]);
   }
