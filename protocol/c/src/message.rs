@@ -52,6 +52,7 @@ pub struct Message {
 struct Owned {
     view: Message,
     message: ringbolt_client::Message,
+    _subjects: (CString, Option<CString>),
     _strings: Vec<CString>,
     headers: Vec<Header>,
 }
@@ -59,14 +60,13 @@ struct Owned {
 pub fn export_message(received: impl Into<Received>) -> *mut Message {
     let received = received.into();
     let (deadline_ns, message) = (received.deadline_nanos().unwrap_or(0), received.message);
-    let fields = message.headers.iter().flat_map(<[&str; 2]>::from);
-    let subjects = [&message.subject, message.reply.as_deref().unwrap_or_default()];
-    let strings: Vec<_> = subjects.into_iter().chain(fields).map(c_string).collect();
+    let strings: Vec<_> = message.headers.iter().flat_map(<[&str; 2]>::from).map(c_string).collect();
+    let (subject, reply) = (c_string(&message.subject), message.reply.as_deref().map(c_string));
     let header = |pair: &[CString]| Header { name: pair[0].as_ptr(), value: pair[1].as_ptr() };
-    let headers: Vec<_> = strings[2..].chunks(2).map(header).collect();
+    let headers: Vec<_> = strings.chunks(2).map(header).collect();
     let view = Message {
-        subject: strings[0].as_ptr(),
-        reply: if message.reply.is_some() { strings[1].as_ptr() } else { null() },
+        subject: subject.as_ptr(),
+        reply: reply.as_ref().map_or(null(), |reply| reply.as_ptr()),
         data: if message.payload.is_empty() { c"".as_ptr() } else { message.payload.as_ptr().cast() },
         size: message.payload.len(),
         headers: if headers.is_empty() { null() } else { headers.as_ptr() },
@@ -86,7 +86,7 @@ pub fn export_message(received: impl Into<Received>) -> *mut Message {
             kv::Operation::Purge => RINGBOLT_KV_PURGE,
         },
     };
-    export(Owned { view, message, _strings: strings, headers }).cast()
+    export(Owned { view, message, _subjects: (subject, reply), _strings: strings, headers }).cast()
 }
 
 /// Fills the caller's array and returns the count. `receive` runs only if there is an array to fill.

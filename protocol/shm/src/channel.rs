@@ -57,6 +57,25 @@ pub struct Channel {
     must_wake: bool,
 }
 
+/// Detects input without access to the channel, so that a thread can poll without holding its lock.
+#[derive(Debug)]
+pub struct Probe {
+    peer: Arc<Region>,
+    read: u64,
+    loans_read: u64,
+    /// The offsets of the cache lines that the next bytes arrive in.
+    lines: [usize; PREFETCH_LINES as usize],
+}
+
+impl Probe {
+    /// Whether the peer has written more than had been read when the probe was made.
+    #[inline]
+    pub fn has_input(&self) -> bool {
+        self.lines.iter().for_each(|&offset| self.peer.prefetch(offset));
+        load(self.peer.word(WRITTEN)) != self.read || load(self.peer.word(LOANS_WRITTEN)) != self.loans_read
+    }
+}
+
 impl Channel {
     pub(crate) fn new(own: Region, peer: Region, layout: Layout) -> Channel {
         Channel {
@@ -183,6 +202,12 @@ impl Channel {
         load(self.peer.word(WRITTEN)) != self.read
             || load(self.peer.word(LOANS_WRITTEN)) != self.loans_read
             || !self.loan.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn probe(&self) -> Probe {
+        let lines = std::array::from_fn(|line| self.locate(self.read + line as u64 * 64, 0).0);
+        Probe { peer: self.peer.clone(), read: self.read, loans_read: self.loans_read, lines }
     }
 
     /// Asks the peer for one wake-up. Returns false if the channel is ready, so that none may come.

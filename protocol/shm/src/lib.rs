@@ -18,7 +18,7 @@ mod stream;
 mod tests;
 mod wakeup;
 
-pub use channel::{Channel, Violation};
+pub use channel::{Channel, Probe, Violation};
 pub use connect::{Connection, Options, accept, connect, request_regions};
 pub use handshake::{Offer, PREAMBLE_BYTES, Preamble};
 pub use layout::{Layout, POOL_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MIN, SLOTS_MAX};

@@ -1,6 +1,6 @@
 //! A channel together with its socket, which behaves like a non-blocking socket.
 
-use crate::channel::Channel;
+use crate::channel::{Channel, Probe};
 use crate::layout::Layout;
 use crate::loan::{Lender, Loan};
 use crate::wakeup::Interest;
@@ -44,6 +44,11 @@ impl Stream {
     #[inline]
     pub fn is_ready(&self, interest: Interest) -> bool {
         self.channel.is_ready(interest) || self.is_closed
+    }
+
+    #[inline]
+    pub fn probe(&self) -> Probe {
+        self.channel.probe()
     }
 
     /// Asks the peer to make the descriptor *readable* once the stream is ready. Returns false if it already

@@ -2,7 +2,6 @@
 
 use super::handle::Client;
 use super::shared::{Shared, State, Task, lock};
-use super::wait::Wait;
 use crate::error::{Error, Result};
 use crate::io::{self, Bell, Link, local_error};
 use crate::options::{ConnectOptions, after};
@@ -13,6 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
+
+const SPINS_PER_TURN: u32 = 256;
 
 /// The I/O of a [`Client`], for an event loop of your own. Call [`drive`](Self::drive) when the descriptor is
 /// readable or the returned time has passed. The descriptor stays the same across reconnects. Dropping the
@@ -45,15 +46,6 @@ impl ConnectOptions {
             Driver { shared, epoll, wire_number, spin, tasks: Mutex::default(), sleepers: Mutex::default() },
         ))
     }
-
-    /// Connects, and runs the client's I/O on a new thread. Use the client with [`Wait`] or any executor.
-    pub fn connect_blocking(self, addresses: impl AsRef<str>) -> Result<Client> {
-        let (client, driver) = self.open(addresses)?;
-        let run = move || Arc::new(driver).run();
-        std::thread::Builder::new().name("ringbolt-client".into()).spawn(run).map_err(local_error)?;
-        client.connected().wait()?;
-        Ok(client)
-    }
 }
 
 impl Driver {
@@ -69,13 +61,6 @@ impl Driver {
                 || task.as_mut().poll(&mut Context::from_waker(&waker.clone().into())).is_pending()
         });
         time
-    }
-
-    /// Drives the client on this thread until it closes.
-    pub fn run(self: Arc<Self>) {
-        while let Some(time) = self.drive() {
-            io::sleep([self.as_fd()], time);
-        }
     }
 
     /// Drives the client until the future finishes, or returns `None` after the timeout. Several threads may
@@ -127,6 +112,14 @@ impl Driver {
         Some(self.wire_number.load(SeqCst)).filter(|&number| number >= 0)
     }
 
+    /// Polls shared memory for a few microseconds without the lock, until there is input or the flag is set.
+    pub(super) fn spin_briefly(&self, is_woken: &AtomicBool) {
+        if let Some(probe) = self.shared.with(State::probe) {
+            let spins = (0..SPINS_PER_TURN).take_while(|_| !probe.has_input() && !is_woken.load(SeqCst));
+            spins.for_each(|_| std::hint::spin_loop());
+        }
+    }
+
     fn drive_until<F: Future>(
         &self,
         mut future: Pin<&mut F>,
@@ -142,7 +135,12 @@ impl Driver {
             {
                 return Some(output);
             }
-            sleeper.sleep(self.as_fd(), time.min(deadline.checked_duration_since(Instant::now())?));
+            let left = deadline.checked_duration_since(Instant::now())?;
+            if time.is_zero() {
+                self.spin_briefly(&sleeper.is_woken);
+            } else {
+                sleeper.sleep(self.as_fd(), time.min(left));
+            }
         }
     }
 }

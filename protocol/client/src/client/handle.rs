@@ -261,7 +261,9 @@ impl Client {
                 return state.link.session.check_open().err().map(Err);
             }
             state.notify();
-            Some(action(&mut state.link.session))
+            let result = action(&mut state.link.session);
+            state.write_if_polling();
+            Some(result)
         };
         self.shared().until(Topic::Room, check).await
     }
@@ -277,6 +279,7 @@ fn enqueue(state: &mut State, publish: Publish<'_>) -> Result<u64> {
         state.link.write();
         state.should_yield = true;
     }
+    state.write_if_polling();
     Ok(number)
 }
 

@@ -1,5 +1,6 @@
 //! The shareable client. Its futures need no particular runtime, because the driver also runs their timers.
 
+mod background;
 mod driver;
 mod handle;
 mod queue;

@@ -1,15 +1,20 @@
 //! The state that a client's handles share with its driver, and how they wait for each other.
 
 use super::queue::{HOLD_TIME, Queue};
+use super::wait::{Poller, offer_poller};
 use crate::error::Result;
 use crate::io::{Bell, Link};
 use crate::message::Message;
 use crate::session::Token;
+use ringbolt_shm::Probe;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
+
+/// A polling client writes this many messages at once after each turn, and batches the rest.
+const DIRECT_WRITES_MAX: u32 = 4;
 
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -38,12 +43,24 @@ pub struct State {
     pub spawned: Vec<Task>,
     pub waiters: BTreeMap<(Topic, u64), Waker>,
     last_waiter: u64,
+    /// The buffer of `read`, which is empty between its calls.
+    touched: Vec<Token>,
     /// Woken after unlocking, because a waker can run any code.
     woken: Vec<Waker>,
     /// The driver is notified through its waker if it is a task, and otherwise through the bell.
     pub driver: Option<Waker>,
     bell: Bell,
+    /// The bell stays rung while the driver polls, so that neither a notification nor a turn is a system call.
+    is_rung: bool,
     is_notified: bool,
+    /// Lets a blocked caller poll in place of the background thread.
+    pub poller: Option<Weak<dyn Poller>>,
+    /// The background thread has left the polling to a caller, and does not see notifications.
+    pub is_standing_by: bool,
+    /// A caller has polled since the background thread last looked.
+    pub has_caller_polled: bool,
+    /// The calls of `write_if_polling` that have written since the last turn.
+    direct_writes: u32,
     /// The full queues that hold up reading, and when they stop doing so.
     holding: Vec<u32>,
     hold_until: Option<Instant>,
@@ -67,10 +84,16 @@ impl Shared {
             spawned: Vec::new(),
             waiters: BTreeMap::new(),
             last_waiter: 0,
+            touched: Vec::new(),
             woken: Vec::new(),
             driver: None,
             bell,
+            is_rung: false,
             is_notified: false,
+            poller: None,
+            is_standing_by: false,
+            has_caller_polled: false,
+            direct_writes: 0,
             holding: Vec::new(),
             hold_until: None,
             last_active: Instant::now(),
@@ -83,9 +106,12 @@ impl Shared {
     pub fn with<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.0);
         let result = action(&mut state);
-        let woken = std::mem::take(&mut state.woken);
-        drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        if let Some(last) = state.woken.pop() {
+            // This allocates only for a second waker.
+            let others = state.woken.split_off(0);
+            drop(state);
+            others.into_iter().chain([last]).for_each(Waker::wake);
+        }
         result
     }
 
@@ -104,11 +130,20 @@ impl Shared {
         std::future::poll_fn(|context| {
             self.with(|state| {
                 if let Some(value) = check(state) {
+                    if let Some(key) = waiter.key.take() {
+                        state.waiters.remove(&key);
+                    }
                     return Poll::Ready(value);
                 }
                 let is_first = state.waiters.first_key_value().is_none_or(|(first, _)| topic < first.0);
                 if is_first && matches!(topic, Topic::Time(_)) {
                     state.notify();
+                }
+                if let Some(poller) = &state.poller
+                    && matches!(topic, Topic::Token(_) | Topic::Room | Topic::Object(_))
+                    && state.link.shared().is_some()
+                {
+                    offer_poller(poller);
                 }
                 state.last_waiter += 1;
                 let key = *waiter.key.get_or_insert((topic, state.last_waiter));
@@ -141,9 +176,33 @@ impl State {
         if !std::mem::replace(&mut self.is_notified, true) {
             match &self.driver {
                 Some(waker) => self.woken.push(waker.clone()),
-                None => self.bell.ring(),
+                None if self.is_rung => {}
+                None => {
+                    self.is_rung = true;
+                    self.bell.ring();
+                }
             }
         }
+    }
+
+    /// Over shared memory a write costs less than waiting for a turn, if the client polls.
+    #[inline]
+    pub fn write_if_polling(&mut self) {
+        if self.link.shared().is_some()
+            && !self.spin().is_zero()
+            && (self.direct_writes < DIRECT_WRITES_MAX || self.is_standing_by)
+        {
+            self.direct_writes = self.direct_writes.saturating_add(1);
+            self.link.write();
+        }
+    }
+
+    /// A probe of shared memory, if only input can give the next turn work.
+    pub fn probe(&mut self) -> Option<Probe> {
+        if self.is_notified || self.spin().is_zero() || self.link.wants_write() {
+            return None;
+        }
+        self.link.shared().map(|(stream, _)| stream.probe())
     }
 
     pub fn wake(&mut self, topic: Topic) {
@@ -162,10 +221,8 @@ impl State {
 
     /// One turn of the driver. Returns the time until the next, or `None` once the client is closed.
     pub fn turn(&mut self) -> Option<Duration> {
-        let has_written = self.link.write();
-        if std::mem::take(&mut self.is_notified) && self.driver.is_none() {
-            self.bell.clear();
-        }
+        let has_written = self.link.write() | (std::mem::take(&mut self.direct_writes) > 0);
+        self.is_notified = false;
         let (now, connects) = (Instant::now(), self.link.session.statistics().connects);
         let may_read = self.update_hold(now);
         if !may_read {
@@ -179,13 +236,23 @@ impl State {
             self.wake(Topic::Status);
         }
         let timer = self.dispatch(now);
-        if self.link.session.is_closed() {
-            return None;
-        } else if now - self.last_active < self.link.session.options().spin.unwrap_or_default() {
+        let is_closed = self.link.session.is_closed();
+        if !is_closed && now - self.last_active < self.spin() {
             return Some(Duration::ZERO);
+        }
+        if std::mem::take(&mut self.is_rung) {
+            self.bell.clear();
+        }
+        if is_closed {
+            return None;
         }
         let times = timer.into_iter().chain(self.hold_until).map(|time| time - now);
         times.chain(self.link.prepare_wait(may_read, now)).min()
+    }
+
+    #[inline]
+    fn spin(&self) -> Duration {
+        self.link.session.options().spin.unwrap_or_default()
     }
 
     /// Returns whether all queues can take more.
@@ -202,7 +269,7 @@ impl State {
     }
 
     fn read(&mut self) -> bool {
-        let mut touched: Vec<Token> = Vec::new();
+        let mut touched = std::mem::take(&mut self.touched);
         let has_read = self.link.read(&mut |message, request, _| {
             if let Some(token) = request {
                 self.answers.insert(token, Ok(Some(message.to_message())));
@@ -214,7 +281,7 @@ impl State {
                 touched.push(token);
             }
         });
-        for token in touched {
+        for token in touched.drain(..) {
             self.wake(Topic::Token(token));
             let Ok(id) = u32::try_from(token) else { continue };
             match self.queues.get_mut(&id) {
@@ -225,6 +292,7 @@ impl State {
                 _ => {}
             }
         }
+        self.touched = touched;
         has_read
     }
 

@@ -101,7 +101,15 @@ impl Subscriber {
 
     /// Takes a queued message without waiting. Fails with [`Error::Closed`] at the end.
     pub fn try_next(&self) -> Result<Option<Message>> {
-        self.client.shared().with(|state| state.pop(self.id)).transpose()
+        let take = |state: &mut State| match state.pop(self.id) {
+            None if state.is_standing_by => {
+                state.has_caller_polled = true;
+                state.turn();
+                state.pop(self.id)
+            }
+            item => item,
+        };
+        self.client.shared().with(take).transpose()
     }
 
     /// Ends the subscription. `next` still returns the messages that are queued or in transit.

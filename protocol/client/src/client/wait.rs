@@ -1,9 +1,11 @@
 //! Running futures without a runtime.
 
 use crate::options::after;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -17,26 +19,57 @@ pub trait Wait: Future + Sized {
 
     /// Cancels the operation and returns `None` if it takes longer.
     fn wait_timeout(self, timeout: Duration) -> Option<Self::Output> {
-        thread_local!(static WAKER: Waker = Arc::new(Unpark(thread::current())).into());
         let (mut future, mut deadline) = (pin!(self), None);
-        loop {
-            let poll = WAKER.with(|waker| future.as_mut().poll(&mut Context::from_waker(waker)));
-            if let Poll::Ready(value) = poll {
-                return Some(value);
+        WAKER.with(|(unpark, waker)| {
+            loop {
+                unpark.is_woken.store(false, SeqCst);
+                POLLER.take();
+                if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(waker)) {
+                    return Some(value);
+                }
+                let now = Instant::now();
+                let deadline = *deadline.get_or_insert(after(now, timeout));
+                let left = deadline.checked_duration_since(now)?;
+                match POLLER.take().and_then(|poller| poller.upgrade()) {
+                    Some(poller) => poller.block(&unpark.is_woken, deadline),
+                    None => thread::park_timeout(left),
+                }
             }
-            let now = Instant::now();
-            thread::park_timeout(deadline.get_or_insert(after(now, timeout)).checked_duration_since(now)?);
-        }
+        })
     }
 }
 
 impl<F: Future> Wait for F {}
 
-struct Unpark(Thread);
+thread_local! {
+    static WAKER: (Arc<Unpark>, Waker) = {
+        let unpark = Arc::new(Unpark { thread: thread::current(), is_woken: false.into() });
+        (unpark.clone(), unpark.into())
+    };
+    /// Set while a future is polled, because `Wait` does not know which client the future belongs to.
+    static POLLER: Cell<Option<Weak<dyn Poller>>> = const { Cell::new(None) };
+}
+
+/// Does a client's I/O on a thread that would otherwise park.
+pub trait Poller: Send + Sync {
+    /// Returns when the flag is set and the thread is unparked, at the deadline, or earlier.
+    fn block(&self, is_woken: &AtomicBool, deadline: Instant);
+}
+
+/// Names the client that the future being polled waits for.
+pub fn offer_poller(poller: &Weak<dyn Poller>) {
+    POLLER.try_with(|offered| offered.set(Some(poller.clone()))).ok();
+}
+
+struct Unpark {
+    thread: Thread,
+    is_woken: AtomicBool,
+}
 
 impl Wake for Unpark {
     fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        self.is_woken.store(true, SeqCst);
+        self.thread.unpark();
     }
 }
 

@@ -9,6 +9,7 @@ mod messaging;
 mod objects;
 mod outages;
 mod pipelines;
+mod polling;
 mod recovery;
 mod released_api;
 mod simulation;
