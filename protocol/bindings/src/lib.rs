@@ -4,6 +4,7 @@
 pub mod json;
 mod options;
 mod source;
+pub mod tasks;
 
 pub use options::{Options, choose, subscription};
-pub use source::{Received, Source};
+pub use source::{Received, Source, unix_nanos};

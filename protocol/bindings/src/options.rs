@@ -123,7 +123,7 @@ pub fn choose<K: PartialEq + Display, T: Copy>(option: &str, given: K, choices: 
     })
 }
 
-fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     match text.parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
         Err(_) => humantime::parse_duration(text).ok(),

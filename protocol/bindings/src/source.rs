@@ -5,7 +5,7 @@ use async_lock::Mutex;
 use ringbolt_client::registry::{self, Agent};
 use ringbolt_client::streams::{Consumer, ConsumerConfig, Reader, StoredMessage, Streams};
 use ringbolt_client::{
-    Bytes, Compression, Error, Headers, Message, Priority, Result, Subscriber, kv, objects,
+    Bytes, Compression, Error, Headers, Message, Priority, Result, Subscriber, kv, objects, tasks,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Received {
 }
 
 impl Received {
-    fn new(subject: String, payload: Bytes) -> Self {
+    pub fn new(subject: String, payload: Bytes) -> Self {
         Self::from(Message {
             subscription: 0,
             subject,
@@ -62,7 +62,7 @@ impl From<kv::Entry> for Received {
     }
 }
 
-fn unix_nanos(time: SystemTime) -> u64 {
+pub fn unix_nanos(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
@@ -92,6 +92,7 @@ enum Cursor {
     Reader(Box<Reader>),
     Watch(Box<kv::Watch>),
     Objects(Box<objects::Watch>),
+    Task(Box<tasks::Watch>),
 }
 
 impl Source {
@@ -112,14 +113,24 @@ impl Source {
     pub async fn receive(&self, max: usize) -> Result<Vec<Received>> {
         check_count(max)?;
         match &self.0 {
-            Kind::Stored(stored) => Ok(vec![stored.next().await?]),
-            Kind::Changes(watch) => {
-                let change = watch.next().await?;
-                Ok(vec![Received::new(change.event.clone(), json::print(change)?.into())])
-            }
+            Kind::Stored(_) | Kind::Changes(_) => Ok(vec![self.next().await?]),
             Kind::Subscriber(_) | Kind::Agent(_) => {
                 let messages = self.subscriber()?.next_many(max).await.ok_or(Error::Closed)??;
                 Ok(messages.into_iter().map(Received::from).collect())
+            }
+        }
+    }
+
+    /// Like `receive`, for one message.
+    pub async fn next(&self) -> Result<Received> {
+        match &self.0 {
+            Kind::Stored(stored) => stored.next().await,
+            Kind::Changes(watch) => {
+                let change = watch.next().await?;
+                Ok(Received::new(change.event.clone(), json::print(change)?.into()))
+            }
+            Kind::Subscriber(_) | Kind::Agent(_) => {
+                self.subscriber()?.next().await.ok_or(Error::Closed)?.map(Received::from)
             }
         }
     }
@@ -200,6 +211,14 @@ impl Cursor {
             Cursor::Watch(watch) => {
                 watch.next().await.map(|entry| Received { pending: watch.pending(), ..entry.into() })
             }
+            Cursor::Task(watch) => {
+                let update = watch.next().await?.ok_or(Error::Closed)?;
+                let received = match update.progress {
+                    Some(report) => Received::new("progress".into(), report),
+                    None => Received::new(update.state.to_string(), Bytes::new()),
+                };
+                Ok(Received { deliveries: update.attempt, ..received })
+            }
             Cursor::Objects(watch) => {
                 let info = watch.next().await?;
                 let received = Received::new(info.name.clone(), json::print(info)?.into());
@@ -242,6 +261,12 @@ impl From<kv::Watch> for Source {
 impl From<objects::Watch> for Source {
     fn from(watch: objects::Watch) -> Self {
         Self::stored(watch.pending(), Cursor::Objects(watch.into()))
+    }
+}
+
+impl From<tasks::Watch> for Source {
+    fn from(watch: tasks::Watch) -> Self {
+        Self::stored(0, Cursor::Task(watch.into()))
     }
 }
 

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import signal
 import subprocess
 from pathlib import Path
 from subprocess import PIPE
@@ -100,3 +101,45 @@ def test_service_example_has_one_thread_and_survives_a_restart(
         assert client.registry.call("echo", "after").data == b"after"
         wait_until(lambda: len(list(Path(f"/proc/{service.pid}/task").iterdir())) == 1)
     assert service.returncode == 0
+
+
+def test_program_that_only_polls_without_waiting_reconnects(api: Path, server: Server) -> None:
+    options = ["connection_timeout", "300ms", "retry_on_initial_connect", "true"]
+    with subprocess.Popen([api, "occasional_poller", server.unix, *options], stdout=PIPE) as process:
+        assert process.stdout and process.stdout.readline() and process.stdout.readline()
+        server.kill()
+        server.start()
+        with ringbolt.connect(server.unix) as client:
+
+            def has_received() -> bool:
+                client.publish("data", b"after")
+                return process.poll() is not None
+
+            wait_until(has_received)
+    assert process.returncode == 0
+
+
+def test_tasks_reach_each_outcome_without_memory_errors(server: Server, tmp_path: Path) -> None:
+    leaks = ["--leak-check=full", "--show-leak-kinds=definite", "--errors-for-leak-kinds=definite"]
+    program = build(SOURCES / "tests/tasks.c", tmp_path, "-g")
+    run("valgrind", "--quiet", "--error-exitcode=1", *leaks, program, "outcomes", server.address)
+
+
+def test_job_outlasts_the_wait_of_its_queue_without_a_call(server: Server, tmp_path: Path) -> None:
+    program = build(SOURCES / "tests/tasks.c", tmp_path, "-g", "-no-pie", "-fsanitize=address")
+    run(program, "long_job", server.address)
+
+
+def test_worker_example_serves_python_through_a_restart_and_exits_on_ctrl_c(
+    server: Server, client: ringbolt.Client, tmp_path: Path
+) -> None:
+    with subprocess.Popen([build(SOURCES / "examples/worker.c", tmp_path), server.unix]) as worker:
+        try:
+            assert client.tasks.submit("shout", b"before").result(timeout=60) == b"BEFORE"
+            server.kill()
+            server.start()
+            wait_until(client.registry.list_agents)
+            assert client.tasks.submit("shout", b"after").result(timeout=60) == b"AFTER"
+        finally:
+            worker.send_signal(signal.SIGINT)
+    assert worker.returncode == 0

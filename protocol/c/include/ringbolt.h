@@ -6,7 +6,8 @@
 //   with the _free function of its type, in any order. Those functions accept NULL.
 // - A pointer may be NULL only where it is called optional, or if its size is 0.
 // - A timeout is in milliseconds, or RINGBOLT_FOREVER. Other waits end after the option request_timeout.
-// - I/O happens only inside calls. A program that is not waiting in one must call ringbolt_drive().
+// - I/O happens only inside calls. A program that is not waiting in one must call ringbolt_drive(),
+//   unless it holds a job of that client.
 // - Threads may share all handles, but must not change options or free a handle that another thread uses.
 //   A child process must not use or free the handles that it inherits.
 
@@ -72,10 +73,13 @@ typedef enum {
     RINGBOLT_SLOW_CONSUMER = 12,
     // A stream or the registry reported an error. The detail is JetStream's err_code, or else the status.
     RINGBOLT_API_ERROR = 13,
-    // The stream, consumer, message, bucket, key or agent does not exist.
+    // The stream, consumer, message, bucket, key, agent or task does not exist.
     RINGBOLT_NOT_FOUND = 14,
     // A bug in the library. Free the client.
     RINGBOLT_INTERNAL_ERROR = 15,
+    // The task has failed. ringbolt_last_error() has the reason and the text of its last worker.
+    RINGBOLT_TASK_FAILED = 16,
+    RINGBOLT_TASK_CANCELED = 17,
 } ringbolt_status_t;
 
 // Later versions may add kinds.
@@ -110,6 +114,12 @@ typedef struct ringbolt_client_t ringbolt_client_t;
 // A source of messages: a subscription to a subject, a consumer, a reader, a watch or an agent.
 // It continues across reconnects.
 typedef struct ringbolt_subscription_t ringbolt_subscription_t;
+
+// A handle to a stored task. Freeing it does not cancel the task.
+typedef struct ringbolt_task_t ringbolt_task_t;
+
+// Receives the jobs of one capability, across reconnects.
+typedef struct ringbolt_worker_t ringbolt_worker_t;
 
 // Header names are case-sensitive and may repeat.
 typedef struct {
@@ -174,6 +184,21 @@ typedef struct {
     uint64_t count;
     uint32_t subscription;
 } ringbolt_event_t;
+
+// One attempt at a task. Only the library creates one: do not pass it a copy.
+typedef struct {
+    // The id of the task.
+    const char *id;
+    // NULL if the task has none.
+    const char *key;
+    // The input, which does not end in NUL.
+    const char *data;
+    size_t size;
+    // Counts from 1. An earlier attempt may have done some or all of the work.
+    uint64_t attempt;
+    // In nanoseconds since the Unix epoch, or 0.
+    uint64_t deadline_ns;
+} ringbolt_job_t;
 
 #ifdef __cplusplus
 extern "C" {
@@ -250,7 +275,8 @@ ringbolt_status_t ringbolt_publish(const ringbolt_client_t *client,
                                    const ringbolt_publish_options_t *options,
                                    uint64_t *out_number);
 
-// Like ringbolt_publish(), but always batches, and returns RINGBOLT_BUFFER_FULL instead of waiting.
+// Like ringbolt_publish(), but leaves I/O to later calls, and returns RINGBOLT_BUFFER_FULL instead of
+// waiting.
 ringbolt_status_t ringbolt_try_publish(const ringbolt_client_t *client,
                                        const char *subject,
                                        const void *data,
@@ -512,6 +538,94 @@ ringbolt_status_t ringbolt_registry_get(const ringbolt_client_t *client, const c
 // Yields a message for each change, with the subject "up", "down", "healthy" or "unhealthy" and JSON data.
 ringbolt_status_t ringbolt_registry_watch(const ringbolt_client_t *client,
                                           ringbolt_subscription_t **out_watch);
+
+// Creates or changes the storage of tasks, as in {"replicas":1,"max_age":"2d"}. Without this call, the first
+// submitter or worker creates it with the defaults. In the JSON of tasks, a duration may also be in seconds.
+ringbolt_status_t ringbolt_task_setup(const ringbolt_client_t *client, const char *config_json);
+
+// Stores a task for a worker of the capability. `options_json` is optional, as are its fields:
+// {"id":"a-7","key":"a","priority":"high","deadline":"10m"}. Submitting an id again gives the same task.
+ringbolt_status_t ringbolt_task_submit(const ringbolt_client_t *client,
+                                       const char *capability,
+                                       const void *data,
+                                       size_t size,
+                                       const char *options_json,
+                                       ringbolt_task_t **out_task);
+
+// Finds a task by its id, or returns RINGBOLT_NOT_FOUND.
+ringbolt_status_t ringbolt_task_get(const ringbolt_client_t *client,
+                                    const char *id,
+                                    ringbolt_task_t **out_task);
+
+// Gives an array with the status of the latest tasks, up to `limit`.
+ringbolt_status_t ringbolt_task_list(const ringbolt_client_t *client, size_t limit, char **out_json);
+
+// The task's id, which is valid as long as the handle.
+const char *ringbolt_task_id(const ringbolt_task_t *task);
+
+// Gives "id", "capability", "state", "attempt", "worker", "submitted_ns", "deadline_ns", "finished_ns", and
+// the "reason" and "error" of a failed task. Fields that do not apply are null.
+ringbolt_status_t ringbolt_task_status(const ringbolt_task_t *task, char **out_json);
+
+// Waits for the result, across reconnects. A task without one gives RINGBOLT_TASK_FAILED or
+// RINGBOLT_TASK_CANCELED. A timeout does not affect the task.
+ringbolt_status_t ringbolt_task_result(const ringbolt_task_t *task,
+                                       int32_t timeout_ms,
+                                       ringbolt_message_t **out_result);
+
+// For event loops: like ringbolt_task_result(), but succeeds with NULL instead of waiting.
+ringbolt_status_t ringbolt_task_try_result(const ringbolt_task_t *task, ringbolt_message_t **out_result);
+
+// Follows a task from its current state. In each message, `subject` is a state, or "progress" with the
+// worker's report as `data`, and `deliveries` is the attempt. RINGBOLT_CLOSED follows the final state.
+ringbolt_status_t ringbolt_task_watch(const ringbolt_task_t *task, ringbolt_subscription_t **out_watch);
+
+// Cancels the task unless it has ended. The optional `out_canceled` is false if it had completed or failed.
+ringbolt_status_t ringbolt_task_cancel(const ringbolt_task_t *task, bool *out_canceled);
+
+void ringbolt_task_free(ringbolt_task_t *task);
+
+// Joins the queue of a capability. `options_json` is optional, as are its fields:
+// {"name":"scanner","concurrency":4,"attempts":5,"wait":"30s"}. The worker has a thread that does the
+// client's I/O while the program holds a job, so a job may run for any time without a call.
+ringbolt_status_t ringbolt_worker_start(const ringbolt_client_t *client,
+                                        const char *capability,
+                                        const char *options_json,
+                                        ringbolt_worker_t **out_worker);
+
+// Waits for a free slot and a job. A timeout loses nothing.
+ringbolt_status_t ringbolt_worker_next(const ringbolt_worker_t *worker,
+                                       int32_t timeout_ms,
+                                       ringbolt_job_t **out_job);
+
+// For event loops: takes a job that is ready, or succeeds with NULL.
+ringbolt_status_t ringbolt_worker_try_next(const ringbolt_worker_t *worker, ringbolt_job_t **out_job);
+
+// Leaves the queue. The worker yields the jobs in transit, and RINGBOLT_CLOSED once all jobs have ended.
+ringbolt_status_t ringbolt_worker_stop(const ringbolt_worker_t *worker);
+
+// Stops the worker, and fails the attempts that it has not yielded. The other jobs continue.
+void ringbolt_worker_free(ringbolt_worker_t *worker);
+
+// Sends a report to the task's current watchers.
+ringbolt_status_t ringbolt_job_progress(const ringbolt_job_t *job, const void *data, size_t size);
+
+// Whether the program should stop and free the job, because its outcome no longer counts: the task was
+// canceled, has expired or has passed to another worker, or the client has closed.
+bool ringbolt_job_is_canceled(const ringbolt_job_t *job);
+
+// Ends the attempt with a result, and waits for the server's confirmation, across reconnects. Only the first
+// outcome of a job counts, and none once it is canceled.
+ringbolt_status_t ringbolt_job_complete(const ringbolt_job_t *job, const void *data, size_t size);
+
+// Like ringbolt_job_complete(), without a result. The task runs again if it has attempts left.
+ringbolt_status_t ringbolt_job_fail(const ringbolt_job_t *job, const char *reason);
+
+// Like ringbolt_job_fail(), but the task fails now.
+ringbolt_status_t ringbolt_job_reject(const ringbolt_job_t *job, const char *reason);
+
+// Frees the job. If it has no outcome, the attempt fails.
+void ringbolt_job_free(ringbolt_job_t *job);
 
 // Frees a string that came through an out parameter.
 void ringbolt_string_free(char *string);

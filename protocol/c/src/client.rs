@@ -3,6 +3,7 @@
 use crate::pointers::{Text, export, export_string, required, timeout};
 use crate::status::{Status, guard, guard_value, produce};
 use ringbolt_bindings::{Options, json};
+use ringbolt_client::tasks::Tasks;
 use ringbolt_client::{Driver, Error, Result};
 use std::ffi::{c_char, c_int};
 use std::mem::MaybeUninit;
@@ -14,11 +15,15 @@ use std::time::{Duration, Instant};
 /// Up to this many calls per period do I/O without having to wait. Faster callers get batching instead.
 const EAGER_CALLS_MAX: u64 = 16;
 const EAGER_PERIOD: Duration = Duration::from_millis(10);
+/// A longer wait completes a reconnect by itself.
+const LOGIN_TIME: Duration = Duration::from_millis(100);
+const CATCH_UP_TURNS_MAX: usize = 64;
 
 /// A connection that reconnects by itself.
 #[derive(Clone)]
 pub struct Client {
     pub inner: ringbolt_client::Client,
+    pub tasks: Tasks,
     driver: Arc<Driver>,
     /// The start of the current period, and its calls so far.
     eager: Arc<Mutex<(Instant, u64)>>,
@@ -31,6 +36,7 @@ impl Client {
         let options = options.cloned().unwrap_or_default().build()?;
         let (inner, driver) = options.open(addresses.get("addresses")?)?;
         Ok(Client {
+            tasks: inner.tasks(),
             inner,
             driver: Arc::new(driver),
             eager: Arc::new(Mutex::new((Instant::now(), 0))),
@@ -43,13 +49,29 @@ impl Client {
     }
 
     pub fn wait_for<T>(&self, millis: i32, future: impl Future<Output = Result<T>>) -> Result<T> {
-        self.keep_up(false);
-        self.driver.block_on(future, Some(timeout(millis)?)).ok_or(Error::TimedOut)?
+        let time = timeout(millis)?;
+        self.keep_up(time < LOGIN_TIME);
+        self.driver.block_on(future, Some(time)).ok_or(Error::TimedOut)?
     }
 
     /// Like `wait`, for a future that only queues a message.
     pub fn send<T>(&self, future: impl Future<Output = Result<T>>) -> Result<T> {
         self.wait(future).inspect(|_| self.keep_up(true))
+    }
+
+    /// Does the I/O and the background work that need no waiting.
+    pub fn catch_up(&self) {
+        for _ in 0..CATCH_UP_TURNS_MAX {
+            if self.driver.drive() != Some(Duration::ZERO) {
+                break;
+            }
+        }
+        self.turn();
+    }
+
+    /// Unlike `drive`, this leaves the descriptor readable, so an event loop sees what arrived.
+    fn turn(&self) {
+        self.driver.block_on(std::future::pending::<()>(), Some(Duration::ZERO));
     }
 
     /// A worker with a backlog never waits, but its replies, acknowledgements and pongs must still go out.
@@ -61,8 +83,7 @@ impl Client {
             if may_wait && !self.has_event_loop.load(Relaxed) {
                 self.driver.finish_reconnect();
             }
-            // Unlike `drive`, this leaves the descriptor readable, so an event loop sees what arrived.
-            self.driver.block_on(std::future::pending::<()>(), Some(Duration::ZERO));
+            self.turn();
         }
     }
 }

@@ -24,4 +24,10 @@ mod kv;
 
 mod registry;
 
+mod tasks;
+
+mod worker;
+
+mod heartbeat;
+
 mod pointers;

@@ -110,7 +110,8 @@ pub unsafe extern "C" fn ringbolt_publish(
     })
 }
 
-/// Like ringbolt_publish(), but always batches, and returns RINGBOLT_BUFFER_FULL instead of waiting.
+/// Like ringbolt_publish(), but leaves I/O to later calls, and returns RINGBOLT_BUFFER_FULL instead of
+/// waiting.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_try_publish(
     client: Option<&Client>,

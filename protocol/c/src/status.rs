@@ -34,10 +34,13 @@ pub enum Status {
     RINGBOLT_SLOW_CONSUMER = 12,
     /// A stream or the registry reported an error. The detail is JetStream's err_code, or else the status.
     RINGBOLT_API_ERROR = 13,
-    /// The stream, consumer, message, bucket, key or agent does not exist.
+    /// The stream, consumer, message, bucket, key, agent or task does not exist.
     RINGBOLT_NOT_FOUND = 14,
     /// A bug in the library. Free the client.
     RINGBOLT_INTERNAL_ERROR = 15,
+    /// The task has failed. ringbolt_last_error() has the reason and the text of its last worker.
+    RINGBOLT_TASK_FAILED = 16,
+    RINGBOLT_TASK_CANCELED = 17,
 }
 
 thread_local!(static LAST_ERROR: RefCell<(CString, u64)> = RefCell::default());
@@ -112,6 +115,8 @@ pub fn classify(error: &Error) -> (Status, u64) {
             if code == 404 { RINGBOLT_NOT_FOUND } else { RINGBOLT_API_ERROR },
             if error_code == 0 { code.into() } else { error_code.into() },
         ),
+        Error::TaskFailed { .. } => (RINGBOLT_TASK_FAILED, 0),
+        Error::TaskCanceled => (RINGBOLT_TASK_CANCELED, 0),
         _ => (RINGBOLT_INTERNAL_ERROR, 0),
     }
 }

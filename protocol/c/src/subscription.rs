@@ -68,7 +68,11 @@ pub extern "C" fn ringbolt_next(
     out_message: Option<&mut MaybeUninit<*mut Message>>,
 ) -> Status {
     produce(out_message, || {
-        Ok(export_message(required(subscription, "subscription")?.receive(1, timeout_ms)?.remove(0)))
+        let subscription = required(subscription, "subscription")?;
+        if subscription.source.is_consumer() {
+            return Ok(export_message(subscription.receive(1, timeout_ms)?.remove(0)));
+        }
+        subscription.client.wait_for(timeout_ms, subscription.source.next()).map(export_message)
     })
 }
 
@@ -92,11 +96,9 @@ pub extern "C" fn ringbolt_try_next(
     subscription: Option<&Subscription>,
     out_message: Option<&mut MaybeUninit<*mut Message>>,
 ) -> Status {
-    produce(out_message, || {
-        match poll_until_stalled(required(subscription, "subscription")?.source.receive(1)) {
-            Poll::Ready(messages) => Ok(export_message(messages?.remove(0))),
-            Poll::Pending => Ok(std::ptr::null_mut()),
-        }
+    produce(out_message, || match poll_until_stalled(required(subscription, "subscription")?.source.next()) {
+        Poll::Ready(message) => message.map(export_message),
+        Poll::Pending => Ok(std::ptr::null_mut()),
     })
 }
 
@@ -125,7 +127,7 @@ pub extern "C" fn ringbolt_subscription_free(subscription: Option<Box<Subscripti
 }
 
 /// Polls again while the future wakes itself, which no descriptor would report.
-fn poll_until_stalled<F: Future>(future: F) -> Poll<F::Output> {
+pub fn poll_until_stalled<F: Future>(future: F) -> Poll<F::Output> {
     struct Woken(AtomicBool);
     impl Wake for Woken {
         fn wake(self: Arc<Self>) {

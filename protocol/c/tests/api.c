@@ -1,19 +1,11 @@
 // Tests of the C API. protocol/bindings/tests/test_c.py builds this with AddressSanitizer and runs it.
 //
 //   api TEST ADDRESS [OPTION VALUE]...
-#include <assert.h>
+#include "expect.h"
 #include <poll.h>
 #include <pthread.h>
-#include <ringbolt.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
+#include <unistd.h>
 
-#define PATIENCE 30000
-#define EXPECT(status, call) expect(RINGBOLT_##status, call, __LINE__)
-#define OK(call) EXPECT(OK, call)
-#define INVALID(call, text) (EXPECT(INVALID, call), assert(strstr(ringbolt_last_error(), text)))
-#define CONTAINS(call, text) (OK(call), assert(strstr(string, text)), ringbolt_string_free(string))
 #define OPTIONS(...) &(ringbolt_publish_options_t){sizeof(ringbolt_publish_options_t), __VA_ARGS__}
 
 static const char *address;
@@ -21,19 +13,6 @@ static ringbolt_client_t *client;
 static ringbolt_message_t *message, *messages[8];
 static size_t count;
 static char *string;
-
-static void expect(ringbolt_status_t wanted, ringbolt_status_t status, int line) {
-    if (status != wanted) {
-        fprintf(stderr, "line %d: status %d, not %d: %s\n", line, status, wanted, ringbolt_last_error());
-        abort();
-    }
-}
-
-// Checks the payload and frees the message.
-static void consume(ringbolt_message_t *received, const char *data) {
-    assert(received->size == strlen(data) && !memcmp(received->data, data, received->size));
-    ringbolt_message_free(received);
-}
 
 static ringbolt_message_t *next(ringbolt_subscription_t *subscription) {
     OK(ringbolt_next(subscription, PATIENCE, &message));
@@ -327,6 +306,18 @@ static void lost_server(void) {
     assert(is_reported);
 }
 
+// The caller restarts the server after the second line of output, and then publishes.
+static void occasional_poller(void) {
+    ringbolt_subscription_t *data;
+    OK(ringbolt_subscribe(client, "data", NULL, NULL, &data));
+    puts("subscribed");
+    fflush(stdout);
+    alarm(100);
+    while (ringbolt_next(data, 0, &message) == RINGBOLT_TIMED_OUT) usleep(300000);
+    consume(message, "after");
+    ringbolt_subscription_free(data);
+}
+
 int main(int argc, char **argv) {
     ringbolt_options_t *options = ringbolt_options_new();
     for (int index = 3; index < argc; index += 2) {
@@ -339,10 +330,9 @@ int main(int argc, char **argv) {
     puts(string);
     fflush(stdout);
     ringbolt_string_free(string);
-#define RUN(test) (!strcmp(argv[1], #test) && (test(), true))
     bool has_run = RUN(messaging) || RUN(requests_across_threads) || RUN(bad_arguments) || RUN(streams) ||
                    RUN(buckets) || RUN(registry) || RUN(event_loop_sleeps_when_idle) || RUN(lost_server) ||
-                   RUN(busy_worker_does_not_hold_back_its_reply) || RUN(jobs);
+                   RUN(busy_worker_does_not_hold_back_its_reply) || RUN(jobs) || RUN(occasional_poller);
     ringbolt_client_free(client);
     return !has_run;
 }

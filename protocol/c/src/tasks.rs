@@ -1,0 +1,186 @@
+//! Submitting tasks and following them.
+
+use crate::client::Client;
+use crate::message::{Message, export_message};
+use crate::pointers::{Text, c_string, export, export_string, required, slice};
+use crate::status::{Status, guard, guard_value, produce};
+use crate::subscription::{Subscription, poll_until_stalled};
+use ringbolt_bindings::{Received, json, tasks as documents};
+use ringbolt_client::{Bytes, Error, Result, tasks};
+use std::ffi::{CString, c_char, c_void};
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::Poll;
+
+/// cbindgen:ignore
+type Waiting = Pin<Box<dyn Future<Output = Result<Bytes>> + Send>>;
+
+/// A handle to a stored task. Freeing it does not cancel the task.
+pub struct Task {
+    inner: tasks::Task,
+    id: CString,
+    /// A wait outlives the call that started it, so that calls with short timeouts still reach the result.
+    waiting: Mutex<Option<Waiting>>,
+    client: Client,
+}
+
+impl Task {
+    fn start(client: &Client, start: impl Future<Output = Result<tasks::Task>>) -> Result<*mut Task> {
+        let inner = client.wait(start)?;
+        Ok(export(Task {
+            id: c_string(inner.id()),
+            inner,
+            waiting: Mutex::default(),
+            client: client.clone(),
+        }))
+    }
+
+    /// Continues the wait for the result. If `advance` fails, the wait is kept for the next call.
+    fn result(&self, advance: impl FnOnce(&mut Waiting) -> Result<Result<Bytes>>) -> Result<*mut Message> {
+        let kept = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = kept().take().unwrap_or_else(|| {
+            let task = self.inner.clone();
+            Box::pin(async move { task.result().await })
+        });
+        let outcome = advance(&mut waiting).inspect_err(|_| *kept() = Some(waiting))?;
+        Ok(export_message(Received::new(self.inner.id().into(), outcome?)))
+    }
+}
+
+/// Creates or changes the storage of tasks, as in {"replicas":1,"max_age":"2d"}. Without this call, the first
+/// submitter or worker creates it with the defaults. In the JSON of tasks, a duration may also be in seconds.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_setup(client: Option<&Client>, config_json: Text) -> Status {
+    guard(|| {
+        let client = required(client, "client")?;
+        let config = documents::config(config_json.get("config_json")?)?;
+        client.wait(client.tasks.setup(&config)).map(drop)
+    })
+}
+
+/// Stores a task for a worker of the capability. `options_json` is optional, as are its fields:
+/// {"id":"a-7","key":"a","priority":"high","deadline":"10m"}. Submitting an id again gives the same task.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_task_submit(
+    client: Option<&Client>,
+    capability: Text,
+    data: *const c_void,
+    size: usize,
+    options_json: Text,
+    out_task: Option<&mut MaybeUninit<*mut Task>>,
+) -> Status {
+    produce(out_task, || {
+        let client = required(client, "client")?;
+        let options = documents::submission(options_json.optional("options_json")?.unwrap_or("{}"))?;
+        // SAFETY: `data` has `size` bytes.
+        let data: &[u8] = unsafe { slice(data.cast(), size, "data") }?;
+        Task::start(client, client.tasks.submit(capability.get("capability")?, data, &options))
+    })
+}
+
+/// Finds a task by its id, or returns RINGBOLT_NOT_FOUND.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_get(
+    client: Option<&Client>,
+    id: Text,
+    out_task: Option<&mut MaybeUninit<*mut Task>>,
+) -> Status {
+    produce(out_task, || {
+        let client = required(client, "client")?;
+        Task::start(client, client.tasks.get(id.get("id")?))
+    })
+}
+
+/// Gives an array with the status of the latest tasks, up to `limit`.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_list(
+    client: Option<&Client>,
+    limit: usize,
+    out_json: Option<&mut MaybeUninit<*mut c_char>>,
+) -> Status {
+    produce(out_json, || {
+        let client = required(client, "client")?;
+        let tasks = client.wait(client.tasks.list(limit))?;
+        json::print(tasks.iter().map(documents::status).collect::<Vec<_>>()).map(export_string)
+    })
+}
+
+/// The task's id, which is valid as long as the handle.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_id(task: Option<&Task>) -> *const c_char {
+    task.map_or(std::ptr::null(), |task| task.id.as_ptr())
+}
+
+/// Gives "id", "capability", "state", "attempt", "worker", "submitted_ns", "deadline_ns", "finished_ns", and
+/// the "reason" and "error" of a failed task. Fields that do not apply are null.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_status(
+    task: Option<&Task>,
+    out_json: Option<&mut MaybeUninit<*mut c_char>>,
+) -> Status {
+    produce(out_json, || {
+        let Task { inner, client, .. } = required(task, "task")?;
+        json::print(documents::status(&client.wait(inner.status())?)).map(export_string)
+    })
+}
+
+/// Waits for the result, across reconnects. A task without one gives RINGBOLT_TASK_FAILED or
+/// RINGBOLT_TASK_CANCELED. A timeout does not affect the task.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_result(
+    task: Option<&Task>,
+    timeout_ms: i32,
+    out_result: Option<&mut MaybeUninit<*mut Message>>,
+) -> Status {
+    produce(out_result, || {
+        let task = required(task, "task")?;
+        task.result(|waiting| task.client.wait_for(timeout_ms, async { Ok(waiting.await) }))
+    })
+}
+
+/// For event loops: like ringbolt_task_result(), but succeeds with NULL instead of waiting.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_try_result(
+    task: Option<&Task>,
+    out_result: Option<&mut MaybeUninit<*mut Message>>,
+) -> Status {
+    let advance = |waiting: &mut Waiting| match poll_until_stalled(waiting) {
+        Poll::Ready(outcome) => Ok(outcome),
+        Poll::Pending => Err(Error::TimedOut),
+    };
+    produce(out_result, || match required(task, "task")?.result(advance) {
+        Err(Error::TimedOut) => Ok(std::ptr::null_mut()),
+        result => result,
+    })
+}
+
+/// Follows a task from its current state. In each message, `subject` is a state, or "progress" with the
+/// worker's report as `data`, and `deliveries` is the attempt. RINGBOLT_CLOSED follows the final state.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_watch(
+    task: Option<&Task>,
+    out_watch: Option<&mut MaybeUninit<*mut Subscription>>,
+) -> Status {
+    produce(out_watch, || {
+        let Task { inner, client, .. } = required(task, "task")?;
+        Subscription::start(client, inner.watch())
+    })
+}
+
+/// Cancels the task unless it has ended. The optional `out_canceled` is false if it had completed or failed.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_cancel(
+    task: Option<&Task>,
+    out_canceled: Option<&mut MaybeUninit<bool>>,
+) -> Status {
+    produce(out_canceled.or(Some(&mut MaybeUninit::uninit())), || {
+        let Task { inner, client, .. } = required(task, "task")?;
+        Ok(client.wait(inner.cancel())?.state == tasks::State::Canceled)
+    })
+}
+
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_free(task: Option<Box<Task>>) {
+    guard_value(|| drop(task));
+}
