@@ -112,6 +112,7 @@ impl Connection {
         }
         self.link.session.outbox().payload(&loan);
         self.link.session.advance(written);
+        self.link.session.outbox().acknowledge_job(&publish);
         self.write();
         Ok(number)
     }

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
 const ACK_PREFIX: &str = "$JS.ACK.";
+pub(crate) const IN_MEMORY_ACKS: &str = "$JS.ACK.ringbolt.";
 /// The server keeps no more of the reason for a failure.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -32,6 +33,8 @@ pub struct Publish<'a> {
     pub(crate) may_batch: bool,
     /// Set for the result of a job: its publisher's reply subject, which is empty if there is none.
     pub(crate) job_reply: Option<&'a str>,
+    /// Set for a reply that goes straight to a job's publisher: the ack subject of the job.
+    pub(crate) job_ack: Option<&'a str>,
 }
 
 impl<'a> Publish<'a> {
@@ -50,6 +53,7 @@ impl<'a> Publish<'a> {
             is_correlated: false,
             may_batch: true,
             job_reply: None,
+            job_ack: None,
         }
     }
 
@@ -155,18 +159,19 @@ impl<'a> MessageRef<'a> {
     }
 
     /// The reply to this request, with its priority and correlation id. For a job from an ack group, it is
-    /// the result, which also acknowledges the job. A server of version 0.2.0 takes no results, so there it
-    /// goes to the job's publisher and the job still needs an acknowledgement.
+    /// the result, which also acknowledges the job.
     #[inline]
     pub fn response(&self, payload: &'a [u8]) -> Result<Publish<'a>> {
-        let (subject, job_reply) = match self.reply {
-            Some(reply) if !reply.starts_with(ACK_PREFIX) => (Some(reply), None),
-            reply if self.is_job() => (reply, Some(self.header(headers::REPLY).unwrap_or_default())),
-            reply => (reply.and(self.header(headers::REPLY)), None),
+        let (subject, job_reply, job_ack) = match self.reply {
+            Some(reply) if !reply.starts_with(ACK_PREFIX) => (Some(reply), None, None),
+            // The server would forward only the first result, and only while it has the job.
+            reply if self.is_requested_job() => (self.header(headers::REPLY), None, reply),
+            reply if self.is_job() => (reply, Some(self.header(headers::REPLY).unwrap_or_default()), None),
+            reply => (reply.and(self.header(headers::REPLY)), None, None),
         };
         let subject = subject.ok_or_else(|| self.invalid("has no reply subject"))?;
         // Response permissions do not cover batches.
-        let publish = Publish { may_batch: false, job_reply, ..Publish::new(subject, payload) };
+        let publish = Publish { may_batch: false, job_reply, job_ack, ..Publish::new(subject, payload) };
         Ok(publish.priority(self.priority).correlation_id(self.correlation_id))
     }
 
@@ -189,6 +194,14 @@ impl<'a> MessageRef<'a> {
         // The long form starts with a domain and an account.
         let skipped = if tokens.clone().count() == 7 { 0 } else { 2 };
         Some(tokens.skip(skipped))
+    }
+
+    /// Whether the message is a job of an in-memory group whose result belongs on its reply subject.
+    #[cold]
+    fn is_requested_job(&self) -> bool {
+        self.reply.is_some_and(|reply| reply.starts_with(IN_MEMORY_ACKS))
+            && self.header(headers::REPLY).is_some()
+            && self.header(headers::RESULT).is_none()
     }
 
     /// Whether the message comes from an ack group of either kind.

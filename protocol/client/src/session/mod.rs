@@ -193,6 +193,7 @@ impl Session {
         publish.correlation_id = token;
         let number = self.outbox.head(&publish.reply(publish.reply.unwrap_or(&self.reply)))?;
         self.outbox.payload(publish.payload);
+        self.outbox.acknowledge_job(&publish);
         self.requests.insert(token, Request { number, uses_inbox });
         Ok(token)
     }

@@ -1,7 +1,7 @@
 //! The send buffer: encodes, numbers and batches publishes, and keeps unsent ones across reconnects.
 
 use crate::error::{Error, Result};
-use crate::message::{Ack, MessageRef, Publish, nak_payload, term_payload};
+use crate::message::{Ack, IN_MEMORY_ACKS, MessageRef, Publish, nak_payload, term_payload};
 use crate::options::ConnectOptions;
 use ringbolt_protocol::command::{self, Flags, SubjectRef};
 use ringbolt_protocol::headers;
@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-const IN_MEMORY_ACKS: &str = "$JS.ACK.ringbolt.";
 const ANSWERED_MAX: usize = 4096;
 /// The server routes a batch as a whole if it fits one of its buffers and has no large payload.
 const BATCH_BYTES_MAX: usize = 16 << 10;
@@ -98,7 +97,9 @@ impl Outbox {
         }
         self.frames.extend_from_slice(payload);
         self.plain_end = self.next;
-        Ok(self.next - 1)
+        let number = self.next - 1;
+        self.acknowledge_job(&publish);
+        Ok(number)
     }
 
     /// Queues the reply to a request.
@@ -185,6 +186,24 @@ impl Outbox {
         subject.starts_with(IN_MEMORY_ACKS) && self.answered.iter().rev().any(|own| own == subject)
     }
 
+    /// Follows a direct reply to a job's publisher with the job's acknowledgement, even in a full buffer.
+    #[inline]
+    pub(crate) fn acknowledge_job(&mut self, reply: &Publish<'_>) {
+        let Some(subject) = reply.job_ack else { return };
+        let ack = Ack::Ack.payload();
+        // Only a subject that no server has sent can be invalid.
+        if self.head(&Publish::new(subject, ack.as_bytes())).is_ok() {
+            self.payload(ack.as_bytes());
+            self.plain_end = self.next;
+            self.record_answer(subject);
+        }
+    }
+
+    fn record_answer(&mut self, subject: &str) {
+        self.answered.drain(..self.answered.len().saturating_sub(ANSWERED_MAX - 1));
+        self.answered.push_back(subject.to_owned());
+    }
+
     /// Marks a result, so that the server cannot take its payload for an acknowledgement.
     #[cold]
     fn result_head(&mut self, result: &Publish<'_>, job_reply: &str) -> Result<u64> {
@@ -194,8 +213,7 @@ impl Outbox {
             headers::with(result.headers, &[(headers::ACK, headers::ACK_RESULT)], &mut block);
             let number = self.head(&Publish { headers: &block, ..result })?;
             if result.subject.starts_with(IN_MEMORY_ACKS) {
-                self.answered.drain(..self.answered.len().saturating_sub(ANSWERED_MAX - 1));
-                self.answered.push_back(result.subject.to_owned());
+                self.record_answer(result.subject);
             }
             Ok(number)
         } else if job_reply.is_empty() {

@@ -12,6 +12,7 @@ mod pipelines;
 mod polling;
 mod recovery;
 mod released_api;
+mod responses;
 mod simulation;
 mod storage;
 mod support;

@@ -320,10 +320,11 @@ fn logged_in(addresses: &str, options: ConnectOptions, advertised: &str, now: In
 }
 
 #[test]
-fn result_goes_to_the_ack_subject_unless_the_server_would_drop_it() {
+fn result_goes_to_the_requester_or_else_to_a_server_that_takes_results() {
     const ACK: &str = "$JS.ACK.ringbolt.w.1.2.2.3.0";
     for (version, reply, expected) in [
-        ("0.3.0", "Ringbolt-Reply: inbox\r\n", Some((ACK, true))),
+        ("0.3.0", "Ringbolt-Reply: inbox\r\n", Some(("inbox", false))),
+        ("0.3.0", "Ringbolt-Reply: inbox\r\nRingbolt-Result: out\r\n", Some((ACK, true))),
         ("0.20.0", "", Some((ACK, true))),
         ("0.2.0", "Ringbolt-Reply: inbox\r\n", Some(("inbox", false))),
         ("0.2.0", "", None),
@@ -351,7 +352,7 @@ fn result_goes_to_the_ack_subject_unless_the_server_would_drop_it() {
             sent += &String::from_utf8_lossy(output);
             session.advance(bytes);
         }
-        let subject = [ACK, "inbox"].into_iter().find(|subject| sent.contains(subject));
+        let subject = ["inbox", ACK].into_iter().find(|subject| sent.contains(subject));
         assert_eq!(subject.map(|subject| (subject, sent.contains("Ringbolt-Ack: result"))), expected);
     }
 }
