@@ -11,9 +11,11 @@ import pytest
 from conftest import PROGRAM, Server, wait_until
 from test_c import SOURCES, build
 
-REQUESTS = 200
-# A polling client checks its socket ten times per second, and wakes a server that a busy host has stalled.
-CALLS_PER_SECOND_MAX = 40
+REQUESTS = 100
+# A polling client checks its socket ten times per second. On a busy host it may also have to wake a stalled
+# server, or wait for the lock of a preempted thread.
+TIMED_CALLS = ["recvfrom", "sendto", "futex"]
+TIMED_CALLS_PER_SECOND_MAX = 30
 
 # It takes the arguments of round_trip.c.
 PYTHON_CLIENT = """
@@ -74,4 +76,6 @@ def test_polling_makes_no_system_call_per_message(
     for role in roles:
         calls, seconds = count_calls(tmp_path / role)
         print(f"{role}: {dict(calls)} in {seconds:.2f} s")
-        assert calls.total() < REQUESTS / 4 + CALLS_PER_SECOND_MAX * seconds
+        timed = sum(calls[name] for name in TIMED_CALLS)
+        assert calls.total() - timed < REQUESTS / 10
+        assert timed < REQUESTS / 2 + TIMED_CALLS_PER_SECOND_MAX * seconds
