@@ -1,4 +1,4 @@
-// Tests of tasks in the C API. protocol/bindings/tests/test_c.py runs them under valgrind or AddressSanitizer.
+// Tests of tasks in the C API. protocol/bindings/tests/test_c.py runs them with memory checks.
 //
 //   tasks TEST ADDRESS
 #include "expect.h"

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-/// The time between the thread's turns while it stands by.
+/// How often the thread checks that a caller still polls.
 const STANDBY_TIME: Duration = Duration::from_millis(1);
 
 struct Background {
@@ -55,8 +55,7 @@ impl Driver {
             if self.spin().is_zero() || !time.is_zero() {
                 io::sleep([self.as_fd()], time);
             } else if background.begin_standby() {
-                thread::park_timeout(STANDBY_TIME);
-                self.shared.with(|state| state.is_standing_by = false);
+                background.stand_by();
             } else {
                 self.spin_briefly(&AtomicBool::new(false));
             }
@@ -76,6 +75,15 @@ impl Background {
             }
             state.is_standing_by
         })
+    }
+
+    fn stand_by(&self) {
+        thread::park_timeout(STANDBY_TIME);
+        // A turn would only compete with the caller for the lock.
+        while self.is_caller_polling.load(SeqCst) && self.parked.load(SeqCst) == 0 {
+            thread::park_timeout(STANDBY_TIME);
+        }
+        self.driver.shared.with(|state| state.is_standing_by = false);
     }
 
     /// Returns true if the wait is over, and false if the client has stopped polling.

@@ -50,7 +50,7 @@ pub struct State {
     /// The driver is notified through its waker if it is a task, and otherwise through the bell.
     pub driver: Option<Waker>,
     bell: Bell,
-    /// The bell stays rung while the driver polls, so that neither a notification nor a turn is a system call.
+    /// The bell stays rung while the driver polls, so that notifications and turns need no system call.
     is_rung: bool,
     is_notified: bool,
     /// Lets a blocked caller poll in place of the background thread.
