@@ -48,12 +48,12 @@ class Server:
         self.ports: dict[str, str] = {}
         self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self, *flags: str, shards: int = 1) -> None:
+    def start(self, *flags: str, shards: int = 1, wait: str = "efficient") -> None:
         ports = self.directory / "ports"
         ports.unlink(missing_ok=True)
         listeners = [f"--{name}=127.0.0.1:0" for name in ("native", "nats", "admin")]
         files = ["--native-unix=socket", "--streams-directory=data", "--ports-file=ports"]
-        settings = [f"--shards={shards}", "--wait=efficient", "--log=error"]
+        settings = [f"--shards={shards}", f"--wait={wait}", "--log=error"]
         command = [PROGRAM, *settings, *listeners, *files, *flags]
         self.process = process = subprocess.Popen(command, cwd=self.directory)
         wait_until(lambda: process.poll() is not None or (ports.exists() and "}" in ports.read_text()))

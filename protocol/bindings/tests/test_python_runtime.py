@@ -16,6 +16,7 @@ import pytest
 import ringbolt
 from conftest import PROGRAM, ROOT, TRANSPORTS, Server, run, wait_until
 from ringbolt import Client, aio
+from test_polling import REQUESTS, TIMED_CALLS_PER_SECOND_MAX, count_calls
 
 
 def script(server: Server, code: str) -> list[str]:
@@ -214,6 +215,30 @@ def test_asyncio_publisher_lets_a_nats_subscriber_run(server: Server) -> None:
             assert (await subscription.next_msg(30)).headers == {"Tag": "x"}
 
     asyncio.run(main())
+
+
+def test_polling_asyncio_client_makes_no_system_call_per_message(unstarted: Server, tmp_path: Path) -> None:
+    code = f"""
+import asyncio
+from ringbolt import aio
+# On a busy host, every round trip would outlast the time after which the loop gets a turn.
+aio._runner.POLL_SECONDS = 1
+
+async def main():
+    async with await aio.connect(address.replace("unix", "shm", 1), spin=60) as client:
+        echoes = await client.subscribe("echo")
+        print("ready")
+        for _ in range({REQUESTS}):
+            await client.publish("echo", "ping")
+            await echoes.next(60)
+        print("done")
+asyncio.run(main())
+"""
+    unstarted.start(wait="latency")
+    run("strace", "-f", "-ttt", "-o", tmp_path / "trace", *script(unstarted, code))
+    calls, seconds = count_calls(tmp_path / "trace")
+    print(f"{dict(calls)} in {seconds:.2f} s")
+    assert calls.total() < REQUESTS / 2 + TIMED_CALLS_PER_SECOND_MAX * seconds
 
 
 def test_polling_asyncio_client_lets_timers_and_tasks_run(server: Server) -> None:

@@ -1,6 +1,7 @@
 """Runs operations and the client's I/O on an asyncio event loop, without a thread."""
 
 import asyncio
+import threading
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
@@ -49,7 +50,8 @@ class _LoopDriver:
         self._eager_until = 0.0
         self._eager_calls = 0
         self._is_polling = driver.is_polling
-        self._poll_until: float | None = None
+        self._poll_thread: int | None = None
+        self._poll_until = 0.0
         self._shared_until = 0.0
         # A loop that is closed drops its readers, and with them this object.
         weakref.finalize(self, connection.release).atexit = False
@@ -58,7 +60,8 @@ class _LoopDriver:
 
     async def run(self, operation: _native.Operation[T], timeout: float | None = None) -> T:
         """The calling task polls the operation itself, so cancelling the task cannot discard a result."""
-        if asyncio.get_running_loop() is not self._loop:
+        # In Python 3.11, get_running_loop() makes a system call. A thread that is polling runs this loop.
+        if self._poll_thread != threading.get_ident() and asyncio.get_running_loop() is not self._loop:
             raise RuntimeError("this client belongs to another event loop")
         if timeout is not None and not timeout >= 0:
             raise InvalidError(f"timeout must be 0 or more seconds, not {timeout}")
@@ -118,21 +121,21 @@ class _LoopDriver:
 
     def _poll(self, waiter: asyncio.Future[None]) -> None:
         """Drives the client without the loop, each iteration of which makes a system call."""
-        if self._poll_until is None:
+        if self._poll_thread is None:
             now = time.monotonic()
             if now < self._shared_until:
                 return
             if len(asyncio.all_tasks()) > 1:
                 self._shared_until = now + SHARED_SECONDS
                 return
-            self._poll_until = now + POLL_SECONDS
+            self._poll_thread, self._poll_until = threading.get_ident(), now + POLL_SECONDS
             self._loop.call_soon(self._end_polling)
         while not waiter.done() and time.monotonic() < self._poll_until:
             if self._drive() != 0:
                 break
 
     def _end_polling(self) -> None:
-        self._poll_until = None
+        self._poll_thread = None
 
     def _keep_up(self) -> None:
         """A worker with a backlog may never yield, but its replies and acknowledgements must go out."""
