@@ -20,7 +20,8 @@ declare -A INPUTS=(
     [instructions]='benches/Cargo.toml benches/benches/core benches/instructions benches/instructions.toml
         benches/lib.rs server/shard server/streams/Cargo.toml server/streams/src'
     [bindings]="$PYTHON_CLIENT benches/python_client.py docs/guides/c.md docs/guides/python.md
-        docs/guides/typed-messages.md docs/reference/binding-options.md protocol/c server/src/io/transport"
+        docs/guides/typed-messages.md docs/reference/binding-options.md protocol/c server/src/io/transport
+        server/streams/src/config"
     [typescript]="$AGENT_SYSTEM docs/guides/typescript.md server/src/io/transport"
     [packages]="$AGENT_SYSTEM deploy/build-packages deploy/debian deploy/wheels.sh docs/guides/agent-system.md
         protocol/mcp server/src/io/admin server/tests/manual"
