@@ -1,12 +1,18 @@
 //! The client's tests: its core against a model, and its drivers against server processes.
 
 mod cluster;
+mod domains;
 mod examples;
 mod fuzz;
 mod logins;
 mod messaging;
+mod objects;
 mod outages;
+mod pipelines;
+mod polling;
+mod recovery;
 mod released_api;
+mod responses;
 mod simulation;
 mod storage;
 mod support;
