@@ -191,7 +191,8 @@ impl Session {
             write!(self.reply, "{token:x}").expect("a string accepts text");
         }
         publish.correlation_id = token;
-        let number = self.outbox.head(&publish.reply(publish.reply.unwrap_or(&self.reply)))?;
+        let publish = publish.reply(publish.reply.unwrap_or(&self.reply));
+        let number = self.outbox.head(&publish)?;
         self.outbox.payload(publish.payload);
         self.outbox.acknowledge_job(&publish);
         self.requests.insert(token, Request { number, uses_inbox });

@@ -171,7 +171,7 @@ impl Outbox {
             timestamp_nanos: publish.timestamp_nanos,
             correlation_id: publish.correlation_id,
             subject: SubjectRef::Literal(publish.subject.as_bytes()),
-            reply: publish.reply.map(str::as_bytes),
+            reply: publish.reply.or(publish.job_ack.filter(|_| !self.drops_results)).map(str::as_bytes),
             header_bytes: headers.len() as u32,
             payload: &[],
         };
@@ -186,16 +186,18 @@ impl Outbox {
         subject.starts_with(IN_MEMORY_ACKS) && self.answered.iter().rev().any(|own| own == subject)
     }
 
-    /// Follows a direct reply to a job's publisher with the job's acknowledgement, even in a full buffer.
+    /// Completes a direct reply to a job's publisher. Where the reply could not carry the job's ack subject,
+    /// an acknowledgement follows it, even in a full buffer.
     #[inline]
     pub(crate) fn acknowledge_job(&mut self, reply: &Publish<'_>) {
         let Some(subject) = reply.job_ack else { return };
+        self.record_answer(subject);
         let ack = Ack::Ack.payload();
+        let is_separate = self.drops_results || reply.reply.is_some();
         // Only a subject that no server has sent can be invalid.
-        if self.head(&Publish::new(subject, ack.as_bytes())).is_ok() {
+        if is_separate && self.head(&Publish::new(subject, ack.as_bytes())).is_ok() {
             self.payload(ack.as_bytes());
             self.plain_end = self.next;
-            self.record_answer(subject);
         }
     }
 

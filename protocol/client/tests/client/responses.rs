@@ -105,3 +105,27 @@ fn worker_that_may_only_respond_can_also_acknowledge() {
         assert_eq!(next(&replies).payload, "done");
     }
 }
+
+#[test]
+fn refused_response_keeps_its_job_and_an_expired_permission_still_covers_the_result() {
+    let access = tempfile::NamedTempFile::new().unwrap();
+    let users = r#"authorization { users: [
+        {user: mute, password: p, permissions: {publish: nothing}},
+        {user: slow, password: p, permissions: {allow_responses: {max: 1, expires: "1ms"}}},
+        {user: r, password: p},
+    ] }"#;
+    std::fs::write(&access, users).unwrap();
+    let server = start(&["--access-file", access.path().to_str().unwrap()]);
+    let [mute, slow, requester] =
+        ["mute", "slow", "r"].map(|user| client_of(&format!("ringbolt://{user}:p@{}", server.native)));
+    let (jobs, replies) = (mute.queue_subscribe("jobs", GROUP).done(), requester.subscribe("replies").done());
+    requester.send(job()).done();
+    mute.respond(&next(&jobs), "refused").done();
+    assert!(mute.flush().wait().is_err());
+    let jobs = slow.queue_subscribe("jobs", GROUP).done();
+    mute.close().wait().ok();
+    let again = next(&jobs);
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    slow.respond(&again, "done").done();
+    assert_eq!(next(&replies).payload, "done");
+}

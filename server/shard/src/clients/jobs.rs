@@ -2,12 +2,14 @@
 
 use super::sender::Sender;
 use crate::ack_groups::ack_format::task_of;
+use crate::ack_groups::acks::AckSender;
 use crate::base::ids::PublisherId;
 use crate::base::reserved::ACKNOWLEDGEMENTS;
 use crate::bus::Bus;
 use crate::bus::tracing::recording::Rewritten;
 use crate::event::turn::Turn;
 use crate::message::result_address::is_result_subject;
+use crate::message::retained::TaskId;
 use crate::message::{Payload, Publication, SanitizedMessage};
 use ringbolt_protocol::ack::is_result;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
@@ -25,12 +27,27 @@ impl Sender {
         turn: &mut Turn<'_>,
     ) -> Option<Result<(), Box<str>>> {
         let task = task_of(subject)?;
-        let sender = (self.id, self.account, self.principal.permissions().map(|rights| &**rights));
         let (block, body) = publish.payload.split_at(publish.header_bytes as usize);
         if !is_result(block, body) {
-            bus.sinks.acknowledge(sender, task, body, publish.reply, turn);
+            bus.sinks.acknowledge(self.ack_sender(), task, body, publish.reply, turn);
             return Some(Ok(()));
         }
+        Some(self.submit_result(task, publish, bus, turn))
+    }
+
+    #[inline]
+    pub fn ack_sender(&self) -> AckSender<'_> {
+        (self.id, self.account, self.principal.permissions().map(|rights| &**rights))
+    }
+
+    /// Takes a publish as the result of a job. The error is the reply subject that this client may not use.
+    pub fn submit_result(
+        &self,
+        task: TaskId,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Box<str>> {
         let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
         let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
         let framed = publish.flags.without_layout_bits();
@@ -42,7 +59,7 @@ impl Sender {
             payload: Payload::Copied(publish.payload),
             ..Publication::EMPTY
         };
-        Some(bus.submit_result(task, sender, &sanitized.of(&result, &options), turn))
+        bus.submit_result(task, self.ack_sender(), &sanitized.of(&result, &options), turn)
     }
 
     /// The result subject in a message's headers, if it is invalid or this client may not publish there.

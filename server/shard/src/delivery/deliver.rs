@@ -3,7 +3,7 @@
 use super::receiver::Receiver;
 use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
-use crate::base::ids::{Nanos, PublisherId, ShardId};
+use crate::base::ids::{ConnectionId, Nanos, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::budget::step_check;
 use crate::budget::steps::DEADLINE_STEPS;
@@ -30,6 +30,13 @@ impl Delivery {
         if let Some(replies) = checks.and_then(|checks| checks.replies.as_mut()) {
             replies.expect(now, reply);
         }
+    }
+
+    /// Whether a client has a response permission for a subject. This does not use it up.
+    pub fn expects_response(&self, client: ConnectionId, subject: &[u8], now: Nanos) -> bool {
+        let replies =
+            self.receivers.get(client).and_then(|receiver| receiver.checks.as_ref()?.replies.as_ref());
+        replies.is_some_and(|replies| replies.allows(now, subject))
     }
 
     /// Puts one message into one outbox. Returns whether it was taken.

@@ -74,6 +74,10 @@ impl ResponsePermissions {
         }
     }
 
+    pub fn allows(&self, now: Nanos, subject: &[u8]) -> bool {
+        self.open.get(&self.seed.digest().hash_one(subject)).is_some_and(|reply| reply.until > now)
+    }
+
     /// Uses up one response. Returns whether it is allowed.
     pub fn take(&mut self, now: Nanos, subject: &[u8]) -> bool {
         let subject = &self.seed.digest().hash_one(subject);

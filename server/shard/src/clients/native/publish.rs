@@ -2,6 +2,7 @@
 //! once.
 
 use super::NativeClient;
+use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_text};
@@ -21,6 +22,8 @@ use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::native::{notices, scan_run};
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::varint;
+
+const REPLY_DENIED: &str = "this user may not publish to the job's reply subject";
 
 impl NativeClient {
     #[inline(always)]
@@ -48,6 +51,7 @@ impl NativeClient {
         }
         let subject = match self.validate(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
             Ok(subject) => subject,
+            Err((RefusalCode::InvalidSubject, _)) if self.answer_job(publish, backing, bus, turn) => return,
             Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
         };
         let publication = self.publication(subject, publish, backing, bus);
@@ -154,12 +158,47 @@ impl NativeClient {
         let fits = publish.payload.len() <= self.advertised.payload_bytes_max as usize;
         if fits && let Some(outcome) = self.sender.acknowledge(subject, publish, bus, turn) {
             if let Err(reply) = outcome {
-                let message = "this user may not publish to the job's reply subject";
-                self.refuse_subject(reply.as_bytes(), message, publish, bus, turn);
+                self.refuse_subject(reply.as_bytes(), REPLY_DENIED, publish, bus, turn);
             }
             return true;
         }
         subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
+    }
+
+    /// Handles a publish whose reply subject is a job's ack subject: a response that also acknowledges the
+    /// job, unless it is refused. It is published even if the job has ended.
+    #[cold]
+    #[inline(never)]
+    fn answer_job(
+        &mut self,
+        publish: &Publish<'_>,
+        backing: Option<&Bytes>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (Some(job), SubjectRef::Literal(text)) = (publish.reply.and_then(task_of), publish.subject)
+        else {
+            return false;
+        };
+        let response = &Publish { reply: None, ..*publish };
+        let is_permitted = self.sender.may_publish_to(text, turn)
+            || bus.sinks.delivery.expects_response(self.sender.id, text, turn.now);
+        // A long job outlasts its response permission, which still covers the result.
+        if !is_permitted && bus.sinks.ack_groups.acknowledgeable(job, self.sender.ack_sender()).is_some() {
+            if let Err(reply) = self.sender.submit_result(job, response, bus, turn) {
+                self.refuse_subject(reply.as_bytes(), REPLY_DENIED, publish, bus, turn);
+            }
+            return true;
+        }
+        match self.validate(response, (FrameType::Publish, response.payload.len()), bus, turn) {
+            Ok(subject) => {
+                let publication = self.publication(subject, response, backing, bus);
+                publish_with_headers(self, &publication, response, bus, turn);
+                bus.sinks.acknowledge(self.sender.ack_sender(), job, b"", None, turn);
+            }
+            Err(refusal) => self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
+        }
+        true
     }
 
     /// Refuses a publish because of a subject that it would lead to.
