@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ringbolt_cli::failure::{Result, Status};
-use ringbolt_protocol::subject::{Pattern, Subject, matches};
+use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 
 #[derive(Args)]
 #[command(next_help_heading = "Writes (none by default; each flag can be repeated)")]
@@ -11,7 +11,7 @@ pub struct Allowed {
     /// 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
-    /// Allow requests to these subjects
+    /// Allow requests and prompts to these subjects, such as the endpoints of NATS services
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_request: Vec<String>,
     /// Allow publishing to these subjects
@@ -31,21 +31,26 @@ impl Allowed {
     pub fn scope(&self, tool: &str) -> Option<&[String]> {
         match tool {
             "agent_call" | "task_submit" | "task_cancel" => Some(&self.allow_call),
-            "request" => Some(&self.allow_request),
+            "request" | "agent_prompt" => Some(&self.allow_request),
             "publish" => Some(&self.allow_publish),
             "dead_letter_replay" => Some(&self.allow_replay),
             _ => None,
         }
     }
 
-    /// A leading wildcard does not match `$` subjects, or `>` would allow deleting streams.
+    /// Whether a tool may use a subject, or at least one subject of a pattern. A leading wildcard does not
+    /// match `$` subjects, or `>` would allow deleting streams.
+    pub fn reaches(&self, tool: &str, pattern: &str) -> bool {
+        let allows = |one: &String| overlap(one, pattern) && one.starts_with('$') == pattern.starts_with('$');
+        self.scope(tool).unwrap_or_default().iter().any(allows)
+    }
+
     pub fn check(&self, tool: &str, subject: &str) -> Result {
         Subject::new(subject.as_bytes()).map_err(|error| Status::Usage.because(error).about(subject))?;
-        let scope = self.scope(tool).unwrap_or_default();
-        let allows = |one: &String| matches(one, subject) && one.starts_with('$') == subject.starts_with('$');
-        if scope.iter().any(allows) {
+        if self.reaches(tool, subject) {
             return Ok(());
         }
+        let scope = self.scope(tool).unwrap_or_default();
         let rule = if subject.starts_with('$') { " (a leading wildcard excludes $ subjects)" } else { "" };
         Err(Status::Usage
             .because(format!("{subject} is not allowed: {tool} may use {}{rule}", scope.join(" "))))

@@ -1,17 +1,25 @@
 //! The connections to the server. They open on demand, so an outage fails a call and not the program.
 
 use crate::allowed::Allowed;
+use crate::answers::Answers;
 use ringbolt_cli::admin::{Admin, AdminFlags};
 use ringbolt_cli::connection::Flags;
 use ringbolt_cli::failure::{Result, Status};
 use ringbolt_cli::output::Output;
 use ringbolt_client::{Client, ConnectOptions};
 use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Mutex;
+
+/// For the unread messages of each subscription.
+const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 
 pub struct Bus {
     pub allowed: Allowed,
     pub admin: Admin,
+    pub answers: Arc<Answers>,
+    pub timeout: Duration,
     server: String,
     options: ConnectOptions,
     client: Mutex<Option<Client>>,
@@ -24,8 +32,20 @@ impl Bus {
             return Err(Status::Usage.because("--allow-replay needs --admin-token-file or --admin-cert"));
         }
         // Without reconnects, a message is never sent after its call has reported a failure.
-        let options = flags.options()?.name("ringbolt-mcp").max_reconnects(0);
-        Ok(Bus { allowed, admin, server: flags.server, options, client: Mutex::default() })
+        let options = flags
+            .options()?
+            .name("ringbolt-mcp")
+            .max_reconnects(0)
+            .receive_buffer_bytes(RECEIVE_BUFFER_BYTES);
+        Ok(Bus {
+            allowed,
+            admin,
+            answers: Arc::new(Answers::new()),
+            timeout: flags.timeout,
+            server: flags.server,
+            options,
+            client: Mutex::default(),
+        })
     }
 
     pub async fn client(&self) -> Result<Client> {

@@ -1,7 +1,7 @@
 //! The tools that read the admin API.
 
 use crate::bus::Bus;
-use crate::reply::{self, Outcome, PAYLOAD_BYTES, Problem, Reply};
+use crate::reply::{self, Outcome, Problem, Reply};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_cli::admin::TABLES;
 use rmcp::handler::server::wrapper::Parameters;
@@ -98,7 +98,7 @@ impl Bus {
             let encoded = letter.as_object_mut().and_then(|fields| fields.remove("payload_base64"));
             let payload = encoded.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
             let payload = payload.ok_or(Problem("the server sent an invalid payload".into()))?;
-            return Ok(Reply(reply::with_payload(letter, &payload, PAYLOAD_BYTES)));
+            return Ok(Reply(self.answers.first_page(letter, &payload)));
         }
         let (text, most) = (filter.clone().unwrap_or_default().to_lowercase(), reply::limit(limit)?);
         let groups = self.table(Inspect { table: "dead-letters".into(), sort: None, filter, limit }).await?;

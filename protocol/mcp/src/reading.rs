@@ -1,19 +1,19 @@
 //! The tools that read from the bus as a client. None of them consumes or acknowledges a message.
 
 use crate::bus::Bus;
-use crate::reply::{self, Outcome, PAYLOAD_BYTES, PREVIEW_BYTES, Problem, Reply};
+use crate::reply::{self, Outcome, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
 use ringbolt_cli::output::time;
 use ringbolt_client::kv::{Operation, Store};
 use ringbolt_client::registry::{Health, Query};
 use ringbolt_client::streams::AckPolicy;
-use ringbolt_client::{Client, Error, SlowConsumer, Subscribe};
+use ringbolt_client::{Client, Error, Message, SlowConsumer, Subscribe};
 use ringbolt_protocol::subject::matches;
 use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -64,7 +64,7 @@ struct Read {
     start: Option<i64>,
     /// Only messages that match this subject or pattern.
     subject: Option<String>,
-    /// 10 by default, at most 100. Payloads are cut at 1 KiB, or at 10 KiB if the limit is 1.
+    /// 10 by default, at most 100. Payloads are cut at 1 KiB. To read a whole one, set the limit to 1.
     limit: Option<usize>,
 }
 
@@ -75,9 +75,21 @@ struct Key {
     key: String,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    answer_id: String,
+    /// The next_offset of the previous page, in bytes.
+    #[serde(default)]
+    offset: usize,
+    /// How long to wait for an agent that is still answering: 30 by default, at most 600.
+    seconds: Option<usize>,
+}
+
 #[tool_router(router = reading_tools, vis = "pub")]
 impl Bus {
     /// Finds registered agents with their capabilities, load and metadata, the best choice first.
+    /// Agents that use the NATS services API instead are listed by services_find.
     #[tool]
     async fn agents_find(&self, Parameters(wanted): Parameters<Agents>) -> Outcome {
         let query = Query {
@@ -122,7 +134,7 @@ impl Bus {
         while messages.len() < limit {
             match timeout_at(deadline, subscriber.next()).await {
                 Ok(Some(Err(Error::SlowConsumer { .. }))) => {}
-                Ok(Some(message)) => messages.push(reply::message(&message?, payload_bytes(limit))),
+                Ok(Some(message)) => messages.push(self.list_item(&message?, limit)),
                 Ok(None) | Err(_) => break,
             }
         }
@@ -166,7 +178,7 @@ impl Bus {
         while messages.len() < limit
             && let Some(stored) = streams.next_message(&wanted.stream, next.max(1), pattern).await?
         {
-            let mut message = reply::message(&stored, payload_bytes(limit));
+            let mut message = self.list_item(&stored, limit);
             (message["sequence"], message["time"]) = (stored.sequence.into(), time(stored.time).into());
             messages.push(message);
             next = stored.sequence + 1;
@@ -181,7 +193,25 @@ impl Bus {
         let entry = entry.filter(|entry| entry.operation == Operation::Put);
         let entry = entry.ok_or_else(|| Problem(format!("bucket {bucket} has no key {key}")))?;
         let fields = json!({ "key": key, "revision": entry.revision, "time": time(entry.created) });
-        Ok(Reply(reply::with_payload(fields, &entry.value, PAYLOAD_BYTES)))
+        Ok(Reply(self.answers.first_page(fields, &entry.value)))
+    }
+
+    /// Returns another page of a result that has an answer_id, without repeating the call. The last page
+    /// has no next_offset.
+    #[tool]
+    async fn answer_read(&self, Parameters(page): Parameters<Page>) -> Outcome {
+        self.answers.read(&page.answer_id, page.offset, reply::wait(page.seconds)?).await.map(Reply)
+    }
+}
+
+impl Bus {
+    /// The payloads of a longer list are not kept, because they would displace the answers of calls.
+    fn list_item(&self, message: &Message, limit: usize) -> Value {
+        let fields = reply::message_fields(message);
+        match limit {
+            1 => self.answers.first_page(fields, &message.payload),
+            _ => reply::preview(fields, &message.payload),
+        }
     }
 }
 
@@ -207,8 +237,4 @@ async fn push_consumer_within(client: &Client, pattern: &str) -> Result<Option<S
         }
     }
     Ok(None)
-}
-
-fn payload_bytes(limit: usize) -> usize {
-    if limit == 1 { PAYLOAD_BYTES } else { PREVIEW_BYTES }
 }

@@ -1,5 +1,6 @@
 //! The results of tools, escaped, and bounded so that they fit a model's context.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_cli::failure::{Failure, Status};
 use ringbolt_cli::output::{message_json, with_bytes};
 use ringbolt_client::Message;
@@ -8,8 +9,13 @@ use rmcp::ErrorData;
 use rmcp::handler::server::tool::IntoCallToolResult;
 use rmcp::model::{CallToolResponse, CallToolResult};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 const RESULT_BYTES_MAX: usize = 16 << 10;
+/// Leaves space for the position of a page and for the result around it.
+const PAGE_BYTES_MAX: usize = RESULT_BYTES_MAX - 256;
+/// For the other fields of a page, if they compete with its payload.
+const FIELDS_BYTES_MAX: usize = 12 << 10;
 /// The payload shown for a message in a list, and for a single message.
 pub const PREVIEW_BYTES: usize = 1 << 10;
 pub const PAYLOAD_BYTES: usize = 10 << 10;
@@ -30,13 +36,14 @@ impl<E: Into<Failure>> From<E> for Problem {
 
 impl IntoCallToolResult for Reply {
     fn into_call_tool_result(self) -> Result<CallToolResponse, ErrorData> {
-        Ok(CallToolResult::structured(fit(escaped(self.0))).into())
+        Ok(CallToolResult::structured(fit(escaped(self.0), RESULT_BYTES_MAX)).into())
     }
 }
 
 impl IntoCallToolResult for Problem {
     fn into_call_tool_result(self) -> Result<CallToolResponse, ErrorData> {
-        Ok(CallToolResult::structured_error(fit(escaped(json!({ "error": self.0 })))).into())
+        Ok(CallToolResult::structured_error(fit(escaped(json!({ "error": self.0 })), RESULT_BYTES_MAX))
+            .into())
     }
 }
 
@@ -52,9 +59,30 @@ pub fn limit(given: Option<usize>) -> Outcome<usize> {
     bounded("limit", given, 10, 100)
 }
 
-pub fn with_payload(mut object: Value, payload: &[u8], bytes_max: usize) -> Value {
+/// Checks how long a tool may wait for an answer.
+pub fn wait(seconds: Option<usize>) -> Outcome<Duration> {
+    Ok(Duration::from_secs(bounded("seconds", seconds, 30, 600)? as u64))
+}
+
+pub fn start_of(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
+}
+
+pub fn is_inside_character(text: &[u8], offset: usize) -> bool {
+    matches!(text.get(offset), Some(0x80..=0xbf))
+}
+
+/// A message without its payload.
+pub fn message_fields(message: &Message) -> Value {
+    let mut object = message_json(&Message { payload: Default::default(), ..message.clone() });
+    object.as_object_mut().expect("an object").remove("payload");
+    object
+}
+
+/// Adds the start of a payload to an item of a list.
+pub fn preview(mut object: Value, payload: &[u8]) -> Value {
     let end = str::from_utf8(payload)
-        .map_or(bytes_max.min(payload.len()), |text| text.floor_char_boundary(bytes_max));
+        .map_or(PREVIEW_BYTES.min(payload.len()), |text| text.floor_char_boundary(PREVIEW_BYTES));
     object["payload_bytes"] = payload.len().into();
     if end < payload.len() {
         object["truncated"] = true.into();
@@ -62,10 +90,40 @@ pub fn with_payload(mut object: Value, payload: &[u8], bytes_max: usize) -> Valu
     with_bytes(object, "payload", &payload[..end])
 }
 
-pub fn message(message: &Message, bytes_max: usize) -> Value {
-    let mut object = message_json(&Message { payload: Default::default(), ..message.clone() });
-    object.as_object_mut().expect("an object").remove("payload");
-    with_payload(object, &message.payload, bytes_max)
+/// Adds as much of a payload as fits a result after escaping, and returns how many bytes that is.
+pub fn page(mut fields: Value, payload: &[u8], is_text: bool) -> (Value, usize) {
+    let mut end = payload.len().min(PAYLOAD_BYTES);
+    loop {
+        let mut page = fields.clone();
+        if is_text {
+            while is_inside_character(payload, end) {
+                end -= 1;
+            }
+            page["payload"] = String::from_utf8_lossy(&payload[..end]).into();
+        } else {
+            page["payload_base64"] = BASE64_STANDARD.encode(&payload[..end]).into();
+        }
+        if end < payload.len() {
+            page["truncated"] = true.into();
+        }
+        if shown_bytes(&page) <= PAGE_BYTES_MAX {
+            return (page, end);
+        }
+        if shown_bytes(&fields) > FIELDS_BYTES_MAX {
+            fields = shortened(fields, FIELDS_BYTES_MAX);
+        } else {
+            end = end * 3 / 4;
+        }
+    }
+}
+
+/// Bounds an object that becomes a part of a result.
+pub fn shortened(object: Value, bytes_max: usize) -> Value {
+    if shown_bytes(&object) <= bytes_max { object } else { fit(escaped(object), bytes_max) }
+}
+
+fn shown_bytes(value: &Value) -> usize {
+    escape(value).to_string().len()
 }
 
 /// Changes the values themselves, because a host decodes JSON's escapes before a model reads them.
@@ -89,10 +147,10 @@ fn escape(value: &Value) -> Value {
 }
 
 /// Drops items from the end of the result's longest list. If one item is still too large, clips its parts.
-fn fit(mut result: Value) -> Value {
-    let mut length_max = RESULT_BYTES_MAX;
+fn fit(mut result: Value, bytes_max: usize) -> Value {
+    let mut length_max = bytes_max;
     loop {
-        let mut excess = result.to_string().len().saturating_sub(RESULT_BYTES_MAX);
+        let mut excess = result.to_string().len().saturating_sub(bytes_max);
         if excess == 0 {
             return result;
         }

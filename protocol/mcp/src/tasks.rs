@@ -1,7 +1,8 @@
 //! The tools for tasks. Submitting and cancelling need the permission to call the capability.
 
+use crate::answers::Answers;
 use crate::bus::Bus;
-use crate::reply::{self, Outcome, PAYLOAD_BYTES, Problem, Reply};
+use crate::reply::{self, Outcome, Problem, Reply};
 use crate::writing::{Content, Lane};
 use ringbolt_cli::output::task_json;
 use ringbolt_client::Error;
@@ -58,7 +59,7 @@ impl Bus {
         let (time, deadline) = (waiting_time(seconds)?, deadline_seconds.map(Duration::from_secs));
         let options = Submission { id, key, priority: priority.into(), deadline };
         let task = self.client().await?.tasks().submit(&capability, payload, &options).await?;
-        let shown = show(&task, time).await;
+        let shown = show(&task, time, &self.answers).await;
         shown
             .map_err(|Problem(error)| Problem(format!("task {} was submitted, but then: {error}", task.id())))
     }
@@ -69,7 +70,7 @@ impl Bus {
     async fn task_get(&self, Parameters(Get { id, seconds }): Parameters<Get>) -> Outcome {
         let (time, tasks) = (waiting_time(seconds)?, self.client().await?.tasks());
         match id {
-            Some(id) => show(&tasks.get(&id).await?, time).await,
+            Some(id) => show(&tasks.get(&id).await?, time, &self.answers).await,
             None if time.is_some() => Err(Problem("seconds needs an id".into())),
             None => Ok(Reply(
                 json!({ "tasks": Vec::from_iter(tasks.list(20).await?.iter().rev().map(task_json)) }),
@@ -85,7 +86,7 @@ impl Bus {
             return Err(Problem(format!("task {id} has ended, and its capability is unknown")));
         };
         self.authorize("task_cancel", &capability, &Content::default())?;
-        Ok(status_reply(&task.cancel().await?))
+        Ok(status_reply(&task.cancel().await?, &self.answers))
     }
 }
 
@@ -94,19 +95,19 @@ fn waiting_time(seconds: Option<usize>) -> Outcome<Option<Duration>> {
     Ok(Some(Duration::from_secs(reply::bounded("seconds", Some(seconds), 1, 600)? as u64)))
 }
 
-async fn show(task: &Task, time: Option<Duration>) -> Outcome {
+async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome {
     if let Some(time) = time {
         match tokio::time::timeout(time, task.result()).await {
             Ok(Ok(_) | Err(Error::TaskFailed { .. } | Error::TaskCanceled)) | Err(_) => {}
             Ok(Err(error)) => return Err(error.into()),
         }
     }
-    Ok(status_reply(&task.status().await?))
+    Ok(status_reply(&task.status().await?, answers))
 }
 
-fn status_reply(status: &Status) -> Reply {
+fn status_reply(status: &Status, answers: &Answers) -> Reply {
     Reply(match &status.result {
-        Some(result) => reply::with_payload(task_json(status), result, PAYLOAD_BYTES),
+        Some(result) => answers.first_page(task_json(status), result),
         None => task_json(status),
     })
 }

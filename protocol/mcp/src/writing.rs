@@ -2,17 +2,17 @@
 
 use crate::allowed::check_header;
 use crate::bus::{Bus, log};
-use crate::reply::{self, Outcome, PAYLOAD_BYTES, Problem, Reply};
+use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
 use ringbolt_cli::output::time;
-use ringbolt_client::{Error, Headers, Priority, Publish};
+use ringbolt_client::{Error, Headers, Message, Priority, Publish};
 use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -108,6 +108,7 @@ impl Bus {
         let (headers, client) = (message.content.headers()?, self.connect().await?);
         client.send(message.content.to(&message.subject, &headers)).await?;
         client.flush().await?;
+        self.answers.settle_question(&message.subject);
         Ok(Reply(json!({ "published": message.subject })))
     }
 
@@ -138,19 +139,35 @@ impl Bus {
     }
 
     async fn ask(&self, subject: &str, content: &Content, seconds: Option<usize>, nobody: &str) -> Outcome {
-        let (headers, seconds) = (content.headers()?, reply::bounded("seconds", seconds, 30, 600)?);
-        let timeout = Duration::from_secs(seconds as u64);
+        let (headers, timeout) = (content.headers()?, reply::wait(seconds)?);
         match self.client().await?.send_request(content.to(subject, &headers), timeout).await {
-            Ok(message) => match message.headers.get("Nats-Service-Error") {
-                Some(error) => Err(Problem(format!("the responder reported an error: {error}"))),
-                None => Ok(Reply(reply::message(&message, PAYLOAD_BYTES))),
-            },
+            Ok(message) => {
+                check_service_error(&message)?;
+                Ok(Reply(self.answers.first_page(reply::message_fields(&message), &message.payload)))
+            }
             Err(Error::TimedOut) => {
-                Err(Problem(format!("no reply in {seconds} s: it may still take effect")))
+                Err(Problem(format!("no reply in {} s: it may still take effect", timeout.as_secs())))
             }
             Err(error) => Err(unanswered(error, nobody).into()),
         }
     }
+}
+
+/// Fails if a reply has the error headers of the NATS services API.
+pub fn check_service_error(message: &Message) -> Outcome<()> {
+    let [error, code] =
+        ["Nats-Service-Error", "Nats-Service-Error-Code"].map(|name| message.headers.get(name));
+    if error.is_none() && code.is_none() {
+        return Ok(());
+    }
+    let mut text = format!("the responder reported an error: {}", error.unwrap_or_default());
+    text.extend(code.map(|code| format!(" (code {code})")));
+    if let Ok(details) = str::from_utf8(&message.payload)
+        && !details.is_empty()
+    {
+        text += &format!(": {}", reply::start_of(details, PREVIEW_BYTES));
+    }
+    Err(Problem(text))
 }
 
 impl Content {

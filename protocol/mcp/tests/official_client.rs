@@ -3,14 +3,29 @@
 mod released_interface;
 
 use ringbolt_testkit::{Server, python};
-use std::process::Command;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-mcp");
 const GUIDE: &str = include_str!("../../../docs/guides/mcp.md");
 
+fn in_package(command: &mut Command) -> &mut Command {
+    command.current_dir(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Three nodes of two shards. Their routes have a loopback address that no other process uses.
+fn cluster() -> [Server; 3] {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    let routes = [0, 1, 2].map(|node| format!("127.{}.{low}.1:{}", high % 60 + 192, 23_322 + node));
+    let common = ["--shards=2", "--cluster-name=c", "--cluster-routes", &routes.join(",")];
+    [0, 1, 2].map(|node| {
+        Server::start(&[&["--name", &node.to_string(), "--cluster", &routes[node]], &common[..]].concat())
+    })
+}
+
 /// Returns standard output and standard error.
 fn run(command: &mut Command) -> [String; 2] {
-    let output = command.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    let output = in_package(command).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
 }
@@ -33,6 +48,27 @@ fn client_submits_reads_and_cancels_tasks() {
     let server = Server::start(&["--shards=2"]);
     let [_, log] = run(python.args(["tests/tasks.py", PROGRAM, &server.nats, &server.native]));
     assert!(log.contains("refused task_cancel deploy"), "{log}");
+}
+
+#[test]
+fn client_reads_long_payloads_in_pages() {
+    let Some(mut python) = python() else { return };
+    let server = Server::start(&["--shards=2"]);
+    run(python.args(["tests/pages.py", PROGRAM, &server.nats, &server.native]));
+}
+
+#[test]
+fn client_finds_services_and_prompts_agents_across_a_cluster() {
+    let Some(mut python) = python() else { return };
+    let mut nodes = cluster();
+    python.args(["tests/services.py", PROGRAM, &nodes[0].native]).args(nodes.iter().map(|node| &node.nats));
+    let mut script = in_package(&mut python).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    for line in BufReader::new(script.stdout.take().unwrap()).lines() {
+        assert_eq!(line.unwrap(), "restart");
+        nodes[0].restart();
+        writeln!(script.stdin.as_mut().unwrap()).unwrap();
+    }
+    assert!(script.wait().unwrap().success());
 }
 
 #[test]

@@ -5,7 +5,6 @@ import json
 import socket
 import sys
 import urllib.request
-from collections.abc import Callable
 from typing import Any, Literal
 
 import nats
@@ -14,10 +13,18 @@ from nats.aio.client import Client as Bus
 from nats.aio.msg import Msg
 from nats.errors import NoRespondersError
 from nats.js.api import RetentionPolicy
+from support import PATIENCE, call, fails, until
 
 PROGRAM, NATS, NATIVE, ADMIN, TOKEN_FILE = sys.argv[1:]
-PATIENCE = 60
-WRITERS = {"agent_call", "request", "publish", "dead_letter_replay", "task_submit", "task_cancel"}
+WRITERS = {
+    "agent_call",
+    "agent_prompt",
+    "request",
+    "publish",
+    "dead_letter_replay",
+    "task_submit",
+    "task_cancel",
+}
 
 
 def start(mode: Literal["auto", "legacy"], *flags: str) -> Client:
@@ -25,31 +32,9 @@ def start(mode: Literal["auto", "legacy"], *flags: str) -> Client:
     return Client(StdioServerParameters(command=PROGRAM, args=arguments), mode=mode)
 
 
-async def call(mcp: Client, tool: str, **arguments: object) -> Any:
-    result = await mcp.call_tool(tool, arguments)
-    assert not result.is_error, (tool, result)
-    [content] = result.content
-    assert content.type == "text" and len(content.text.encode()) <= 16384
-    assert json.loads(content.text) == result.structured_content
-    return result.structured_content
-
-
-async def until(holds: Callable[[Any], object], mcp: Client, tool: str, **arguments: object) -> Any:
-    for _ in range(5 * PATIENCE):
-        if holds(result := await call(mcp, tool, **arguments)):
-            return result
-        await asyncio.sleep(0.2)
-    raise AssertionError((tool, result))
-
-
-async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> None:
-    result = await mcp.call_tool(tool, arguments)
-    assert result.is_error and reason in str(result.content), (tool, result)
-
-
 async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     some, every = (await reader.list_tools()).tools, (await writer.list_tools()).tools
-    assert len(every) <= 16 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
+    assert len(every) <= 19 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
     for tool in every:
         assert tool.description and tool.annotations
         assert tool.annotations.read_only_hint == (tool.name not in WRITERS)
@@ -118,7 +103,7 @@ async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
 
     await fails("no healthy agent", mcp, "agent_call", capability="translate")
     await bus.subscribe("$REG.agent.>", cb=answer)
-    for name, capability, load in ("busy", "translate", 9), ("idle", "translate", 1), ("other", "ocr", 0):
+    for name, capability, load in (("busy", "translate", 9), ("idle", "translate", 1), ("other", "ocr", 0)):
         registration = {"name": name, "inbox": name, "caps": [capability], "load": load}
         await bus.request("$REG.register", json.dumps(registration).encode(), PATIENCE)
     found = await call(mcp, "agents_find", capabilities=["translate"])

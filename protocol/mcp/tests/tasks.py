@@ -2,30 +2,12 @@
 
 import asyncio
 import sys
-from typing import Any
 
 import nats
-from mcp import Client, StdioServerParameters
 from nats.aio.msg import Msg
+from support import PATIENCE, call, connect, fails
 
 PROGRAM, NATS, NATIVE = sys.argv[1:]
-PATIENCE = 60
-
-
-def start(*flags: str) -> Client:
-    arguments = ["--server", NATIVE, f"--timeout={PATIENCE}s", *flags]
-    return Client(StdioServerParameters(command=PROGRAM, args=arguments))
-
-
-async def call(mcp: Client, tool: str, **arguments: object) -> Any:
-    result = await mcp.call_tool(tool, arguments)
-    assert not result.is_error, (tool, result)
-    return result.structured_content
-
-
-async def fails(reason: str, mcp: Client, tool: str, **arguments: object) -> None:
-    result = await mcp.call_tool(tool, arguments)
-    assert result.is_error and reason in str(result.content), (tool, result)
 
 
 async def shout(job: Msg) -> None:
@@ -36,9 +18,9 @@ async def main() -> None:
     async with (
         asyncio.timeout(4 * PATIENCE),
         await nats.connect(NATS, connect_timeout=PATIENCE) as bus,
-        start() as reader,
-        start("--allow-call=shout") as writer,
-        start("--allow-call=deploy") as deployer,
+        connect(PROGRAM, NATIVE) as reader,
+        connect(PROGRAM, NATIVE, "--allow-call=shout") as writer,
+        connect(PROGRAM, NATIVE, "--allow-call=deploy") as deployer,
     ):
         assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {
             "task_get"
