@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ringbolt_cli::failure::{Result, Status};
+use ringbolt_protocol::headers::RESULT;
 use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 
 #[derive(Args)]
@@ -55,10 +56,26 @@ impl Allowed {
         Err(Status::Usage
             .because(format!("{subject} is not allowed: {tool} may use {}{rule}", scope.join(" "))))
     }
+
+    /// The server publishes a job's outcome to the subject in `Ringbolt-Result`, so that is a write too.
+    /// It removes the other `Ringbolt-` headers that name subjects.
+    pub fn check_header(&self, name: &str, value: &str) -> Result {
+        // The server also finds the name after control characters that some clients take for a line break.
+        if value.contains(&format!("{RESULT}:")) {
+            return Err(Status::Usage.because(format!("{RESULT} is not allowed in the value of {name}")));
+        }
+        if !name.eq_ignore_ascii_case(RESULT) {
+            return check_nats_header(name);
+        }
+        self.check("publish", value).or_else(|_| self.check("request", value)).map_err(|_| {
+            let rule = "the value must be a subject that publish or request may use";
+            Status::Usage.because(format!("{name}: {value} is not allowed: {rule}"))
+        })
+    }
 }
 
 /// Other `Nats-` headers can purge a stream or make the server publish to another subject.
-pub fn check_header(name: &str) -> Result {
+fn check_nats_header(name: &str) -> Result {
     match name.to_ascii_lowercase().strip_prefix("nats-") {
         Some(rest) if rest != "msg-id" && !rest.starts_with("expected-") => Err(Status::Usage.because(
             format!("{name} is not allowed: use no Nats- header but Nats-Msg-Id and Nats-Expected-*"),

@@ -97,7 +97,8 @@ impl Bus {
             row
         });
         Ok(Reply(json!({
-            "endpoints": rows.collect::<Value>(), "truncated": is_truncated, "invalid_replies": survey.invalid,
+            "endpoints": rows.collect::<Value>(), "truncated": is_truncated,
+            "invalid_replies": survey.invalid,
         })))
     }
 }

@@ -1,6 +1,6 @@
 //! The tools that send messages. Each use is checked against the operator's patterns, and logged.
 
-use crate::allowed::check_header;
+use crate::allowed::Allowed;
 use crate::bus::{Bus, log};
 use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
@@ -105,7 +105,7 @@ impl Bus {
     async fn publish(&self, Parameters(message): Parameters<Outgoing>) -> Outcome {
         self.authorize("publish", &message.subject, &message.content)?;
         // On a shared connection, a concurrent call could take the report of a refusal.
-        let (headers, client) = (message.content.headers()?, self.connect().await?);
+        let (headers, client) = (message.content.headers(&self.allowed)?, self.connect().await?);
         client.send(message.content.to(&message.subject, &headers)).await?;
         client.flush().await?;
         self.answers.settle_question(&message.subject);
@@ -132,14 +132,15 @@ impl Bus {
 
 impl Bus {
     pub fn authorize(&self, tool: &str, subject: &str, content: &Content) -> Outcome<()> {
-        let verdict = self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers());
+        let verdict =
+            self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers(&self.allowed));
         let outcome = if verdict.is_ok() { "allowed" } else { "refused" };
         log(&format!("{} {outcome} {tool} {subject}", time(SystemTime::now())));
         verdict.map(drop)
     }
 
     async fn ask(&self, subject: &str, content: &Content, seconds: Option<usize>, nobody: &str) -> Outcome {
-        let (headers, timeout) = (content.headers()?, reply::wait(seconds)?);
+        let (headers, timeout) = (content.headers(&self.allowed)?, reply::wait(seconds)?);
         match self.client().await?.send_request(content.to(subject, &headers), timeout).await {
             Ok(message) => {
                 check_service_error(&message)?;
@@ -171,10 +172,10 @@ pub fn check_service_error(message: &Message) -> Outcome<()> {
 }
 
 impl Content {
-    fn headers(&self) -> Outcome<Headers> {
+    fn headers(&self, allowed: &Allowed) -> Outcome<Headers> {
         let mut headers = Headers::new();
         for (name, value) in &self.headers {
-            check_header(name)?;
+            allowed.check_header(name, value)?;
             headers.append(name, value)?;
         }
         Ok(headers)

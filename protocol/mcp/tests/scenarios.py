@@ -51,6 +51,24 @@ async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     await fails("must be one of", reader, "bus_inspect", table="../dead-letters")
 
 
+async def result_goes_only_to_an_allowed_subject(mcp: Client, bus: Bus) -> None:
+    for name in "Ringbolt-Result", "ringbolt-result":
+        for subject in "$KV.settings.a", " $KV.settings.a":
+            headers = {name: subject}
+            await fails("not allowed", mcp, "publish", subject="notes.job", headers=headers)
+            await fails("not allowed", mcp, "request", subject="notes.job", headers=headers)
+            await fails("not allowed", mcp, "agent_call", capability="translate", headers=headers)
+    await fails("not allowed", mcp, "publish", subject="notes.job", headers={"A": "\vRingbolt-Result: $KV.a"})
+    jobs, results = await bus.subscribe("notes.job", queue="c;ack"), await bus.subscribe("notes.done")
+    await bus.flush(PATIENCE)
+    headers = {"Ringbolt-Result": "notes.done", "Ringbolt-Reply": "$KV.a.b", "Ringbolt-Subject": "$KV.a.b"}
+    await call(mcp, "publish", subject="notes.job", headers=headers)
+    job = await jobs.next_msg(PATIENCE)
+    assert "$KV" not in str(job.headers)
+    await job.respond(b"done")
+    assert (await results.next_msg(PATIENCE)).data == b"done"
+
+
 async def slow_consumer_is_found(mcp: Client, bus: Bus) -> None:
     host, port = NATS.split(":")
     with socket.create_connection((host, int(port)), PATIENCE) as slow:
@@ -221,6 +239,7 @@ async def main(token: str) -> None:
     ):
         assert (reader.protocol_version, writer.protocol_version) == ("2025-11-25", "2026-07-28")
         await writes_need_a_flag(reader, writer)
+        await result_goes_only_to_an_allowed_subject(writer, bus)
         await slow_consumer_is_found(reader, bus)
         await dead_letters_are_explained_and_replayed(reader, writer, bus)
         await stuck_queue_is_explained(reader, bus)
