@@ -6,6 +6,7 @@ pub mod native;
 pub mod nats;
 pub mod raw;
 pub mod redis;
+pub(crate) mod wrong_port;
 
 pub use messages::{Incoming, Message, Outgoing, Parsed};
 

@@ -1,6 +1,7 @@
 //! ringbolt's native dialect, through `ringbolt-protocol`.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed};
+use super::wrong_port;
 use ringbolt_protocol::command::{Compression, Flags, Publish, SubjectRef};
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::native::control::{
@@ -67,7 +68,8 @@ pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
 
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
-    match decode_frame(input, &LIMITS).map_err(|error| error.to_string())? {
+    let explain = |error| wrong_port::instead_of_native(input).unwrap_or_else(|| format!("{error}"));
+    match decode_frame(input, &LIMITS).map_err(explain)? {
         Decoded::Incomplete { .. } => Ok(None),
         Decoded::Frame { frame, consumed } => Ok(Some((incoming(&frame), consumed))),
     }

@@ -1,6 +1,7 @@
 //! Adapts the NATS client codec to the generator.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number};
+use super::wrong_port;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::nats::Connect;
 use ringbolt_protocol::nats::client::{self, Limits, ServerOp, encode};
@@ -94,6 +95,7 @@ pub(crate) fn operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, S
     match client::parse(input, &Limits::DEFAULT) {
         Ok(client::Parsed::Op { op, consumed }) => Ok(Some((op, consumed))),
         Ok(_) => Ok(None),
-        Err(error) => Err(format!("{error}: \"{}\"", input[..input.len().min(40)].escape_ascii())),
+        Err(error) => Err(wrong_port::instead_of_nats(input)
+            .unwrap_or_else(|| format!("{error}: \"{}\"", input[..input.len().min(40)].escape_ascii()))),
     }
 }

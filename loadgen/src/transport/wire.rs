@@ -2,7 +2,7 @@
 
 use super::login::Login;
 use super::tls::Tls;
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, wrong_port};
 use ringbolt_protocol::websocket::encode::Frame;
 use ringbolt_protocol::websocket::upgrade::{HeadEnd, Subprotocol};
 use ringbolt_protocol::websocket::{Decoder, Mask, Masking, Opcode, Step};
@@ -15,6 +15,7 @@ const MASK: Mask = Mask([0x37, 0xfa, 0x21, 0x3d]);
 
 #[derive(Debug)]
 pub struct Wire {
+    dialect: Dialect,
     /// TLS that begins behind the `INFO` of a NATS server.
     after_info: Option<Tls>,
     tls: Option<ClientConnection>,
@@ -41,6 +42,7 @@ impl Wire {
     ) -> Wire {
         let after_info = tls.take_if(|tls| dialect == Dialect::Nats && host.is_none() && !tls.first);
         Wire {
+            dialect,
             after_info,
             login,
             tls: tls.map(|tls| tls.connect()),
@@ -60,12 +62,23 @@ impl Wire {
             plain.extend_from_slice(received);
             self.tls = self.after_info.take_if(|_| received.ends_with(b"\n")).map(|tls| tls.connect());
         } else {
-            self.decode(received, plain)?;
+            self.decode(received, plain).map_err(|error| self.instead_of_tls(received).unwrap_or(error))?;
         }
         if let Some(login) = &mut self.login {
             login.observe(plain);
         }
         Ok(())
+    }
+
+    /// The error for a TLS handshake that was answered in another dialect.
+    #[cold]
+    fn instead_of_tls(&self, received: &[u8]) -> Option<String> {
+        self.tls.as_ref().filter(|tls| tls.is_handshaking())?;
+        match self.dialect {
+            _ if self.frames.is_some() => wrong_port::instead_of_http(received),
+            Dialect::Native => wrong_port::instead_of_native(received),
+            _ => wrong_port::instead_of_nats(received),
+        }
     }
 
     fn decode(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
@@ -145,7 +158,9 @@ impl Frames {
             head.extend_from_slice(received);
             if !head.iter().zip(b"HTTP/1.1 101").all(|(one, other)| one == other) {
                 let line = head.split(|&byte| byte == b'\r').next().unwrap_or_default();
-                return Err(format!("WebSocket upgrade failed: {:.40}", line.escape_ascii().to_string()));
+                let reason = wrong_port::instead_of_http(head)
+                    .unwrap_or_else(|| format!("{:.40}", line.escape_ascii().to_string()));
+                return Err(format!("WebSocket upgrade failed: {reason}"));
             }
             let Some(length) = end.find(head).map_err(|error| error.to_string())? else { return Ok(()) };
             (self.head, received) = (None, &mut received[length - before..]);

@@ -63,6 +63,28 @@ fn a_server_is_not_trusted_without_knowing_who_signed_it() {
     assert!(finished.code == Some(2) && finished.stderr.contains("--ca"), "{}", finished.stderr);
 }
 
+#[test]
+fn the_port_of_another_dialect_is_named() {
+    let server = ringbolt_testkit::Server::start(&["--log=off", "--hello-timeout=1s"]);
+    let tls = Tls::for_own_server().expect("a certificate");
+    let with_tls = format!("--ca {}", tls.certificate.as_ref().expect("it has one").path.display());
+    for (flags, address, words) in [
+        ("--dialect native", &server.nats, "a NATS port"),
+        (&with_tls, &server.nats, "a NATS port"),
+        ("--dialect ws+nats", &server.nats, "a NATS port"),
+        ("crowd -n 1 --hold 10ms", &server.nats, "a NATS port"),
+        ("--dialect nats", &server.native, "a native port"),
+        ("--dialect nats --user a --password b", &server.native, "a native port"),
+        ("streams kv-put", &server.native, "a native port"),
+        ("tasks waiting", &server.native, "a native port"),
+        ("--dialect nats", &server.admin, "an HTTP port"),
+    ] {
+        let finished = loadgen(&flags.split(' ').chain(["--address", address]).collect::<Vec<_>>());
+        let text = finished.stdout + &finished.stderr;
+        assert!(finished.code != Some(0) && text.contains(words), "{flags}: {text}");
+    }
+}
+
 /// RUSTSEC-2023-0027: `INFO` names the host of the certificate, and comes in clear.
 #[test]
 fn a_server_is_known_by_the_name_that_was_dialled() {
