@@ -14,6 +14,8 @@ use serde::Serialize;
 const BUSY_MAX: f64 = 0.7;
 /// Below this utilisation, an extrapolation says little.
 const BUSY_MIN: f64 = 0.2;
+/// Below this many messages per second, busy time is mostly wake-ups and background work.
+const RATE_MIN: f64 = 10_000.0;
 const RUN_QUEUE_MAX: f64 = 0.1;
 /// Shares of a shorter period mostly reflect the server's start.
 const SETTLED_SECONDS: f64 = 5.0;
@@ -412,8 +414,12 @@ fn imbalance(facts: &Facts<'_>) -> Option<String> {
 
 /// The estimate is low, because batches grow with the load and make each message cheaper.
 fn headroom(facts: &Facts<'_>) -> Option<String> {
+    // A shard that is preempted counts as busy, which says nothing about the cost of its messages.
+    if cpu_contention(facts).is_some() {
+        return None;
+    }
     let ((_, busy), rate) = (facts.highest(Window::busy)?, facts.recent.rate(Counter::MessagesIn));
-    ((BUSY_MIN..=BUSY_MAX).contains(&busy) && rate >= 1.0).then(|| {
+    ((BUSY_MIN..=BUSY_MAX).contains(&busy) && rate >= RATE_MIN).then(|| {
         let most = rate * BUSY_MAX / busy;
         format!("The server takes {rate:.0} messages per second, and has CPU for about {most:.0} or more.")
     })

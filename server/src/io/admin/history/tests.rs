@@ -91,12 +91,27 @@ fn capacity_follows_the_busiest_shard() {
     let load = |millis: u64| {
         move |shard: &mut ShardSnapshot, _| {
             shard.profile.times.busy_nanos += millis * MS;
-            shard.counters.add(Counter::MessagesIn, 1000);
+            shard.counters.add(Counter::MessagesIn, 10_000);
         }
     };
     assert!(ids(load(100)).is_empty());
-    assert!(after(load(350))[0].summary.contains("1000 messages per second, and has CPU for about 2000"));
+    assert!(after(load(350))[0].summary.contains("10000 messages per second, and has CPU for about 20000"));
     assert_eq!(ids(load(710)), ["busy_shard", "imbalance"]);
+}
+
+#[test]
+fn capacity_is_not_estimated_at_low_rates_or_on_a_busy_host() {
+    let load = |rate: u64, waiting_millis: u64| {
+        ids(|shard, _| {
+            shard.profile.times.busy_nanos += 350 * MS;
+            shard.profile.times.run_queue_nanos += waiting_millis * MS;
+            shard.counters.add(Counter::MessagesIn, rate);
+        })
+    };
+    assert!(load(141, 0).is_empty());
+    assert!(load(9999, 0).is_empty());
+    assert_eq!(load(50_000, 0), ["headroom"]);
+    assert_eq!(load(50_000, 200), ["cpu_contention"]);
 }
 
 #[test]
