@@ -212,6 +212,8 @@ const NOT_SETTINGS: &[&str] = &[
     "CONFIG",
     "URL",
     "CREDS",
+    "CONTEXT",
+    "DOMAIN",
     "CA",
     "BLESS",
     "PYTHON",
