@@ -126,6 +126,22 @@ impl<'s> Reader<'s> {
         Some(path)
     }
 
+    /// The file mode for the socket of `path_key`.
+    pub(super) fn socket_mode(&mut self, key: &str, path_key: &str) -> Option<u32> {
+        let text = self.value(key)?;
+        // The lower bound also rejects TOML's unquoted 0o660, which arrives here as 432.
+        let mode = u32::from_str_radix(text, 8).ok().filter(|mode| (0o600..=0o777).contains(mode));
+        if mode.is_none() {
+            self.fail(
+                key,
+                format!("'{text}' is not an octal mode from 0600 to 0777: write it like \"0660\""),
+            );
+        } else if self.value(path_key).is_none() {
+            self.fail(key, format!("has no effect: set {path_key}"));
+        }
+        mode
+    }
+
     pub(super) fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> T {
         let text = self.value(key).unwrap_or("");
         if let Some(&(_, value)) = choices.iter().find(|(name, _)| *name == text) {

@@ -43,6 +43,7 @@ impl Config {
             turns: read.choice("turns", TURNS),
             native,
             native_unix,
+            native_unix_mode: read.socket_mode("native_unix_mode", "native_unix"),
             shm: Default::default(),
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),

@@ -47,6 +47,8 @@ pub struct Config {
     pub turns: Option<TurnLength>,
     pub native: Option<SocketAddr>,
     pub native_unix: Option<PathBuf>,
+    /// `None` leaves the mode of the socket file to the umask.
+    pub native_unix_mode: Option<u32>,
     pub shm: ShmSettings,
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,

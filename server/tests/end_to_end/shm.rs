@@ -10,6 +10,7 @@ use ringbolt_testkit::seeds;
 use rustix::fs::{FallocateFlags, SealFlags};
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
@@ -303,11 +304,26 @@ fn clients_that_scribble_over_their_regions_harm_nobody() {
 }
 
 #[test]
+fn the_socket_has_the_configured_mode() {
+    for mode in [0o600, 0o666] {
+        for server in servers(&format!("--shards 2 --native-unix-mode {mode:04o}")) {
+            let file = std::fs::metadata(server.folder.path().join("socket")).unwrap();
+            assert_eq!(file.permissions().mode() & 0o777, mode);
+            connect(&server).barrier();
+        }
+    }
+}
+
+#[test]
 fn bad_settings_are_refused() {
     for (flags, error) in [
         ("--native-unix s --shm-ring-bytes 5000", "write 8192"),
         ("--native-unix s --shm-ring-bytes 8MiB", "write 4KiB to 4MiB"),
         ("--native-unix s --shm-bytes-max 1KiB", "must fit one connection"),
+        ("--native-unix s --native-unix-mode rw", "not an octal mode"),
+        ("--native-unix s --native-unix-mode 432", "not an octal mode"),
+        ("--native-unix s --native-unix-mode 4660", "not an octal mode"),
+        ("--native-unix-mode 0660", "set native_unix"),
         ("--shm-bytes-max 1GiB", "set native_unix"),
     ] {
         let output = program().args(flags.split(' ')).output().unwrap();

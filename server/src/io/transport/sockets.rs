@@ -1,11 +1,12 @@
 //! Listening sockets. Each shard binds the same address, and the kernel spreads the connections.
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use std::fs::Permissions;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileTypeExt;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 /// Connections that may wait for an accept; the kernel caps it at net.core.somaxconn.
@@ -90,11 +91,17 @@ pub fn reachable(listener: SocketAddr) -> Vec<SocketAddr> {
 }
 
 /// Binds a Unix socket and duplicates it for each shard. A stale socket file is replaced.
-pub fn bind_unix(path: &Path, count: usize) -> io::Result<Vec<OwnedFd>> {
+pub fn bind_unix(path: &Path, mode: Option<u32>, count: usize) -> io::Result<Vec<OwnedFd>> {
     if is_abandoned(path) {
         std::fs::remove_file(path)?;
     }
-    let listener = UnixListener::bind(path)?;
+    let listener = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    listener.bind(&SockAddr::unix(path)?)?;
+    // No client can connect before `listen`, so none gets in under the umask's mode.
+    if let Some(mode) = mode {
+        std::fs::set_permissions(path, Permissions::from_mode(mode))?;
+    }
+    listener.listen(BACKLOG)?;
     (0..count).map(|_| listener.try_clone().map(OwnedFd::from)).collect()
 }
 
