@@ -1,10 +1,10 @@
 //! `ringbolt-server audit verify`: detects tampering with an audit log.
 
+use super::file_argument::{self, input_name, is_standard};
 use super::words::say;
 use crate::audit::{Expected, State, Verifier};
 use crate::io::files::named;
 use clap::{ArgMatches, Command, arg, value_parser};
-use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ pub fn command() -> Command {
     let paths = [
         arg!(--key <FILE> "Copy of audit_key_file made before the server first used it").required(true),
         arg!(--checkpoints <FILE> "Saved $SYS.AUDIT.CHECKPOINT messages that must all appear in the log"),
-        arg!(<LOG>... "Log files, oldest first"),
+        arg!(<LOG>... "Log files, oldest first; - is standard input"),
     ];
     let verify = Command::new("verify")
         .about("Detect changed, removed or inserted lines and truncation in an audit log")
@@ -27,9 +27,14 @@ pub fn command() -> Command {
 
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let (_, matches) = matches.subcommand().expect("clap requires it");
-    let read = |path: &PathBuf| crate::config::text::read(path).map_err(named(path));
+    let paths =
+        ["key", "checkpoints", "LOG"].into_iter().filter_map(|name| matches.get_many::<PathBuf>(name));
+    if paths.flatten().filter(|path| is_standard(path)).count() > 1 {
+        return Err("only one of the files can be - (standard input)".to_owned());
+    }
+    let read = |path: &PathBuf| file_argument::read_text(path).map_err(named(input_name(path)));
     let key_file = matches.get_one::<PathBuf>("key").expect("clap requires it");
-    let key = State::read(&read(key_file)?).map_err(named(key_file))?.key;
+    let key = State::read(&read(key_file)?).map_err(named(input_name(key_file)))?.key;
     let kept = matches.get_one("checkpoints").map(read).transpose()?.unwrap_or_default();
     let checkpoints =
         kept.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
@@ -39,9 +44,8 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
     );
     let (mut lines, mut findings) = (0, 0);
     for path in matches.get_many::<PathBuf>("LOG").expect("clap requires it") {
-        for (number, line) in
-            (1u64..).zip(BufReader::new(File::open(path).map_err(named(path))?).split(b'\n'))
-        {
+        let (file, path) = (file_argument::open(path), input_name(path));
+        for (number, line) in (1u64..).zip(BufReader::new(file.map_err(named(path))?).split(b'\n')) {
             lines += 1u64;
             let text = String::from_utf8(line.map_err(named(path))?).unwrap_or_default();
             if let Err(finding) = verifier.line(&text) {

@@ -1,15 +1,17 @@
 //! `ringbolt-server streams backup` and `streams restore`, against a running server.
 
 use super::backup_connection::Connection;
+use super::file_argument::{self, input_name, is_standard};
 use super::words::{complain, say};
 use crate::config::Config;
 use crate::io::admin::{BACKUP_PATH, RESTORE_PATH};
 use crate::io::files::{named, sync_folder_of};
 use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use ringbolt_protocol::text;
 use ringbolt_shard::DEAD_LETTERS_STREAM;
-use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Section, Selection};
-use std::fs::{self, File, OpenOptions};
+use ringbolt_streams::backup::{self, Listed, Observer, Reader, RestoreOptions, Section, Selection};
+use std::fs::{self, OpenOptions};
 use std::io::{Write, stderr};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -19,28 +21,36 @@ use std::time::{Duration, Instant};
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub fn commands() -> [Command; 2] {
-    let command = |name: &'static str, about: &'static str| {
+    let command = |name: &'static str, about: &'static str, file: &'static str| {
         Command::new(name)
             .about(about)
             .after_help("Run on the server's host as root or as the server's user.")
-            .arg(arg!(<FILE> "The backup file").value_parser(value_parser!(PathBuf)))
+            .arg(arg!(<FILE>).help(file).value_parser(value_parser!(PathBuf)))
             .arg(arg!(--stream <NAME> "Only this stream; may be repeated").action(ArgAction::Append))
             .arg(arg!(--account <NAME> "Only this account; may be repeated").action(ArgAction::Append))
     };
     [
-        command("backup", "Save the streams of a running server to a file")
-            .arg(arg!(--force "Replace FILE if it exists")),
-        command("restore", "Create the streams of a backup on a running server")
-            .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing"))
-            .arg(
-                arg!(--replicas <N> "Replicas of each stream [default: as saved; 1 on a standalone server]")
-                    .value_parser(value_parser!(u8).range(1..=5)),
-            )
-            .arg(
-                arg!(--"placement-tag" <TAG> "Replace each stream's placement with this tag; may be repeated")
-                    .action(ArgAction::Append),
-            )
-            .arg(arg!(--"no-placement" "Remove each stream's placement").conflicts_with("placement-tag")),
+        command(
+            "backup",
+            "Save the streams of a running server to a file",
+            "The backup file, or - for standard output",
+        )
+        .arg(arg!(--force "Replace FILE if it exists")),
+        command(
+            "restore",
+            "Create the streams of a backup on a running server",
+            "The backup file, or - for standard input",
+        )
+        .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing"))
+        .arg(
+            arg!(--replicas <N> "Replicas of each stream [default: as saved; 1 on a standalone server]")
+                .value_parser(value_parser!(u8).range(1..=5)),
+        )
+        .arg(
+            arg!(--"placement-tag" <TAG> "Replace each stream's placement with this tag; may be repeated")
+                .action(ArgAction::Append),
+        )
+        .arg(arg!(--"no-placement" "Remove each stream's placement").conflicts_with("placement-tag")),
     ]
 }
 
@@ -56,25 +66,35 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
             tags: replaces_placement.then(|| names("placement-tag")),
         };
         let sections = restore(path, &selection, &options, config)?;
-        report(&sections);
-        return Ok(format!("restored {}; streams: {}\n", path.display(), sections.len()));
+        report(&sections, print);
+        return Ok(format!("restored {}; streams: {}\n", input_name(path).display(), sections.len()));
+    }
+    if is_standard(path) {
+        if matches.get_flag("force") {
+            return Err("--force has no effect on standard output: write ./- for a file named -".to_owned());
+        }
+        return save_to_standard_output(&selection, config).map(|()| String::new());
     }
     let sections = save(path, &selection, matches.get_flag("force"), config)?;
-    report(&sections);
-    if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
-        return Err(format!("{} was written, but lacks the messages reported above", path.display()));
-    }
     Ok(format!("saved {}; streams: {}\n", path.display(), sections.len()))
 }
 
-fn report(sections: &[Section]) {
+fn print(line: &str) {
+    say(&format!("{line}\n"));
+}
+
+fn print_to_standard_error(line: &str) {
+    let _ = writeln!(stderr(), "{}", text::line(line));
+}
+
+fn report(sections: &[Section], print: fn(&str)) {
     for section in sections {
         let (label, lost) = (section.label(), section.lost.saturating_add(section.unreadable));
         let messages = section.messages.saturating_sub(section.unreadable);
-        say(&format!("{label}: messages: {messages}, consumers: {}\n", section.consumers));
+        print(&format!("{label}: messages: {messages}, consumers: {}", section.consumers));
         if section.replicas() != section.saved_replicas {
-            say(&format!(
-                "{label}: replicas: {} instead of {}\n",
+            print(&format!(
+                "{label}: replicas: {} instead of {}",
                 section.replicas(),
                 section.saved_replicas
             ));
@@ -85,16 +105,56 @@ fn report(sections: &[Section]) {
     }
 }
 
-fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> Result<Vec<Section>, String> {
-    match fs::symlink_metadata(path) {
-        Ok(existing) if !existing.is_file() => return Err(named(path)("not a regular file")),
-        Ok(_) if !replaces => return Err(named(path)("the file exists: use --force to replace it")),
-        _ => {}
-    }
+/// Connects, and lists the streams in the order in which to save them.
+fn begin_backup(selection: &Selection, config: &Config) -> Result<(Connection, Vec<Listed>), String> {
     let mut server = Connection::open(config, BACKUP_PATH)?;
     let mut streams = backup::list(&mut server, selection)?;
     // A message that becomes a dead letter during the backup is then in at least one of the two streams.
     streams.sort_by_key(|stream| stream.name == DEAD_LETTERS_STREAM);
+    Ok((server, streams))
+}
+
+/// Reports what was saved, and fails if messages may be missing.
+fn finish_backup(
+    mut server: Connection,
+    sections: &[Section],
+    name: &Path,
+    print: fn(&str),
+) -> Result<(), String> {
+    let is_healthy = backup::is_healthy(&mut server)?;
+    report(sections, print);
+    if !is_healthy {
+        return Err(named(name)("written, but a volume is damaged, so messages may be missing: see the log"));
+    }
+    if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
+        return Err(format!("{} was written, but lacks the messages reported above", name.display()));
+    }
+    Ok(())
+}
+
+/// A closed pipe is an error here, because it leaves an incomplete backup.
+fn save_to_standard_output(selection: &Selection, config: &Config) -> Result<(), String> {
+    let name = Path::new("standard output");
+    let output = file_argument::standard_output().map_err(named(name))?;
+    let (mut server, streams) = begin_backup(selection, config)?;
+    let sections = backup::save(&mut server, &streams, &output, &mut Progress::new("saving", "messages"))?;
+    if output.metadata().map_err(named(name))?.is_file() {
+        output.sync_all().map_err(named(name))?;
+    }
+    finish_backup(server, &sections, name, print_to_standard_error)?;
+    print_to_standard_error(&format!("saved to standard output; streams: {}", sections.len()));
+    Ok(())
+}
+
+fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> Result<Vec<Section>, String> {
+    match fs::symlink_metadata(path) {
+        Ok(existing) if !existing.is_file() => {
+            return Err(named(path)("not a regular file: use - to write to standard output"));
+        }
+        Ok(_) if !replaces => return Err(named(path)("the file exists: use --force to replace it")),
+        _ => {}
+    }
+    let (mut server, streams) = begin_backup(selection, config)?;
     let partial = path.with_added_extension("partial");
     let _left_by_a_crash = fs::remove_file(&partial);
     let file =
@@ -108,10 +168,7 @@ fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> 
     let sections = saved
         .and_then(|sections| commit().map(|()| sections).map_err(named(path)))
         .inspect_err(|_| drop(fs::remove_file(&partial)))?;
-    if !backup::is_healthy(&mut server)? {
-        report(&sections);
-        return Err(named(path)("written, but a volume is damaged, so messages may be missing: see the log"));
-    }
+    finish_backup(server, &sections, path, print)?;
     Ok(sections)
 }
 
@@ -121,11 +178,10 @@ fn restore(
     options: &RestoreOptions,
     config: &Config,
 ) -> Result<Vec<Section>, String> {
-    let file = File::open(path).map_err(named(path))?;
+    let file = file_argument::open_seekable(path);
+    let path = input_name(path);
+    let file = file.map_err(named(path))?;
     let metadata = file.metadata().map_err(named(path))?;
-    if !metadata.is_file() {
-        return Err(named(path)("not a regular file"));
-    }
     let read_at =
         |into: &mut [u8], offset| file.read_exact_at(into, offset).map_err(|error| error.to_string());
     let (mut reader, mut progress) = (

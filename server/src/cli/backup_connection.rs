@@ -1,11 +1,12 @@
 //! The connection of `streams backup` and `streams restore` to the server's local admin socket.
 
 use super::admin_client::connect_locally;
+use super::wrong_port;
 use crate::config::Config;
 use ringbolt_streams::backup::Server;
 use serde_bytes::Bytes;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -24,9 +25,7 @@ impl Connection {
         let address = config.admin.ok_or("the admin listener is off: give its address with --admin")?;
         let opened = Instant::now();
         loop {
-            let socket = connect_locally(address).ok_or_else(|| {
-                format!("no server on this host has the admin address {address}: check --admin")
-            })?;
+            let socket = connect_locally(address).ok_or_else(|| not_found(address))?;
             let mut connection = Connection { socket: BufReader::new(socket), opened };
             match connection.handshake(address, path) {
                 Ok((200, _)) => return Ok(connection),
@@ -61,6 +60,14 @@ impl Connection {
         let mut answer = vec![0; u32::from_le_bytes(length) as usize];
         self.socket.read_exact(&mut answer).map(|()| answer)
     }
+}
+
+fn not_found(address: SocketAddr) -> String {
+    let is_this_host = UdpSocket::bind((address.ip(), 0)).is_ok();
+    if is_this_host && let Some(message) = wrong_port::explain(address) {
+        return message;
+    }
+    format!("no server on this host has the admin address {address}: check --admin")
 }
 
 impl Server for Connection {

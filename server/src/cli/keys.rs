@@ -1,6 +1,7 @@
 //! `ringbolt-server keys`: makes and shows keys, and issues credentials. Secrets go to files that only their
 //! owner reads, never to the terminal; none is taken from the command line.
 
+use super::file_argument::{self, input_name, is_standard};
 use super::realm::Realm;
 use crate::audit::{Key, State};
 use crate::auth::jwt::token;
@@ -36,7 +37,7 @@ pub fn command() -> Command {
             .args([arg!(<KIND> "Kind of secret").value_parser(kinds), arg!(<FILE> "File to create")]),
         Command::new("show")
             .about("Print the public key of a seed, or the claims of a JWT")
-            .arg(arg!(<FILE> "Seed, JWT or .creds file")),
+            .arg(arg!(<FILE> "Seed, JWT or .creds file, or - for standard input")),
         Command::new("init")
             .about("Create an operator, accounts SYS and APP, sys.creds and access.conf")
             .arg(arg!(<DIR> "Output directory")),
@@ -75,6 +76,9 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
 }
 
 fn new(kind: &str, path: &Path) -> Result<String, String> {
+    if is_standard(path) {
+        return Err("secrets are not written to standard output: give a file name".to_owned());
+    }
     let mut random = Zeroizing::new([0; 32]);
     aws_lc_rs::rand::fill(&mut *random).map_err(|_| "the system random number generator failed")?;
     let seed = |seed: Result<String, _>| Zeroizing::new(seed.expect("it has one"));
@@ -108,10 +112,10 @@ fn show(path: &Path) -> Result<String, String> {
             "expected a file name, got a seed: other users may have seen it, so replace it".to_owned()
         );
     }
-    let text = Zeroizing::new(crate::config::text::read(path).map_err(named(path))?);
+    let text = Zeroizing::new(file_argument::read_text(path).map_err(named(input_name(path)))?);
     let shown = match token::in_file(&text) {
         "" => text.split_whitespace().find_map(public).ok_or("the file contains no seed or JWT"),
         jwt => token::verified(jwt).map(|claims| format!("{claims:#}")),
     };
-    Ok(shown.map_err(named(path))? + "\n")
+    Ok(shown.map_err(named(input_name(path)))? + "\n")
 }

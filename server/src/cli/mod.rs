@@ -8,6 +8,7 @@ mod cluster;
 mod command;
 mod dev_certs;
 mod dlq;
+mod file_argument;
 mod keys;
 mod manual;
 mod nats;
@@ -17,6 +18,7 @@ mod replay;
 mod start;
 mod streams;
 mod words;
+mod wrong_port;
 
 use crate::config::settings::SETTINGS;
 use crate::config::{Config, ConfigError, Listener, Origin, Sources};

@@ -1,5 +1,6 @@
 //! `ringbolt-server replay`: runs the capture of a shard again, and compares what it answers.
 
+use super::file_argument::{self, input_name};
 use super::words::{complain, say};
 use crate::capture::{Capture, Outcome, Payloads, describe, replay};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -21,14 +22,20 @@ pub fn command() -> Command {
     Command::new("replay")
         .about("Replay a shard's capture offline and compare the output")
         .after_help(HELP)
-        .arg(Arg::new("file").value_name("FILE").required(true).help("A shard-N.ringbolt-capture file"))
+        .arg(
+            Arg::new("file")
+                .value_name("FILE")
+                .required(true)
+                .help("A shard-N.ringbolt-capture file, or - for standard input"),
+        )
         .arg(flag("verbose").help("Print each record before replaying it"))
         .arg(flag("partial").help("Replay the intact part of a truncated or damaged file"))
 }
 
 pub fn main(matches: &ArgMatches) -> ExitCode {
     let path = Path::new(matches.get_one::<String>("file").expect("clap requires it"));
-    let read = std::fs::read(path).map_err(|error| error.to_string());
+    let read = file_argument::read(path).map_err(|error| error.to_string());
+    let path = input_name(path);
     let run = read.as_deref().map_err(Clone::clone).and_then(|file| {
         let capture = Capture::read(file).map_err(|damage| damage.to_string())?;
         Ok(run(path, &capture, matches))

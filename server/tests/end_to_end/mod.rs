@@ -26,6 +26,7 @@ mod released_links;
 mod reload;
 mod shm;
 mod slow_consumers;
+mod standard_input;
 mod stopping;
 mod store;
 mod systemd;

@@ -8,15 +8,26 @@ use crate::harness::server::Server;
 use crate::replication::support::{Cluster, await_replicas};
 use serde_json::json;
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 const FLAGS: &str = "--access-file access.conf --shards 2 --streams-directory";
 
+fn streams_command(admin: &str, directory: &Path, arguments: &str) -> Command {
+    let mut command = command_in(directory);
+    command.arg("streams").args(arguments.split(' ')).args(["--admin", admin]);
+    command
+}
+
 #[track_caller]
 fn assert_run(server: &Server, directory: &Path, arguments: &str, code: i32, words: &str) {
-    let mut command = command_in(directory);
-    command.arg("streams").args(arguments.split(' ')).args(["--admin", &server.admin]);
+    assert_outcome(&mut streams_command(&server.admin, directory, arguments), code, words);
+}
+
+#[track_caller]
+fn assert_outcome(command: &mut Command, code: i32, words: &str) {
     let output = command.output().expect("the command runs");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
     assert!(output.status.code() == Some(code) && text.contains(words), "{}: {text}", output.status);
@@ -44,6 +55,45 @@ fn a_running_server_is_backed_up_and_restored_on_another() {
     assert_run(&new, directory, "restore all --skip-existing", 0, "restoring ");
     assert_recorded_answers(&new, directory);
     assert_work_resumes(&mut Nats::connect(&new, "shop"), "A");
+}
+
+fn pipe_with(bytes: &[u8]) -> Stdio {
+    let ((reader, mut writer), bytes) = (std::io::pipe().expect("a pipe"), bytes.to_vec());
+    std::thread::spawn(move || writer.write_all(&bytes));
+    reader.into()
+}
+
+#[test]
+fn a_backup_goes_to_standard_output_and_is_restored_from_standard_input() {
+    let directory = unpack("0.1.0/store-stopped");
+    let directory = directory.path();
+    let [old, new] = ["store", "new"].map(|store| start(directory, &format!("{FLAGS} {store}")));
+    let backup = || streams_command(&old.admin, directory, "backup -");
+    let restore = || streams_command(&new.admin, directory, "restore -");
+    let saved = backup().output().expect("the command runs");
+    assert!(saved.status.success() && !directory.join("-").exists());
+    assert!(String::from_utf8_lossy(&saved.stderr).contains("/ORDERS_A: messages"));
+    let closed = std::io::pipe().expect("a pipe").1;
+    assert_outcome(backup().stdout(closed), 1, "Broken pipe");
+    assert_outcome(backup().arg("--force"), 1, "no effect");
+
+    let bytes = &saved.stdout;
+    assert_outcome(restore().stdin(pipe_with(&bytes[..bytes.len() - 16])), 1, "truncated");
+    assert_outcome(restore().stdin(pipe_with(bytes)).env("TMPDIR", "missing"), 1, "set TMPDIR");
+    assert_outcome(restore().stdin(pipe_with(bytes)), 0, "restored standard input");
+    assert_recorded_answers(&new, directory);
+
+    fs::write(directory.join("all"), bytes).expect("a writable directory");
+    let file = fs::File::open(directory.join("all")).expect("the backup");
+    assert_outcome(restore().stdin(file).env("TMPDIR", "missing"), 1, "already exists");
+}
+
+#[test]
+fn a_client_port_given_as_the_admin_address_is_named() {
+    let server = Server::start(&["--shards", "1"]);
+    for (address, words) in [(&server.nats, "is a NATS port"), (&server.native, "is a native port")] {
+        assert_outcome(&mut streams_command(address, server.folder.path(), "backup all"), 1, words);
+    }
 }
 
 /// The fixture is the output of `streams backup` for `store-stopped`.
