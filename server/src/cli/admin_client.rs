@@ -1,5 +1,6 @@
 //! Requests to the admin listener of a running server.
 
+use super::wrong_port;
 use crate::config::{AdminToken, Config, Listener, Role};
 use crate::io::admin::local_socket;
 use serde_json::Value;
@@ -62,7 +63,10 @@ fn exchange(config: &Config, address: SocketAddr, mut head: String) -> Result<Ve
     }
     let stream = TcpStream::connect_timeout(&address, ANSWER_TIME_MAX).map_err(failed)?;
     stream.set_read_timeout(Some(ANSWER_TIME_MAX)).map_err(failed)?;
-    converse(stream, &head).map_err(failed)
+    converse(stream, &head).map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionReset => wrong_port::explain(address).unwrap_or_else(|| failed(error)),
+        _ => failed(error),
+    })
 }
 
 /// `target` must be URL-encoded. The error of a refusal is the body of the response.
@@ -73,7 +77,9 @@ pub(super) fn ask(config: &Config, method: &str, target: &str) -> Result<Value, 
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let Ok(httparse::Status::Complete(head_bytes)) = response.parse(&answer) else {
-        return Err(format!("{address} did not answer with HTTP: check that --admin is the admin address"));
+        return Err(wrong_port::explain(address).unwrap_or_else(|| {
+            format!("{address} did not answer with HTTP: check that --admin is the admin address")
+        }));
     };
     let body = &answer[head_bytes..];
     match response.code {

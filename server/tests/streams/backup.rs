@@ -92,7 +92,10 @@ fn a_backup_goes_to_standard_output_and_is_restored_from_standard_input() {
 fn a_client_port_given_as_the_admin_address_is_named() {
     let server = Server::start(&["--shards", "1"]);
     for (address, words) in [(&server.nats, "is a NATS port"), (&server.native, "is a native port")] {
-        assert_outcome(&mut streams_command(address, server.folder.path(), "backup all"), 1, words);
+        for arguments in ["streams backup all", "dlq list", "nodes list"] {
+            let mut command = command_in(server.folder.path());
+            assert_outcome(command.args(arguments.split(' ')).args(["--admin", address]), 1, words);
+        }
     }
 }
 
