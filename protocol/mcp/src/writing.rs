@@ -1,18 +1,18 @@
 //! The tools that send messages. Each use is checked against the operator's patterns, and logged.
 
-use crate::allowed::check_header;
+use crate::allowed::Allowed;
 use crate::bus::{Bus, log};
-use crate::reply::{self, Outcome, PAYLOAD_BYTES, Problem, Reply};
+use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
 use ringbolt_cli::output::time;
-use ringbolt_client::{Error, Headers, Priority, Publish};
+use ringbolt_client::{Error, Headers, Message, Priority, Publish};
 use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -105,9 +105,10 @@ impl Bus {
     async fn publish(&self, Parameters(message): Parameters<Outgoing>) -> Outcome {
         self.authorize("publish", &message.subject, &message.content)?;
         // On a shared connection, a concurrent call could take the report of a refusal.
-        let (headers, client) = (message.content.headers()?, self.connect().await?);
+        let (headers, client) = (message.content.headers(&self.allowed)?, self.connect().await?);
         client.send(message.content.to(&message.subject, &headers)).await?;
         client.flush().await?;
+        self.answers.settle_question(&message.subject);
         Ok(Reply(json!({ "published": message.subject })))
     }
 
@@ -131,33 +132,50 @@ impl Bus {
 
 impl Bus {
     pub fn authorize(&self, tool: &str, subject: &str, content: &Content) -> Outcome<()> {
-        let verdict = self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers());
+        let verdict =
+            self.allowed.check(tool, subject).map_err(Problem::from).and(content.headers(&self.allowed));
         let outcome = if verdict.is_ok() { "allowed" } else { "refused" };
         log(&format!("{} {outcome} {tool} {subject}", time(SystemTime::now())));
         verdict.map(drop)
     }
 
     async fn ask(&self, subject: &str, content: &Content, seconds: Option<usize>, nobody: &str) -> Outcome {
-        let (headers, seconds) = (content.headers()?, reply::bounded("seconds", seconds, 30, 600)?);
-        let timeout = Duration::from_secs(seconds as u64);
+        let (headers, timeout) = (content.headers(&self.allowed)?, reply::wait(seconds)?);
         match self.client().await?.send_request(content.to(subject, &headers), timeout).await {
-            Ok(message) => match message.headers.get("Nats-Service-Error") {
-                Some(error) => Err(Problem(format!("the responder reported an error: {error}"))),
-                None => Ok(Reply(reply::message(&message, PAYLOAD_BYTES))),
-            },
+            Ok(message) => {
+                check_service_error(&message)?;
+                Ok(Reply(self.answers.first_page(reply::message_fields(&message), &message.payload)))
+            }
             Err(Error::TimedOut) => {
-                Err(Problem(format!("no reply in {seconds} s: it may still take effect")))
+                Err(Problem(format!("no reply in {} s: it may still take effect", timeout.as_secs())))
             }
             Err(error) => Err(unanswered(error, nobody).into()),
         }
     }
 }
 
+/// Fails if a reply has the error headers of the NATS services API.
+pub fn check_service_error(message: &Message) -> Outcome<()> {
+    let [error, code] =
+        ["Nats-Service-Error", "Nats-Service-Error-Code"].map(|name| message.headers.get(name));
+    if error.is_none() && code.is_none() {
+        return Ok(());
+    }
+    let mut text = format!("the responder reported an error: {}", error.unwrap_or_default());
+    text.extend(code.map(|code| format!(" (code {code})")));
+    if let Ok(details) = str::from_utf8(&message.payload)
+        && !details.is_empty()
+    {
+        text += &format!(": {}", reply::start_of(details, PREVIEW_BYTES));
+    }
+    Err(Problem(text))
+}
+
 impl Content {
-    fn headers(&self) -> Outcome<Headers> {
+    fn headers(&self, allowed: &Allowed) -> Outcome<Headers> {
         let mut headers = Headers::new();
         for (name, value) in &self.headers {
-            check_header(name)?;
+            allowed.check_header(name, value)?;
             headers.append(name, value)?;
         }
         Ok(headers)
