@@ -55,10 +55,14 @@ END
 
 # Zig compiles and links against glibc 2.17, the oldest that Rust supports, whichever version the host has.
 compile_client_wheel() {
+    # At exit, CPython ends daemon threads with pthread_exit, which unwinds with libgcc_s. With the unwinder
+    # that Zig links by default, that crashes a thread that is waiting inside the extension.
+    local unwinder
+    unwinder=$(realpath -e "$(cc -print-file-name=libgcc_s.so.1)")
     install_tools "${COMPILING_TOOLS[@]}"
     PATH=$tools/bin:$PATH maturin build --manifest-path "$repository/protocol/python/Cargo.toml" --locked \
         --profile dist --zig --compatibility manylinux_2_17 --target-dir "$target/manylinux" \
-        --out "$work/maturin" >&2
+        --out "$work/maturin" -- -C "link-arg=$unwinder" >&2
     echo "$work"/maturin/*.whl
 }
 
@@ -67,6 +71,8 @@ build_client_wheel() {
     [[ -n $client_wheel ]] || client_wheel=$(compile_client_wheel)
     install_tools "${PACKING_TOOLS[@]}"
     "$tools/bin/wheel" unpack --dest "$work" "$client_wheel" >/dev/null
+    [[ $(nm --dynamic --undefined-only "$work/$name"/ringbolt/*.so) == *_Unwind_GetLanguageSpecificData* ]] ||
+        die "${client_wheel##*/} has its own unwinder, which crashes at exit: link it with libgcc_s"
     third_party_licenses --package=ringbolt-python --features extension \
         >"$work/$name/$name.dist-info/licenses/THIRD-PARTY-LICENSES"
     pack_wheel "$work/$name"
