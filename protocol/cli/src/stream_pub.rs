@@ -49,7 +49,12 @@ impl Pub {
             let value = json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
             out.line(&value, format!("{verb} in {} as {}", ack.stream, ack.sequence))?;
         }
-        let Some(first) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) else { return Ok(()) };
+        // Uncertainty outranks a refusal, which would tell the caller that sending again is safe.
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        let Some(worst) = errors.min_by_key(|error| !matches!(error, Error::Uncertain(_) | Error::TimedOut))
+        else {
+            return Ok(());
+        };
         if self.lines {
             let mut line = first_line;
             for run in outcomes.chunk_by(|one, next| one.as_ref().err() == next.as_ref().err()) {
@@ -66,7 +71,7 @@ impl Pub {
             }
             out.note(format!("Stopped after line {}; any other lines up to there are stored", line - 1));
         }
-        Err(self.failure(first))
+        Err(self.failure(worst))
     }
 
     fn failure(&self, error: &Error) -> Failure {

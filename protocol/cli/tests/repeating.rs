@@ -65,3 +65,19 @@ fn lines_continue_in_order_after_a_leader_change() {
         ringbolt stream read S --raw | cmp - <(seq 1000)"#,
     );
 }
+
+#[test]
+fn graceful_restart_leaves_no_gap_between_lines() {
+    isolated(
+        r#"serve --streams-directory data; server=$!
+        for name in a b c; do
+            ringbolt stream add $name $name
+            ringbolt stream pub $name --lines < <(seq 10000) >$name & publisher=$!
+            await test -s $name; kill $server; wait $server; serve --streams-directory data; server=$!
+            status=0; wait $publisher || status=$?
+            ringbolt stream read $name --raw >stored; count=$(wc -l <stored)
+            seq $count | cmp - stored
+            ((status == 0 && count == 10000 || status == 4 && count >= $(wc -l <$name)))
+        done"#,
+    );
+}

@@ -48,6 +48,12 @@ impl Error {
             || self.is_unavailable()
     }
 
+    /// The outcome of a message that may not wait for the next connection.
+    pub(crate) fn unsent() -> Error {
+        let message = "the connection ended before the message was sent".into();
+        Error::Refused { code: RefusalCode::ShuttingDown, message }
+    }
+
     /// The error that a reply with status 503 stands for.
     #[cold]
     pub(crate) fn of_unavailable(block: &[u8]) -> Error {

@@ -115,6 +115,7 @@ impl Session {
         if self.should_give_up() {
             return self.abort(error);
         }
+        self.refuse_tied();
         if was_connected && now - self.connected_at >= STABLE_TIME {
             self.rounds = 0;
         }

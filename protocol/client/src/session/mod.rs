@@ -12,6 +12,7 @@ mod outbox;
 mod receive;
 mod servers;
 mod settle;
+mod ties;
 
 pub use outbox::Outbox;
 
@@ -196,6 +197,17 @@ impl Session {
         self.outbox.acknowledge_job(&publish);
         self.requests.insert(token, Request { number, uses_inbox });
         Ok(token)
+    }
+
+    /// Like `request`, but no other connection than this one may carry it. If that has ended, the call fails
+    /// with [`Error::Disconnected`]. If it ends before the request is sent, the outcome is a refusal.
+    pub(crate) fn request_on(&mut self, connection: u64, publish: Publish<'_>) -> Result<Token> {
+        self.check_open()?;
+        if !self.is_connected() || self.statistics.connects != connection {
+            return Err(Error::Disconnected("the request's connection has ended".into()));
+        }
+        let number = self.outbox.next;
+        self.request(publish).inspect(|_| self.outbox.ties.add(number))
     }
 
     /// Starts a flush. Its outcome is an error if a publish since the previous flush failed.

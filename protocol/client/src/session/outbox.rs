@@ -1,5 +1,6 @@
 //! The send buffer: encodes, numbers and batches publishes, and keeps unsent ones across reconnects.
 
+use super::ties::Ties;
 use crate::error::{Error, Result};
 use crate::message::{Ack, IN_MEMORY_ACKS, MessageRef, Publish, nak_payload, term_payload};
 use crate::options::ConnectOptions;
@@ -51,6 +52,7 @@ pub struct Outbox {
     /// One more than the number of the last publish that was not a request.
     pub(super) plain_end: u64,
     pub(super) closed: Option<Error>,
+    pub(super) ties: Ties,
 }
 
 struct OpenBatch {
@@ -328,30 +330,51 @@ impl Outbox {
     /// Keeps only the publishes that the lost connection cannot have carried, and returns the number of the
     /// first. That includes a partly sent frame, which a server never processes.
     pub(super) fn rewind(&mut self) -> u64 {
-        const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: u32::MAX };
         self.discard_sent_frames();
-        let (mut read, mut kept, mut first) = (0, 0, self.next);
+        let mut unsent = 0;
+        self.retain_publishes(|count, _| {
+            unsent += count;
+            true
+        });
+        self.urgent.clear();
+        (self.sent, self.barrier, self.is_held) = (0, 0, true);
+        self.ties.count_back(self.next, unsent)
+    }
+
+    /// Removes the tied publishes after a `rewind` to `first`, and returns their count.
+    pub(super) fn withdraw_tied(&mut self, first: u64) -> u64 {
+        let mut next = first;
+        self.retain_publishes(|count, ties| {
+            let number = ties.skip_withdrawn(next);
+            next = number + count;
+            !ties.is_tied(number)
+        });
+        self.ties.withdraw(first)
+    }
+
+    /// Removes the control frames. `keep` decides on each other frame, given its count of publishes.
+    fn retain_publishes(&mut self, mut keep: impl FnMut(u64, &Ties) -> bool) {
+        const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: u32::MAX };
+        let (mut read, mut kept) = (0, 0);
         while let Some((_, bytes)) = peek_frame(&self.frames[read..]) {
             let count = match decode_frame(&self.frames[read..], &LIMITS) {
                 Ok(Decoded::Frame { frame: Frame::Publish(_), .. }) => 1,
                 Ok(Decoded::Frame { frame: Frame::PublishBatch(batch), .. }) => batch.messages.count(),
                 _ => 0,
             };
-            if count > 0 {
+            if count > 0 && keep(count.into(), &self.ties) {
                 self.frames.copy_within(read..read + bytes, kept);
-                (kept, first) = (kept + bytes, first - u64::from(count));
+                kept += bytes;
             }
             read += bytes;
         }
         self.frames.truncate(kept);
-        self.urgent.clear();
-        (self.sent, self.barrier, self.is_held) = (0, 0, true);
-        first
     }
 
-    /// Forgets the batches that end before this publish.
+    /// Forgets the batches and ties that end before this publish.
     pub(super) fn forget_before(&mut self, number: u64) {
         self.batches.drain(..self.batches.partition_point(|batch| batch.end <= number));
+        self.ties.forget_before(number);
     }
 
     /// The number after the last publish in the frame of this one, which is the first unsettled.

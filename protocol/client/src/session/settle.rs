@@ -75,9 +75,17 @@ impl Session {
     /// Translates a refusal's position, which counts this connection's messages from 1 and wraps to 1.
     fn publish_number(&self, position: u32) -> Option<u64> {
         let period = u64::from(u32::MAX);
-        let last = (self.outbox.next - self.first_publish).checked_sub(1)?;
+        let last = self.outbox.ties.count(self.first_publish..self.outbox.next).checked_sub(1)?;
         let age = last.checked_sub(position.checked_sub(1)?.into())? % period;
-        Some(self.outbox.next - 1 - age)
+        Some(self.outbox.ties.count_back(self.outbox.next, age + 1))
+    }
+
+    /// Refuses the unsent requests that were tied to the connection that has ended.
+    pub(super) fn refuse_tied(&mut self) {
+        let unsent = self.requests.extract_if(.., |_, request| self.outbox.ties.is_tied(request.number));
+        self.outcomes.extend(unsent.map(|(token, _)| (token, Err(Error::unsent()))));
+        self.statistics.refused += self.outbox.withdraw_tied(self.first_publish);
+        self.settle(self.settled);
     }
 
     fn accept(&mut self, end: u64) {
@@ -104,10 +112,10 @@ impl Session {
         self.settle(end)
     }
 
-    /// Returns how many publishes this settles.
+    /// Returns how many publishes this settles. Withdrawn ones already have their outcome.
     fn settle(&mut self, end: u64) -> u64 {
-        let count = end.saturating_sub(self.settled);
-        self.settled += count;
+        let count = self.outbox.ties.count(self.settled..end);
+        self.settled = self.outbox.ties.skip_withdrawn(end.max(self.settled));
         self.outbox.forget_before(self.settled);
         count
     }

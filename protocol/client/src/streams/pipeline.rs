@@ -25,10 +25,15 @@ pub struct PendingAck {
 ///
 /// It never sends a message again, which would change the order. The messages after one that failed may
 /// still be stored. Cancelling a future loses no outcome. End with [`flush`](Self::flush).
+///
+/// A reconnect leaves no gap: the messages that the old connection has not carried are refused. If any in
+/// flight has failed, so are new ones, until `flush` or `next_ack` has returned the failures.
 pub struct Pipeline {
     streams: Streams,
     window: usize,
     in_flight: VecDeque<PendingAck>,
+    /// The connection of the messages that have no outcome yet, counted from 1.
+    connection: u64,
     stored: u64,
     /// The first failure that a flush has seen and has yet to return.
     failure: Option<Error>,
@@ -47,8 +52,7 @@ impl Streams {
             client.start(|session| session.request(publish)).await
         };
         let request = Box::pin(client.timeout(client.request_timeout(), start)).await??;
-        let deadline = after(Instant::now(), client.request_timeout());
-        Ok(PendingAck { client, request, deadline, outcome: None })
+        Ok(PendingAck::new(client, request))
     }
 
     /// A pipeline with at most `window` unacknowledged messages.
@@ -60,6 +64,7 @@ impl Streams {
             streams: self.clone(),
             window,
             in_flight: VecDeque::new(),
+            connection: 0,
             stored: 0,
             failure: None,
             progress_at: Instant::now(),
@@ -68,6 +73,11 @@ impl Streams {
 }
 
 impl PendingAck {
+    fn new(client: Client, request: Pending) -> PendingAck {
+        let deadline = after(Instant::now(), client.request_timeout());
+        PendingAck { client, request, deadline, outcome: None }
+    }
+
     /// Waits until a stream has stored the message, for up to the request timeout since it was queued.
     /// The call can be cancelled and repeated.
     pub async fn ack(&mut self) -> Result<PublishAck> {
@@ -95,8 +105,27 @@ impl Pipeline {
         if self.is_full() {
             self.next_ack().await.transpose()?;
         }
-        self.in_flight.push_back(self.streams.start_publish(publish).await?);
+        publish.check_request()?;
+        let client = self.streams.client.clone();
+        let request = Box::pin(client.timeout(client.request_timeout(), self.start(publish))).await??;
+        self.in_flight.push_back(PendingAck::new(client, request));
         Ok(())
+    }
+
+    /// Queues a request. It moves on to a new connection only if all messages in flight are stored.
+    async fn start(&mut self, publish: Publish<'_>) -> Result<Pending> {
+        let client = &self.streams.client;
+        loop {
+            match client.start(|session| session.request_on(self.connection, publish)).await {
+                Err(Error::Disconnected(_)) => {}
+                result => return result,
+            }
+            for earlier in &mut self.in_flight {
+                earlier.ack().await.map_err(|_| Error::unsent())?;
+            }
+            client.connected().await?;
+            self.connection = client.statistics().connects;
+        }
     }
 
     /// The outcome of the oldest message in flight. To see every outcome, call this before a publish

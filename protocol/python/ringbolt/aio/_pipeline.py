@@ -24,7 +24,8 @@ class PendingAck:
 class Pipeline:
     """Publishes in order, sharing round trips and disk syncs. The end of `with` flushes it.
 
-    It never sends a message again, and the messages after one that failed may still be stored.
+    It never sends a message again, and the messages after one that failed may still be stored. A reconnect
+    leaves no gap: if it fails a message, the later ones are refused until flush() has raised the failure.
     """
 
     def __init__(self, runner: Runner, pipeline: _native.Pipeline) -> None:
