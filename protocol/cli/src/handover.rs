@@ -10,8 +10,8 @@ use std::io::stdout;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A caller that has read nothing after this time may be waiting for the command to exit first.
-const FIRST_READ_TIME: Duration = Duration::from_secs(5);
+/// A caller that gave `--count` and reads nothing for this long may be waiting for the command to exit.
+const READ_TIME: Duration = Duration::from_secs(5);
 const POLL_TIME_MAX: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const BACKLOG_MAX: usize = 1024;
@@ -29,22 +29,24 @@ fn inspect_output() {
 pub struct Handover {
     out: Output,
     awaits_pipe: bool,
-    has_reader_started: bool,
+    is_counted: bool,
+    idle: Option<Duration>,
 }
 
 impl Handover {
-    pub fn new(out: Output) -> Result<Handover> {
+    pub fn new(out: Output, is_counted: bool, idle: Option<Duration>) -> Result<Handover> {
         if !IS_OUTPUT_WRITABLE.load(Ordering::Relaxed) {
             return Err(Status::Failed
                 .because("standard output is closed: to discard the messages, redirect it to /dev/null"));
         }
         let is_pipe =
             fstat(stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
-        Ok(Handover { out, awaits_pipe: is_pipe, has_reader_started: false })
+        Ok(Handover { out, awaits_pipe: is_pipe, is_counted, idle })
     }
 
-    /// Waits until a pipe is empty, since its content is lost when the reader exits.
-    pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result {
+    /// Waits until a pipe is empty, since its content is lost when the reader exits. Returns false if
+    /// `--idle` ends the wait.
+    pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result<bool> {
         let (start, pipe) = (Instant::now(), stdout());
         while self.awaits_pipe {
             // Linux has no event for an empty pipe, only for a closed one.
@@ -52,16 +54,18 @@ impl Handover {
             let is_closed = poll(&mut [PollFd::new(&pipe, PollFlags::ERR)], Some(&pause)) == Ok(1);
             meanwhile();
             if rustix::io::ioctl_fionread(&pipe).map_err(|error| Status::Failed.because(error))? == 0 {
-                self.has_reader_started = true;
                 break;
             } else if is_closed {
                 return Err(Status::OutputClosed.because("the reader of the output has gone"));
-            } else if !self.has_reader_started && start.elapsed() > FIRST_READ_TIME {
-                self.out.note("Nothing reads the output yet: acknowledging messages once they are written");
+            } else if self.is_counted && start.elapsed() > READ_TIME {
+                self.out.note("Nothing reads the output: acknowledging messages once they are written");
                 self.awaits_pipe = false;
+            } else if !self.is_counted && self.idle.is_some_and(|idle| start.elapsed() > idle) {
+                self.out.note("Nothing reads the output: stopping without acknowledging the last message");
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -71,11 +75,18 @@ pub struct Holding<'a> {
     subscriber: Option<&'a Subscriber>,
     backlog: VecDeque<ringbolt_client::Result<Message>>,
     extended_at: Instant,
+    has_stopped: bool,
 }
 
 impl<'a> Holding<'a> {
     pub fn new(client: &'a Client, subscriber: Option<&'a Subscriber>) -> Self {
-        Holding { client, subscriber, backlog: VecDeque::new(), extended_at: Instant::now() }
+        Holding {
+            client,
+            subscriber,
+            backlog: VecDeque::new(),
+            extended_at: Instant::now(),
+            has_stopped: false,
+        }
     }
 
     /// The subscriber's next message.
@@ -84,6 +95,20 @@ impl<'a> Holding<'a> {
             Some(message) => message,
             None => self.subscriber.ok_or(Error::Closed)?.next().await.ok_or(Error::Closed)?,
         }
+    }
+
+    /// Takes no more messages, and returns `current`, which would otherwise be delayed by the ack wait.
+    pub async fn stop(&mut self, current: &Message) -> Result {
+        self.has_stopped = true;
+        if let Some(subscriber) = self.subscriber {
+            subscriber.unsubscribe();
+        }
+        self.client.ack(current, Ack::Nak(None)).await?;
+        Ok(self.client.flush().await?)
+    }
+
+    pub fn has_stopped(&self) -> bool {
+        self.has_stopped
     }
 
     /// Restarts the acknowledgement timers when that is due. Call it often while `current` is handled.

@@ -62,6 +62,10 @@ pub struct Until {
 }
 
 impl Until {
+    pub fn handover(&self, out: Output) -> Result<Handover> {
+        Handover::new(out, self.count.is_some(), self.idle)
+    }
+
     /// Awaits `next`, unless the command should end after the `seen` messages so far.
     pub async fn next<T>(
         &self,
@@ -132,12 +136,15 @@ impl Pub {
 
 impl Sub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
-        let mut handover = self.ack.then(|| Handover::new(out)).transpose()?;
+        let mut handover = self.ack.then(|| self.listener.until.handover(out)).transpose()?;
         let print = async |message: &Message, holding: &mut Holding<'_>| {
             out.message(&message_json(message), &message.subject, message, self.raw)?;
             if let Some(handover) = &mut handover {
-                handover.await_reader(|| holding.extend(message))?;
-                client.ack(message, Ack::Ack).await?;
+                if handover.await_reader(|| holding.extend(message))? {
+                    client.ack(message, Ack::Ack).await?;
+                } else {
+                    holding.stop(message).await?;
+                }
             }
             Ok(true)
         };
@@ -161,7 +168,9 @@ impl Listener {
         out.note(format!("Listening on {}", self.pattern));
         let listening = async {
             let (mut holding, mut seen) = (Holding::new(client, Some(&messages)), 0);
-            while let Some(message) = self.until.next(seen, client, holding.next()).await? {
+            while !holding.has_stopped()
+                && let Some(message) = self.until.next(seen, client, holding.next()).await?
+            {
                 seen += u64::from(handle(&message?, &mut holding).await?);
             }
             Ok(())

@@ -55,3 +55,24 @@ fn nats_contexts_are_read_as_editors_save_them_and_used_only_on_request() {
         prints 0 'n.json*own' context list"#;
     isolated(&format!("echo '{NATS_CONTEXT}' >clean\n{script}"));
 }
+
+#[test]
+fn admin_settings_apply_only_to_the_server_of_their_context() {
+    isolated(
+        r#"echo sesame-sesame-sesame >token
+        context add prod -s 127.0.0.1:7701 --admin 127.0.0.1:9091 --admin-token-file token --select
+        for words in 'dlq purge --all' 'nodes list'; do
+            export RINGBOLT_URL=127.0.0.1:7702
+            prints 2 'give --admin or --context' ringbolt $words
+            RINGBOLT_CONTEXT=prod prints 2 'give --admin or --context' ringbolt $words
+            prints 3 9091 ringbolt $words --context prod
+            prints 3 9092 ringbolt $words --admin 127.0.0.1:9092
+            RINGBOLT_URL=127.0.0.1:7701 prints 3 9091 ringbolt $words
+        done
+        prints 0 'Left out*admin, admin_token_file' context add stg --from prod -s 127.0.0.1:7702
+        prints 2 'no admin address' ringbolt dlq purge --all --context stg
+        context add dev --from prod -s 127.0.0.1:7702 --admin 127.0.0.1:9092
+        [[ $(context info dev) = *9092* && $(context info dev) != *admin_token_file* ]]
+        context add copy --from prod -s 127.0.0.1:7701; prints 0 '9091*admin_token_file' context info copy"#,
+    );
+}

@@ -84,6 +84,12 @@ pub fn apply_to_admin(
     timeout: &mut Duration,
 ) -> Result<Option<String>> {
     apply(matches, ("admin", "RINGBOLT_ADMIN"), |layers| {
+        if matches.value_source("server") == Some(ValueSource::EnvVariable)
+            && matches.value_source("context") != Some(ValueSource::CommandLine)
+            && matches.get_one::<String>("server") != layers.saved.text("url").as_ref()
+        {
+            return Err(Status::Usage.because("RINGBOLT_URL names another server: give --admin or --context"));
+        }
         flags.admin = match (layers.saved.text("admin"), layers.saved.text("url").as_deref()) {
             (Some(admin), _) => admin,
             (None, None | Some(DEFAULT_SERVER)) => DEFAULT_ADMIN.into(),

@@ -1,6 +1,6 @@
 //! `ringbolt context`.
 
-use super::settings::{FILES, LOGIN, Settings};
+use super::settings::{ADMIN, FILES, LOGIN, Settings};
 use super::store::{self, Context};
 use crate::connection::DEFAULT_SERVER;
 use crate::failure::{Result, Status};
@@ -139,6 +139,11 @@ impl Add {
         if ["user", "token", "creds"].into_iter().any(is_given) {
             settings.0.retain(|key, _| !LOGIN.contains(&key.as_str()));
         }
+        let mut dropped = Vec::new();
+        if is_given("server") && matches.get_one::<String>("server") != settings.text("url").as_ref() {
+            dropped
+                .extend(ADMIN.into_iter().filter(|key| settings.0.remove(*key).is_some() && !is_given(key)));
+        }
         for (id, key) in SAVED.into_iter().filter(|(id, _)| is_given(id)) {
             let value = matches.get_raw(id).and_then(Iterator::last).expect("it is given");
             settings.set(key, saved_form(key, value)?);
@@ -150,6 +155,9 @@ impl Add {
             self.admin.client(*matches.get_one("timeout").expect("it has a default"))?;
         }
         store::save(name, settings)?;
+        if !dropped.is_empty() {
+            out.note(format!("Left out the admin settings of the previous server: {}", dropped.join(", ")));
+        }
         if self.select {
             select(name, matches, out)?;
         }

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
 pub const LOGIN: [&str; 7] = ["user", "password", "token", "creds", "nkey", "user_jwt", "user_seed"];
+pub const ADMIN: [&str; 5] = ["admin", "admin_token_file", "admin_ca", "admin_cert", "admin_key"];
 pub const FILES: [&str; 9] =
     ["creds", "nkey", "ca", "cert", "key", "admin_token_file", "admin_ca", "admin_cert", "admin_key"];
 const SECRETS: [&str; 4] = ["password", "token", "user_jwt", "user_seed"];
