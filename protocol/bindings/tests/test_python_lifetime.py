@@ -178,25 +178,75 @@ def test_only_an_agent_that_hangs_in_a_call_is_unhealthy(client: Client) -> None
     assert client.registry.call("hung").data == b"done"
 
 
-def test_asyncio_agent_that_awaits_for_ever_is_unhealthy(server: Server) -> None:
+def test_asyncio_agent_gets_calls_unless_its_loop_is_blocked(server: Server, client: Client) -> None:
     async def main() -> None:
-        async with await aio.connect(server.unix) as client, asyncio.timeout(20):
-            agent = await client.registry.register("hung", caps=["hung"], ttl=1)
-            changes = await client.registry.watch()
-            await client.publish("$REG.call.hung", reply="ignored")
+        async with await aio.connect(server.unix) as own, asyncio.timeout(20):
+            agent = await own.registry.register("slow", caps=["slow"], ttl=1)
+            await own.publish("$REG.call.slow", reply="ignored")
             await agent.next()
-            while (await changes.next())["agent"]["healthy"]:
+            await asyncio.sleep(2)
+            # A stalled host can let the registration expire for a moment.
+            while not (await own.registry.find(all=["slow"]))["agents"]:
                 pass
-            with pytest.raises(TimeoutError):
-                await agent.next(0)
-            while not (await changes.next())["agent"]["healthy"]:
-                pass
+            await own.publish("$REG.call.slow", "second", reply="ignored")
+            assert (await agent.next()).data == b"second"
+            wait_until(lambda: not client.registry.find(all=["slow"])["agents"])
 
     asyncio.run(main())
 
 
+@pytest.mark.parametrize(
+    ("flavor", "form", "then"),
+    [
+        ("aio", "with", "runs"),
+        ("aio", "with", "exits"),
+        ("aio", "closing", "runs"),
+        ("blocking", "with", "runs"),
+    ],
+)
+def test_cancelled_client_flushes_to_a_stalled_server(
+    server: Server, client: Client, flavor: str, form: str, then: str
+) -> None:
+    assert server.process
+    publish = f"""
+async def publish(client):
+    os.kill({server.process.pid}, signal.SIGSTOP)
+    await client.publish_batch("a", [bytes(100_000)] * 30)
+"""
+    code = f"""
+import asyncio, contextlib, ringbolt._lifetime
+ringbolt._lifetime.GRACE_SECONDS = 0.1
+
+async def use_aio():
+    async with await connect(sys.argv[1], request_timeout=60) as client:
+        await publish(client)
+        asyncio.current_task().cancel()
+        if {form == "with"}:
+            await asyncio.sleep(1000)
+
+async def use_blocking():
+    with connect(sys.argv[1], request_timeout=60) as client:
+        publish(client)
+        raise asyncio.CancelledError
+
+async def main():
+    with contextlib.suppress(asyncio.CancelledError):
+        await asyncio.create_task(use_{flavor}())
+    print("ready")
+    if {then == "runs"}:
+        await asyncio.to_thread(sys.stdin.read)
+asyncio.run(main())
+"""
+    subscription = client.subscribe("a")
+    with started(in_flavor(flavor, publish) + code, server.unix) as process:
+        time.sleep(0.5)
+        server.process.send_signal(signal.SIGCONT)
+        assert len([subscription.next(20) for _ in range(30)]) == 30
+        assert process.communicate(timeout=20) == ("", "")
+
+
 @FLAVORS
-@pytest.mark.parametrize("form", ["with", "unclosed", "closing"])
+@pytest.mark.parametrize("form", ["with", "caught", "unclosed", "closing"])
 def test_ctrl_c_does_not_wait_for_a_dead_server(server: Server, flavor: str, form: str) -> None:
     code = f"""
 async def lose_a_message(client):
@@ -214,13 +264,17 @@ async def main():
     worker, task = await client.tasks.work("w", handle), await client.tasks.submit("w")
     while (await task.status()).state != "working":
         pass
-    if {form != "with"}:
+    if {form in ("unclosed", "closing")}:
         await lose_a_message(client)
         await (client.close() if {form == "closing"} else sleep(1000))
     async with client, await client.registry.register("a") as agent, worker:
         await lose_a_message(client)
         await agent.next()
-run(main())
+try:
+    run(main())
+except KeyboardInterrupt:
+    if {form != "caught"}:
+        raise
 """
     with started(in_flavor(flavor, code), server.unix) as process:
         server.kill()
@@ -228,7 +282,7 @@ run(main())
         wait_until(lambda: ") S " in Path(f"/proc/{process.pid}/stat").read_text())
         process.send_signal(signal.SIGINT)
         assert "may have lost messages" in process.communicate(timeout=20)[1]
-        assert process.returncode == -signal.SIGINT
+        assert process.returncode == (0 if form == "caught" else -signal.SIGINT)
 
 
 def test_ctrl_c_still_flushes_and_finishes_jobs_while_connected(server: Server, client: Client) -> None:

@@ -23,8 +23,9 @@ class Connection:
     def __init__(self, client: _native.Client, driver: _native.Driver) -> None:
         self.client = client
         self.driver = driver
-        # The close of an abandoned client, which its event loop may leave unfinished.
+        # The close of an abandoned or cancelled client, which its event loop may leave unfinished.
         self.closing: _native.Operation[object] | None = None
+        self.is_cancelled = False
         _connections.add(self)
         _multiprocessing_exit.install()
 
@@ -42,22 +43,29 @@ class Connection:
         try:
             self.client.abort()
         except Error as error:
-            LOG.warning("an interrupted ringbolt client may have lost messages: %s", error)
+            log_loss(error)
 
     def release(self) -> None:
         """Flushes and closes the client unless the program has done so. This blocks."""
         if self.is_released:
             return
+        # The cancellation may have been Ctrl-C, even if the program has caught the KeyboardInterrupt.
+        if self.is_cancelled and not self.client.is_connected():
+            self.abort()
         # An interactive session goes on after an uncaught exception.
-        is_interrupted = is_interrupt(getattr(sys, "last_value", None)) and not hasattr(sys, "ps1")
+        uncaught = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
         closing, self.closing = self.closing or self.client.close(), None
         try:
             self.driver.spawn()
-            closing.wait(self.grace if is_interrupted else None)
+            closing.wait(self.grace if isinstance(uncaught, KeyboardInterrupt) else None)
         except Error as error:
             warn_of_loss(error)
         finally:
             _connections.discard(self)
+
+
+def log_loss(error: BaseException) -> None:
+    LOG.warning("an interrupted ringbolt client may have lost messages: %s", error)
 
 
 def warn_of_loss(error: BaseException) -> None:
@@ -65,7 +73,7 @@ def warn_of_loss(error: BaseException) -> None:
 
 
 def is_interrupt(cause: object) -> bool:
-    """Whether an exception stands for Ctrl-C, which asyncio delivers as a cancellation."""
+    """Whether an exception is Ctrl-C or a cancellation, which is also how asyncio delivers Ctrl-C."""
     asyncio = sys.modules.get("asyncio")
     return isinstance(cause, (KeyboardInterrupt, asyncio.CancelledError) if asyncio else KeyboardInterrupt)
 

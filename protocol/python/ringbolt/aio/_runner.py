@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import ClassVar, TypeVar
 
 from .. import _native
-from .._lifetime import Connection, warn_of_loss
+from .._lifetime import Connection, log_loss, warn_of_loss
 from ..errors import Error, InvalidError, TimedOutError
 from ..types import Payload
 
@@ -26,10 +26,14 @@ SHARED_SECONDS = 0.1
 
 
 class Runner:
+    # Whether the client's I/O goes on while the program blocks.
+    has_thread: ClassVar[bool] = False
+
     def __init__(self, connection: Connection) -> None:
         driver = _LoopDriver(connection)
         self.connection = connection
         self.run = driver.run
+        self.start_closing = driver.start_closing
         # Everything that uses the client holds its runner, but the loop holds only the driver.
         weakref.finalize(self, driver.abandon).atexit = False
 
@@ -47,6 +51,7 @@ class _LoopDriver:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = 0.0
         self._is_closed = False
+        self._is_abandoned = False
         self._eager_until = 0.0
         self._eager_calls = 0
         self._is_polling = driver.is_polling
@@ -100,14 +105,17 @@ class _LoopDriver:
         """Closes a client that is garbage, on any thread. A running loop must not wait for the server."""
         if self._connection.is_released:
             return
+        self._is_abandoned = True
         if self._loop.is_running() and not self._is_closed:
-            self._loop.call_soon_threadsafe(self._start_closing)
+            self._loop.call_soon_threadsafe(self.start_closing)
         else:
             self._connection.release()
 
-    def _start_closing(self) -> None:
+    def start_closing(self) -> None:
         """Uses no task, which a loop that is about to end would cancel or leave pending."""
-        self._connection.closing = self._connection.client.close()
+        if self._connection.is_released:
+            return
+        self._connection.closing = self._connection.closing or self._connection.client.close()
         self._drive()
 
     def _continue_closing(self, closing: _native.Operation[object]) -> None:
@@ -115,9 +123,11 @@ class _LoopDriver:
             if self._driver.poll(closing, id(closing)) is None:
                 return
         except Error as error:
-            warn_of_loss(error)
+            report = log_loss if self._connection.is_cancelled else warn_of_loss
+            report(error)
         self._connection.closing = None
-        self._connection.release()
+        if self._is_abandoned:
+            self._connection.release()
 
     def _poll(self, waiter: asyncio.Future[None]) -> None:
         """Drives the client without the loop, each iteration of which makes a system call."""

@@ -9,7 +9,7 @@ from typing import Self, Unpack, cast
 
 from .. import _native
 from .._convert import option_texts
-from .._lifetime import LOG, Connection, is_interrupt
+from .._lifetime import Connection, is_interrupt, log_loss
 from .._native import Message
 from ..errors import Error, TimedOutError
 from ..types import (
@@ -162,7 +162,7 @@ class Client:
 
     def __exit__(self, _type: object, cause: BaseException | None, _traceback: object) -> None:
         if is_interrupt(cause):
-            self._close_promptly()
+            self._close_promptly(cause)
             return
         try:
             self.close()
@@ -176,17 +176,24 @@ class Client:
             self._runner.run(closing, timeout)
         except BaseException as error:
             if is_interrupt(error):
-                self._runner.connection.abort()
+                self._stop_waiting(error)
             raise
 
-    def _close_promptly(self) -> None:
-        connection = self._runner.connection
+    def _close_promptly(self, cause: BaseException | None) -> None:
         try:
-            self._end(self._client.close(), connection.grace)
+            self._end(self._client.close(), self._runner.connection.grace)
         except TimedOutError:
-            connection.abort()
+            self._stop_waiting(cause)
         except Error as error:
-            LOG.warning("an interrupted ringbolt client may have lost messages: %s", error)
+            log_loss(error)
+
+    def _stop_waiting(self, cause: BaseException | None) -> None:
+        """A program can outlive a cancellation, so only Ctrl-C itself ends the flush."""
+        if isinstance(cause, KeyboardInterrupt):
+            self._runner.connection.abort()
+        else:
+            self._runner.connection.is_cancelled = True
+            self._runner.start_closing()
 
 
 def connect(servers: str | Sequence[str] = "127.0.0.1:7700", **options: Unpack[ConnectOptions]) -> Client:

@@ -18,8 +18,8 @@ from ._sources import Reader, Subscription
 class Agent(Subscription):
     """Yields calls, for Client.respond(). It stays registered until it leaves or is garbage-collected.
 
-    An agent that has taken a call must ask for the next one, or report(), within its TTL. Otherwise it is
-    unhealthy until it does.
+    A blocking agent that has taken a call must ask for the next one, or report(), within its TTL. Otherwise
+    it is unhealthy until it does. An asyncio agent is renewed for as long as its event loop runs.
     """
 
     def __init__(self, runner: Runner, source: _native.Source) -> None:
@@ -44,7 +44,7 @@ class Agent(Subscription):
         finally:
             with self._lock:
                 self._readers -= 1
-                if calls and self._readers == 0:
+                if calls and self._readers == 0 and self._runner.has_thread:
                     self._source.set_busy(True)
 
     @property

@@ -3,10 +3,11 @@
 import threading
 import weakref
 from collections.abc import Callable
-from typing import TypeVar
+from typing import ClassVar, TypeVar
 
 from .. import _native
-from .._lifetime import Connection
+from .._lifetime import Connection, log_loss
+from ..errors import Error
 from ..types import Payload
 
 T = TypeVar("T")
@@ -14,6 +15,9 @@ Handler = Callable[[T], Payload | None]
 
 
 class Runner:
+    # Whether the client's I/O goes on while the program blocks.
+    has_thread: ClassVar[bool] = True
+
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         connection.driver.spawn()
@@ -25,6 +29,15 @@ class Runner:
 
     def pause(self) -> None:
         """Does nothing, because threads are preempted."""
+
+    def start_closing(self) -> None:
+        Activity(self._close)
+
+    def _close(self) -> None:
+        try:
+            self.run(self.connection.client.close())
+        except Error as error:
+            log_loss(error)
 
 
 class Activity:
