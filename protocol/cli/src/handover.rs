@@ -10,7 +10,7 @@ use std::io::stdout;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A caller that gave `--count` and reads nothing for this long may be waiting for the command to exit.
+/// A caller that reads nothing for this long may be waiting for the command to exit first.
 const READ_TIME: Duration = Duration::from_secs(5);
 const POLL_TIME_MAX: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,24 +29,23 @@ fn inspect_output() {
 pub struct Handover {
     out: Output,
     awaits_pipe: bool,
-    is_counted: bool,
-    idle: Option<Duration>,
+    /// The command ends by itself, so its caller may read only afterwards.
+    is_finite: bool,
 }
 
 impl Handover {
-    pub fn new(out: Output, is_counted: bool, idle: Option<Duration>) -> Result<Handover> {
+    pub fn new(out: Output, is_finite: bool) -> Result<Handover> {
         if !IS_OUTPUT_WRITABLE.load(Ordering::Relaxed) {
             return Err(Status::Failed
                 .because("standard output is closed: to discard the messages, redirect it to /dev/null"));
         }
         let is_pipe =
             fstat(stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
-        Ok(Handover { out, awaits_pipe: is_pipe, is_counted, idle })
+        Ok(Handover { out, awaits_pipe: is_pipe, is_finite })
     }
 
-    /// Waits until a pipe is empty, since its content is lost when the reader exits. Returns false if
-    /// `--idle` ends the wait.
-    pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result<bool> {
+    /// Waits until a pipe is empty, since its content is lost when the reader exits.
+    pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result {
         let (start, pipe) = (Instant::now(), stdout());
         while self.awaits_pipe {
             // Linux has no event for an empty pipe, only for a closed one.
@@ -57,15 +56,12 @@ impl Handover {
                 break;
             } else if is_closed {
                 return Err(Status::OutputClosed.because("the reader of the output has gone"));
-            } else if self.is_counted && start.elapsed() > READ_TIME {
+            } else if self.is_finite && start.elapsed() > READ_TIME {
                 self.out.note("Nothing reads the output: acknowledging messages once they are written");
                 self.awaits_pipe = false;
-            } else if !self.is_counted && self.idle.is_some_and(|idle| start.elapsed() > idle) {
-                self.out.note("Nothing reads the output: stopping without acknowledging the last message");
-                return Ok(false);
             }
         }
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -75,18 +71,11 @@ pub struct Holding<'a> {
     subscriber: Option<&'a Subscriber>,
     backlog: VecDeque<ringbolt_client::Result<Message>>,
     extended_at: Instant,
-    has_stopped: bool,
 }
 
 impl<'a> Holding<'a> {
     pub fn new(client: &'a Client, subscriber: Option<&'a Subscriber>) -> Self {
-        Holding {
-            client,
-            subscriber,
-            backlog: VecDeque::new(),
-            extended_at: Instant::now(),
-            has_stopped: false,
-        }
+        Holding { client, subscriber, backlog: VecDeque::new(), extended_at: Instant::now() }
     }
 
     /// The subscriber's next message.
@@ -95,20 +84,6 @@ impl<'a> Holding<'a> {
             Some(message) => message,
             None => self.subscriber.ok_or(Error::Closed)?.next().await.ok_or(Error::Closed)?,
         }
-    }
-
-    /// Takes no more messages, and returns `current`, which would otherwise be delayed by the ack wait.
-    pub async fn stop(&mut self, current: &Message) -> Result {
-        self.has_stopped = true;
-        if let Some(subscriber) = self.subscriber {
-            subscriber.unsubscribe();
-        }
-        self.client.ack(current, Ack::Nak(None)).await?;
-        Ok(self.client.flush().await?)
-    }
-
-    pub fn has_stopped(&self) -> bool {
-        self.has_stopped
     }
 
     /// Restarts the acknowledgement timers when that is due. Call it often while `current` is handled.

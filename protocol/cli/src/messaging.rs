@@ -62,8 +62,8 @@ pub struct Until {
 }
 
 impl Until {
-    pub fn handover(&self, out: Output) -> Result<Handover> {
-        Handover::new(out, self.count.is_some(), self.idle)
+    pub fn is_set(&self) -> bool {
+        self.count.is_some() || self.idle.is_some()
     }
 
     /// Awaits `next`, unless the command should end after the `seen` messages so far.
@@ -136,15 +136,12 @@ impl Pub {
 
 impl Sub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
-        let mut handover = self.ack.then(|| self.listener.until.handover(out)).transpose()?;
+        let mut handover = self.ack.then(|| Handover::new(out, self.listener.until.is_set())).transpose()?;
         let print = async |message: &Message, holding: &mut Holding<'_>| {
             out.message(&message_json(message), &message.subject, message, self.raw)?;
             if let Some(handover) = &mut handover {
-                if handover.await_reader(|| holding.extend(message))? {
-                    client.ack(message, Ack::Ack).await?;
-                } else {
-                    holding.stop(message).await?;
-                }
+                handover.await_reader(|| holding.extend(message))?;
+                client.ack(message, Ack::Ack).await?;
             }
             Ok(true)
         };
@@ -168,9 +165,7 @@ impl Listener {
         out.note(format!("Listening on {}", self.pattern));
         let listening = async {
             let (mut holding, mut seen) = (Holding::new(client, Some(&messages)), 0);
-            while !holding.has_stopped()
-                && let Some(message) = self.until.next(seen, client, holding.next()).await?
-            {
+            while let Some(message) = self.until.next(seen, client, holding.next()).await? {
                 seen += u64::from(handle(&message?, &mut holding).await?);
             }
             Ok(())

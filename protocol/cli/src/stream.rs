@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, value_parser};
 use ringbolt_client::streams::{
     Consumer, ConsumerConfig, ConsumerInfo, DeliverPolicy, StoredMessage, Streams,
 };
-use ringbolt_client::{Client, Error};
+use ringbolt_client::{Ack, Client, Error};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::num::NonZeroU64;
@@ -212,7 +212,8 @@ impl Reading {
     }
 
     async fn consume(&self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
-        let (handover, stream) = (self.until.handover(out)?, &self.stream.name);
+        let (handover, stream) =
+            (Handover::new(out, !self.follow || self.until.is_set())?, &self.stream.name);
         let consumer = match streams.get_consumer(stream, name).await {
             Err(Error::Api { code: 404, .. }) => {
                 let (durable_name, filter_subject) = (Some(name.into()), self.subject.clone());
@@ -228,10 +229,10 @@ impl Reading {
 
     /// `consumer next`, which needs an existing consumer and takes one message by default.
     pub async fn next(mut self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
+        let handover = Handover::new(out, !self.follow || self.until.is_set())?;
         if !self.follow {
             self.until.count.get_or_insert(NonZeroU64::MIN);
         }
-        let handover = self.until.handover(out)?;
         let consumer = streams.get_consumer(&self.stream.name, name).await?;
         if !self.follow && consumer.cached_info().extra.get("paused") == Some(&Value::Bool(true)) {
             return Err(Status::NotFound.because(format!("the consumer {name} is paused")));
@@ -262,9 +263,10 @@ impl Reading {
         {
             let mut holding = Holding::new(client, None);
             let printed = self.print(&message, out);
-            let taken = printed.and_then(|()| handover.await_reader(|| holding.extend(&message)));
-            if !matches!(taken, Ok(true)) {
-                return taken.and(holding.stop(&message).await).map(|()| seen);
+            if let Err(failure) = printed.and_then(|()| handover.await_reader(|| holding.extend(&message))) {
+                // This keeps the message first in line. Otherwise it returns after the ack wait.
+                _ = client.ack(&message, Ack::Nak(None)).await.and(client.flush().await);
+                return Err(failure);
             }
             match client.double_ack(&message).await {
                 Err(error) if self.follow && error.is_transient() => {

@@ -66,23 +66,14 @@ fn messages_left_in_a_pipe_are_not_acknowledged() {
 }
 
 #[test]
-fn caller_with_a_count_may_read_the_pipe_after_the_command_has_exited() {
-    let line = "{ ringbolt stream consume S c --raw --count 3 --idle 4s; touch ended; } |
-        { read; await test -e ended; cat; }
-        ringbolt stream consume S c --raw";
+fn caller_may_read_the_pipe_after_the_command_has_exited() {
+    let line = "{ ringbolt stream consume S c --raw; touch ended; } | { read; await test -e ended; cat; }";
     assert_eq!(with_messages().run(line), "2\n3\n4\n");
 }
 
 #[test]
-fn without_a_count_unread_messages_stay_and_idle_ends_the_wait() {
-    let (shell, member) = (with_messages(), "ringbolt sub jobs -q 'w;ack;durable' --ack --raw");
-    let first = shell.listen(&format!("{{ {member} --idle 6s; touch left; }} | await test -e left"));
-    shell.run(
-        "ringbolt pub jobs job; ringbolt consumer add S c --ack-wait 1h
-        { ringbolt stream consume S c --idle 6s 2>notes; touch ended; } | await test -e ended
-        grep 'without acknowledging' notes",
-    );
+fn endless_run_never_acknowledges_an_unread_message() {
+    let shell = with_messages();
+    shell.fails("ringbolt stream consume S c --follow | sleep 7", 141, "");
     assert_eq!(shell.run("ringbolt stream consume S c --raw"), "1\n2\n3\n4\n");
-    first.exits(0);
-    assert_eq!(shell.run(&format!("{member} -n 1")), "job\n");
 }
