@@ -3,7 +3,6 @@
 import asyncio
 import json
 import sys
-from pathlib import Path
 
 import nats
 
@@ -33,7 +32,7 @@ async def main():
         own = await client.subscribe("a")
         await client.publish("a", b"x")
         assert (await own.next_msg(5)).data == b"x"
-        await system.publish("$SYS.REQ.CLAIMS.UPDATE", await asyncio.to_thread(Path(update).read_bytes))
+        await system.publish("$SYS.REQ.CLAIMS.UPDATE", open(update, "rb").read())
         await asyncio.wait_for(ended.wait(), 1)
         assert await is_refused(user_credentials=creds)
     assert "revoked" in str(client.last_error)

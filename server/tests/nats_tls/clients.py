@@ -53,7 +53,7 @@ async def connect(tls=None, first=False, url=None, **options):
             length = 0
         await client.close()
         return f"{length} bytes in"
-    except Exception:  # noqa: BLE001 (any failure is an outcome to compare)
+    except Exception:
         return "out"
 
 
@@ -147,7 +147,7 @@ async def connections():
         client = await nats.connect(
             f"tls://127.0.0.1:{PORT}", tls=context(own="ann"), tls_hostname="localhost", allow_reconnect=False
         )
-    except Exception as error:  # noqa: BLE001 (any failure is an outcome to compare)
+    except Exception as error:
         return shown(error)
     seen = max(watched("/connz?auth=1")["connections"], key=lambda connection: connection["cid"])
     await client.close()

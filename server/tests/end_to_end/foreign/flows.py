@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta, timezone
 
 import nats
 from nats.errors import MaxPayloadError, NoRespondersError
@@ -195,7 +195,7 @@ async def acknowledgements():
     letter = await dead.next_msg(5)
     assert letter.subject == "$DLQ.exhausted.jobs.three", letter.subject
 
-    soon = datetime.now(UTC) - timedelta(seconds=1)
+    soon = datetime.now(timezone.utc) - timedelta(seconds=1)
     await client.publish("jobs.late", b"4", headers={"Ringbolt-Deadline": soon.isoformat()})
     letter = await dead.next_msg(5)
     assert letter.subject == "$DLQ.expired.jobs.late", letter.subject
@@ -225,7 +225,7 @@ async def gathering():
         await request.respond(b"never")
 
     await client.subscribe("slow", cb=too_late)
-    soon = datetime.now(UTC) + timedelta(milliseconds=100)
+    soon = datetime.now(timezone.utc) + timedelta(milliseconds=100)
     await client.publish("slow", b"", reply=inbox, headers={"Ringbolt-Deadline": soon.isoformat()})
     await asyncio.sleep(1)
     await client.publish(inbox, b"in between")
