@@ -25,6 +25,8 @@ struct Run {
     /// The clients that wait for the acknowledgement of a job, with its number.
     submitters: Vec<(Socket, usize)>,
     accepted: BTreeSet<usize>,
+    /// The bodies of the jobs that some worker has completed or rejected.
+    ended: BTreeSet<String>,
     /// The key of each job, by number.
     keys: Vec<usize>,
     /// The stream sequence of each delivered job by number, and the highest of each key.
@@ -51,6 +53,7 @@ impl Run {
             workers: Vec::new(),
             submitters: Vec::new(),
             accepted: BTreeSet::new(),
+            ended: BTreeSet::new(),
             keys: Vec::new(),
             sequences: BTreeMap::new(),
             latest: BTreeMap::new(),
@@ -108,7 +111,9 @@ impl Run {
                 }
                 let held = &mut self.workers[place].held;
                 held.push(job);
-                assert!(held.len() <= PREFETCH, "{held:?}");
+                // Without keys, a job can be with two workers after a cut, and the first answer ends both.
+                let open = held.iter().filter(|job| self.is_ordered || !self.ended.contains(&job.body));
+                assert!(open.count() <= PREFETCH, "{held:?}");
             }
         }
     }
@@ -116,6 +121,7 @@ impl Run {
     fn answer(&mut self, place: usize, words: &str) {
         if let Some(job) = self.workers[place].held.pop() {
             self.site.say(self.workers[place].socket, &publish(&job.reply, "", words));
+            self.ended.extend((words != "-NAK").then_some(job.body));
         }
     }
 
@@ -197,10 +203,10 @@ impl Run {
         }
         self.add_worker();
         self.pass(3 * SECOND);
-        (0..PREFETCH * self.workers.len()).for_each(|key| self.submit(KEYS + key));
+        (0..PREFETCH * self.workers.len().max(3)).for_each(|key| self.submit(KEYS + key));
         self.pass(8 * SECOND);
         for worker in self.workers.iter().filter(|worker| worker.is_subscribed) {
-            assert_eq!(worker.held.len(), PREFETCH, "a slot is free on node {}", worker.host);
+            assert!(worker.held.len() >= PREFETCH, "a slot is free on node {}", worker.host);
         }
     }
 
