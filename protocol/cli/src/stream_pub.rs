@@ -61,10 +61,10 @@ impl Pub {
                 match (&run[0], line + run.len() - 1) {
                     (Ok(_), _) => {}
                     (Err(error), last) if last == line => {
-                        out.note(format!("Line {line}: {}", self.failure(error)))
+                        out.note(format!("Line {line}: {}", self.failure(error)));
                     }
                     (Err(error), last) => {
-                        out.note(format!("Lines {line} to {last}: {}", self.failure(error)))
+                        out.note(format!("Lines {line} to {last}: {}", self.failure(error)));
                     }
                 }
                 line += run.len();

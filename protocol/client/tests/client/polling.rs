@@ -19,7 +19,7 @@ fn threads_share_a_client_that_alternates_between_polling_and_sleeping() {
             for name in ["a", "b", "c"] {
                 let client = &client;
                 scope.spawn(move || {
-                    (0..100).for_each(|_| assert_eq!(client.request("echo", name).done().payload, name))
+                    (0..100).for_each(|_| assert_eq!(client.request("echo", name).done().payload, name));
                 });
             }
             for _ in 0..300 {
