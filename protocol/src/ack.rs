@@ -6,6 +6,9 @@ use crate::headers::{self, ACK, ACK_RESULT};
 /// The parser ignores the payload beyond this length.
 pub const ACK_BYTES_MAX: usize = 1024;
 
+/// Follows a job's ack subject in the reply subject of a native response that also acknowledges the job.
+pub const ANSWERED: &str = ".answered";
+
 /// What a client reports about a delivery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AckKind {

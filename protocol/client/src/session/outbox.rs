@@ -4,6 +4,7 @@ use super::ties::Ties;
 use crate::error::{Error, Result};
 use crate::message::{Ack, IN_MEMORY_ACKS, MessageRef, Publish, nak_payload, term_payload};
 use crate::options::ConnectOptions;
+use ringbolt_protocol::ack::ANSWERED;
 use ringbolt_protocol::command::{self, Flags, SubjectRef};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::limits::{BATCH_MESSAGES_MAX, HEADER_BYTES, PAYLOAD_BYTES_MAX_DEFAULT};
@@ -168,12 +169,14 @@ impl Outbox {
             let reason = format!("a message of {bytes} bytes exceeds the server's limit of {limit}");
             return Err(Error::Invalid(reason));
         }
+        let answered = publish.job_ack.filter(|_| !self.drops_results).map(|ack| [ack, ANSWERED].concat());
+        answered.as_deref().map(check_subject).transpose()?;
         let head = command::Publish {
             flags: Flags::new(publish.priority, publish.compression),
             timestamp_nanos: publish.timestamp_nanos,
             correlation_id: publish.correlation_id,
             subject: SubjectRef::Literal(publish.subject.as_bytes()),
-            reply: publish.reply.or(publish.job_ack.filter(|_| !self.drops_results)).map(str::as_bytes),
+            reply: publish.reply.or(answered.as_deref()).map(str::as_bytes),
             header_bytes: headers.len() as u32,
             payload: &[],
         };

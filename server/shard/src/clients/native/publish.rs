@@ -14,6 +14,7 @@ use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_t
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
+use ringbolt_protocol::ack::ANSWERED;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::limits::HEADER_BYTES;
 use ringbolt_protocol::native::batch::PublishBatch;
@@ -165,7 +166,7 @@ impl NativeClient {
         subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
     }
 
-    /// Handles a publish whose reply subject is a job's ack subject: a response that also acknowledges the
+    /// Handles a publish whose reply subject marks a job as answered: a response that also acknowledges the
     /// job, unless it is refused. It is published even if the job has ended.
     #[cold]
     #[inline(never)]
@@ -176,8 +177,8 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let (Some(job), SubjectRef::Literal(text)) = (publish.reply.and_then(task_of), publish.subject)
-        else {
+        let job = publish.reply.and_then(|reply| task_of(reply.strip_suffix(ANSWERED.as_bytes())?));
+        let (Some(job), SubjectRef::Literal(text)) = (job, publish.subject) else {
             return false;
         };
         let response = &Publish { reply: None, ..*publish };
