@@ -35,6 +35,8 @@ pub struct Publish<'a> {
     pub(crate) job_reply: Option<&'a str>,
     /// Set for a reply that goes straight to a job's publisher: the ack subject of the job.
     pub(crate) job_ack: Option<&'a str>,
+    /// Its loss does not fail a flush or the closing of the client.
+    pub(crate) is_best_effort: bool,
 }
 
 impl<'a> Publish<'a> {
@@ -54,6 +56,7 @@ impl<'a> Publish<'a> {
             may_batch: true,
             job_reply: None,
             job_ack: None,
+            is_best_effort: false,
         }
     }
 

@@ -50,7 +50,7 @@ pub struct Outbox {
     answered: VecDeque<String>,
     /// The number of the next publish.
     pub(super) next: u64,
-    /// One more than the number of the last publish that was not a request.
+    /// One more than the number of the last publish that was neither a request nor best effort.
     pub(super) plain_end: u64,
     pub(super) closed: Option<Error>,
     pub(super) ties: Ties,
@@ -99,7 +99,9 @@ impl Outbox {
             }
         }
         self.frames.extend_from_slice(payload);
-        self.plain_end = self.next;
+        if !publish.is_best_effort {
+            self.plain_end = self.next;
+        }
         let number = self.next - 1;
         self.acknowledge_job(&publish);
         Ok(number)

@@ -49,11 +49,17 @@ impl Job {
         self.0.delivery.message.deadline()
     }
 
-    /// Sends a report to those who are watching the task now. It is dropped if the send buffer is full.
+    /// Sends a report to those who are watching the task now. It is dropped if the client is disconnected
+    /// or its send buffer is full.
     pub fn progress(&self, report: impl AsRef<[u8]>) -> Result<()> {
         let subject = self.0.delivery.id.event("progress");
         let headers = headers(&[(names::ATTEMPT, &self.attempt().to_string())])?;
-        match self.0.crew.tasks.client.try_send(Publish::new(&subject, report.as_ref()).headers(&headers)) {
+        let client = &self.0.crew.tasks.client;
+        if !client.is_connected() {
+            return client.session(|session| session.check_open());
+        }
+        let report = Publish { is_best_effort: true, ..Publish::new(&subject, report.as_ref()) };
+        match client.try_send(report.headers(&headers)) {
             Err(error) if !error.is_transient() => Err(error),
             _ => Ok(()),
         }

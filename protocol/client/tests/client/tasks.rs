@@ -406,3 +406,16 @@ fn check_jobs(group: &str) {
     }
     assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("\"busy\""));
 }
+
+#[test]
+fn lost_progress_reports_do_not_fail_the_closing_of_the_client() {
+    let (mut server, _client, tasks) = bus();
+    let (client, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    let job = take(&worker);
+    job.progress("unconfirmed").unwrap();
+    server.kill();
+    eventually(|| !client.is_connected());
+    job.progress("unsent").unwrap();
+    client.close().done();
+}
