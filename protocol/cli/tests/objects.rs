@@ -42,3 +42,13 @@ fn interrupted_upload_keeps_the_old_object_and_leaves_no_chunks() {
         prints 0 $'state.messages: 2\n' ringbolt object info O"#,
     );
 }
+
+#[test]
+fn refused_upload_leaves_no_chunks() {
+    let shell = Shell::start(&["--shards", "2"]);
+    shell.run("ringbolt object add O --max-bytes 1MB; head -c 2000000 /dev/zero >big");
+    for _ in 0..8 {
+        shell.fails("ringbolt object put O big", 1, "maximum bytes");
+        assert_eq!(shell.json("ringbolt stream info OBJ_O")[0]["state"]["messages"], 0);
+    }
+}

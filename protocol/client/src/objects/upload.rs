@@ -31,8 +31,10 @@ impl Store {
     /// Stores an object, replacing one of the same name.
     pub async fn put(&self, meta: impl Into<Meta>, data: impl AsRef<[u8]>) -> Result<Info> {
         let mut upload = self.upload(meta).await?;
-        upload.write(data.as_ref()).await?;
-        upload.finish().await
+        match upload.write(data.as_ref()).await {
+            Ok(()) => upload.finish().await,
+            Err(error) => upload.clean_up_after(Err(error)).await,
+        }
     }
 
     /// Like `put`, for data that arrives in parts.
@@ -74,6 +76,19 @@ impl Upload {
 
     /// Waits until the chunks are stored, and makes the object visible.
     pub async fn finish(mut self) -> Result<Info> {
+        let result = Box::pin(self.commit()).await;
+        self.clean_up_after(result).await
+    }
+
+    /// Removes the chunks of a refused upload before the caller sees the error, and perhaps exits.
+    async fn clean_up_after<T>(self, result: Result<T>) -> Result<T> {
+        if self.needs_cleanup && matches!(result, Err(Error::Api { .. })) {
+            Box::pin(self.abort()).await.ok();
+        }
+        result
+    }
+
+    async fn commit(&mut self) -> Result<Info> {
         self.check_complete()?;
         if !self.buffer.is_empty() {
             self.send_chunk().await?;
