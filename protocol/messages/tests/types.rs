@@ -95,3 +95,9 @@ fn generated_code_matches_a_schema_that_conforms_to_the_released_one() {
     let generated = std::fs::read_to_string(out.path().join("messages.rs")).unwrap();
     assert!(generated == include_str!("../src/generated/messages.rs"), "run {script}");
 }
+
+#[test]
+fn floats_in_json_keep_every_digit() {
+    let message = Message::Json { value: json!(0.947_925_811_952_999_7) };
+    assert_eq!(decode(Codec::new().encode("tasks", &message).unwrap()), Ok(message));
+}
