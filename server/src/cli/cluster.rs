@@ -9,13 +9,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{File, TryLockError};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Child};
 use std::time::{Duration, Instant};
 
 const NODES_MAX: u16 = 64;
+/// A copy of the ports file that outlasts the node.
+const LAST_PORTS: &str = "last-ports";
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub fn command() -> Command {
@@ -124,6 +126,8 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
             let log = std::fs::read_to_string(node.folder.join("log")).unwrap_or_default();
             return Err(format!("{} did not start:\n{}", node.name, log.trim_end()));
         }
+        std::fs::copy(node.folder.join("ports"), node.folder.join(LAST_PORTS))
+            .map_err(named(&node.folder))?;
     }
     let (all, file) = (running(), directory.join("plan"));
     replace(&file, &serde_json::json!(plan).to_string()).map_err(named(&file))?;
@@ -209,6 +213,17 @@ impl Node {
             .filter(|_| self.is_running())
     }
 
+    /// A listener's address. It keeps its last port if that is free, so that clients can reconnect.
+    fn address(&self, listener: &str) -> String {
+        let last_port = || {
+            let ports: Value =
+                serde_json::from_slice(&std::fs::read(self.folder.join(LAST_PORTS)).ok()?).ok()?;
+            let port = ports[listener].as_str()?.parse::<SocketAddr>().ok()?.port();
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok().then_some(port)
+        };
+        format!("127.0.0.1:{}", last_port().unwrap_or(0))
+    }
+
     fn command(&self, port: u16, routes: &str) -> std::io::Result<process::Command> {
         std::fs::create_dir_all(&self.folder)?;
         let lock = File::create(self.folder.join("lock"))?;
@@ -226,11 +241,12 @@ impl Node {
             routes,
         ]);
         command
-            .args(["--cluster", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--ports-file"])
+            .args(["--cluster", "127.0.0.1:0", "--admin", &self.address("admin"), "--ports-file"])
             .arg(self.folder.join("ports"));
         // These are variables so that flags can override them.
+        let native = self.address("native");
         let defaults =
-            [("NATIVE", "127.0.0.1:0"), ("CLUSTER_NAME", "local"), ("SHARDS", "1"), ("WAIT", "efficient")];
+            [("NATIVE", &*native), ("CLUSTER_NAME", "local"), ("SHARDS", "1"), ("WAIT", "efficient")];
         command.envs(defaults.map(|(key, value)| (format!("RINGBOLT_{key}"), value)));
         Ok(command)
     }

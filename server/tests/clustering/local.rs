@@ -32,6 +32,8 @@ fn local_cluster_starts_restarts_a_dead_node_and_stops() {
     });
     let again = place.must("cluster start");
     assert_eq!(column(&again, 1)[1..], column(&table, 1)[1..], "the others keep running");
+    // Another test may have taken one of the two ports meanwhile.
+    assert!([3, 4].iter().any(|&kind| column(&again, kind) == column(&table, kind)), "{table}{again}");
     let [mut publisher, mut subscriber] = [0, 2].map(|node| RawNats::connect(&column(&again, 2)[node], "{}"));
     subscriber.say("SUB a 1\r\n");
     await_some("a message", || {
