@@ -41,6 +41,7 @@ fn background_thread_takes_over_when_the_caller_stops_waiting() {
     client.publish_batch("data", (0..100).map(|number| numbered(number, 10_000))).done();
     assert!((0..100).all(|number| number_of(&next(&copies).payload) == number));
     eventually(|| client.statistics().received == 100);
+    client.flush().done();
     server.restart();
     eventually(|| client.statistics().connects == 2);
     client.close().done();

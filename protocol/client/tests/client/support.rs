@@ -2,7 +2,7 @@
 
 use ringbolt_client::{Client, ConnectOptions, Event, Message, Statistics, Subscriber, Wait};
 pub use ringbolt_testkit::Server;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io::Read;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
@@ -16,7 +16,12 @@ pub fn start(flags: &[&str]) -> Server {
 
 pub fn signal(server: &Server, signal: Signal) {
     let pid = std::fs::read_to_string(server.directory.path().join("pid")).unwrap();
-    kill_process(Pid::from_raw(pid.trim().parse().unwrap()).unwrap(), signal).unwrap();
+    let pid = Pid::from_raw(pid.trim().parse().unwrap()).unwrap();
+    kill_process(pid, signal).unwrap();
+    if signal == Signal::STOP {
+        // A shard can still answer until the signal has reached every thread.
+        waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+    }
 }
 
 /// The addresses for TCP, the Unix socket and shared memory.
