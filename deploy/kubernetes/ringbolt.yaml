@@ -63,8 +63,6 @@ spec:
   replicas: 3
   serviceName: ringbolt-nodes
   podManagementPolicy: Parallel
-  # Gives a restarted node's replicas time to catch up before a rolling update stops the next node.
-  minReadySeconds: 60
   selector:
     matchLabels: {app.kubernetes.io/name: ringbolt}
   template:
@@ -127,8 +125,9 @@ spec:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
             failureThreshold: 900
+          # A rolling update or a drain stops the next pod only once this one's replicas are current.
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: "/readyz?replicas=current", port: admin}
             periodSeconds: 2
           # A restart does not help with a full disk or a lost quorum, so this checks only the shards.
           livenessProbe:

@@ -307,6 +307,15 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_cluster_node_problems{instance="good",reason="disk_stalled"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_node_problems{instance="bad",reason="disk_stalled"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltNodeUnhealthy",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_cluster_under_replicated{instance="good"}', values: '0+0x80'}
       - {series: 'ringbolt_cluster_under_replicated{instance="bad"}', values: '1+0x80'}
     promql_expr_test:

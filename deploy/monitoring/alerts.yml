@@ -250,6 +250,14 @@ groups:
           summary: "{{ $labels.instance }} considers another node down"
           runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
 
+      - alert: RingboltNodeUnhealthy
+        expr: sum by (job, instance, reason) (ringbolt_cluster_node_problems) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is unhealthy: {{ $labels.reason }}"
+          runbook: docs/operating/cluster.md#node-health
+
       - alert: RingboltUnderReplicated
         expr: sum by (job, instance) (ringbolt_cluster_under_replicated) > 0
         for: 5m

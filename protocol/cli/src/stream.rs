@@ -163,8 +163,15 @@ impl Action {
                 out.line(&json!(info), format!("Created stream {name}"))
             }
             Self::List => {
-                let infos: Vec<Value> =
-                    streams.list_streams().await?.iter().map(|info| json!(info)).collect();
+                let mut infos = Vec::new();
+                for info in streams.list_streams().await? {
+                    let mut shown = json!(info);
+                    if info.lacks_leader() {
+                        out.note(format!("{} has no leader, so its size is unknown", info.config.name));
+                        shown["state"] = Value::Null;
+                    }
+                    infos.push(shown);
+                }
                 out.table(&["/config/name", "/state/messages", "/state/bytes", "/config/subjects"], &infos)
             }
             Self::Info { stream, layout } => {

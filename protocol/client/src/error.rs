@@ -70,11 +70,13 @@ impl Error {
     /// Whether the error is transient and the operation certainly had no effect.
     pub(crate) fn is_unavailable(&self) -> bool {
         const NO_LEADER: u32 = 10008;
+        const OFFLINE: u32 = 10118;
         matches!(
             self,
             Error::NoResponders
                 | Error::Refused { code: RefusalCode::ShuttingDown, .. }
                 | Error::Api { code: 503, error_code: 0 | NO_LEADER, .. }
+                | Error::Api { error_code: OFFLINE, .. }
         )
     }
 }

@@ -156,6 +156,9 @@ impl Bus {
         all.sort_by(|one, other| one.config.name.cmp(&other.config.name));
         let streams = all.iter().take(limit).map(|info| {
             let (config, state) = (&info.config, &info.state);
+            if info.lacks_leader() {
+                return json!({ "name": config.name, "subjects": config.subjects, "unavailable": true });
+            }
             json!({
                 "name": config.name, "bucket": config.name.strip_prefix("KV_"), "subjects": config.subjects,
                 "messages": state.messages, "bytes": state.bytes, "last_sequence": state.last_seq,

@@ -44,4 +44,6 @@ pub use event::{
 };
 pub use mesh::MeshBatch;
 pub use shard::Shard;
+#[doc(hidden)]
+pub use streams::PROBLEM_GAUGES;
 pub use streams::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};

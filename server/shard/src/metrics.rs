@@ -298,6 +298,19 @@ counters! {
             "Replicas that this node should have and that are absent or behind." => ClusterReplicasMissing;
         Gauge "cluster_unsupported",
             "Records and recent frames that this version of the server cannot decode." => ClusterUnsupported;
+        Gauge "cluster_node_problems", "1 for each problem of this node while it is unhealthy." =>
+            ProblemDiskFailed by "disk_failed": "A volume is read-only after a disk failure.",
+            ProblemDiskFull by "disk_full": "The disk is full.",
+            ProblemDiskStalled by "disk_stalled": "A write of the log takes over a second.",
+            ProblemStorageLimit by "storage_limit": "Streams have reached the node's storage limit.",
+            ProblemMemoryFull by "memory_full": "The node has reached its memory limit.",
+            ProblemBrokenLinks by "broken_links": "The links to most nodes delay or drop large packets.",
+            ProblemNoProgress by "no_progress": "A leader gave way because it could not commit.",
+            ProblemWrongClock by "wrong_clock": "The clock differs from the majority's.",
+            ProblemUnsupported by "unsupported": "This version cannot decode what other nodes send.",
+            ProblemRemoved by "removed": "The node was removed from the cluster.",
+            ProblemLagging by "lagging": "Replicas are catching up or behind their leaders.",
+            ProblemLongQueues by "long_queues": "More than 256 MiB are queued for sending.";
         Counter "cluster_elections_won", "Elections won." => ClusterElectionsWon;
         Counter "cluster_catch_ups", "Replica copies from a leader." => ClusterCatchUps;
         Counter "cluster_forwarded",

@@ -72,6 +72,7 @@ impl Reader<'_> {
         if !(100_000_000..=60_000_000_000).contains(&cluster.election_nanos) {
             self.fail("cluster_election_timeout", "must be between 100ms and 1m".to_owned());
         }
+        cluster.catch_up_rate = self.size("cluster_catch_up_rate", 1 << 20, 1 << 40) as u64;
         let is_shared = self.choice("cluster_streams", &[("shared", true), ("local", false)]);
         links.cluster.and(self.path("streams_directory")).filter(|_| is_shared)?;
         if self.is_default("name") || self.text("name").is_empty() {

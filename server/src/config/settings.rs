@@ -220,8 +220,12 @@ settings! {
              needs `name` and `cluster_name`. With `local`, this node keeps the only copy of its streams: \
              use that if no other node has any.";
         cluster_election_timeout: "TIME" = "150ms", Normal Restart Public,
-            "A replica starts an election after one to two times this long without its leader. From 100ms \
-             to 1m. Use the same value on all nodes, at least ten times their round-trip time.";
+            "A replica starts an election after one to two times this long without its leader, plus 1.1s \
+             while the leader's node is still connected. From 100ms to 1m. Use the same value on all nodes, \
+             at least ten times their round-trip time.";
+        cluster_catch_up_rate: "SIZE" = "256MiB", Normal Restart Public,
+            "Bytes per second at which this node copies replicas that are new or far behind, for all streams \
+             together. At least 1MiB. A stream that grows faster does not catch up until it slows down.";
         cluster_unique_tag: "TEXT" = "", Normal Restart Public,
             "Tag prefix, such as `az:`. The replicas of a stream must be on nodes that differ in this tag.";
         server_tags: "LIST" = "", Normal Restart Public,

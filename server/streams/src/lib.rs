@@ -46,6 +46,8 @@ pub use api::subjects::{is_request, response_kind};
 pub use base::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
 pub use base::filter::covers;
 pub use base::headers::without_headers;
+#[doc(hidden)]
+pub use base::health::{Problem, Problems};
 pub use base::node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, NodeId, NodeLoad};
 pub use base::settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use base::time::{Clock, Time, parse_duration};

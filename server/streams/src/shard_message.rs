@@ -4,6 +4,7 @@ use crate::api::requests::Call;
 use crate::api::restore::Marker;
 use crate::base::error::Result;
 use crate::base::frame;
+use crate::base::health::Problems;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
 use crate::config::metadata_records::StreamRecord;
@@ -266,6 +267,10 @@ pub enum ClusterMessage {
     UnknownRecord(GroupId, String),
     /// For shard 0: the replicas of these groups have become current, or ceased to be.
     Current(Vec<(GroupId, bool)>),
+    /// For shard 0: a shard's number and its problems.
+    Problems(u16, Problems),
+    /// A shard's number, and whether it is receiving catch-ups.
+    Receiving(u16, bool),
 }
 
 impl ShardMessage {

@@ -64,6 +64,15 @@ pub struct StreamInfo {
     pub extra: Map<String, Value>,
 }
 
+impl StreamInfo {
+    /// Whether this is an item of a list for a stream without a leader. Its `state` is then unknown, and zero.
+    pub fn lacks_leader(&self) -> bool {
+        self.extra
+            .get("cluster")
+            .is_some_and(|cluster| cluster["replicas"].is_array() && cluster["leader"].is_null())
+    }
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamState {

@@ -1,7 +1,23 @@
 //! Copies the engine's counts into the shard's metrics.
 
 use crate::metrics::{Counter, Counters};
-use ringbolt_streams::Streams;
+use ringbolt_streams::{Problem, Streams};
+
+/// The problems that a node can find in itself, each with its gauge.
+pub const PROBLEM_GAUGES: [(Problem, Counter); 12] = [
+    (Problem::DiskFailed, Counter::ProblemDiskFailed),
+    (Problem::DiskFull, Counter::ProblemDiskFull),
+    (Problem::DiskStalled, Counter::ProblemDiskStalled),
+    (Problem::StorageLimit, Counter::ProblemStorageLimit),
+    (Problem::MemoryFull, Counter::ProblemMemoryFull),
+    (Problem::BrokenLinks, Counter::ProblemBrokenLinks),
+    (Problem::NoProgress, Counter::ProblemNoProgress),
+    (Problem::WrongClock, Counter::ProblemWrongClock),
+    (Problem::Unsupported, Counter::ProblemUnsupported),
+    (Problem::Removed, Counter::ProblemRemoved),
+    (Problem::Lagging, Counter::ProblemLagging),
+    (Problem::LongQueues, Counter::ProblemLongQueues),
+];
 
 pub fn refresh(streams: &Streams, counters: &mut Counters) {
     let (gauges, cluster) = (streams.gauges(), streams.cluster_gauges());
@@ -40,5 +56,8 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::ClusterInvalidFrames, cluster.invalid_frames),
     ] {
         counters.set(counter, value);
+    }
+    for (problem, counter) in PROBLEM_GAUGES {
+        counters.set(counter, cluster.problems.has(problem).into());
     }
 }

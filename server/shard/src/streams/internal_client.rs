@@ -22,7 +22,8 @@ const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
 const JOIN_RETRIES_MAX: u8 = 10;
 /// The interval between warnings about members whose options differ from those of their group.
 const WARNING_NANOS: u64 = 1_000_000_000;
-const NO_LEADER: u64 = 10008;
+/// The error codes of a stream without a leader, and of one whose nodes are all down.
+const NO_LEADER: [u64; 2] = [10008, 10118];
 /// With this many requests outstanding, dead letters wait in memory.
 const FILING_MAX: usize = 64;
 /// With this many, the groups of admitted members are not checked.
@@ -167,8 +168,8 @@ impl InternalClient {
         host: &mut ShardHost<'_, '_>,
     ) {
         let is_done = answer.is_object() && answer["error"].is_null();
-        let lacks_leader =
-            streams.node_id().is_some() && (answer.is_null() || answer["error"]["err_code"] == NO_LEADER);
+        let is_refused = NO_LEADER.iter().any(|&code| answer["error"]["err_code"] == code);
+        let lacks_leader = streams.node_id().is_some() && (answer.is_null() || is_refused);
         match pending {
             Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
                 self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);

@@ -22,3 +22,5 @@ mod orphans;
 mod outcomes;
 mod output;
 mod probes;
+
+pub use gauges::PROBLEM_GAUGES;

@@ -95,7 +95,15 @@ fn nodes(status: &Value) -> String {
     });
     let warning = if status["leader"].is_null() { ": the metadata has no leader" } else { "" };
     let table = table("node metadata health zone replicas leaders cpu% memory% queued rtt tags", rows);
-    format!("cluster {}, as seen by {}{warning}\n{table}", text(&status["name"]), text(&status["server"]))
+    let problems: String = items(&status["nodes"]).flat_map(problem_lines).collect();
+    let (name, server) = (text(&status["name"]), text(&status["server"]));
+    format!("cluster {name}, as seen by {server}{warning}\n{table}{problems}")
+}
+
+/// A line for each problem of a node that is reachable but unhealthy.
+fn problem_lines(node: &Value) -> impl Iterator<Item = String> {
+    let problems = items(&node["problems"]).filter(|_| node["healthy"] == false && node["reachable"] == true);
+    problems.map(|problem| format!("{}: {}\n", text(&node["name"]), text(&problem["description"])))
 }
 
 fn streams(list: &Value) -> String {
@@ -147,6 +155,15 @@ fn table(head: &str, rows: impl Iterator<Item = Vec<String>>) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn node_table_is_followed_by_the_problems_of_unhealthy_nodes() {
+        let problems = json!([{ "name": "disk_full", "description": "its disk is full" }]);
+        let node = |name, is_healthy| json!({ "name": name, "reachable": true, "healthy": is_healthy, "problems": problems });
+        let text = nodes(&json!({ "nodes": [node("a", true), node("b", false)] }));
+        assert!(text.contains("unhealthy") && text.ends_with("\nb: its disk is full\n"), "{text}");
+        assert!(!text.contains("\na: "), "{text}");
+    }
 
     #[test]
     fn stream_table_shows_lag_and_missing_leaders_without_control_characters() {

@@ -64,7 +64,8 @@ pub(super) async fn streams(state: &AdminState) -> Result<Value, Response> {
             }
             let items = |key: &str| page[key].as_array().into_iter().flatten();
             missing.extend(items("missing").map(|name| json!({ "account": account, "name": name })));
-            streams.extend(items("streams").map(|info| {
+            let is_led = |info: &&Value| items("missing").all(|name| *name != info["config"]["name"]);
+            streams.extend(items("streams").filter(is_led).map(|info| {
                 let (config, state) = (&info["config"], &info["state"]);
                 json!({
                     "account": account, "name": config["name"], "replicas": config["num_replicas"],
@@ -72,9 +73,7 @@ pub(super) async fn streams(state: &AdminState) -> Result<Value, Response> {
                 })
             }));
             let listed = streams.len() + missing.len() - before;
-            // The total leaves out the missing streams of its own page.
-            if listed == offset || page["total"].as_u64() <= Some((listed - items("missing").count()) as u64)
-            {
+            if listed == offset || page["total"].as_u64() <= Some(listed as u64) {
                 break;
             }
         }

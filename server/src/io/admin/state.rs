@@ -4,6 +4,7 @@ use super::cpu_usage::CpuUsage;
 use super::history::History;
 use super::liveness::Liveness;
 use super::pages::Requests;
+use super::query::Query;
 use super::queues::QueueMonitor;
 use super::security_metrics::SecurityMetrics;
 use super::server_info::ServerInfo;
@@ -18,7 +19,8 @@ use prometheus_client::registry::Registry;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::{Counter, Counters};
-use ringbolt_shard::{AccountId, ShardId};
+use ringbolt_shard::{AccountId, PROBLEM_GAUGES, ShardId};
+use ringbolt_streams::{Problem, Problems};
 use serde_json::json;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,6 +68,8 @@ pub struct AdminState {
     /// All shards have started.
     pub ready: AtomicBool,
     pub draining: AtomicBool,
+    /// A readiness probe has found all replicas current since the start.
+    has_caught_up: AtomicBool,
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<CpuUsage>,
@@ -111,6 +115,7 @@ impl AdminState {
             query_sender,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            has_caught_up: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             requests: Requests::default(),
             usage: Mutex::new(CpuUsage::new(Instant::now())),
@@ -244,12 +249,46 @@ impl AdminState {
             return Some("streams are being recovered".to_owned());
         }
         let sum = self.sum();
-        let missing = sum.get(Counter::ClusterReplicasMissing);
         let found = STREAM_PROBLEMS.iter().find(|(counter, _)| sum.get(*counter) > 0);
-        found
-            .map(|(counter, text)| format!("{text}: {}", sum.get(*counter)))
-            .or_else(|| self.metadata_problem())
+        let of_streams = found.map(|(counter, text)| format!("{text}: {}", sum.get(*counter)));
+        let of_streams = of_streams.or_else(|| self.replicas_problem());
+        let of_node = Problems::of(PROBLEM_GAUGES.map(|(problem, counter)| (problem, sum.get(counter) > 0)));
+        let node_text = format!("this node is unhealthy: {}", of_node.description());
+        match of_streams {
+            Some(text) if of_node.is_empty() => Some(text),
+            Some(text) => Some(format!("{text}; {node_text}")),
+            None => of_node.iter().any(Problem::fails_health_check).then_some(node_text),
+        }
+    }
+
+    /// Why this node's copy of the metadata, or one of its replicas, is not current.
+    fn replicas_problem(&self) -> Option<String> {
+        let missing = self.sum().get(Counter::ClusterReplicasMissing);
+        self.metadata_problem()
             .or_else(|| (missing > 0).then(|| format!("replicas that are absent or behind: {missing}")))
+    }
+
+    /// Answers `/readyz`. With `replicas=current`, a node that has started is not ready until all its
+    /// replicas have been current once. Later failures leave it ready, because they often affect all nodes.
+    pub(super) fn readiness(&self, query: &Query<'_>) -> Response {
+        let awaits_replicas = match query.get("replicas").as_deref() {
+            None => false,
+            Some("current") => !self.has_caught_up.load(Ordering::Relaxed),
+            Some(_) => return (400, TEXT, "the only value of 'replicas' is 'current'\n".to_owned()),
+        };
+        let problem = if self.draining.load(Ordering::Relaxed) {
+            "draining"
+        } else if self.sum().get(Counter::ClusterUnsupported) > 0 {
+            "incompatible"
+        } else if !self.has_started() {
+            "starting"
+        } else if awaits_replicas && self.replicas_problem().is_some() {
+            "catching up"
+        } else {
+            self.has_caught_up.fetch_or(awaits_replicas, Ordering::Relaxed);
+            return (200, TEXT, "ready\n".to_owned());
+        };
+        (503, TEXT, format!("{problem}\n"))
     }
 
     /// Status, content type and body of a path.
@@ -262,12 +301,6 @@ impl AdminState {
                 json!({"status": "error", "error": "failed to be ready for connections"}).to_string(),
             ),
             "/healthz" => self.health(liveness),
-            "/readyz" if self.draining.load(Ordering::Relaxed) => (503, TEXT, "draining\n".to_owned()),
-            "/readyz" if self.sum().get(Counter::ClusterUnsupported) > 0 => {
-                (503, TEXT, "incompatible\n".to_owned())
-            }
-            "/readyz" if self.has_started() => (200, TEXT, "ready\n".to_owned()),
-            "/readyz" => (503, TEXT, "starting\n".to_owned()),
             "/metrics" => {
                 let mut body = String::new();
                 // Writing to a String fails only if a metric is misdeclared, which a test would see.

@@ -42,6 +42,8 @@ pub const PURGE_FAILED: u16 = 10110;
 pub const ROLLUP_FAILED: u16 = 10111;
 /// The details requested with a stream info are too large.
 pub const DETAILS_TOO_LARGE: u16 = 10117;
+/// No node that has the stream is reachable.
+pub const OFFLINE: u16 = 10118;
 pub const NEGATIVE_REPLICAS: u16 = 10133;
 /// Pedantic mode refuses a value that would otherwise be adjusted.
 pub const PEDANTIC: u16 = 10157;

@@ -21,6 +21,7 @@ pub const NO_LEADER: Error = constant(
     codes::NO_LEADER,
     "JetStream system temporarily unavailable: no quorum of replicas is reachable",
 );
+pub const OFFLINE: Error = constant(codes::OFFLINE, "stream is offline");
 pub const NOT_CLUSTERED: Error = constant(codes::NOT_CLUSTERED, "JetStream clustering support required");
 pub const NO_CONSUMER: Error = constant(codes::NO_CONSUMER, "consumer not found");
 pub const SERVER_FULL: Error = constant(codes::NO_RESOURCES, "insufficient resources");
@@ -56,7 +57,8 @@ const fn status(err_code: u16) -> u16 {
         | codes::REPLICAS_NOT_SUPPORTED
         | codes::PURGE_FAILED
         | codes::ROLLUP_FAILED
-        | codes::DETAILS_TOO_LARGE => 500,
+        | codes::DETAILS_TOO_LARGE
+        | codes::OFFLINE => 500,
         codes::NO_LEADER
         | codes::NOT_CLUSTERED
         | codes::NO_RESOURCES

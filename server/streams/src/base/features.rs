@@ -20,13 +20,17 @@ impl Features {
     pub const GROUP_MEMBERS: Features = Features(1 << 3);
     /// A consumer may have one message in flight per key.
     pub const KEY_ORDER: Features = Features(1 << 4);
+    /// Nodes probe their links. Leaders report lag to followers, compare histories with them, and offer
+    /// removed ranges to full ones. A founder completes a stream on a majority of its nodes.
+    pub const NODE_HEALTH: Features = Features(1 << 5);
 
-    const NAMES: [(Features, &str); 5] = [
+    const NAMES: [(Features, &str); 6] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
         (Features::GROUP_MEMBERS, "group_members"),
         (Features::KEY_ORDER, "key_order"),
+        (Features::NODE_HEALTH, "node_health"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

@@ -13,6 +13,7 @@ pub mod filter;
 pub mod frame;
 pub mod group_protocol;
 pub mod headers;
+pub mod health;
 pub mod json;
 pub mod members;
 pub mod node;

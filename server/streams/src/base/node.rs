@@ -1,5 +1,6 @@
 //! The types by which a host connects its streams to the other nodes of a cluster.
 
+use super::health::Problems;
 use super::time::MILLISECOND;
 use serde::{Deserialize, Serialize};
 
@@ -39,8 +40,12 @@ pub struct ClusterSettings {
     pub zone: String,
     /// If not empty, the replicas of a stream must differ in their tag with this prefix.
     pub unique_tag: String,
-    /// A follower starts an election after one to two times this long without a leader.
+    /// A follower starts an election after one to two times this long without a leader. It waits about a
+    /// second longer while the leader's node is still connected.
     pub election_nanos: u64,
+    /// The bytes per second at which the node receives catch-ups.
+    #[doc(hidden)]
+    pub catch_up_rate: u64,
 }
 
 impl Default for ClusterSettings {
@@ -51,6 +56,7 @@ impl Default for ClusterSettings {
             zone: String::new(),
             unique_tag: String::new(),
             election_nanos: 150 * MILLISECOND,
+            catch_up_rate: 256 << 20,
         }
     }
 }
@@ -94,6 +100,9 @@ pub struct ClusterGauges {
     /// Records that this version cannot decode, plus one if it has just received such a frame or command.
     #[doc(hidden)]
     pub unsupported: u64,
+    /// The problems of this node, while it is unhealthy.
+    #[doc(hidden)]
+    pub problems: Problems,
     /// This field and the following ones are totals since the server started.
     pub elections_won: u64,
     pub catch_ups: u64,

@@ -113,6 +113,11 @@ impl Default for Sizes {
 }
 
 impl Sizes {
+    /// The size at which a log entry, or a step of a catch-up, takes no more data.
+    pub(crate) fn entry_bytes_max(self) -> usize {
+        self.wal_bytes as usize / 4
+    }
+
     /// Returns sizes with which the logs of all volumes, and compaction, need only a small part of a disk of
     /// `bytes` bytes.
     pub fn for_disk(bytes: u64, volumes: u16) -> Sizes {

@@ -64,6 +64,8 @@ pub struct Consensus {
     /// The last term with a known leader.
     last_led_term: u64,
     ticks: u64,
+    /// The ticks since a follower last heard from its leader, or a leader from a quorum.
+    pub silent_ticks: u64,
     /// The last round of reads that a quorum has confirmed.
     pub confirmed_round: u64,
 }
@@ -89,6 +91,10 @@ impl RaftMessage<'_> {
 
     pub fn is_heartbeat_response(&self) -> bool {
         self.is(MessageType::MsgHeartbeatResponse)
+    }
+
+    pub fn is_takeover(&self) -> bool {
+        self.is(MessageType::MsgTimeoutNow)
     }
 
     pub fn is_campaign(&self) -> bool {
@@ -178,6 +184,7 @@ impl Consensus {
             takeover: None,
             last_led_term: term,
             ticks: 0,
+            silent_ticks: 0,
             confirmed_round: 0,
         }
     }
@@ -247,6 +254,15 @@ impl Consensus {
         point.index <= self.commit() || (point.term > 0 && self.point(point.index) == point)
     }
 
+    /// Whether a committed entry of another replica cannot be in one log with this replica's last committed
+    /// entry. Terms never decrease along a log.
+    pub fn contradicts(&self, committed: Point) -> bool {
+        let own = self.point(self.commit());
+        let is_too_new = committed.index <= own.index && committed.term > own.term;
+        let is_too_old = committed.index >= own.index && committed.term < own.term;
+        own.term > 0 && committed.term > 0 && (is_too_new || is_too_old)
+    }
+
     /// Commits up to an entry that is known to be committed. Returns whether this log has that entry.
     pub fn learn_commit(&mut self, point: Point) -> bool {
         let has_entry = self.has_entry(point);
@@ -259,17 +275,48 @@ impl Consensus {
     /// Becomes a follower in `term`, which is the current term or a later one. `leader` is 0 if unknown.
     pub fn follow(&mut self, term: u64, leader: ReplicaId) {
         self.node.raft.become_follower(term, leader);
+        self.silent_ticks = 0;
     }
 
-    /// Advances the election timer of a quiesced follower, to account for the time in which it has received
-    /// nothing from its leader's node.
-    pub fn suspect_leader(&mut self) {
-        self.node.raft.election_elapsed = ELECTION_TICKS - 2;
+    /// Stops protecting a leader that is known to be gone: this follower grants votes from now on, and
+    /// campaigns within half an election timeout.
+    pub fn abandon_leader(&mut self) {
+        let elapsed = &mut self.node.raft.election_elapsed;
+        *elapsed = (*elapsed).max(ELECTION_TICKS + ELECTION_TICKS / 3);
+    }
+
+    /// Keeps a follower's election timer from running in this tick.
+    pub fn wait_for_leader(&mut self) {
+        self.node.raft.election_elapsed = 0;
+    }
+
+    /// Sends the leader a response that acknowledges nothing. It wakes a leader that has quiesced.
+    pub fn nudge_leader(&mut self) {
+        let raft = &mut self.node.raft;
+        let msg_type = MessageType::MsgAppendResponse;
+        let message =
+            Message { msg_type, from: raft.id, to: raft.leader_id, term: raft.term, ..Message::default() };
+        raft.msgs.push(message);
+    }
+
+    /// On the leader: asks a follower to campaign at once, whether or not it has the whole log.
+    pub fn request_takeover(&mut self, to: ReplicaId) {
+        self.node.raft.send_timeout_now(to);
+    }
+
+    /// The size of the oldest entry that is not committed.
+    pub fn first_uncommitted_bytes(&self) -> usize {
+        let tail = self.node.store();
+        tail.entries.get((self.commit() - tail.start.index) as usize).map_or(0, |entry| entry.data.len())
     }
 
     /// Passes a received message to Raft.
     pub fn step(&mut self, message: &RaftMessage<'_>) {
         let Some(message) = from_wire(message).filter(|_| self.unsynced.len() < UNSYNCED_MAX) else { return };
+        let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        if is_from_leader && message.term >= self.term() {
+            self.silent_ticks = 0;
+        }
         match message.msg_type {
             MessageType::MsgTimeoutNow => self.takeover = Some(message),
             MessageType::MsgAppendResponse if message.index > self.last().index => {}
@@ -297,6 +344,10 @@ impl Consensus {
             && self.unsynced.is_empty()
     }
 
+    pub fn has_takeover_request(&self) -> bool {
+        self.takeover.is_some()
+    }
+
     /// Starts an election without a timeout, if this is the only voter or the leader has asked for one.
     pub fn take_over(&mut self) {
         if self.is_leader() || !self.may_campaign() {
@@ -309,17 +360,31 @@ impl Consensus {
         }
     }
 
+    /// On the leader: whether a quorum has responded since this last returned true.
+    fn take_quorum_responses(&mut self) -> bool {
+        let id = self.id();
+        let progress = self.node.raft.mut_prs();
+        let has_responded =
+            |replica| replica == id || progress.get(replica).is_some_and(|it| it.recent_active);
+        self.members.has_quorum(has_responded) && progress.quorum_recently_active(id)
+    }
+
     /// Advances Raft's timers by one tick. The replica campaigns only if `is_eligible`.
     pub fn tick(&mut self, is_eligible: bool, random: u64) {
         self.ticks += 1;
         if self.leader().is_some() {
             self.last_led_term = self.term();
         }
+        let is_heard = self.leader().is_none() || self.accepts_proposals() && self.take_quorum_responses();
+        self.silent_ticks = if is_heard { 0 } else { self.silent_ticks + 1 };
         let may_campaign = is_eligible && self.may_campaign();
         let raft = &mut self.node.raft;
-        if raft.state == StateRole::Leader {
-            // A leader waits twice as long as its followers before it steps down.
+        if raft.lead_transferee.is_some() {
+            // A transfer may take two election timeouts.
             raft.election_elapsed = raft.election_elapsed.saturating_sub((self.ticks % 2) as usize);
+        } else if raft.state == StateRole::Leader {
+            // The caller decides from `silent_ticks` when a leader steps down.
+            raft.election_elapsed = 0;
         } else if !may_campaign {
             raft.election_elapsed = (raft.election_elapsed + 1).min(ELECTION_TICKS);
             return;

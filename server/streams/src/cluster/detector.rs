@@ -13,10 +13,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
+/// Above the generations of version 0.2.0, which start at the Unix time in nanoseconds.
+const FIRST_GENERATION: u64 = 1 << 62;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Identity {
     node: NodeId,
-    /// Starts at the Unix time in nanoseconds, and increases when the node learns that it was declared down.
+    /// Increases with each start, and when the node learns that it was declared down.
     generation: u64,
 }
 
@@ -71,8 +74,10 @@ impl std::fmt::Debug for Detector {
 }
 
 impl Detector {
-    pub fn new(turn: &mut Turn<'_>) -> Detector {
-        let identity = Identity { node: turn.common.network.node, generation: turn.clock.unix };
+    /// `starts` counts how often this node's store was opened. Unlike the clock, it never goes back.
+    pub fn new(starts: u64, turn: &mut Turn<'_>) -> Detector {
+        let generation = FIRST_GENERATION + (starts << 32);
+        let identity = Identity { node: turn.common.network.node, generation };
         let config = foca::Config {
             probe_period: Duration::from_secs(1),
             remove_down_after: Some(Duration::from_secs(30)),

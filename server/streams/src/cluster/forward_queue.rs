@@ -18,6 +18,8 @@ const WAIT_NANOS: u64 = 1400 * MILLISECOND;
 pub const POLL_NANOS: u64 = 100 * MILLISECOND;
 /// How long newer requests wait for those that an ended tenure may return.
 const DRAIN_NANOS: u64 = SECOND;
+/// A request that comes back later than this after its tenure has ended is refused.
+const RETURN_NANOS: u64 = 10 * SECOND;
 /// Requests for one stream that may be queued here or on their way to the leader before publishers pause.
 pub const WINDOW_BYTES: usize = 2 << 20;
 
@@ -40,13 +42,30 @@ struct Window {
     /// The value of `sent` in the last probe that the leader has answered.
     confirmed: usize,
     probe_at: u64,
-    /// Set once the tenure is over. Until this time, newer requests wait for those that it may return.
-    drain_until: Option<u64>,
+    /// Set once the tenure seems to be over.
+    ending: Option<Ending>,
+}
+
+/// The wait for the requests that an ended tenure may return.
+#[derive(Debug)]
+struct Ending {
+    since: u64,
+    /// Until this time, newer requests wait.
+    drain_until: u64,
+    /// A request has come back, so more may follow even if the node counts as unreachable.
+    is_returning: bool,
 }
 
 impl Window {
     fn new(leader: Leader) -> Window {
-        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, drain_until: None }
+        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, ending: None }
+    }
+
+    fn end(&mut self, now: u64) -> &mut Ending {
+        if self.ending.is_none() {
+            self.probe_at = 0;
+        }
+        self.ending.get_or_insert(Ending { since: now, drain_until: now + DRAIN_NANOS, is_returning: false })
     }
 
     fn probe(&mut self, group: GroupId, turn: &mut Turn<'_>) {
@@ -64,9 +83,9 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn new(request: &Request<'_>, turn: &Turn<'_>) -> Waiting {
+    fn new(request: Vec<u8>, turn: &Turn<'_>) -> Waiting {
         let deadline = turn.clock.now + WAIT_NANOS + 4 * turn.common.network.settings.election_nanos;
-        Waiting { deadline, request: frame::encode(request) }
+        Waiting { deadline, request }
     }
 }
 
@@ -86,9 +105,16 @@ pub struct ForwardQueue {
 
 impl ForwardQueue {
     pub fn push(&mut self, request: &Request<'_>, turn: &Turn<'_>) {
-        let waiting = Waiting::new(request, turn);
+        let waiting = Waiting::new(frame::encode(request), turn);
         self.waiting_bytes += waiting.request.len();
         self.waiting.push_back(waiting);
+    }
+
+    /// Queues an encoded request that a leader did not execute, ahead of those that were never sent.
+    pub fn push_returned(&mut self, request: Vec<u8>, turn: &Turn<'_>) {
+        self.waiting_bytes += request.len();
+        self.waiting.insert(self.returned, Waiting::new(request, turn));
+        self.returned += 1;
     }
 
     /// Removes the first waiting request, and returns it encoded.
@@ -100,8 +126,8 @@ impl ForwardQueue {
     }
 
     pub fn send(&mut self, leader: Leader, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
+        self.window.take_if(|window| window.leader.tenure != leader.tenure);
         let window = self.window.get_or_insert(Window::new(leader));
-        assert_eq!(window.leader.tenure, leader.tenure, "a window counts the requests of one tenure");
         if window.sent == window.confirmed {
             window.probe_at = turn.clock.now + POLL_NANOS;
         }
@@ -112,8 +138,15 @@ impl ForwardQueue {
         }
     }
 
-    /// Probes the window, and closes it once an ended tenure has returned all that it will. Returns whether
-    /// requests may go to `next`, and when to probe again.
+    /// Call this when a request is served on this node. What an earlier leader returns then is too late.
+    pub fn close_window(&mut self) {
+        self.window = None;
+    }
+
+    /// Probes the window. Returns whether requests may go to `next`, and when to probe again.
+    ///
+    /// The window of an ended tenure stays until its leader has returned all requests, or until a newer
+    /// request overtakes them.
     pub fn update_window(
         &mut self,
         next: Option<Leader>,
@@ -122,27 +155,36 @@ impl ForwardQueue {
     ) -> (bool, Option<u64>) {
         let now = turn.clock.now;
         let Some(window) = &mut self.window else { return (true, None) };
-        if next.is_some_and(|next| next.tenure == window.leader.tenure) {
-            window.drain_until = None;
-        } else if window.drain_until.is_none() {
-            window.drain_until = Some(now + DRAIN_NANOS);
-            window.probe_at = 0;
+        let is_open = next.is_some_and(|next| next.tenure == window.leader.tenure);
+        if is_open {
+            window.ending = None;
+            if window.confirmed == window.sent {
+                return (true, None);
+            }
+        } else {
+            let is_lost = next.is_some() && !turn.common.network.view.is_reachable(window.leader.node);
+            let ending = window.end(now);
+            if ending.drain_until <= now || is_lost && !ending.is_returning {
+                window.confirmed = window.sent;
+                return (true, None);
+            }
         }
-        let is_lost = next.is_some() && !turn.common.network.view.is_reachable(window.leader.node);
-        let is_confirmed = window.confirmed == window.sent;
-        if window.drain_until.is_some_and(|until| until <= now || is_lost || is_confirmed) {
-            self.window = None;
-            return (true, None);
-        }
-        if !is_confirmed && window.probe_at <= now {
+        if window.probe_at <= now {
             window.probe(group, turn);
         }
-        (window.drain_until.is_none(), (!is_confirmed).then_some(window.probe_at))
+        (is_open, Some(window.probe_at))
     }
 
-    /// Handles what a leader, or a former one, sends to the nodes that forward to it.
-    pub fn on_message(&mut self, node: NodeId, message: Message<'_>, turn: &Turn<'_>) {
+    /// Handles what a leader, or a former one, sends to the nodes that forward to it. Returns a request that
+    /// has come back too late to keep its order.
+    pub fn on_message<'a>(
+        &mut self,
+        node: NodeId,
+        message: Message<'a>,
+        turn: &Turn<'_>,
+    ) -> Option<Request<'a>> {
         let view = &turn.common.network.view;
+        let now = turn.clock.now;
         match message {
             Message::Leads { term, tenure }
                 if self.live_leader(view).is_none_or(|known| term >= known.term) =>
@@ -151,22 +193,26 @@ impl ForwardQueue {
             }
             Message::Returned(tenure, request) => {
                 self.leader.take_if(|leader| leader.tenure == tenure);
-                // Once the window is closed, newer requests have gone ahead, and this one counts as lost.
-                if self.window.as_ref().is_some_and(|window| window.leader.tenure == tenure) {
-                    let waiting = Waiting::new(&request, turn);
-                    self.waiting_bytes += waiting.request.len();
-                    self.waiting.insert(self.returned, waiting);
-                    self.returned += 1;
-                }
+                let window = self.window.as_mut().filter(|window| window.leader.tenure == tenure);
+                let ending = window.map(|window| window.end(now));
+                let Some(ending) = ending.filter(|ending| now < ending.since + RETURN_NANOS) else {
+                    return Some(request);
+                };
+                ending.is_returning = true;
+                ending.drain_until = now + DRAIN_NANOS;
+                self.push_returned(frame::encode(&request), turn);
             }
             Message::Credit { tenure, bytes, has_ended } => {
                 self.leader.take_if(|leader| has_ended && leader.tenure == tenure);
-                if let Some(window) = self.window.as_mut().filter(|window| window.leader.tenure == tenure) {
-                    window.confirmed = bytes.clamp(window.confirmed, window.sent);
+                let window = self.window.as_mut().filter(|window| window.leader.tenure == tenure)?;
+                window.confirmed = bytes.clamp(window.confirmed, window.sent);
+                if has_ended && bytes >= window.sent {
+                    self.window = None;
                 }
             }
             _ => {}
         }
+        None
     }
 
     pub fn forget_leader(&mut self) {
@@ -203,6 +249,11 @@ impl ForwardQueue {
 
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.unconfirmed_bytes() == 0
+    }
+
+    /// Whether no request waits here, and no earlier leader can return one.
+    pub fn is_clear(&self) -> bool {
+        self.waiting.is_empty() && self.window.is_none()
     }
 
     pub fn check(&self) {

@@ -19,16 +19,17 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// Sends a request to its leader, or queues it. Returns a request that is refused, with the reason.
-    /// If this node serves the stream, the request only waits behind earlier ones.
+    /// With `must_wait`, the request is queued in any case, because this node serves the stream or is handing
+    /// back earlier requests.
     pub fn submit<'a>(
         &mut self,
         group: GroupId,
         request: Request<'a>,
-        is_served: bool,
+        must_wait: bool,
         turn: &mut Turn<'_>,
     ) -> Option<(Request<'a>, Error)> {
         let queue = self.queues.entry(group).or_default();
-        let leader = queue.direct_leader(&turn.common.network.view).filter(|_| !is_served);
+        let leader = queue.direct_leader(&turn.common.network.view).filter(|_| !must_wait);
         if queue.is_idle() || leader.is_none() {
             self.scheduler.wake(group);
         }
@@ -45,9 +46,24 @@ impl Forwarder {
         None
     }
 
-    pub fn on_message(&mut self, node: NodeId, group: GroupId, message: Message<'_>, turn: &Turn<'_>) {
-        self.queues.entry(group).or_default().on_message(node, message, turn);
+    /// See [`ForwardQueue::on_message`].
+    pub fn on_message<'a>(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        message: Message<'a>,
+        turn: &Turn<'_>,
+    ) -> Option<Request<'a>> {
         self.scheduler.wake(group);
+        self.queues.entry(group).or_default().on_message(node, message, turn)
+    }
+
+    /// Takes the encoded requests of this node's clients that its own tenure did not execute.
+    pub fn on_handback(&mut self, group: GroupId, requests: Vec<Vec<u8>>, turn: &Turn<'_>) {
+        self.scheduler.wake(group);
+        for request in requests {
+            self.queues.entry(group).or_default().push_returned(request, turn);
+        }
     }
 
     /// Searches for leaders at once, because nodes may have come or gone.
@@ -86,10 +102,12 @@ impl Forwarder {
     }
 
     /// Takes a queue out until [`Forwarder::end_drain`]. `tenure` is this node's, if it serves the stream.
+    /// With `is_handing_back`, its last tenure may still return requests.
     pub fn begin_drain(
         &mut self,
         group: GroupId,
         tenure: Option<u64>,
+        is_handing_back: bool,
         exists: bool,
         turn: &mut Turn<'_>,
     ) -> Option<Drain> {
@@ -101,6 +119,7 @@ impl Forwarder {
         let this_node = tenure.map(|tenure| Leader { node: network.node, term: 0, tenure, node_changes: 0 });
         let leader = this_node.or(queue.live_leader(&network.view));
         let (is_open, probe_at) = queue.update_window(leader, group, turn);
+        let is_open = is_open && !is_handing_back;
         queue.has_timed_out &= leader.is_none();
         Some(Drain { group, queue, leader, is_open, is_served: tenure.is_some(), exists, probe_at })
     }
@@ -123,9 +142,9 @@ impl Forwarder {
         Some(self.queues.get(&group)?.live_leader(view)?.node)
     }
 
-    /// Whether no request for a stream is waiting or unconfirmed.
-    pub fn is_idle(&self, group: GroupId) -> bool {
-        self.queues.get(&group).is_none_or(ForwardQueue::is_idle)
+    /// Whether a request can be served on this node without overtaking an earlier one.
+    pub fn is_clear(&self, group: GroupId) -> bool {
+        self.queues.get(&group).is_none_or(ForwardQueue::is_clear)
     }
 
     pub fn has_requests(&self) -> bool {
@@ -173,7 +192,10 @@ impl Drain {
             turn.budget.charge_bytes(request.len());
             self.queue.has_timed_out = self.leader.is_none();
             match self.destination() {
-                Some(_) if self.is_served => return Some(Released::Serve(request)),
+                Some(_) if self.is_served => {
+                    self.queue.close_window();
+                    return Some(Released::Serve(request));
+                }
                 Some(leader) => self.queue.send(leader, self.group, Request::decode_own(&request), turn),
                 None if self.exists => return Some(Released::Refuse(request, NO_LEADER)),
                 None => return Some(Released::Refuse(request, NO_STREAM)),

@@ -3,7 +3,8 @@
 use super::clocks::ClockReport;
 use super::wire::{Advertisement, Beat};
 use crate::base::features::Release;
-use crate::base::time::SECOND;
+use crate::base::health::{Problem, Problems};
+use crate::base::time::{MILLISECOND, SECOND};
 
 /// A node that misses more heartbeats than this is unreachable. Counting them instead of measuring time keeps
 /// a node that was paused from marking all others as unreachable.
@@ -18,6 +19,9 @@ const QUEUED_BYTES_MAX: u64 = 256 << 20;
 const BUSY_PERCENT: u8 = 95;
 /// A heartbeat with a longer round trip is too imprecise to measure its sender's clock.
 const CLOCK_RTT_MAX: u64 = 2 * SECOND;
+/// A peer sends a link probe once per second. The link is broken if its last one is this much older than its
+/// last heartbeat.
+const PROBE_AGE_MAX: u64 = 2500 * MILLISECOND;
 
 /// This node's view of one node of the cluster.
 #[derive(Debug, Default)]
@@ -43,7 +47,15 @@ pub struct Peer {
     pub is_reachable: bool,
     /// How often the peer has restarted or its reachability has changed.
     pub changes: u64,
+    /// The problems that the peer has reported.
+    reported: Problems,
+    /// The time on the peer's clock at which it sent the last link probe that has arrived.
+    probed_at: u64,
+    /// This node's link probes reach the peer late or not at all.
+    misses_probes: bool,
     pub is_unhealthy: bool,
+    /// The problems that were logged since the peer was last healthy.
+    logged: Problems,
     /// Consecutive failed health checks.
     failures: u32,
     /// Consecutive passed health checks.
@@ -56,6 +68,7 @@ impl Peer {
             self.changes += 1;
             self.successes = 0;
             self.clock = None;
+            self.probed_at = beat.time;
         }
         self.rtt = beat.echo.map_or(self.rtt, |echo| now.saturating_sub(echo));
         let can_measure_clock = beat.echo.is_some() && self.rtt <= CLOCK_RTT_MAX;
@@ -63,6 +76,9 @@ impl Peer {
             let ahead = beat.time.wrapping_add(self.rtt / 2).wrapping_sub(now) as i64;
             self.clock = Some(advertisement.clock.shifted(ahead));
         }
+        self.reported =
+            advertisement.as_ref().map(|advertisement| advertisement.problems).unwrap_or_default();
+        self.misses_probes = advertisement.as_ref().is_some_and(|advertisement| advertisement.misses_probes);
         self.release = advertisement.map(|advertisement| advertisement.release).unwrap_or_default();
         self.beat = beat;
         self.cluster = cluster;
@@ -85,58 +101,94 @@ impl Peer {
         self.cluster != cluster && self.cluster != 0 && cluster != 0
     }
 
-    pub fn update_reachability(&mut self, cluster: u64) {
-        let is_reachable =
-            self.has_recent_heartbeat() && self.beat.echo.is_some() && !self.is_foreign(cluster);
+    pub fn update_reachability(&mut self, cluster: u64, is_connected: bool) {
+        let is_reachable = is_connected
+            && self.has_recent_heartbeat()
+            && self.beat.echo.is_some()
+            && !self.is_foreign(cluster);
         if is_reachable != self.is_reachable {
             self.is_reachable = is_reachable;
             self.changes += 1;
+            self.excuse_probes();
         }
     }
 
+    pub fn on_probe(&mut self, sent_at: u64) {
+        self.probed_at = self.probed_at.max(sent_at);
+    }
+
+    /// Expects no link probe from before the peer's last heartbeat.
+    pub fn excuse_probes(&mut self) {
+        self.probed_at = self.beat.time;
+    }
+
+    /// Whether the peer's link probes are late or missing, although its heartbeats arrive.
+    pub fn are_probes_late(&self) -> bool {
+        self.is_reachable && self.beat.time.saturating_sub(self.probed_at) > PROBE_AGE_MAX
+    }
+
+    pub fn has_broken_link(&self) -> bool {
+        self.misses_probes || self.are_probes_late()
+    }
+
+    /// Whether replicas may be assigned to the peer now.
     pub fn accepts_replicas(&self) -> bool {
         self.is_reachable && !self.beat.has_disk_fault && !self.beat.is_leaving
+    }
+
+    /// Whether a new replica can be expected to become current on the peer.
+    pub fn can_store(&self) -> bool {
+        self.accepts_replicas() && !self.problems().iter().any(Problem::prevents_storing)
     }
 
     pub fn is_stable(&self) -> bool {
         self.successes >= STABLE_CHECKS
     }
 
-    /// The reason why the peer fails the health check, if it does.
-    fn problem(&self) -> Option<&'static str> {
+    /// The problems that the peer has now: those that it has reported, and those that this node observes.
+    pub fn problems(&self) -> Problems {
+        if !self.is_reachable {
+            return Problems::of([(Problem::Unreachable, true)]);
+        }
         let load = self.beat.load;
-        let checks = [
-            (!self.is_reachable, "it is unreachable"),
-            (self.beat.has_disk_fault, "its disk has failed"),
-            (self.has_wrong_clock, "its clock differs from the majority's"),
-            (load.memory_percent >= BUSY_PERCENT, "its memory is full"),
-            (load.queued_bytes > QUEUED_BYTES_MAX, "its send queues are long"),
+        self.reported.union(Problems::of([
+            (Problem::DiskFailed, self.beat.has_disk_fault),
+            (Problem::WrongClock, self.has_wrong_clock),
+            (Problem::MemoryFull, load.memory_percent >= BUSY_PERCENT),
+            (Problem::LongQueues, load.queued_bytes > QUEUED_BYTES_MAX),
             // A shard that spins uses a whole core, so high CPU use alone is not a problem.
-            (load.cpu_percent >= BUSY_PERCENT && self.rtt > SECOND / 10, "its CPU is saturated"),
-            (self.rtt > SECOND, "its network is slow"),
-        ];
-        checks.into_iter().find_map(|(has_failed, reason)| has_failed.then_some(reason))
+            (Problem::SaturatedCpu, load.cpu_percent >= BUSY_PERCENT && self.rtt > SECOND / 10),
+            (Problem::SlowNetwork, self.rtt > SECOND),
+        ]))
     }
 
-    /// Runs one health check. Returns a text for the log if the peer has become healthy or unhealthy.
+    /// The peer's problems if it has failed several checks in a row, and otherwise none.
+    pub fn lasting_problems(&self) -> Problems {
+        if self.failures >= FAILURES_MAX { self.problems() } else { Problems::default() }
+    }
+
+    /// Runs one health check. Returns a text for the log if the peer has become healthy or unhealthy, or if
+    /// an unhealthy one has a new problem.
     pub fn check_health(&mut self) -> Option<String> {
-        let problem = self.problem();
-        if problem.is_some() {
-            self.failures = self.failures.saturating_add(1);
-            self.successes = 0;
-        } else {
+        let problems = self.problems();
+        if problems.is_empty() {
             self.failures = 0;
             self.successes = self.successes.saturating_add(1);
+        } else {
+            self.failures = self.failures.saturating_add(1);
+            self.successes = 0;
         }
-        let has_changed =
-            if self.is_unhealthy { self.successes >= SUCCESSES_MIN } else { self.failures >= FAILURES_MAX };
-        if !has_changed {
+        if self.is_unhealthy && self.successes >= SUCCESSES_MIN {
+            self.is_unhealthy = false;
+            self.logged = Problems::default();
+            return Some("is healthy again".to_owned());
+        }
+        let logged = self.logged.union(problems);
+        if self.failures < FAILURES_MAX || logged == self.logged {
             return None;
         }
-        self.is_unhealthy = !self.is_unhealthy;
-        Some(match problem {
-            Some(reason) => format!("is unhealthy: {reason}"),
-            None => "is healthy again".to_owned(),
-        })
+        self.is_unhealthy = true;
+        self.logged = logged;
+        Some(format!("is unhealthy: {}", problems.description()))
     }
 }

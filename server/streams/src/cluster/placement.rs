@@ -30,8 +30,10 @@ impl Assigned {
 pub struct Candidate<'a> {
     pub node: NodeId,
     pub profile: &'a Profile,
-    /// The node is up and has capacity.
+    /// The node may be chosen.
     pub is_available: bool,
+    /// A replica can be expected to become current on the node.
+    pub can_store: bool,
     pub is_healthy: bool,
     pub assigned: Assigned,
 }
@@ -48,7 +50,8 @@ impl Candidate<'_> {
 }
 
 /// Returns up to `count` nodes: first the `kept` ones in their order, then others from the least used zones.
-/// If `kept` has too many, available nodes in different zones are preferred.
+/// Nodes that cannot store come last. If `kept` has too many, available nodes in different zones are
+/// preferred.
 ///
 /// Unless `unique_tag` is empty, each added node needs a tag with that prefix that no other chosen node has.
 /// The first node of the result is the preferred leader.
@@ -72,6 +75,7 @@ pub fn place(candidates: &[Candidate<'_>], kept: &[NodeId], count: usize, unique
         let eligible = candidates.iter().filter(is_new).filter(fits);
         let rank = |candidate: &&Candidate<'_>| {
             (
+                !candidate.can_store,
                 chosen_in_zone(candidate),
                 !candidate.is_healthy,
                 candidate.assigned.replicas,
@@ -83,7 +87,9 @@ pub fn place(candidates: &[Candidate<'_>], kept: &[NodeId], count: usize, unique
     }
     let keeps_preferred_leader = chosen.first().map(|first| &first.node) == kept.first();
     if !keeps_preferred_leader {
-        chosen.sort_by_key(|candidate| candidate.assigned.preferred_leaders);
+        chosen.sort_by_key(|candidate| {
+            (!candidate.can_store, !candidate.is_healthy, candidate.assigned.preferred_leaders)
+        });
     }
     chosen.iter().map(|candidate| candidate.node).collect()
 }

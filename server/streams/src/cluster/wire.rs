@@ -7,6 +7,7 @@ use crate::api::requests::Call;
 use crate::base::error::Result;
 use crate::base::features::Release;
 use crate::base::frame;
+use crate::base::health::Problems;
 use crate::base::members::{GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::{Lane, NodeId, NodeLoad};
 use crate::config::metadata_records::{Profile, StreamRecord};
@@ -17,6 +18,7 @@ use crate::machine::command::Birth;
 use crate::shard_message::{ClusterMessage, Fetch, Fetched, ShardMessage, Survey};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
+use std::ops::Range;
 
 /// The state of a replica, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -24,7 +26,7 @@ pub enum Health {
     Fit,
     /// The replica's disk or memory is full, so it drops entries that add messages.
     Full,
-    /// The replica should not lead: its disk is stalled, or its node is stopping.
+    /// The replica should not lead, for example because its disk is stalled or its node is stopping.
     Unfit,
     /// The replica's log is intact, but it cannot read some message or is not on disk. It will be copied
     /// again.
@@ -81,6 +83,19 @@ pub enum CatchUpStep<'a> {
     },
     /// Sent outside of a catch-up session: the stream has no message below this sequence.
     Trim(u64),
+    /// Sent outside of a catch-up session: the stream has no messages in these ranges. Needs
+    /// `Features::NODE_HEALTH`.
+    Removed(Vec<Range<u64>>),
+}
+
+/// The last message that a replica had applied when it began to follow a leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Landmark {
+    /// The Raft index that the replica had applied.
+    pub index: u64,
+    pub sequence: u64,
+    /// The message's timestamp.
+    pub time: u64,
 }
 
 /// Confirms that a step of a catch-up is durable and applied.
@@ -128,6 +143,9 @@ pub struct Beat {
 pub struct Advertisement {
     pub release: Release,
     pub clock: ClockReport,
+    pub problems: Problems,
+    /// The receiver's link probes reach the sender late or not at all.
+    pub misses_probes: bool,
 }
 
 /// Work for the leader of a stream or of the metadata.
@@ -179,6 +197,13 @@ pub enum ReplicaMessage<'a> {
     AskCurrent(ReplicaId),
     /// The response to `AskCurrent`: the leader of this term confirms that the replica is up to date.
     Current(ReplicaId, u64),
+    /// The replica has been behind the leader for a while. This and the following variants need
+    /// `Features::NODE_HEALTH`.
+    Lagging(ReplicaId),
+    /// A follower asks whether the leader has the same message.
+    Compare(Landmark),
+    /// The response to `Compare`: whether the leader's history differs.
+    Compared(Landmark, bool),
 }
 
 /// A message between nodes. A *tenure* is a random number that identifies one period in which a node serves a
@@ -218,6 +243,8 @@ pub enum Message<'a> {
     },
     /// The reason why a stream cannot be adopted.
     Conflict(&'a str),
+    /// Tests the data lane: the sender's monotonic time, and padding. Needs `Features::NODE_HEALTH`.
+    LinkProbe(u64, &'a Bytes),
 }
 
 impl<'a> Message<'a> {
@@ -238,6 +265,8 @@ impl<'a> Message<'a> {
             Message::Replica(
                 ReplicaMessage::Raft(RaftMessage { kind: 0, .. }) | ReplicaMessage::CatchUp(_),
             ) => Lane::Data,
+            // An account's info is small and visits every node, so it must not wait behind a slow one's data.
+            Message::Survey(survey) if survey.infos.is_empty() => Lane::Control,
             Message::Replica(_)
             | Message::Beat(_)
             | Message::Gossip(_)

@@ -242,6 +242,7 @@ impl Consumer {
         self.resign(account, turn);
         self.is_held = false;
         self.is_bound = false;
+        self.relay = None;
         self.times.active = None;
         self.pin = None;
         self.removed = VecDeque::new();

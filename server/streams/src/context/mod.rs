@@ -1,6 +1,8 @@
 //! What code may use during a turn: the host, the other nodes, the clock and the work budget.
 
+pub mod catch_up_budget;
 pub mod content;
+pub mod election_log;
 pub mod host;
 pub mod input;
 pub mod network;

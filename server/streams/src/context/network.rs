@@ -3,12 +3,14 @@
 //! A frame is a version byte and the cluster's id, followed by items. An item is a group id, a length and a
 //! postcard value.
 
+use super::catch_up_budget::CatchUpBudget;
+use super::election_log::ElectionLog;
 use super::host::Host;
 use crate::base::features::{Features, Release};
 use crate::base::frame;
 use crate::base::members::GroupId;
 use crate::base::node::{ClusterGauges, ClusterSettings, Lane, NodeId};
-use crate::base::time::SECOND;
+use crate::base::time::{MILLISECOND, SECOND};
 use crate::base::wall_clock::Agreement;
 use crate::config::metadata_records::Profile;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,8 @@ pub const ITEM_HEAD_BYTES: usize = 12;
 const FRAME_BYTES: usize = 64 << 10;
 /// Ticks per election timeout.
 pub const ELECTION_TICKS: usize = 6;
+/// A node that is silent but still connected gets this long to continue, before election timeouts begin.
+const PAUSE_NANOS: u64 = 1100 * MILLISECOND;
 /// Input that cannot be decoded makes the node not ready for this long. If the input matters, its sender
 /// repeats it, which extends the time.
 const UNSUPPORTED_NANOS: u64 = 2 * SECOND;
@@ -34,12 +38,18 @@ const WARNING_NANOS: u64 = 10 * SECOND;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeView {
     pub profile: Profile,
+    /// The node has a route to this one. A paused node keeps its routes, and a process that ends loses them.
+    pub is_connected: bool,
     /// Heartbeats pass in both directions.
     pub is_reachable: bool,
     /// Counts restarts and changes of reachability.
     pub changes: u64,
     /// The node is unreachable, and is either considered dead or no longer a member.
     pub is_down: bool,
+    /// The node is unreachable and no longer a member: it was removed, or another store has its name.
+    pub is_gone: bool,
+    /// The node is reachable, and nothing is known that would keep a new replica from becoming current there.
+    pub can_store: bool,
     /// The node has been reachable and healthy for long enough to get its leaderships back.
     pub is_stable: bool,
     pub features: Features,
@@ -58,6 +68,10 @@ pub struct View {
     /// This node is in contact with the metadata leader and has caught up with it.
     pub is_current: bool,
     pub leads_metadata: bool,
+    /// The metadata lists this node as a member.
+    pub is_member: bool,
+    /// This node is unhealthy in a way that makes it a bad leader.
+    pub avoids_leading: bool,
     /// The number of members that can take replicas.
     pub available_nodes: usize,
     /// The features that every node has.
@@ -71,6 +85,18 @@ pub struct View {
 impl View {
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.is_reachable)
+    }
+
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_connected)
+    }
+
+    pub fn is_gone(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_gone)
+    }
+
+    pub fn can_store(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.can_store)
     }
 
     pub fn is_down(&self, node: NodeId) -> bool {
@@ -97,6 +123,12 @@ pub struct Network {
     pub gauges: ClusterGauges,
     /// The bytes in the Raft tails of this shard.
     pub tail_bytes: usize,
+    /// The replicas of this shard that are behind their leaders.
+    pub lagging: u64,
+    /// Until this monotonic time the node reports that one of this shard's leaders could not commit.
+    pub no_progress_until: u64,
+    pub catch_ups: CatchUpBudget,
+    pub election_log: ElectionLog,
     /// The version and features that this node advertises. Simulations remove them to act as version 0.2.0.
     pub release: Option<Release>,
     /// The node is not ready until this monotonic time, because it has received input that it cannot decode.
@@ -139,6 +171,11 @@ impl Network {
 
     pub fn tick_nanos(&self) -> u64 {
         self.settings.election_nanos / ELECTION_TICKS as u64
+    }
+
+    /// The ticks for which replicas wait for a node that is silent but still connected.
+    pub fn pause_ticks(&self) -> u64 {
+        PAUSE_NANOS.div_ceil(self.tick_nanos())
     }
 
     pub fn reachable_peers(&self) -> Vec<NodeId> {

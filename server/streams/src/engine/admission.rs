@@ -7,6 +7,8 @@ use super::state::Engine;
 use super::usage::Amount;
 use crate::base::error::{Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::members::METADATA;
+use crate::config::metadata_records::Phase;
+use crate::config::stream::Storage;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::tiers::{Tier, TierLimits};
@@ -81,17 +83,11 @@ impl Engine {
         if self.blocked.get(&id).is_some_and(|&blocked_hops| blocked_hops > hops) {
             return true;
         }
-        let throttles = || {
-            self.streams
-                .get(&id)
-                .and_then(|(stream, _)| stream.group())
-                .is_some_and(|group| group.leading.throttles)
-        };
         if !common.network.is_enabled {
             return self.is_behind_disk(id, common);
         }
         let is_served = self.streams.get(&id).is_some_and(|(stream, _)| stream.is_serving());
-        self.has_forwarding_backlog(id) || is_served && (throttles() || self.is_behind_disk(id, common))
+        self.has_forwarding_backlog(id) || is_served && self.is_behind_disk(id, common)
     }
 
     pub fn has_request_backlog(&self, id: StreamId, common: &Common) -> bool {
@@ -133,6 +129,14 @@ impl Engine {
         AccountMemory { bytes_left: left.saturating_sub(reserve), is_exhausted: left == 0 }
     }
 
+    /// Whether this node's limit for a kind of storage is about to refuse messages.
+    pub fn is_near_storage_limit(&self, storage: Storage, turn: &Turn<'_>) -> bool {
+        turn.common.settings.stored_bytes_max[storage as usize].is_some_and(|limit| {
+            let margin = (limit / 16).min(turn.host.payload_bytes_max() as u64);
+            self.usage.all.stored()[storage as usize] + margin > limit
+        })
+    }
+
     /// Measures the state of the disk, memory and account that a stream needs for its turn.
     pub fn conditions(&self, id: StreamId, turn: &mut Turn<'_>) -> Conditions {
         let mut conditions = Conditions::default();
@@ -147,12 +151,21 @@ impl Engine {
             conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);
         }
         if turn.common.network.is_enabled {
-            conditions.is_node_full =
-                volume.is_full || self.retained_bytes() > turn.common.retained_bytes_max();
+            let storage = stream.machine.config.storage;
+            let limit = turn.common.settings.stored_bytes_max[storage as usize];
+            // A stream that is being created stores nothing yet.
+            conditions.exceeds_storage_limit = stream.record().is_some_and(|it| it.phase == Phase::Active)
+                && limit.is_some_and(|limit| self.usage.all.stored()[storage as usize] > limit);
+            conditions.is_node_full = volume.is_full
+                || conditions.exceeds_storage_limit
+                || self.retained_bytes() > turn.common.retained_bytes_max();
+            conditions.is_log_blocked = volume.is_log_blocked();
             conditions.is_behind_disk = self.is_behind_disk(id, turn.common);
             let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
             conditions.avoids_leading = stream.key.number != METADATA
-                && (is_avoided || turn.host.allowance(stream.account()).is_none());
+                && (is_avoided
+                    || turn.host.allowance(stream.account()).is_none()
+                    || self.is_near_storage_limit(storage, turn));
         }
         conditions
     }
@@ -185,7 +198,8 @@ impl Engine {
         if stream.is_on_disk() {
             self.volumes[&id.volume].check_accepts_messages()?;
             SERVER_FULL.when(is_exhausted || bytes_left == 0 && !retains_nothing)?;
-            SERVER_FULL.when(stream.group().is_some_and(|group| !group.has_capacity()))?;
+            SERVER_FULL
+                .when(stream.group().is_some_and(|group| !group.has_capacity(&turn.common.network.view)))?;
             TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
         } else {
             // Full memory streams leave file streams some memory for their indexes.

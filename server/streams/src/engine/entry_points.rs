@@ -326,6 +326,9 @@ impl Streams {
                 due = earliest([due, engine.volume(number).due(turn.common.settings.sync)]);
                 number += turn.common.shards;
             }
+            if turn.common.network.is_enabled && !is_stopping {
+                due = earliest([due, engine.report_problems(turn)]);
+            }
             let evicts = engine.evict(turn);
             let reads = engine.start_reads(turn);
             let calls = engine.catalogue.has_work().then_some(0);

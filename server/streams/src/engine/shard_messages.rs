@@ -220,7 +220,12 @@ impl Engine {
         if let Some(next) = turn.common.shard.checked_sub(1) {
             return ShardMessage::Survey(survey).send(next, turn);
         }
-        survey.nodes.retain(|&node| turn.common.network.view.is_reachable(node));
+        let is_complete =
+            survey.call.verb == Verb::List && survey.infos.iter().all(|(_, info)| info.is_some());
+        survey.nodes.retain(|&node| !is_complete && turn.common.network.view.is_reachable(node));
+        // An unhealthy node leads few streams and may be slow, so it is visited last, if at all.
+        let peers = &self.cluster.nodes.peers;
+        survey.nodes.sort_by_key(|node| peers.get(node).is_some_and(|peer| peer.problems().is_empty()));
         match survey.nodes.pop().unwrap_or(survey.origin) {
             node if node == turn.common.network.node => self.answer_survey(survey, turn),
             node => _ = Message::Survey(Box::new(survey)).send(node, METADATA, turn),
@@ -232,9 +237,6 @@ impl Engine {
         let mut answer = Value::Object(answer.parse().unwrap_or_default());
         let missing: Vec<_> = infos.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name).collect();
         if turn.common.network.is_enabled && !missing.is_empty() {
-            // Clients page until they have `total` infos.
-            answer["total"] =
-                answer["total"].as_u64().map(|total| total.saturating_sub(missing.len() as u64)).into();
             answer["missing"] = json!(missing);
         }
         if call.verb == Verb::Account {
@@ -243,7 +245,11 @@ impl Engine {
         } else {
             answer["streams"] = json!([]);
         }
-        let infos = infos.into_iter().filter_map(|(_, info)| info).collect::<Vec<String>>().join(",");
+        // Clients ask for the next page after the infos that they have, so every stream needs one.
+        let infos = infos
+            .into_iter()
+            .filter_map(|(name, info)| info.or_else(|| self.leaderless_info(&call.account, &name, turn)));
+        let infos = infos.collect::<Vec<String>>().join(",");
         call.answer_with(Ok(answer), r#""streams":["#, &infos, turn);
     }
 

@@ -224,7 +224,11 @@ pub fn read_all(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
 
 /// Whether any of the encoded commands may add messages to the stream.
 pub fn may_add_messages(commands: &[u8]) -> bool {
-    read_all(commands).any(|command| command.stores_messages() || matches!(command, Command::Import(_)))
+    read_all(commands).any(|command| match &command {
+        Command::Import(_) => true,
+        Command::Cluster(command) => matches!(**command, ClusterCommand::CatchUp(_)),
+        command => command.stores_messages(),
+    })
 }
 
 /// Whether the bytes consist entirely of well-formed commands.

@@ -15,7 +15,7 @@ use crate::index::page::{Entry, HAS_HEADERS};
 use std::task::{Poll, ready};
 
 /// A round exports the messages that existed when it began. After this many rounds the stream may grow at
-/// only half the speed of the export, so that the export ends.
+/// only half the speed of a backup, so that the backup ends.
 const UNTHROTTLED_ROUNDS: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,8 +45,9 @@ pub struct Exporter {
     rounds: u32,
     /// The sequences of the current round.
     round: std::ops::Range<u64>,
-    /// Whether to wait for a message that may become readable, instead of recording it as unreadable.
-    retries_reads: bool,
+    /// The export is for a replica. It never throttles the stream, and waits for a message that may become
+    /// readable instead of recording it as unreadable.
+    is_for_replica: bool,
 }
 
 impl Exporter {
@@ -62,14 +63,14 @@ impl Exporter {
             trimmed: 0,
             rounds: 0,
             round,
-            retries_reads: false,
+            is_for_replica: false,
         }
     }
 
     /// Like [`Exporter::new`], for a replica that already has the messages below `from` and the ids below
     /// `id_cursor`.
     pub fn for_replica(machine: &mut Machine, from: u64, id_cursor: u64) -> Exporter {
-        Exporter { id_cursor, retries_reads: true, ..Exporter::new(machine, from) }
+        Exporter { id_cursor, is_for_replica: true, ..Exporter::new(machine, from) }
     }
 
     pub fn is_done(&self) -> bool {
@@ -81,7 +82,7 @@ impl Exporter {
         let end_max = self.round.end + (self.cursor - self.round.start) / 2;
         let has_caught_up = !matches!(self.phase, Phase::Begin | Phase::Following);
         let is_throttled = self.rounds == UNTHROTTLED_ROUNDS && machine.end() > end_max;
-        has_caught_up || is_throttled
+        has_caught_up || is_throttled && !self.is_for_replica
     }
 
     /// Appends at most one record. Returns `Pending` while it waits for budget, for the disk, or for the
@@ -142,7 +143,7 @@ impl Exporter {
         } else if self.id_cursor + ITEMS_MAX as u64 <= self.cursor {
             self.put_ids(machine, out);
         } else if let Some(entry) = ready!(machine.messages.at_least(self.cursor)) {
-            ready!(put_message(machine, entry, self.retries_reads, out));
+            ready!(put_message(machine, entry, self.is_for_replica, out));
             self.advance(machine, entry.sequence + 1);
         } else if self.cursor < machine.end() {
             self.advance(machine, machine.end());

@@ -26,6 +26,8 @@ pub struct ReplicaView {
     pub is_applying: bool,
     pub is_quiesced: bool,
     pub voters: Vec<NodeId>,
+    /// The sets of replicas of which a quorum needs a majority each.
+    pub voter_sets: Vec<Vec<u64>>,
 }
 
 /// Returns `None` if the stream does not exist here or has no Raft group.
@@ -34,6 +36,8 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
     let group = stream.group()?;
     let machine = &stream.machine;
     let synced = stream.log.written_hard_state();
+    let members = &group.consensus.members;
+    let voter_sets = [&members.voters, &members.outgoing].into_iter().filter(|set| !set.is_empty());
     Some(ReplicaView {
         group: group.id,
         replica: group.base.replica,
@@ -48,7 +52,8 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
             || machine.replication.is_lossy,
         is_applying: stream.is_applying,
         is_quiesced: group.quiesced.is_some(),
-        voters: group.consensus.members.voters.values().copied().collect(),
+        voters: members.voters.values().copied().collect(),
+        voter_sets: voter_sets.map(|set| set.keys().copied().collect()).collect(),
     })
 }
 

@@ -148,6 +148,11 @@ impl Volume {
             && self.wal.room(&self.root, sizes, false) <= sizes.wal_bytes / 4
     }
 
+    /// Whether the next record does not fit into the log, and the disk is too full for the log to grow.
+    pub fn is_log_blocked(&self) -> bool {
+        self.is_full && self.wal.needed_file_bytes.is_some() && self.wal.is_idle()
+    }
+
     /// Whether the server may stop: everything is in a checkpoint, or a failure prevents that.
     pub fn can_stop(&self) -> bool {
         let is_saved = self.changed_since.is_none()

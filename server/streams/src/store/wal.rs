@@ -68,6 +68,11 @@ impl Wal {
         self.in_flight.is_none()
     }
 
+    /// When the operation in flight began, unless it has failed and waits for a retry.
+    pub fn busy_since(&self) -> Option<u64> {
+        self.in_flight.as_ref().filter(|_| !self.is_stuck).map(|flight| flight.started_at)
+    }
+
     /// The largest file that can be reused, because the last checkpoint includes all its flushes.
     fn spare_file(&self, root: &Root) -> Option<usize> {
         let is_free = |&file: &usize| {

@@ -173,7 +173,10 @@ impl Stream {
         };
         let is_replicated =
             config.num_replicas > 1 || self.cluster.is_some() && !config.durable_name.is_empty();
+        // The next leader continues a watcher only if it is logged. A full disk must not prevent reads.
+        let follows_leader = self.group().is_some() && !config.direct && !conditions.is_disk_full;
         let is_logged = !(config.mem_storage || config.direct)
+            || follows_leader
             || is_replicated
             || config.wants_dead_letters()
             || self.machine.config.retention != Retention::Limits;
@@ -197,15 +200,6 @@ impl Stream {
             return self.propose_for_call(&Command::Define(definition), conditions, turn);
         }
         let key = self.machine.consumers.define(definition, false);
-        let config = &self.machine.consumers.all[key].config;
-        let relay = self
-            .first_call()
-            .reply
-            .relay(&config.deliver_subject)
-            .filter(|_| config.flow_control && config.deliver_group.is_empty());
-        if self.first_call().verb != Verb::Pause {
-            self.with_consumer(key, |consumer, _| consumer.relay = relay);
-        }
         self.on_consumer_defined(key, turn);
         Ok(())
     }
@@ -217,7 +211,14 @@ impl Stream {
             self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
             return self.answer_pause(key, turn);
         }
+        let config = &self.machine.consumers.all[key].config;
+        let is_ordered = (config.mem_storage || config.direct)
+            && config.flow_control
+            && config.durable_name.is_empty()
+            && config.deliver_group.is_empty();
+        let relay = self.first_call().reply.relay(&config.deliver_subject).filter(|_| is_ordered);
         let is_new = self.with_consumer(key, |consumer, origin| {
+            consumer.relay = relay;
             consumer.prepare_dead_letters(origin, turn);
             consumer.is_held = true;
             consumer.times.looked == 0

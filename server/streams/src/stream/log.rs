@@ -7,8 +7,9 @@
 //! All indexes here are local: they count this replica's own entries. `Base` maps them to Raft indexes.
 
 use crate::base::frame;
+use crate::base::members::Members;
 use crate::context::reply::Reply;
-use crate::machine::command::{self, Command};
+use crate::machine::command::{self, ClusterCommand, Command};
 use crate::store::flush::{HardState, Mark, Record};
 use crate::store::replica::Replica;
 use std::collections::VecDeque;
@@ -111,6 +112,32 @@ pub struct Batch {
     bytes: usize,
 }
 
+/// Commands that will never be applied, with their waiters.
+#[derive(Debug, Default)]
+pub struct Abandoned(VecDeque<Batch>);
+
+impl Abandoned {
+    /// Passes on each command with its waiter, in the order of their proposal.
+    pub fn for_each(self, mut take: impl FnMut(Command<'_>, Waiter)) {
+        for batch in self.0 {
+            let mut rest = &batch.commands[..];
+            for (_, waiter) in batch.waiters {
+                let ((_, command), more) = command::read(rest);
+                take(command, waiter);
+                rest = more;
+            }
+        }
+    }
+}
+
+/// Entries that this node proposed and no longer has in its log. Other replicas may still commit them.
+#[derive(Debug)]
+struct Displaced {
+    /// The index of the first entry.
+    index: u64,
+    batches: VecDeque<Batch>,
+}
+
 #[derive(Debug, Default)]
 pub struct Log {
     /// An entry takes no more commands once it has this many bytes of them.
@@ -156,6 +183,9 @@ struct Replicated {
     unsealed: usize,
     /// The log has changed since a checkpoint last saved it.
     is_unsaved: bool,
+    displaced: Option<Displaced>,
+    /// Displaced entries in whose place another leader's entry was committed.
+    overwritten: Abandoned,
 }
 
 impl Log {
@@ -208,9 +238,62 @@ impl Log {
         let position = (index - self.applied - 1) as usize;
         if self.batches.get(position).is_none_or(|batch| batch.term != term) {
             assert!(index > self.hard_state().commit, "entry {index} is committed and cannot be replaced");
-            self.truncate(position);
+            self.displace(position);
             self.push_replicated(term, commands.to_vec());
         }
+    }
+
+    /// Keeps the first `kept` batches. Those of the others that have waiters are set aside until their fate
+    /// is known.
+    fn displace(&mut self, kept: usize) {
+        let mut batches = self.truncate(kept);
+        let Some(skipped) = batches.iter().position(|batch| !batch.waiters.is_empty()) else { return };
+        batches.drain(..skipped);
+        let index = self.applied + (kept + skipped) as u64 + 1;
+        let displaced = &mut self.replicated().displaced;
+        if let Some(later) = displaced.take().filter(|later| later.index == index + batches.len() as u64) {
+            batches.extend(later.batches);
+        }
+        *displaced = Some(Displaced { index, batches });
+    }
+
+    /// Whether entries that this node has proposed may still be committed, or be found overwritten.
+    pub fn has_undecided_proposals(&self) -> bool {
+        self.replicated.as_ref().is_some_and(|state| state.displaced.is_some())
+            || self.batches.iter().any(|batch| !batch.waiters.is_empty())
+    }
+
+    pub fn take_overwritten(&mut self) -> Abandoned {
+        self.replicated.as_mut().map(|state| std::mem::take(&mut state.overwritten)).unwrap_or_default()
+    }
+
+    /// Removes the commands that Raft has not taken.
+    pub fn take_unsealed(&mut self) -> Abandoned {
+        Abandoned(self.truncate(self.sealed()))
+    }
+
+    /// Whether an entry with messages waits for the disk, and no write is in flight.
+    pub fn has_unwritten_messages(&self) -> bool {
+        self.handed == self.written
+            && self.batches.range(self.handed..self.sealed()).any(|batch| batch.has_messages)
+    }
+
+    /// Drops the entries that are not written, as a restart would.
+    pub fn drop_unwritten(&mut self) {
+        self.displace(self.written);
+        let last = self.last_index();
+        let state = self.replicated();
+        state.hard_state.commit = state.hard_state.commit.min(last);
+        state.is_unsaved = true;
+    }
+
+    /// The configurations in the entries that are not applied yet.
+    pub fn pending_members(&self) -> impl Iterator<Item = Members> {
+        let commands = self.batches.iter().flat_map(|batch| command::read_all(&batch.commands));
+        commands.filter_map(|command| {
+            let Command::Cluster(command) = command else { return None };
+            if let ClusterCommand::Members(members) = *command { Some(members) } else { None }
+        })
     }
 
     /// The index that the next [`Log::put_local`] uses.
@@ -222,6 +305,8 @@ impl Log {
     /// once it is written.
     pub fn put_local(&mut self, commands: Vec<u8>) {
         self.truncate((self.hard_state().commit - self.applied) as usize);
+        // Local entries shift the indexes, so the fate of displaced entries stays unknown.
+        self.replicated().displaced = None;
         self.push_replicated(0, commands);
         self.replicated().hard_state.commit += 1;
     }
@@ -511,6 +596,15 @@ impl Log {
         self.written -= 1;
         if let Some(state) = &mut self.replicated {
             state.applied_term = batch.term;
+            let is_decided = |it: &mut Displaced| it.index == self.applied || it.batches[0].term < batch.term;
+            if let Some(Displaced { index, mut batches }) = state.displaced.take_if(is_decided) {
+                // Every log that has a later one of these entries has the first too.
+                if batches[0].term != batch.term {
+                    state.overwritten.0.extend(batches);
+                } else if batches.pop_front().is_some() && !batches.is_empty() {
+                    state.displaced = Some(Displaced { index: index + 1, batches });
+                }
+            }
         }
     }
 
@@ -530,13 +624,8 @@ impl Log {
     /// waiters.
     pub fn withdraw(&mut self, should_withdraw: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let mut withdrawn = Vec::new();
-        // Closed entries stay, because Raft or a flush has them. They must not block the deletions that free
-        // a full disk.
-        let closed = self.closed();
-        for batch in self.batches.range_mut(..closed) {
-            batch.has_messages = false;
-        }
-        for batch in self.truncate(closed) {
+        // Closed entries stay, because Raft or a flush has them.
+        for batch in self.truncate(self.closed()) {
             let mut rest = &batch.commands[..];
             for (number, waiter) in batch.waiters {
                 let ((time, command), more) = command::read(rest);

@@ -149,7 +149,7 @@ impl Stream {
             id,
             key: id,
             cluster: None,
-            log: Log::new(sizes.wal_bytes as usize / 4, machine.counters.index),
+            log: Log::new(sizes.entry_bytes_max(), machine.counters.index),
             calls: VecDeque::new(),
             calls_bytes: 0,
             step: Step::Waiting,
@@ -227,8 +227,10 @@ impl Stream {
     /// Whether a graceful stop should wait for this stream.
     pub fn is_busy(&self) -> bool {
         let has_work = !self.log.is_empty() || !self.calls.is_empty();
-        self.group()
-            .map_or(has_work, |group| group.is_leader() && (has_work || !group.consensus.accepts_proposals()))
+        self.group().map_or(has_work, |group| {
+            group.is_leader() && (has_work || !group.consensus.accepts_proposals())
+                || self.cluster.as_ref().is_some_and(|cluster| cluster.handback.is_some())
+        })
     }
 
     /// The memory held by the stream's unfinished work.

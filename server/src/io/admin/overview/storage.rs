@@ -94,11 +94,12 @@ async fn streams_of(state: &AdminState, account: &str) -> Result<Vec<Value>, Res
         if let Some(problem) = page["error"]["description"].as_str() {
             return Err((503, TEXT, format!("{problem}\n")));
         }
-        all.extend(items(&page["streams"]).cloned());
-        // The total leaves out the missing streams of its own page.
-        let is_last = page["total"].as_u64() <= Some(all.len() as u64);
-        all.extend(items(&page["missing"]).map(|name| json!({ "config": { "name": name } })));
-        if is_last || all.len() == offset {
+        for info in items(&page["streams"]) {
+            let name = &info["config"]["name"];
+            let is_missing = items(&page["missing"]).any(|missing| missing == name);
+            all.push(if is_missing { json!({ "config": { "name": name } }) } else { info.clone() });
+        }
+        if page["total"].as_u64() <= Some(all.len() as u64) || all.len() == offset {
             return Ok(all);
         }
     }

@@ -1,9 +1,11 @@
 //! The requests of administrators that any node answers: status, balancing and forced recovery.
 
 use crate::api::requests::Call;
-use crate::base::codes;
 use crate::base::error::{BAD_REQUEST, Error, NO_STREAM, Result};
+use crate::base::health::Problem;
 use crate::base::members::{GroupId, METADATA};
+use crate::base::time::Time;
+use crate::base::{codes, json};
 use crate::cluster::wire::Message;
 use crate::config::metadata_records::NodeState;
 use crate::context::turn::Turn;
@@ -49,6 +51,31 @@ impl Engine {
         );
     }
 
+    /// The info of a stream whose leader has not answered, as in nats-server: its configuration, its nodes
+    /// and an empty state. Returns `None` unless the metadata has the stream.
+    pub fn leaderless_info(&self, account: &str, name: &str, turn: &mut Turn<'_>) -> Option<String> {
+        let record = self.cluster.metadata.streams.get(&self.directory.get(account, name)?.key.number)?;
+        turn.budget.charge(json::steps(record.assignment.config.len()));
+        let network = &turn.common.network;
+        let describe = |node| {
+            let is_offline = !network.view.is_reachable(node);
+            json!({
+                "name": network.view.name(node), "peer": node.to_string(),
+                "current": false, "offline": is_offline, "active": 0,
+            })
+        };
+        let replicas: Vec<Value> = record.assignment.targets.all().map(describe).collect();
+        let info = json!({
+            "config": record.config().to_json(), "created": Time(0), "ts": Time(turn.clock.unix),
+            "cluster": { "name": network.settings.name, "replicas": replicas },
+            "state": {
+                "messages": 0, "bytes": 0, "consumer_count": 0,
+                "first_seq": 0, "first_ts": Time(0), "last_seq": 0, "last_ts": Time(0),
+            },
+        });
+        Some(turn.with_domain(info).to_string())
+    }
+
     fn status(&self, turn: &Turn<'_>) -> Value {
         let network = &turn.common.network;
         let metadata = &self.cluster.metadata;
@@ -70,6 +97,9 @@ impl Engine {
             }
             let is_current = node.is_reachable && state.is_some() && peer.beat.applied >= metadata.applied;
             let version = self.release_of(*id).map(|release| &release.version);
+            let describe =
+                |problem: Problem| json!({ "name": problem.name(), "description": problem.description() });
+            let problems: Vec<Value> = peer.problems().iter().map(describe).collect();
             nodes.push(json!({
                 "name": node.profile.name, "id": id.to_string(),
                 "zone": node.profile.zone, "tags": node.profile.tags,
@@ -77,6 +107,7 @@ impl Engine {
                 "online": !node.is_down,
                 "reachable": node.is_reachable,
                 "healthy": peers.contains_key(id) && !peer.is_unhealthy,
+                "problems": problems,
                 "removed": state.is_some_and(|state| state != NodeState::Member),
                 "current": is_current && self.metadata_leader(view, network.node).is_some(),
                 "active": turn.clock.now - peer.heard_at.max(self.cluster.nodes.started_at),

@@ -56,6 +56,9 @@ impl Streams {
         let nodes = &mut self.engine.cluster.nodes;
         nodes.linked = peers.to_vec();
         nodes.have_all_routes_answered = have_all_routes_answered;
+        // The loss of a route starts elections.
+        nodes.is_view_stale = true;
+        self.due = Some(0);
     }
 
     /// Sets the load that this node reports to the others. Call this on shard 0, about once per second.
@@ -127,6 +130,7 @@ impl Streams {
             },
             unsupported: cluster.unsupported_records.len() as u64
                 + u64::from(network.unsupported_until.is_some()),
+            problems: cluster.nodes.lasting_problems(network.node),
             ..network.gauges
         }
     }

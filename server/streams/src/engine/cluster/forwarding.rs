@@ -2,6 +2,7 @@
 
 use super::leader_requests::request_kind;
 use crate::api::subjects::RequestKind;
+use crate::base::error::NO_LEADER;
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -11,6 +12,7 @@ use crate::context::host::StreamId;
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::shard_message::{ClusterMessage, ShardMessage};
+use crate::stream::replica::clustered::Clustered;
 
 impl Engine {
     /// Routes a request to the leader of a stream or of the metadata, on any shard or node.
@@ -20,21 +22,27 @@ impl Engine {
             let message = ClusterMessage::Forward(group, frame::encode(&request).into());
             return ShardMessage::Cluster(message).send(shard, turn);
         }
-        let is_served = self.tenure(group).is_some();
+        let cluster = self.clustered(group);
+        let is_served = cluster.is_some_and(|cluster| cluster.tenure.is_some());
+        let must_wait = is_served || cluster.is_some_and(|cluster| cluster.handback.is_some());
         if self.reads_locally(group, &request, turn.clock.now) {
             self.execute(group, request, turn);
-        } else if is_served && self.cluster.forwarder.is_idle(group) {
+        } else if is_served && self.cluster.forwarder.is_clear(group) {
             self.accept(group, request, turn);
-        } else if let Some((request, error)) = self.cluster.forwarder.submit(group, request, is_served, turn)
+        } else if let Some((request, error)) = self.cluster.forwarder.submit(group, request, must_wait, turn)
         {
             self.refuse(group, request, error, turn);
         }
     }
 
+    /// The cluster state of this node's replica of a stream, if it has one.
+    pub(super) fn clustered(&self, group: GroupId) -> Option<&Clustered> {
+        self.streams.get(&self.cluster.homes.id(group))?.0.cluster.as_deref()
+    }
+
     /// The tenure in which this node serves a stream, or `None` if it does not.
     pub(super) fn tenure(&self, group: GroupId) -> Option<u64> {
-        let (stream, _) = self.streams.get(&self.cluster.homes.id(group))?;
-        stream.cluster.as_ref()?.tenure
+        self.clustered(group)?.tenure
     }
 
     pub fn has_forwarding_backlog(&self, id: StreamId) -> bool {
@@ -57,7 +65,12 @@ impl Engine {
     pub(super) fn drain_forwarded(&mut self, group: GroupId, turn: &mut Turn<'_>) {
         let tenure = self.tenure(group);
         let exists = group == METADATA || self.cluster.records.contains_key(&group);
-        let Some(mut drain) = self.cluster.forwarder.begin_drain(group, tenure, exists, turn) else { return };
+        let is_handing_back = self.clustered(group).is_some_and(|cluster| cluster.handback.is_some());
+        let Some(mut drain) =
+            self.cluster.forwarder.begin_drain(group, tenure, is_handing_back, exists, turn)
+        else {
+            return;
+        };
         while let Some(released) = drain.next(turn) {
             match released {
                 Released::Serve(bytes) => self.accept(group, Request::decode_own(&bytes), turn),
@@ -99,7 +112,12 @@ impl Engine {
                 self.accept_remote(node, group, request, turn);
             }
             (Message::Request(tenure, request), _) => {
-                _ = Message::Returned(tenure, request).send(node, group, turn);
+                let cluster = self.streams.get_mut(&id).and_then(|(stream, _)| stream.cluster.as_mut());
+                let handback = cluster.and_then(|cluster| cluster.handback.as_mut());
+                match handback.filter(|handback| handback.tenure == tenure) {
+                    Some(handback) => handback.push(Some(node), &request),
+                    None => _ = Message::Returned(tenure, request).send(node, group, turn),
+                }
             }
             (Message::Probe { tenure, bytes }, _) => {
                 _ = self.cluster.probes.insert((group, node), (tenure, bytes));
@@ -113,7 +131,9 @@ impl Engine {
                 if let Message::Leads { term, .. } = message {
                     self.update_and_wake(id, |stream| stream.on_term(term, turn));
                 }
-                self.cluster.forwarder.on_message(node, group, message, turn);
+                if let Some(request) = self.cluster.forwarder.on_message(node, group, message, turn) {
+                    self.refuse(group, request, NO_LEADER, turn);
+                }
                 self.cluster.nodes.is_view_stale |= group == METADATA;
             }
         }

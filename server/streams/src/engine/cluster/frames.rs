@@ -1,5 +1,6 @@
 //! Dispatches frames from other nodes and cluster messages from other shards, and runs the cluster's timers.
 
+use super::health::set_receiving;
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
@@ -71,6 +72,11 @@ impl Engine {
                     detector.receive(packet, turn);
                 }
             }
+            Message::LinkProbe(sent_at, _) => {
+                if let Some(peer) = self.cluster.nodes.peers.get_mut(&from) {
+                    peer.on_probe(sent_at);
+                }
+            }
             Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
             Message::Survey(survey) if survey.origin == turn.common.network.node => {
                 self.answer_survey(*survey, turn);
@@ -96,6 +102,13 @@ impl Engine {
             ClusterMessage::Counts(shard, counts) => {
                 self.cluster.nodes.counts.insert(shard, counts);
                 return;
+            }
+            ClusterMessage::Problems(shard, problems) => {
+                self.cluster.nodes.problems.insert(shard, problems);
+                return;
+            }
+            ClusterMessage::Receiving(shard, is_receiving) => {
+                return set_receiving(shard, is_receiving, turn);
             }
             ClusterMessage::Current(changes) => return self.on_current_replicas(&changes, turn),
             ClusterMessage::Recover(group, call) => return self.recover(group, &call, turn),
@@ -168,10 +181,12 @@ impl Engine {
             ShardMessage::Cluster(ClusterMessage::Counts(turn.common.shard, counts)).send(0, turn);
         }
         self.report_current_replicas(turn);
+        self.share_catch_up_rate(turn);
         let network = &mut turn.common.network;
         network.flush(turn.host);
         network.unsupported_until.take_if(|until| *until <= now);
-        earliest([due, self.cluster.forwarder.due(), network.unsupported_until])
+        let summary = network.election_log.summarise(now, turn.host);
+        earliest([due, self.cluster.forwarder.due(), network.unsupported_until, summary])
     }
 }
 

@@ -2,7 +2,7 @@
 //! flow-control credit to the nodes that forward to it.
 
 use crate::api::subjects::{self, RequestKind};
-use crate::base::error::{Error, NO_LEADER, TOO_MANY_REQUESTS};
+use crate::base::error::{Error, NO_LEADER, OFFLINE, TOO_MANY_REQUESTS};
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -143,13 +143,24 @@ impl Engine {
             // Clients treat any other reply to an ack as its confirmation.
             Request::Direct(input) => turn
                 .status(input.reply().within(input.account), &Status::owned(503, error.description.into())),
+            Request::Call(call, 0) if call.kind == "stream_info" && self.is_offline(group, turn) => {
+                call.answer(Err(OFFLINE), turn);
+            }
             Request::Call(call, 0) => call.answer(Err(error), turn),
             Request::Fetch(fetch) => fetch.answer(Err(error), turn),
             Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
         }
     }
 
-    /// Answers the probes of streams that can take more, or that this node no longer serves.
+    /// Whether the stream exists, and none of its nodes is reachable.
+    fn is_offline(&self, group: GroupId, turn: &Turn<'_>) -> bool {
+        let view = &turn.common.network.view;
+        let record = self.cluster.records.get(&group);
+        record.is_some_and(|record| !record.assignment.targets.all().any(|node| view.is_reachable(node)))
+    }
+
+    /// Answers the probes of streams that can take more, and of ended tenures that have returned all that
+    /// they will.
     pub(super) fn answer_probes(&mut self, turn: &mut Turn<'_>) {
         let mut probes = std::mem::take(&mut self.cluster.probes);
         // A node's window mixes all hop counts, so streams that republish to each other across nodes could
@@ -163,9 +174,11 @@ impl Engine {
         probes.retain(|&(group, node), &mut (tenure, bytes)| {
             let has_ended = self.tenure(group) != Some(tenure);
             let id = self.cluster.homes.id(group);
-            let waits = !has_ended
-                && (self.is_backlogged_after(id, hops, turn.common)
-                    || self.has_request_backlog(id, turn.common));
+            let waits = if has_ended {
+                self.clustered(group).is_some_and(|cluster| cluster.is_handing_back(tenure))
+            } else {
+                self.is_backlogged_after(id, hops, turn.common) || self.has_request_backlog(id, turn.common)
+            };
             if !waits {
                 Message::Credit { tenure, bytes, has_ended }.send(node, group, turn);
             }

@@ -6,6 +6,7 @@ mod controller;
 mod entry_points;
 mod forwarding;
 mod frames;
+mod health;
 mod homes;
 mod leader_requests;
 mod metadata;

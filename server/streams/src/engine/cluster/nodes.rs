@@ -1,11 +1,14 @@
 //! Exchanges heartbeats between nodes, derives the view of the cluster from them, and forms a new cluster.
 
-use super::state::METADATA_ID;
+use super::state::{METADATA_ID, Nodes};
+use crate::base::features::Features;
+use crate::base::health::Problem;
 use crate::base::members::{METADATA, Point};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::clocks::ClockReport;
 use crate::cluster::detector::Detector;
+use crate::cluster::node_health::Peer;
 use crate::cluster::wire::{Advertisement, Beat, Health, Message};
 use crate::config::metadata_records::{NodeState, Profile};
 use crate::context::network::{NodeView, View};
@@ -42,7 +45,8 @@ impl Engine {
                 nodes.started_at = now;
                 turn.common.network.view.boot = turn.random();
             }
-            nodes.detector.get_or_insert_with(|| Detector::new(turn)).run_timers(turn);
+            let starts = self.volumes[&0].root.epoch;
+            nodes.detector.get_or_insert_with(|| Detector::new(starts, turn)).run_timers(turn);
             nodes.beat_at = now + 2 * turn.common.network.tick_nanos();
             for peer in nodes.peers.values_mut() {
                 peer.missed = peer.missed.saturating_add(1);
@@ -58,6 +62,7 @@ impl Engine {
         if self.cluster.nodes.check_at <= now {
             self.cluster.nodes.check_at = now + SECOND;
             self.check_nodes(turn);
+            self.probe_links(turn);
             self.share_usage(turn);
         }
         self.cluster.nodes.beat_at
@@ -98,9 +103,16 @@ impl Engine {
             system: common.wall_clock.system_epoch(),
             agreed: agreement.map(|agreement| agreement.epoch),
         };
-        let advertisement = common.network.release.clone().map(|release| Advertisement { release, clock });
+        let problems = self.own_problems(turn);
+        let release = common.network.release.clone();
+        let mut advertisement =
+            release.map(|release| Advertisement { release, clock, problems, misses_probes: false });
         for &node in &nodes.linked {
-            let echo = nodes.peers.get(&node).and_then(|peer| peer.echo(now));
+            let peer = nodes.peers.get(&node);
+            if let Some(advertisement) = &mut advertisement {
+                advertisement.misses_probes = peer.is_some_and(Peer::are_probes_late);
+            }
+            let echo = peer.and_then(|peer| peer.echo(now));
             Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
         }
         self.cluster.nodes.peers.entry(this_node).or_default().on_heartbeat(0, beat, advertisement, now);
@@ -124,6 +136,9 @@ impl Engine {
         let affects_view = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.has_recent_heartbeat() || peer.beat.boot != beat.boot;
         peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
+        if !turn.common.network.has(Features::NODE_HEALTH) {
+            peer.excuse_probes();
+        }
         self.cluster.nodes.is_view_stale |= affects_view;
         let name = &peer.beat.profile.name;
         if is_new && *name == turn.common.settings.server_name {
@@ -221,13 +236,34 @@ impl Engine {
             && leader.is_some_and(|leader| was_current || self.cluster.metadata.applied >= leader.beat.stored)
     }
 
+    fn view_of(&self, node: NodeId, profile: &Profile, this_node: NodeId, now: u64) -> NodeView {
+        let nodes = &self.cluster.nodes;
+        let peer = nodes.peers.get(&node);
+        let is_reachable = peer.is_some_and(|peer| peer.is_reachable);
+        let is_silent = now >= peer.map_or(nodes.started_at, |peer| peer.heard_at) + SILENCE_NANOS;
+        let is_dead = is_silent && !nodes.detector.as_ref().is_some_and(|detector| detector.is_alive(node));
+        let has_left = self.cluster.metadata.state_of(node).is_some_and(|state| state != NodeState::Member);
+        NodeView {
+            profile: profile.clone(),
+            is_connected: node == this_node || nodes.linked.contains(&node),
+            is_reachable,
+            changes: peer.map_or(0, |peer| peer.changes),
+            is_down: !is_reachable && (is_dead || has_left),
+            is_gone: !is_reachable && has_left,
+            can_store: peer.is_some_and(Peer::can_store),
+            is_stable: peer.is_some_and(Peer::is_stable),
+            features: self.features_of(node),
+        }
+    }
+
     /// Computes the view again, and sends it to all shards if it has changed.
     fn update_view(&mut self, turn: &mut Turn<'_>) {
         let cluster = self.cluster_id();
         let now = turn.clock.now;
         let this_node = turn.common.network.node;
-        for peer in self.cluster.nodes.peers.values_mut() {
-            peer.update_reachability(cluster);
+        let Nodes { peers, linked, .. } = &mut self.cluster.nodes;
+        for (node, peer) in peers {
+            peer.update_reachability(cluster, *node == this_node || linked.contains(node));
         }
         let clock = self.agree_on_time(turn);
         let nodes = &self.cluster.nodes;
@@ -240,6 +276,8 @@ impl Engine {
             features: self.shared_features(),
             clock,
             leads_metadata: self.tenure(METADATA).is_some(),
+            is_member: metadata.is_member(this_node),
+            avoids_leading: nodes.lasting_problems(this_node).iter().any(Problem::prevents_leading),
             ..View::default()
         };
         let recorded = metadata
@@ -250,29 +288,13 @@ impl Engine {
         for (&node, profile) in
             nodes.peers.iter().map(|(node, peer)| (node, &peer.beat.profile)).chain(recorded)
         {
-            let peer = nodes.peers.get(&node);
-            let state = metadata.nodes.get(&node).map(|record| record.state);
-            let (is_reachable, changes, is_stable) =
-                peer.map(|peer| (peer.is_reachable, peer.changes, peer.is_stable())).unwrap_or_default();
-            let is_silent = now >= peer.map_or(nodes.started_at, |peer| peer.heard_at) + SILENCE_NANOS;
-            let is_dead =
-                is_silent && !nodes.detector.as_ref().is_some_and(|detector| detector.is_alive(node));
-            let is_down = !is_reachable && (is_dead || state.is_some_and(|state| state != NodeState::Member));
-            view.available_nodes += usize::from(
-                state == Some(NodeState::Member) && peer.is_some_and(|peer| peer.accepts_replicas()),
-            );
-            view.nodes.insert(
-                node,
-                NodeView {
-                    profile: profile.clone(),
-                    is_reachable,
-                    changes,
-                    is_down,
-                    is_stable,
-                    features: self.features_of(node),
-                },
-            );
-            if is_down != before.is_down(node) && state == Some(NodeState::Member) {
+            let is_member = metadata.is_member(node);
+            let node_view = self.view_of(node, profile, this_node, now);
+            let is_down = node_view.is_down;
+            view.available_nodes +=
+                usize::from(is_member && nodes.peers.get(&node).is_some_and(Peer::accepts_replicas));
+            view.nodes.insert(node, node_view);
+            if is_down != before.is_down(node) && is_member {
                 turn.host.log(
                     is_down,
                     format_args!(
@@ -308,8 +330,9 @@ impl Engine {
         let is_member =
             |node: &NodeId| records.get(node).is_some_and(|record| record.state == NodeState::Member);
         nodes.peers.retain(|node, peer| is_member(node) || now < peer.heard_at + FORGET_NANOS);
+        let this_node = turn.common.network.node;
         for (node, peer) in &mut nodes.peers {
-            if let Some(change) = peer.check_health().filter(|_| is_member(node)) {
+            if let Some(change) = peer.check_health().filter(|_| is_member(node) || *node == this_node) {
                 turn.host
                     .log(peer.is_unhealthy, format_args!("server {:?} {change}", peer.beat.profile.name));
             }

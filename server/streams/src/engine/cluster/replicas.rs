@@ -250,10 +250,17 @@ impl Engine {
         })
     }
 
-    /// After each turn of a stream: releases its confirmed reads, and updates the gauges and its readiness.
+    /// After each turn of a stream: passes on the requests that waited for it, and updates the gauges, the
+    /// catch-up budget and its readiness.
     pub fn after_turn(&mut self, id: StreamId, turn: &mut Turn<'_>) {
+        if let Some((stream, _)) = self.streams.get_mut(&id)
+            && let Some(requests) = stream.finish_handback(turn)
+        {
+            self.cluster.forwarder.on_handback(stream.key.number, requests, turn);
+        }
         self.release_reads(id, turn);
         let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+        stream.release_catch_up_slots(turn);
         let network = &mut turn.common.network;
         let group = stream.group();
         let key = stream.key.number;
@@ -262,8 +269,10 @@ impl Engine {
             |node: &&NodeId| group.is_none_or(|group| group.has_current_voter(**node, &network.view));
         let current = || stream.machine.replication.targets.voters.iter().filter(is_current).count() as i64;
         let tail_bytes = group.map_or(0, |group| group.consensus.tail_bytes());
+        let is_new = stream.record().is_some_and(|record| record.phase == Phase::Creating);
+        let is_lagging = !is_new && group.is_some_and(Group::is_lagging);
         let gauges = if key == METADATA {
-            ReplicaGauges { tail_bytes, ..ReplicaGauges::default() }
+            ReplicaGauges { is_lagging, tail_bytes, ..ReplicaGauges::default() }
         } else {
             ReplicaGauges {
                 exists: !stream.machine.is_deleted,
@@ -273,6 +282,7 @@ impl Engine {
                 is_quiesced: group.is_some_and(|group| group.quiesced.is_some()),
                 is_catching_up: group.is_some_and(|group| group.base.is_partial),
                 is_under_replicated: is_serving && current() < stream.machine.config.num_replicas,
+                is_lagging,
                 tail_bytes,
             }
         };

@@ -3,6 +3,7 @@
 use super::controller::ControllerState;
 use super::homes::Homes;
 use super::metadata_copy::Metadata;
+use crate::base::health::Problems;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::node::{NodeId, NodeLoad};
 use crate::cluster::detector::Detector;
@@ -48,6 +49,15 @@ pub struct Nodes {
     pub usage: BTreeMap<NodeId, Vec<(String, StoredByTier)>>,
     /// By shard: the number of streams that it leads, and its number of replicas.
     pub counts: BTreeMap<u16, [u64; 2]>,
+    /// The problems that each shard has reported.
+    pub problems: BTreeMap<u16, Problems>,
+}
+
+impl Nodes {
+    /// See [`Peer::lasting_problems`].
+    pub fn lasting_problems(&self, node: NodeId) -> Problems {
+        self.peers.get(&node).map(Peer::lasting_problems).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +82,10 @@ pub struct ClusterState {
     pub replicas_created: u64,
     /// The numbers of leaders and replicas that were last sent to shard 0.
     pub sent_counts: [u64; 2],
+    /// The problems that were last sent to shard 0.
+    pub sent_problems: Problems,
+    /// This shard's disk counts as stalled until this time.
+    pub stalled_until: u64,
     /// The replicas that have become current (true) or ceased to be, and are not yet reported to shard 0.
     pub current_changes: Vec<(GroupId, bool)>,
     /// The groups of this shard whose record this version cannot decode.

@@ -9,7 +9,6 @@ use serde_json::json;
 impl Stream {
     pub fn advise_election(&mut self, turn: &mut Turn<'_>) {
         if self.key.number == METADATA {
-            turn.host.log(false, format_args!("this node now leads the cluster's metadata"));
             let cluster_info = self.with_cluster(json!({}), turn)["cluster"].take();
             let fields = json!({ "leader": cluster_info["leader"], "replicas": cluster_info["replicas"] });
             turn.advise_system_account("DOMAIN.LEADER_ELECTED", "domain_leader_elected", fields);

@@ -26,6 +26,26 @@ impl Stream {
         })
     }
 
+    /// On the leader: whether only assigned nodes vote, and they are a majority of all assigned ones.
+    pub fn has_assigned_majority(&self, turn: &Turn<'_>) -> bool {
+        let targets = &self.machine.replication.targets.voters;
+        let Some(group) = self.group() else { return self.is_settled(turn) };
+        let voters = &group.consensus.members.voters;
+        group.outgoing_voters().is_none()
+            && 2 * voters.len() > targets.len()
+            && voters.values().all(|voter| targets.contains(voter))
+    }
+
+    /// On the leader: whether the assigned nodes vote, except a minority that cannot store now.
+    pub fn has_available_voters(&self, turn: &Turn<'_>) -> bool {
+        let votes = |node| {
+            self.group().is_none_or(|group| group.consensus.members.voters.values().any(|&it| it == node))
+        };
+        let targets = &self.machine.replication.targets.voters;
+        self.has_assigned_majority(turn)
+            && targets.iter().all(|&node| votes(node) || !turn.common.network.view.can_store(node))
+    }
+
     /// Reports to the metadata leader that the stream is created or has checked an update.
     pub fn report_prepared(&self, ticket: u64, result: Result<String>, turn: &mut Turn<'_>) {
         Request::Prepared { group: self.key.number, leader: turn.common.network.node, ticket, result }

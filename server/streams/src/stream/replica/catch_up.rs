@@ -2,34 +2,40 @@
 //! tail only the state that it lacks, one confirmed step at a time.
 //!
 //! The replica changes in place. That is safe because it lacks a committed entry, and so cannot be elected.
+//! The stream never waits for a catch-up, and the node's budget limits how many run at once.
 
 use super::state::{CatchUpStart, Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
+use super::trimming::find_gaps;
 use crate::base::budget::Budget;
 use crate::base::features::Features;
-use crate::base::members::{Assignment, Point};
+use crate::base::members::{Assignment, METADATA, Point};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, Receipt, ReplicaMessage};
 use crate::config::stream::Storage;
-use crate::context::turn::Turn;
+use crate::context::turn::{Common, Turn};
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::{Machine, Removals};
 use crate::stream::conditions::Conditions;
+use crate::stream::state::Stream;
+use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
 /// The timeout of one step. It doubles with each consecutive failure, and grows by a second per megabyte.
 const STEP_NANOS: u64 = SECOND;
 const DOUBLINGS_MAX: u32 = 4;
-/// The delay after a refused catch-up.
+/// The average delay after a refused catch-up.
 const RETRY_NANOS: u64 = SECOND / 4;
 /// How long the leader keeps the tail for a replica after its catch-up.
 const PIN_NANOS: u64 = 5 * SECOND;
-/// The maximum number of removed ranges in one step.
-const GAPS_MAX: usize = 4096;
+/// A receiver gives its slot to another stream if the next step does not arrive within this time.
+const SLOT_NANOS: u64 = 5 * SECOND;
 
 impl OutgoingCatchUp {
-    /// Collects one step: the removals among the replica's messages first, then snapshot records.
+    /// Collects the next step: the removals among the replica's messages first, then snapshot records.
+    ///
+    /// The stream pauses for the last records, so those are collected at once, in as many steps as they need.
     fn collect(
         &mut self,
         machine: &mut Machine,
@@ -37,25 +43,61 @@ impl OutgoingCatchUp {
         bytes_max: usize,
         budget: &mut Budget,
     ) -> Poll<()> {
-        // The exporter reports removals from the front.
-        let has_gaps = machine.first() + machine.messages.count < machine.end();
-        self.unchecked.start =
-            if has_gaps { self.unchecked.start.max(machine.first()) } else { self.unchecked.end };
-        while !self.unchecked.is_empty() && self.gaps.len() < GAPS_MAX {
-            ready!(budget.take(1));
-            let start = self.unchecked.start;
-            let end = self.unchecked.end;
-            let next = ready!(machine.messages.at_least(start)).map_or(end, |entry| entry.sequence.min(end));
-            if start < next {
-                self.gaps.push(start..next);
+        ready!(find_gaps(machine, &mut self.unchecked, &mut self.gaps, budget));
+        while let Some(exporter) =
+            self.exporter.as_mut().filter(|it| !it.is_done() && self.unchecked.is_empty())
+        {
+            if self.records.len() < bytes_max {
+                ready!(exporter.step(machine, is_applying, &mut self.records, budget));
+            } else if exporter.pauses(machine) {
+                self.complete_step();
+            } else {
+                break;
             }
-            self.unchecked.start = next + 1;
         }
-        let exporter = self.exporter.as_mut().expect("the export has begun");
-        while self.unchecked.is_empty() && self.records.len() < bytes_max && !exporter.is_done() {
-            ready!(exporter.step(machine, is_applying, &mut self.records, budget));
-        }
+        self.complete_step();
         Poll::Ready(())
+    }
+
+    fn complete_step(&mut self) {
+        let mut commands = Vec::new();
+        put_local(ClusterCommand::Gaps(std::mem::take(&mut self.gaps)), &mut commands);
+        put_local(ClusterCommand::CatchUp(std::mem::take(&mut self.records)[..].into()), &mut commands);
+        self.steps.push_back(commands);
+    }
+
+    /// Adds the state that snapshot records lack to the last step. The machine has applied `point`.
+    fn end_export(&mut self, machine: &Machine, point: Point) {
+        let Machine { replication, config_text, handover, .. } = machine;
+        let commands = self.steps.back_mut().expect("the last step is complete");
+        let targets = replication.targets.clone();
+        let assignment = Assignment { revision: replication.revision, targets, config: config_text.clone() };
+        put_local(ClusterCommand::Assign(assignment), commands);
+        put_local(Command::Handover(handover.held.iter().collect(), handover.examined.clone()), commands);
+        self.exporter = None;
+        self.end = Some(point);
+    }
+}
+
+impl Stream {
+    /// Frees this stream's slots in the catch-up budget, unless it is still using them.
+    pub fn release_catch_up_slots(&self, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        let network = &mut turn.common.network;
+        let group = self.group();
+        let is_receiving = group.is_some_and(|group| {
+            group.incoming.is_some_and(|incoming| {
+                let expects_step = group.base.is_partial
+                    && now < incoming.receipt_at + SLOT_NANOS
+                    && network.view.is_reachable(incoming.node);
+                incoming.unconfirmed.is_some() || expects_step
+            })
+        });
+        if !is_receiving {
+            network.catch_ups.incoming.release(self.key.number);
+        }
+        let sending_to = group.and_then(|group| Some(group.leading.catch_up.as_ref()?.node));
+        network.catch_ups.release_outgoing(self.key.number, sending_to, now);
     }
 }
 
@@ -91,7 +133,9 @@ impl Replicator<'_> {
         }
         let node = nodes[turn.random() as usize % nodes.len()];
         let ticket = turn.random() >> 1;
-        if !self.can_copy_to(node, turn) {
+        if !self.can_copy_to(node, turn)
+            || self.needs_slot() && !turn.common.network.catch_ups.may_send(group.id, node, turn.clock.now)
+        {
             return;
         }
         let node_changes = turn.common.network.view.changes(node);
@@ -107,13 +151,16 @@ impl Replicator<'_> {
             unchecked: 0..0,
             gaps: Vec::new(),
             records: Vec::new(),
+            steps: VecDeque::new(),
+            end: None,
         }));
         let config = self.machine.config_text.clone();
-        self.send_step(
-            CatchUpStep::Begin(self.machine.birth.clone(), &config),
-            self.group.consensus.commit(),
-            turn,
-        );
+        self.send_step(CatchUpStep::Begin(self.machine.birth.clone(), &config), turn);
+    }
+
+    /// The metadata and new streams are small, and clients wait for them.
+    fn needs_slot(&self) -> bool {
+        self.group.id != METADATA && !self.is_new
     }
 
     /// Whether the node's version can hold this stream. A version that ignores shifted message times would
@@ -131,27 +178,8 @@ impl Replicator<'_> {
         false
     }
 
-    /// Sends the stream's first sequence to full replicas, so that they can free space. They cannot reach a
-    /// purge in the log, because they drop the messages that precede it.
-    pub(super) fn offer_trim(&self, turn: &mut Turn<'_>) {
-        let group = &*self.group;
-        let consensus = &self.group.consensus;
-        for (replica, node) in consensus.members.all().filter(|_| self.is_serving && !self.log.uses_reserve) {
-            let may_be_full = matches!(group.health_of(replica), Health::Full | Health::Partial);
-            if may_be_full && !group.is_current(replica, &turn.common.network.view) {
-                let term = consensus.term();
-                let leader = consensus.id();
-                let point = consensus.point(consensus.commit());
-                let members = self.machine.replication.members.clone();
-                let step = CatchUpStep::Trim(self.machine.first());
-                let message = CatchUp { term, leader, ticket: 0, point, members, step };
-                ReplicaMessage::CatchUp(Box::new(message)).send(node, group.id, turn);
-            }
-        }
-    }
-
-    /// Sends the next step. `index` is the committed Raft index that the step refers to.
-    fn send_step(&mut self, step: CatchUpStep<'_>, index: u64, turn: &mut Turn<'_>) {
+    /// Sends the next step. It refers to the end of the export, or before that to the last committed entry.
+    fn send_step(&mut self, step: CatchUpStep<'_>, turn: &mut Turn<'_>) {
         self.group.wake(turn.clock.now);
         let Group { id, consensus, leading, .. } = &mut *self.group;
         let session = leading.catch_up.as_mut().expect("a catch-up is under way");
@@ -162,8 +190,8 @@ impl Replicator<'_> {
         let term = consensus.term();
         let leader = consensus.id();
         let members = self.machine.replication.members.clone();
-        let message =
-            CatchUp { term, leader, ticket: session.ticket, point: consensus.point(index), members, step };
+        let point = session.end.unwrap_or(consensus.point(consensus.commit()));
+        let message = CatchUp { term, leader, ticket: session.ticket, point, members, step };
         ReplicaMessage::CatchUp(Box::new(message)).send(session.node, *id, turn);
     }
 
@@ -173,11 +201,18 @@ impl Replicator<'_> {
         }
     }
 
-    pub(super) fn on_refusal(&mut self, ticket: u64, now: u64) {
-        if self.group.leading.catch_up.as_ref().is_some_and(|session| session.ticket == ticket) {
-            self.end_catch_up();
-            self.group.leading.catch_up_at = now + RETRY_NANOS;
+    pub(super) fn on_refusal(&mut self, ticket: u64, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        let Some(session) = self.group.leading.catch_up.as_ref().filter(|session| session.ticket == ticket)
+        else {
+            return;
+        };
+        if let Some(slots) = turn.common.network.catch_ups.outgoing.get_mut(&session.node) {
+            slots.back_off(now);
         }
+        self.end_catch_up();
+        // Streams that were refused together should not try again together.
+        self.group.leading.catch_up_at = now + RETRY_NANOS / 2 + turn.random() % RETRY_NANOS;
     }
 
     /// On the leader: handles the confirmation of a step, and completes the catch-up after the last one.
@@ -192,13 +227,19 @@ impl Replicator<'_> {
         };
         // An earlier leader may have sent the replica a higher commit index than this leader knows.
         if replica == 0 || !consensus.learn_commit(point) {
-            return self.on_refusal(ticket, turn.clock.now);
+            return self.on_refusal(ticket, turn);
         }
         session.replica = replica;
         session.awaits_receipt = false;
         session.deadline = turn.clock.now + (STEP_NANOS << DOUBLINGS_MAX);
         if let Some(lacks) = lacks {
             session.start.get_or_insert(CatchUpStart { lacks, index: point.index });
+            // The next catch-up resumes after the messages that this one has copied.
+            let is_copying = session.exporter.is_some() && session.unchecked.is_empty();
+            let slots = turn.common.network.catch_ups.outgoing.get(&from);
+            if is_copying && slots.is_some_and(|slots| slots.should_yield(self.group.id, turn.clock.now)) {
+                self.on_refusal(ticket, turn);
+            }
             return;
         }
         consensus.acknowledge(replica, point.index);
@@ -225,58 +266,101 @@ impl Replicator<'_> {
             self.end_catch_up();
             return false;
         }
+        let pauses_stream = session.exporter.as_ref().is_some_and(|exporter| exporter.pauses(self.machine));
         let is_ready = |start: &CatchUpStart| {
-            !session.awaits_receipt && applied >= start.index && !turn.host.is_congested(session.node)
+            !session.awaits_receipt
+                && applied >= start.index
+                && (pauses_stream || !turn.host.is_congested(session.node))
         };
         let Some(CatchUpStart { lacks, .. }) = session.start.filter(is_ready) else { return false };
-        if session.exporter.is_none() {
-            let [first_message, first_id] = lacks;
-            session.exporter = Some(Exporter::for_replica(self.machine, first_message, first_id));
-            session.unchecked = 0..lacks[0];
-        }
-        let checked = session.unchecked.start;
-        if session
-            .collect(self.machine, self.is_applying, self.log.entry_bytes_max, &mut turn.budget)
-            .is_pending()
-        {
-            if session.unchecked.start > checked {
-                session.deadline = now + (STEP_NANOS << DOUBLINGS_MAX);
+        if session.end.is_none() {
+            if session.exporter.is_none() {
+                let [first_message, first_id] = lacks;
+                session.exporter = Some(Exporter::for_replica(self.machine, first_message, first_id));
+                session.unchecked = 0..first_message;
             }
-            return turn.budget.is_spent();
+            let checked = session.unchecked.start;
+            if session
+                .collect(self.machine, self.is_applying, self.log.entry_bytes_max, &mut turn.budget)
+                .is_pending()
+            {
+                if session.unchecked.start > checked {
+                    session.deadline = now + (STEP_NANOS << DOUBLINGS_MAX);
+                }
+                return turn.budget.is_spent();
+            }
+            if session.exporter.as_ref().is_some_and(Exporter::is_done) {
+                session.end_export(self.machine, self.group.consensus.point(applied));
+            }
         }
-        let mut commands = Vec::new();
-        put_local(ClusterCommand::Gaps(std::mem::take(&mut session.gaps)), &mut commands);
-        put_local(ClusterCommand::CatchUp(std::mem::take(&mut session.records)[..].into()), &mut commands);
-        let is_last = session.exporter.take_if(|exporter| exporter.is_done()).is_some();
-        if is_last {
-            let Machine { replication, config_text, handover, .. } = &*self.machine;
-            let targets = replication.targets.clone();
-            let config = config_text.clone();
-            put_local(
-                ClusterCommand::Assign(Assignment { revision: replication.revision, targets, config }),
-                &mut commands,
-            );
-            put_local(
-                Command::Handover(handover.held.iter().collect(), handover.examined.clone()),
-                &mut commands,
-            );
-            leading.pin = Some(Pin { replica: session.replica, index: applied, until: now + PIN_NANOS });
+        if let Some(end) = session.end {
+            leading.pin = Some(Pin { replica: session.replica, index: end.index, until: now + PIN_NANOS });
         }
-        let index = if is_last { applied } else { self.group.consensus.commit() };
-        self.send_step(CatchUpStep::Commands { commands: commands[..].into(), is_last }, index, turn);
+        let commands = session.steps.pop_front().expect("a step is complete");
+        let is_last = session.end.is_some() && session.steps.is_empty();
+        self.send_step(CatchUpStep::Commands { commands: commands[..].into(), is_last }, turn);
         false
     }
 
     /// Whether a full replica gains from the first step of a catch-up to `point`. If it has that entry, the
-    /// step commits it and logs nothing. Otherwise the step drops the uncommitted entries, which in a memory
-    /// stream count as retained memory.
+    /// step commits it and logs nothing. Otherwise the step drops the uncommitted entries, which count
+    /// against the storage limit and, in a memory stream, as retained memory.
     fn may_begin_while_full(&self, point: Point, conditions: Conditions) -> bool {
         let frees_memory = || {
-            self.machine.config.storage == Storage::Memory
+            (self.machine.config.storage == Storage::Memory || conditions.exceeds_storage_limit)
                 && !conditions.is_disk_full
                 && self.log.has_uncommitted_messages()
         };
         !self.group.base.is_partial && (self.group.consensus.has_entry(point) || frees_memory())
+    }
+
+    /// On the receiver: whether the budget lets this catch-up begin or go on.
+    fn take_slot(&mut self, turn: &mut Turn<'_>) -> bool {
+        let now = turn.clock.now;
+        let Common { settings, network, .. } = &mut *turn.common;
+        let has_copied = self.group.incoming.is_some_and(|incoming| self.machine.end() > incoming.first_end);
+        if has_copied && network.catch_ups.incoming.should_yield(self.group.id, now) {
+            self.group.incoming = None;
+            network.catch_ups.incoming.release(self.group.id);
+            return false;
+        }
+        !self.needs_slot()
+            || network.catch_ups.admit(self.group.id, settings, network.settings.catch_up_rate, now)
+    }
+
+    /// On the receiver: the commands to log for a step, or `None` if it must be refused.
+    fn accept_step(
+        &mut self,
+        node: NodeId,
+        message: &CatchUp<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Option<Vec<u8>> {
+        let base = self.group.base;
+        let has_room = !conditions.is_node_full || self.log.uses_reserve;
+        let gaps = match message.step {
+            CatchUpStep::Trim(below) => std::iter::once(0..below).collect(),
+            CatchUpStep::Removed(ref gaps) => gaps.clone(),
+            // Repeated attempts must not accumulate while the disk is stalled.
+            CatchUpStep::Begin(..) => {
+                let is_idle = base.local_index <= self.machine.counters.index + 1;
+                let has_point = !base.is_partial && self.group.consensus.has_entry(message.point);
+                let is_acceptable = is_idle
+                    && (has_room || self.may_begin_while_full(message.point, conditions))
+                    && (has_point || self.take_slot(turn));
+                return is_acceptable.then(Vec::new);
+            }
+            CatchUpStep::Commands { commands, .. } => {
+                let follows = self.group.incoming.is_some_and(|incoming| {
+                    (incoming.node, incoming.ticket.wrapping_add(1)) == (node, message.ticket)
+                });
+                let is_usable = follows && base.is_partial && self.supports(node, commands, turn);
+                return (is_usable && has_room && self.take_slot(turn)).then(|| commands.to_vec());
+            }
+        };
+        let mut commands = Vec::new();
+        put_local(ClusterCommand::Gaps(self.useful_gaps(gaps, conditions, turn)?), &mut commands);
+        Some(commands)
     }
 
     /// On the receiver: logs a step of a catch-up in a local entry, or refuses the step.
@@ -287,70 +371,62 @@ impl Replicator<'_> {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) {
-        let CatchUp { term, leader, ticket, mut point, members, step } = message;
-        let base = self.group.base;
-        let has_room = !conditions.is_node_full || self.log.uses_reserve;
-        let mut trim = Vec::new();
-        let (commands, is_last, is_acceptable) = match step {
-            // A trim uses the reserve of the write-ahead log, so it must free more than a quarter of the
-            // sequences.
-            CatchUpStep::Trim(below) => {
-                let first = self.machine.first();
-                let end = self.machine.end();
-                put_local(ClusterCommand::Gaps(std::iter::once(0..below).collect()), &mut trim);
-                let frees_space = self.machine.messages.count > 0 && below > first + (end - first) / 4;
-                (&trim[..], false, conditions.is_node_full && frees_space && self.has_applied_base())
-            }
-            // Repeated attempts must not accumulate while the disk is stalled.
-            CatchUpStep::Begin(..) => {
-                let is_idle = base.local_index <= self.machine.counters.index + 1;
-                (&[][..], false, is_idle && (has_room || self.may_begin_while_full(point, conditions)))
-            }
-            CatchUpStep::Commands { commands, is_last } => {
-                let follows = self.group.incoming.is_some_and(|incoming| {
-                    (incoming.node, incoming.ticket.wrapping_add(1)) == (node, ticket)
-                });
-                let is_usable = follows && base.is_partial && self.supports(node, commands, turn);
-                (&commands[..], is_last, is_usable && has_room)
-            }
-        };
+        let CatchUp { term, leader, ticket, mut point, .. } = message;
+        let id = self.group.id;
         if term < self.group.consensus.term() {
-            return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, self.group.id, turn);
+            return ReplicaMessage::LaterTerm(self.group.consensus.term()).send(node, id, turn);
         }
-        if !is_acceptable || !members.is_valid() {
-            return ReplicaMessage::Refusal(ticket).send(node, self.group.id, turn);
+        if !self.meet_leader(node, (term, leader), std::iter::once(point), turn) {
+            return ReplicaMessage::Refusal(ticket).send(node, id, turn);
         }
+        let is_valid = message.members.is_valid();
+        let Some(commands) = is_valid.then(|| self.accept_step(node, &message, conditions, turn)).flatten()
+        else {
+            return ReplicaMessage::Refusal(ticket).send(node, id, turn);
+        };
+        let base = self.group.base;
+        let (first_end, is_last) = match (message.step, self.group.incoming) {
+            (CatchUpStep::Commands { is_last, .. }, Some(incoming)) => (incoming.first_end, is_last),
+            _ => (self.machine.end(), false),
+        };
+        let network = &mut turn.common.network;
+        let receipt_at = if self.needs_slot() {
+            network.catch_ups.charge(commands.len(), network.settings.catch_up_rate, turn.clock.now)
+        } else {
+            0
+        };
         self.group.consensus.follow(term, leader);
         let has_point = !base.is_partial && self.group.consensus.learn_commit(point);
         self.exchange(turn);
         if !has_point {
             point = if is_last { point } else { point.max(base.point) };
-            *self.group = Group::rebase(
-                self.group.id,
-                base.replica,
-                point,
-                !is_last,
-                members,
-                commands.to_vec(),
-                self.log,
-            );
+            let rebased =
+                Group::rebase(id, base.replica, point, !is_last, message.members, commands, self.log);
+            self.group.replace(rebased);
         }
-        self.group.incoming = Some(IncomingCatchUp { node, ticket, unconfirmed: Some(point) });
+        self.group.incoming =
+            Some(IncomingCatchUp { node, ticket, unconfirmed: Some(point), receipt_at, first_end });
         self.group.wake(turn.clock.now);
     }
 
-    /// On the receiver: confirms the last step once it is applied and the disk has caught up.
-    pub fn send_receipt(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
-        let Group { id, base, incoming: Some(incoming), .. } = &mut *self.group else { return };
+    /// On the receiver: confirms the last step once it is applied, the disk has caught up and the node's rate
+    /// allows the next. Returns when that rate does.
+    pub fn send_receipt(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        let Group { id, base, incoming: Some(incoming), .. } = &mut *self.group else { return None };
         let machine = &*self.machine;
+        let point = incoming.unconfirmed?;
+        // The leader keeps its tail for the replica only briefly after the last step.
+        if base.is_partial && incoming.receipt_at > turn.clock.now {
+            return Some(incoming.receipt_at);
+        }
         let is_ready = !conditions.is_behind_disk && !machine.replication.is_lossy;
-        if let Some(point) = incoming
-            .unconfirmed
-            .take_if(|point| is_ready && machine.counters.index >= base.to_local(point.index))
-        {
+        if is_ready && machine.counters.index >= base.to_local(point.index) {
+            incoming.unconfirmed = None;
+            incoming.receipt_at = turn.clock.now;
             let lacks = base.is_partial.then(|| [machine.end(), machine.duplicates.end()]);
             let receipt = Receipt { ticket: incoming.ticket, replica: base.replica, point, lacks };
             ReplicaMessage::Receipt(receipt).send(incoming.node, *id, turn);
         }
+        None
     }
 }

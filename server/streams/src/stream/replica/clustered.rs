@@ -2,6 +2,7 @@
 //! unless noted.
 
 use super::gauges::ReplicaGauges;
+use super::handback::Handback;
 use super::state::Group;
 use crate::api::requests::Call;
 use crate::base::members::GroupId;
@@ -37,6 +38,8 @@ pub struct Clustered {
     pub group: Option<Box<Group>>,
     /// `Some` while this node serves the stream: a random number that identifies this period.
     pub tenure: Option<u64>,
+    /// The requests that the last tenure has yet to return.
+    pub handback: Option<Handback>,
     /// When the tenure began, in Unix time.
     pub serving_since: Time,
     /// The names of the streams that mirror this one, as of the last request for its info.
@@ -82,6 +85,10 @@ impl Clustered {
     /// Whether the stream needs a later version of the server.
     pub fn is_unsupported(&self, now: u64) -> bool {
         self.has_unsupported_record || now < self.unsupported_until
+    }
+
+    pub fn is_handing_back(&self, tenure: u64) -> bool {
+        self.handback.as_ref().is_some_and(|handback| handback.tenure == tenure)
     }
 
     /// The Raft term, or 0 without Raft.

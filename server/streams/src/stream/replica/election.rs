@@ -3,7 +3,8 @@
 //! [`Replicator::run_timers`] ticks Raft, which starts an election when an eligible follower's timeout
 //! passes. The voting itself is in `cluster/consensus.rs`. A leader transfers leadership by setting
 //! `Leading::successor`: when it is unhealthy or no longer a voter, when the preferred node is ready, or when
-//! a client asks it to step down. The winner starts serving clients in `serving.rs`.
+//! a client asks it to step down. `liveness.rs` decides when a leader has failed. The winner starts serving
+//! clients in `serving.rs`.
 
 use super::state::{Group, Replicator};
 use crate::api::requests::StepDown;
@@ -13,16 +14,18 @@ use crate::base::members::{METADATA, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
-use crate::context::network::View;
+use crate::context::network::{ELECTION_TICKS, View};
 use crate::context::turn::Turn;
 use crate::stream::state::{Step, Stream};
 use std::cmp::Reverse;
 
 /// The number of ticks between periodic checks. A group that cannot reach a quorum also ticks this many times
 /// more slowly.
-const SLOW_TICKS: u64 = 8;
+pub(super) const SLOW_TICKS: u64 = 8;
 /// The elections of quiesced groups are spread over this much time per replica of the shard.
 const STAGGER_NANOS: u64 = 100_000;
+/// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
+const STALL_NANOS: u64 = SECOND;
 /// The contact of a replica that is not a member is dropped this long after its last message.
 const CONTACT_NANOS: u64 = 10 * SECOND;
 
@@ -38,12 +41,14 @@ impl Replicator<'_> {
             .is_some_and(|summary| summary != self.view_summary(&turn.common.network.view));
         if has_view_changed || self.group.tick_at == 0 {
             if has_view_changed && !self.group.is_leader() {
-                self.group.consensus.suspect_leader();
+                // Its node's heartbeats have been missing for about this long.
+                self.group.consensus.silent_ticks = ELECTION_TICKS as u64;
             }
             let replicas = if self.group.id == METADATA { 0 } else { turn.common.network.gauges.replicas };
             self.group.tick_at = now + 1 + turn.random() % (tick + replicas * STAGGER_NANOS);
             self.group.wake(now);
         }
+        self.watch_connection(turn);
         if self.group.quiesced.is_none() && self.group.tick_at <= now {
             let group = &mut *self.group;
             let view = &turn.common.network.view;
@@ -66,31 +71,11 @@ impl Replicator<'_> {
         group.ticks += 1;
         group.idle_ticks += 1;
         group.leading.needs_review = true;
+        group.stalled_ticks = if group.is_sync_overdue(now) { group.stalled_ticks + 1 } else { 0 };
         if group.ticks.is_multiple_of(SLOW_TICKS) {
-            let members = &group.consensus.members;
-            group.contacts.retain(|&replica, contact| {
-                members.node_of(replica).is_some() || now < contact.received_at + CONTACT_NANOS
-            });
-            // Uncommitted messages that full followers drop would block every deletion. This leader therefore
-            // steps down, and the next leader overwrites those entries.
-            let commit = group.consensus.commit();
-            let is_stuck =
-                commit < group.consensus.last().index && group.leading.recent_commits == [commit; 2];
-            if group.is_leader()
-                && group.id != METADATA
-                && is_stuck
-                && self.log.has_sealed_messages()
-                && !group.has_capacity()
-            {
-                group.consensus.follow(group.consensus.term(), 0);
-                group.abstains_until = group.ticks + 8 * SLOW_TICKS;
-            }
-            group.leading.recent_commits = [group.leading.recent_commits[1], group.consensus.commit()];
-            self.log.flush_commit();
+            self.run_periodic_checks(turn);
         }
-        if self.group.ticks.is_multiple_of(SLOW_TICKS) {
-            self.offer_trim(turn);
-        }
+        self.compare_history(turn);
         self.confirm_current(turn);
         let group = &*self.group;
         if !self.is_wanted && group.ticks.is_multiple_of(4 * SLOW_TICKS) {
@@ -102,9 +87,27 @@ impl Replicator<'_> {
             }
             self.quiesce(turn);
         } else if self.group.health < Health::Lossy {
+            self.watch_leader(turn);
+            self.watch_quorum(turn);
             let may_campaign = is_eligible && self.group.ticks >= self.group.abstains_until;
             self.group.consensus.tick(may_campaign, turn.random());
         }
+    }
+
+    fn run_periodic_checks(&mut self, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        let members = &group.consensus.members;
+        group.contacts.retain(|&replica, contact| {
+            members.node_of(replica).is_some() || turn.clock.now < contact.received_at + CONTACT_NANOS
+        });
+        if group.is_leader() {
+            self.report_lag(turn);
+            self.offer_trim(turn);
+            self.watch_progress(turn);
+        }
+        let group = &mut *self.group;
+        group.leading.recent_commits = [group.leading.recent_commits[1], group.consensus.commit()];
+        self.log.flush_commit();
     }
 
     /// Whether this replica may campaign for leadership: it is complete, and its node is not shutting down.
@@ -146,15 +149,43 @@ impl Replicator<'_> {
     pub fn transfer_leadership(&mut self, turn: &mut Turn<'_>) {
         self.propose(true, turn);
         if let Some(successor) = self.group.leading.successor.take() {
+            self.log_transfer(successor, turn);
             self.end_catch_up();
             self.group.leading.transfer_at = turn.clock.now + 8 * turn.common.network.settings.election_nanos;
             self.group.consensus.transfer(successor);
             self.group.wake(turn.clock.now);
         }
     }
+
+    fn log_transfer(&self, successor: ReplicaId, turn: &mut Turn<'_>) {
+        let group = &*self.group;
+        let members = &group.consensus.members;
+        let Some(node) = members.node_of(successor) else { return };
+        let reason = match group.health {
+            _ if turn.common.is_shutting_down => "this node is stopping",
+            _ if !members.voters.contains_key(&group.base.replica) => "its replica is being moved away",
+            Health::Fit if group.leading.is_asked_to_step_down => "a client has asked for that",
+            Health::Fit => "that is the preferred leader",
+            Health::Full => "this node is full",
+            Health::Unfit if group.is_stalled(turn.clock.now) => "this node's disk is stalled",
+            Health::Unfit => "this node is not fit to lead",
+            _ => "its replica is damaged",
+        };
+        let name = turn.common.network.view.name(node);
+        self.log_change(false, "hands over", format_args!(" to server {name:?}: {reason}"), turn);
+    }
 }
 
 impl Group {
+    fn is_sync_overdue(&self, now: u64) -> bool {
+        self.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS)
+    }
+
+    /// Whether the disk is stalled. After a pause of the process, a sync is overdue for one tick at most.
+    pub fn is_stalled(&self, now: u64) -> bool {
+        self.stalled_ticks > 1 && self.is_sync_overdue(now)
+    }
+
     /// The other current voters, which could take over. The best candidate is last.
     pub fn successors(&self, view: &View) -> Vec<(ReplicaId, NodeId)> {
         let voters = self.consensus.members.voters.iter().map(|(&replica, &node)| (replica, node));
@@ -215,6 +246,7 @@ impl Stream {
         }
         let (replica, node) = candidates[candidates.len() - 1];
         group.leading.successor = Some(replica);
+        group.leading.is_asked_to_step_down = true;
         ReplicaMessage::Chosen.send(node, group.id, turn);
         Ok(())
     }

@@ -15,6 +15,8 @@ pub struct ReplicaGauges {
     pub is_catching_up: bool,
     /// On the leader: fewer voters are current than the configuration asks for.
     pub is_under_replicated: bool,
+    /// The replica is catching up, or its leader reports that it is behind.
+    pub is_lagging: bool,
     /// The bytes of Raft entries kept in memory.
     pub tail_bytes: usize,
 }
@@ -31,6 +33,7 @@ impl ReplicaGauges {
         adjust(&mut sums.quiesced, old.is_quiesced, new.is_quiesced);
         adjust(&mut sums.catching_up, old.is_catching_up, new.is_catching_up);
         adjust(&mut sums.under_replicated, old.is_under_replicated, new.is_under_replicated);
+        adjust(&mut network.lagging, old.is_lagging, new.is_lagging);
         network.tail_bytes = network.tail_bytes + new.tail_bytes - old.tail_bytes;
     }
 }

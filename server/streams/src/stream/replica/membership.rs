@@ -3,14 +3,19 @@
 
 use super::state::Replicator;
 use crate::base::features::Features;
-use crate::base::members::{Members, ReplicaId};
+use crate::base::members::{Members, Point, ReplicaId};
+use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, ReplicaMessage};
 use crate::config::stream::Storage;
 use crate::context::network::View;
 use crate::context::turn::Turn;
 use crate::machine::command::ClusterCommand;
 use crate::stream::log::Waiter;
+use crate::stream::state::Stream;
 use std::collections::BTreeMap;
+
+/// A new stream waits this long for a slow node, and then starts with the others.
+const FOUNDING_NANOS: u64 = SECOND;
 
 impl Replicator<'_> {
     /// On the leader, if `needs_review` is set: starts a catch-up, chooses a successor and proposes the next
@@ -26,7 +31,7 @@ impl Replicator<'_> {
         if !self.is_serving || is_outgoing || !self.log.has_applied(self.group.leading.change) {
             return;
         }
-        match self.next_members(&turn.common.network.view) {
+        match self.next_members(&turn.common.network.view, turn.clock.now) {
             Some(members) => {
                 let command = ClusterCommand::Members(members).into();
                 self.group.leading.change = self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
@@ -37,7 +42,7 @@ impl Replicator<'_> {
 
     /// The next configuration to propose, if any. A new replica becomes a learner first. Voters change
     /// together, through a joint configuration.
-    fn next_members(&self, view: &View) -> Option<Members> {
+    fn next_members(&self, view: &View, now: u64) -> Option<Members> {
         let group = &*self.group;
         let targets = &self.machine.replication.targets;
         let members = &self.group.consensus.members;
@@ -64,11 +69,12 @@ impl Replicator<'_> {
             return Some(Members { voters, outgoing: members.voters.clone(), learners });
         }
         let may_vote = |replica| group.is_current(replica, view) && !in_memory(replica);
+        let is_impatient = self.is_new && now > group.leading.since + FOUNDING_NANOS;
         let mut voters = BTreeMap::new();
         for &node in &targets.voters {
             let ready = replica_on(node)
                 .filter(|&(replica, _)| members.voters.contains_key(&replica) || may_vote(replica));
-            if ready.is_none() && !view.is_down(node) {
+            if ready.is_none() && view.can_store(node) && !is_impatient {
                 return None;
             }
             if let Some((replica, node)) = ready {
@@ -127,5 +133,49 @@ impl Replicator<'_> {
         } else {
             group.is_confirmed = network.view.is_current;
         }
+    }
+}
+
+impl Stream {
+    /// Continues as the only voter if the other stores that a quorum needs are gone, and no entry can have
+    /// been committed without this replica. That is the case with two replicas, and loses nothing.
+    pub(super) fn recover_without_partner(&mut self, turn: &mut Turn<'_>) {
+        let network = &turn.common.network;
+        let view = &network.view;
+        let Some(group) = self.group().filter(|group| group.consensus.leader().is_none()) else { return };
+        let members = &group.consensus.members;
+        let is_left = |replica| members.node_of(replica).is_some_and(|node| !view.is_gone(node));
+        if members.has_quorum(is_left) {
+            return;
+        }
+        let is_other = |replica| replica != group.base.replica;
+        // Entries after a joint configuration may have been committed by its outgoing voters alone.
+        let voters = if members.is_joint() { &members.outgoing } else { &members.voters };
+        let oldest = Members { voters: voters.clone(), ..Members::default() };
+        let is_in_every_quorum = [oldest]
+            .into_iter()
+            .chain(self.log.pending_members())
+            .all(|members| !members.has_quorum(is_other));
+        let is_intact = matches!(group.health, Health::Fit | Health::Unfit)
+            && self.machine.counters.index >= group.base.local_index
+            && self.log.written_index() == self.log.last_index();
+        let is_wanted = view.is_current
+            && view.is_member
+            && self.record().is_some_and(|record| record.assignment.targets.contains(network.node));
+        if !(is_in_every_quorum && is_intact && is_wanted) {
+            return;
+        }
+        let point = Point { term: group.consensus.term() + 1, index: group.consensus.last().index + 1 };
+        let name = &self.machine.config.name;
+        let account = self.account();
+        turn.host.log(
+            true,
+            format_args!(
+                "stream {name:?} of account {account:?} continues from this node's replica, which has every \
+                 acknowledged write: the other store is gone"
+            ),
+        );
+        self.log.commit_all();
+        self.lead_alone(point, Vec::new(), turn);
     }
 }

@@ -1,5 +1,7 @@
 //! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
+use super::election::SLOW_TICKS;
+use super::liveness::Cause;
 use super::state::{Contact, Leading, RaftJournal, Replicator};
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
@@ -57,11 +59,17 @@ impl Replicator<'_> {
             }
             _ if self.group.health == Health::Lossy => {}
             ReplicaMessage::Raft(message) => self.step(from, message, conditions, turn),
-            ReplicaMessage::Unable(replica, health) => self.record_contact(replica, from, health, now),
+            ReplicaMessage::Unable(replica, health) => {
+                self.record_contact(replica, from, health, now);
+                self.abandon_leader(replica, Cause::SteppedDown);
+            }
             ReplicaMessage::Quiesce(last) => {
                 let agrees =
                     consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
-                if agrees && self.group.health <= Health::Unfit && consensus.learn_commit(last) {
+                let is_settled =
+                    self.group.health <= Health::Unfit && self.group.comparison.landmark.is_none();
+                if agrees && is_settled && consensus.learn_commit(last) {
+                    self.group.vacancy = None;
                     // An entry that is not applied yet may give this replica its vote.
                     self.group.is_confirmed |= self.group.has_full_vote() || self.applied() < last.index;
                     self.quiesce(turn);
@@ -69,7 +77,7 @@ impl Replicator<'_> {
             }
             ReplicaMessage::CatchUp(step) => self.on_catch_up_step(from, *step, conditions, turn),
             ReplicaMessage::Receipt(receipt) => self.on_receipt(from, receipt, turn),
-            ReplicaMessage::Refusal(ticket) => self.on_refusal(ticket, now),
+            ReplicaMessage::Refusal(ticket) => self.on_refusal(ticket, turn),
             ReplicaMessage::LaterTerm(term) => {
                 if term > consensus.term() && term >> EPOCH_SHIFT == consensus.term() >> EPOCH_SHIFT {
                     consensus.follow(term, 0);
@@ -87,6 +95,13 @@ impl Replicator<'_> {
             ReplicaMessage::Current(replica, term) => {
                 self.group.is_confirmed |= replica == this_replica && term == consensus.term();
             }
+            ReplicaMessage::Lagging(replica) if replica == this_replica => {
+                self.group.is_confirmed = false;
+                self.group.lags_until = self.group.ticks + 3 * SLOW_TICKS;
+            }
+            ReplicaMessage::Lagging(_) => {}
+            ReplicaMessage::Compare(landmark) => self.on_compare(from, landmark, turn),
+            ReplicaMessage::Compared(landmark, differs) => self.on_compared(landmark, differs, turn),
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
                 let is_needed = consensus.members.node_of(replica).is_some()
@@ -112,6 +127,7 @@ impl Replicator<'_> {
             health: Health::Fit,
             received_at,
             is_copied: false,
+            behind_checks: 0,
         });
         contact.received_at = received_at;
         if std::mem::replace(&mut contact.health, health) != health {
@@ -144,6 +160,14 @@ impl Replicator<'_> {
         if !message.entries.iter().all(|&(_, commands)| self.supports(from, commands, turn)) {
             return;
         }
+        if (message.is_append() || message.is_heartbeat()) && !self.meet_sender(from, &message, turn) {
+            return;
+        }
+        if message.is_takeover() {
+            self.abandon_leader(message.from, Cause::HandedOver);
+        } else if message.is_campaign() && message.term > self.group.consensus.term() {
+            self.abandon_leader(message.from, Cause::SteppedDown);
+        }
         let group = &mut *self.group;
         if message.is_append() && message.log.index > group.consensus.last().index {
             group.is_confirmed = false;
@@ -166,11 +190,7 @@ impl Replicator<'_> {
             && message.term >= group.consensus.term()
             && message.commit.index > group.consensus.last().index
         {
-            let name = &self.machine.config.name;
-            turn.host.log(true, format_args!("the replica of stream {name:?} has lost acknowledged entries"));
-            self.machine.replication.is_lossy = true;
-            group.health = Health::Lossy;
-            return;
+            return self.give_up_history("has lost acknowledged entries", turn);
         }
         group.leading.needs_review |= group.consensus.members.learners.contains_key(&message.from);
         group.consensus.step(&message);
@@ -227,8 +247,9 @@ impl Replicator<'_> {
             self.end_leading();
             let recent_commits = [self.group.consensus.last().index; 2];
             let round = self.group.consensus.confirmed_round;
+            let since = turn.clock.now;
             self.group.leading =
-                Leading { term, recent_commits, round, needs_review: true, ..Leading::default() };
+                Leading { term, since, recent_commits, round, needs_review: true, ..Leading::default() };
             self.group.is_chosen &= term > 0;
             turn.common.network.gauges.elections_won += u64::from(term > 0);
         }
@@ -238,6 +259,7 @@ impl Replicator<'_> {
         self.end_catch_up();
         for contact in self.group.contacts.values_mut() {
             contact.is_copied = false;
+            contact.behind_checks = 0;
         }
     }
 

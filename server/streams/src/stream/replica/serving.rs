@@ -4,7 +4,6 @@
 use super::clustered::{Clustered, EarlyCall};
 use super::state::{Group, Replicator, put_local};
 use crate::api::subjects::Verb;
-use crate::base::error::NO_LEADER;
 use crate::base::members::{Assignment, EPOCH_SHIFT, METADATA, Members, Point, Targets};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
@@ -14,20 +13,18 @@ use crate::config::metadata_records::{Phase, StreamRecord};
 use crate::consumer::state::Consumer;
 use crate::context::content::Status;
 use crate::context::turn::Turn;
-use crate::machine::command::{ClusterCommand, Command, Outcome};
+use crate::machine::command::{ClusterCommand, Command};
 use crate::store::replica::Replica;
 use crate::stream::clock_steps::ClockEvent;
 use crate::stream::conditions::Conditions;
 use crate::stream::log::Waiter;
 use crate::stream::state::{Step, Stream};
 
-/// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
-const STALL_NANOS: u64 = SECOND;
 /// The interval between requests for adoption.
 const REPORT_NANOS: u64 = 2 * SECOND;
 /// The work budget of an outgoing catch-up per turn.
 const CATCH_UP_STEPS: i64 = 4096;
-const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
+pub(super) const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
 
 impl Stream {
     pub fn clustered(&mut self) -> &mut Clustered {
@@ -45,6 +42,7 @@ impl Stream {
             is_serving: cluster.tenure.is_some(),
             is_applying: self.is_applying,
             is_exporting: self.export.is_some(),
+            is_new: cluster.record.as_ref().is_some_and(|record| record.phase == Phase::Creating),
             is_wanted: cluster.record.as_ref().is_none_or(|record| record.assignment.targets.contains(node)),
             unsupported_until: &mut cluster.unsupported_until,
         })
@@ -53,6 +51,9 @@ impl Stream {
     /// Runs [`Stream::work`] and the replica's own work. Returns when the next turn is due.
     pub fn work_in_cluster(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         self.synchronise(conditions, turn);
+        if conditions.is_log_blocked {
+            self.drop_unwritable_entries(turn);
+        }
         let due = self.work(conditions, turn);
         let progress = |stream: &Stream| {
             (
@@ -68,12 +69,13 @@ impl Stream {
             return due;
         }
         let reports = self.follow_record(turn);
+        self.recover_without_partner(turn);
         let calls = self.release_early_calls(turn);
         let mut ticks = None;
         if let Some(mut replicator) = self.replicator(turn) {
             ticks = replicator.run_timers(turn);
             replicator.review(turn);
-            replicator.send_receipt(conditions, turn);
+            ticks = earliest([ticks, replicator.send_receipt(conditions, turn)]);
             if turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)) {
                 ticks = Some(0);
             }
@@ -86,7 +88,8 @@ impl Stream {
         }
         let has_more = self.advise_changes(turn) || progress(self) != before;
         let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
-        earliest([due, reports, calls, ticks, resumes, has_more.then_some(0)])
+        let handback = self.clustered().handback.as_ref().map(|handback| handback.until);
+        earliest([due, reports, calls, ticks, resumes, handback, has_more.then_some(0)])
     }
 
     pub fn on_replica_message(
@@ -149,12 +152,14 @@ impl Stream {
         let is_full = conditions.is_disk_full || self.key.number != METADATA && conditions.is_node_full;
         let is_unable = turn.common.is_shutting_down
             || turn.common.wall_clock.error().is_some()
+            || turn.common.network.view.avoids_leading
             || conditions.avoids_leading
             || self.clustered().is_unsupported(turn.clock.now);
         let is_on_disk = self.is_on_disk();
         let now = turn.clock.now;
         let Some(group) = self.cluster.as_mut().and_then(|cluster| cluster.group.as_mut()) else { return };
-        let is_stalled = group.consensus.unsynced_since().is_some_and(|since| now > since + STALL_NANOS);
+        // A follower that is behind its disk drops appends, which its leader must not take for its own fault.
+        let is_stalled = group.is_stalled(now) || conditions.is_behind_disk && !group.consensus.is_leader();
         let health = if self.machine.replication.is_lossy || self.is_read_only {
             Health::Lossy
         } else if group.base.is_partial {
@@ -163,7 +168,7 @@ impl Stream {
             Health::Damaged
         } else if is_full {
             Health::Full
-        } else if is_stalled || is_unable {
+        } else if is_stalled || is_unable || now < group.unfit_until {
             Health::Unfit
         } else {
             Health::Fit
@@ -183,7 +188,10 @@ impl Stream {
     /// Whether this replica has all committed entries, and counts in the stream's quorum.
     pub fn is_current_replica(&self) -> bool {
         let is_current = match self.group() {
-            Some(group) => group.is_confirmed && group.health <= Health::Unfit && group.has_full_vote(),
+            Some(group) => {
+                let is_confirmed = group.is_confirmed && group.comparison.landmark.is_none();
+                is_confirmed && group.health <= Health::Unfit && group.has_full_vote()
+            }
             None => self.is_serving(),
         };
         is_current && !self.machine.is_deleted
@@ -241,18 +249,19 @@ impl Stream {
         }
         Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
         self.log_clock(ClockEvent::Start, turn);
+        if let Some(mut replicator) = self.replicator(turn) {
+            replicator.log_election(turn);
+        }
         self.advise_election(turn);
     }
 
-    /// Drops the leader's state that is not in the log. Calls that have had no effect go to the next leader.
-    fn stop_serving(&mut self, status: &Status, turn: &mut Turn<'_>) {
-        if self.clustered().tenure.take().is_none() {
-            return;
-        }
+    /// Drops the leader's state that is not in the log. Requests that have had no effect go to the next
+    /// leader.
+    pub(super) fn stop_serving(&mut self, status: &Status, turn: &mut Turn<'_>) {
+        let Some(tenure) = self.clustered().tenure.take() else { return };
         self.log.forget_callers();
-        let is_replicated = self.log.is_replicated();
-        for waiter in self.log.withdraw(|_| is_replicated) {
-            self.reply_to_waiter(waiter, Outcome::Refused(NO_LEADER), turn);
+        if self.log.is_replicated() {
+            self.begin_handback(tenure, turn);
         }
         if matches!(self.step, Step::Logged) {
             self.take_call();
@@ -378,7 +387,7 @@ impl Stream {
         }
         if record.phase == Phase::Creating
             && self.is_serving()
-            && self.is_settled(turn)
+            && self.has_assigned_majority(turn)
             && self.clustered().report_at == 0
         {
             self.clustered().report_at = turn.clock.now;
@@ -419,7 +428,7 @@ impl Stream {
         for EarlyCall { call, revision, deadline } in std::mem::take(&mut self.clustered().early_calls) {
             let is_late = deadline <= turn.clock.now;
             let is_logged = self.machine.replication.revision >= revision;
-            if is_logged && (is_late || call.verb != Verb::Info || self.is_settled(turn)) {
+            if is_logged && (is_late || call.verb != Verb::Info || self.has_available_voters(turn)) {
                 self.call(call);
                 due = Some(0);
             } else if !is_late {

@@ -2,18 +2,20 @@
 //!
 //! Times are monotonic, in nanoseconds. Indexes are Raft indexes unless they are called local.
 
+use super::history::Comparison;
+use super::liveness::Vacancy;
 use crate::base::frame;
 use crate::base::members::{Base, GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::cluster::consensus::{Consensus, Journal};
-use crate::cluster::wire::Health;
+use crate::cluster::wire::{Health, Landmark};
 use crate::context::network::View;
 use crate::machine::command::{ClusterCommand, Command};
 use crate::machine::export::Exporter;
 use crate::machine::state::Machine;
 use crate::store::flush::{HardState, Mark};
 use crate::stream::log::Log;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 /// What this replica knows about another one from its last message.
@@ -25,6 +27,8 @@ pub struct Contact {
     pub received_at: u64,
     /// This leader has completed a catch-up of the replica, so the replica can become a learner.
     pub is_copied: bool,
+    /// On the leader: the consecutive periodic checks at which the replica was reachable and not current.
+    pub behind_checks: u64,
 }
 
 /// Where the export of a catch-up begins, according to the receiver's first receipt.
@@ -61,6 +65,10 @@ pub struct OutgoingCatchUp {
     pub gaps: Vec<Range<u64>>,
     /// The encoded backup records collected for the next step.
     pub records: Vec<u8>,
+    /// The commands of the steps that are complete and not sent yet.
+    pub steps: VecDeque<Vec<u8>>,
+    /// Set once the export has ended: the entry whose state it shows.
+    pub end: Option<Point>,
 }
 
 /// The receiver's side of a catch-up.
@@ -72,6 +80,10 @@ pub struct IncomingCatchUp {
     pub ticket: u64,
     /// A receipt is due once this entry is applied. `None` after the receipt was sent.
     pub unconfirmed: Option<Point>,
+    /// The earliest time for that receipt, or the time at which it was sent.
+    pub receipt_at: u64,
+    /// The end of the replica's messages when the catch-up began.
+    pub first_end: u64,
 }
 
 /// Keeps entries in the leader's tail for a replica that has just been caught up.
@@ -89,6 +101,8 @@ pub struct Pin {
 pub struct Leading {
     /// The term in which this replica leads, or 0 if it does not lead.
     pub term: u64,
+    /// When that term began.
+    pub since: u64,
     /// The catch-up in progress. A leader runs one at a time.
     pub catch_up: Option<Box<OutgoingCatchUp>>,
     /// The earliest time for the next catch-up, after a refusal.
@@ -97,8 +111,10 @@ pub struct Leading {
     pub catch_up_failures: u32,
     /// Set after a catch-up, until the replica has the entries that followed it.
     pub pin: Option<Pin>,
-    /// The pinned tail exceeds its limit, so publishers must pause.
-    pub throttles: bool,
+    /// The sequence from which the next offer to full replicas looks for removed messages.
+    pub trim_from: u64,
+    /// The consecutive periodic checks at which this leader alone kept an entry from committing.
+    pub stuck_checks: u64,
     /// The proposal number (see [`Log::propose`]) of the last membership change.
     pub change: u64,
     /// The outgoing voters of the last joint configuration, and the last index of the log when this leader
@@ -108,6 +124,8 @@ pub struct Leading {
     pub recopying: Option<ReplicaId>,
     /// The replica to which leadership is about to be transferred.
     pub successor: Option<ReplicaId>,
+    /// A client has asked for a transfer.
+    pub is_asked_to_step_down: bool,
     /// The earliest time at which the leader chooses another successor by itself. 0 before its first
     /// transfer.
     pub transfer_at: u64,
@@ -115,6 +133,11 @@ pub struct Leading {
     pub round: u64,
     /// The highest round that a read waits for.
     pub wanted_round: u64,
+    /// The followers that have applied more than this leader has logged, each with the round that must
+    /// confirm this leader before that counts as a conflict.
+    pub ahead: BTreeMap<NodeId, (Landmark, u64)>,
+    /// The last voter that was told that its history differs.
+    pub given_up: Option<ReplicaId>,
     /// The commit index at the last two periodic checks, older first. A member that has the older one is
     /// current.
     pub recent_commits: [u64; 2],
@@ -151,6 +174,17 @@ pub struct Group {
     pub woke_at: u64,
     /// The replica does not campaign on a timeout until `ticks` reaches this value.
     pub abstains_until: u64,
+    /// The replica is unfit until this time, because it could not commit as a leader.
+    pub unfit_until: u64,
+    /// The consecutive ticks at which a sync was overdue.
+    pub stalled_ticks: u64,
+    /// The replica counts as lagging until `ticks` reaches this value.
+    pub lags_until: u64,
+    /// The leader's node had a route to this one at the last turn.
+    pub is_leader_connected: bool,
+    /// Why the last leader no longer leads. `None` while this replica follows it.
+    pub vacancy: Option<Vacancy>,
+    pub comparison: Comparison,
     /// `Some` while the group is quiesced, with a summary of the view. The group wakes if the summary
     /// changes.
     pub quiesced: Option<u64>,
@@ -212,12 +246,33 @@ impl Group {
             idle_ticks: 0,
             woke_at: 0,
             abstains_until: 0,
+            unfit_until: 0,
+            stalled_ticks: 0,
+            lags_until: 0,
+            is_leader_connected: false,
+            vacancy: None,
+            comparison: Comparison::default(),
             quiesced: None,
             is_chosen: false,
             ahead: None,
             is_dismissed: false,
             is_confirmed: false,
         }
+    }
+
+    /// Continues as `new`, whose Raft state starts afresh from the log.
+    pub fn replace(&mut self, new: Group) {
+        *self = Group {
+            abstains_until: self.abstains_until.saturating_sub(self.ticks),
+            unfit_until: self.unfit_until,
+            vacancy: self.vacancy,
+            comparison: self.comparison,
+            ..new
+        };
+    }
+
+    pub fn is_lagging(&self) -> bool {
+        self.base.is_partial || self.quiesced.is_none() && self.ticks < self.lags_until
     }
 
     pub fn is_leader(&self) -> bool {
@@ -234,9 +289,12 @@ impl Group {
     }
 
     /// On the leader: whether enough replicas have the capacity for new messages to commit them.
-    pub fn has_capacity(&self) -> bool {
+    pub fn has_capacity(&self, view: &View) -> bool {
         let check_accepts_messages = |replica| {
-            replica == self.base.replica || !matches!(self.health_of(replica), Health::Full | Health::Partial)
+            let has_room = !matches!(self.health_of(replica), Health::Full | Health::Partial);
+            let is_connected =
+                self.consensus.members.node_of(replica).is_some_and(|node| view.is_connected(node));
+            replica == self.base.replica || has_room && is_connected
         };
         self.contacts.values().all(|contact| contact.health != Health::Full)
             || self.consensus.members.has_quorum(check_accepts_messages)
@@ -335,6 +393,8 @@ pub struct Replicator<'a> {
     pub is_applying: bool,
     /// A backup is using the machine's only exporter.
     pub is_exporting: bool,
+    /// The stream is being created, so it has no messages and no clients.
+    pub is_new: bool,
     /// The metadata assigns a replica to this node, or has no record of the stream.
     pub is_wanted: bool,
     /// See `Clustered::unsupported_until`.

@@ -9,11 +9,11 @@ use crate::world::{MILLISECOND, SECOND};
 use ringbolt_streams::Sizes;
 use serde_json::json;
 
-fn terms(cluster: &Cluster) -> [Option<u64>; 2] {
+pub fn terms(cluster: &Cluster) -> [Option<u64>; 2] {
     ["S", META].map(|name| cluster.nodes.iter().filter_map(|node| Some(node.view(name)?.term)).max())
 }
 
-fn with_real_sizes(seed: u64) -> Cluster {
+pub fn with_real_sizes(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(seed, 3);
     cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Sizes::default());
     cluster.form();

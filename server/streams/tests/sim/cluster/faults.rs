@@ -144,10 +144,35 @@ impl Cluster {
         }
     }
 
+    /// Limits all links of a node to a low rate.
+    pub fn slow_down_links(&mut self, node: usize) {
+        self.env.trace(1, node, format_args!("== has slow links"));
+        let links = self.all().flat_map(|other| [(node, other), (other, node)]);
+        self.env.network.slow.extend(links);
+    }
+
+    /// Drops the large frames that a node sends, and with `both_ways` also those that are sent to it.
+    pub fn drop_large_frames(&mut self, node: usize, both_ways: bool) {
+        self.env.trace(1, node, format_args!("== loses large frames, both ways: {both_ways}"));
+        for other in self.all() {
+            self.env.network.narrow.insert((node, other));
+            self.env.network.narrow.extend(both_ways.then_some((other, node)));
+        }
+    }
+
+    /// Stops a node's process for a while.
+    pub fn pause(&mut self, node: usize, nanos: u64) {
+        self.env.trace(1, node, format_args!("== paused for {} ms", nanos / MILLISECOND));
+        self.nodes[node].is_paused = true;
+        self.pass(nanos);
+        self.nodes[node].is_paused = false;
+    }
+
     pub fn heal_network(&mut self) {
         self.env.trace(1, 0, format_args!("== the network is healed"));
         let network = &mut self.env.network;
         (network.cut, network.held, network.congested) = Default::default();
+        (network.slow, network.narrow) = Default::default();
         (network.loss_percent, network.latency) = (0, MILLISECOND);
         self.announce_routes();
     }

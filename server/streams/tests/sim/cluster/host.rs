@@ -18,6 +18,8 @@ pub struct Environment {
     pub network: Network,
     pub inboxes: BTreeMap<String, Vec<Sent>>,
     pub warnings: Vec<String>,
+    /// The log lines that are not warnings.
+    pub notices: Vec<String>,
     pub trace_level: u64,
     /// A hash of all frames and messages, with their times.
     pub digest: u64,
@@ -137,7 +139,7 @@ impl Host for ShardHost<'_> {
         network.frames_sent += 1;
         network.captured.iter_mut().for_each(|frames| frames.push(frame.clone()));
         let Some(&to) = network.addresses.get(&node) else { return };
-        if network.cut.contains(&(self.node, to)) || dice.below(100) < network.loss_percent {
+        if network.drops((self.node, to), frame.len()) || dice.below(100) < network.loss_percent {
             return;
         }
         let channel = Channel::Frames { node: self.node, shard: self.shard, lane };
@@ -152,6 +154,7 @@ impl Host for ShardHost<'_> {
 
     fn log(&mut self, is_warning: bool, words: Arguments<'_>) {
         self.env.trace(1, self.node, format_args!("{} {words}", if is_warning { "WARN" } else { "log" }));
-        self.env.warnings.extend(is_warning.then(|| words.to_string()));
+        let lines = if is_warning { &mut self.env.warnings } else { &mut self.env.notices };
+        lines.push(words.to_string());
     }
 }

@@ -288,12 +288,17 @@ fn a_delete_survives_the_death_of_the_metadata_leader_at_each_step() {
 #[test]
 fn a_create_that_fails_takes_nothing_from_its_origins() {
     each_seed(4, |seed| {
-        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
-        let ([leader, _, hung], stored) = (cluster.roles(META), cluster.fill(0, "S", 3));
+        let mut cluster = Cluster::new(seed, 3);
+        cluster.all().for_each(|node| cluster.nodes[node].cluster.tags = vec![format!("n{node}")]);
+        cluster.form();
+        cluster.create("S", json!({ "retention": "workqueue", "num_replicas": 3 }));
+        let ([leader, spare, hung], stored) = (cluster.roles(META), cluster.fill(0, "S", 3));
         cluster.move_leader("S", leader);
         cluster.nodes[hung].is_disk_hung = true;
+        let placement = json!({ "tags": [format!("!n{spare}")] });
         let sources = json!([{ "name": "S" }, { "name": "Q", "external": { "api": "far" } }]);
-        let config = stream_config("T", json!({ "sources": sources, "num_replicas": 3 }));
+        let config =
+            stream_config("T", json!({ "sources": sources, "num_replicas": 2, "placement": placement }));
         let inbox = cluster.call(leader, "STREAM.CREATE.T", config.clone());
         cluster.pass(20 * SECOND);
         assert!(error_code(&cluster.json_answer(&inbox)).is_some());
@@ -303,7 +308,7 @@ fn a_create_that_fails_takes_nothing_from_its_origins() {
         cluster.assert_holds("S", 3, &stored);
         cluster.retry(leader, "STREAM.CREATE.T", config);
         cluster.pass(SECOND);
-        cluster.assert_holds("T", 3, &stored);
+        cluster.assert_holds("T", 2, &stored);
         assert!(has_asked(&cluster));
     });
 }

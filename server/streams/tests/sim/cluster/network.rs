@@ -6,6 +6,10 @@ use ringbolt_streams::{Lane, NodeId, Operation, Tag};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const CONGESTED_BYTES: usize = 4 << 20;
+/// A slow link carries 0.5 MB per second.
+const SLOW_NANOS_PER_BYTE: u64 = 2000;
+/// A narrow link drops longer frames, like a path whose MTU is smaller than its ends assume.
+pub const NARROW_BYTES_MAX: usize = 1400;
 
 /// Events of one channel keep their order. Different channels interleave at random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,6 +59,9 @@ pub struct Network {
     pub cut: BTreeSet<(usize, usize)>,
     pub held: BTreeSet<(usize, usize)>,
     pub congested: BTreeSet<(usize, usize)>,
+    /// Links that are slow, and links that drop large frames.
+    pub slow: BTreeSet<(usize, usize)>,
+    pub narrow: BTreeSet<(usize, usize)>,
     /// A frame takes up to this long, plus the time for its bytes.
     pub latency: u64,
     pub nanos_per_byte: u64,
@@ -84,7 +91,19 @@ impl Network {
 
     pub fn arrival(&self, key: (usize, Channel), bytes: usize, now: u64, dice: &mut Dice) -> u64 {
         let previous = self.queues.get(&key).and_then(VecDeque::back).map_or(0, |(at, _)| *at);
-        previous.max(now + jitter(self.latency, dice)) + bytes as u64 * self.nanos_per_byte
+        let is_slow = matches!(key, (to, Channel::Frames { node, .. }) if self.slow.contains(&(node, to)));
+        let nanos_per_byte = if is_slow { SLOW_NANOS_PER_BYTE } else { self.nanos_per_byte };
+        previous.max(now + jitter(self.latency, dice)) + bytes as u64 * nanos_per_byte
+    }
+
+    pub fn drops(&self, link: (usize, usize), bytes: usize) -> bool {
+        self.cut.contains(&link) || bytes > NARROW_BYTES_MAX && self.narrow.contains(&link)
+    }
+
+    /// Whether the links between two nodes have no fault in either direction.
+    pub fn is_intact(&self, one: usize, other: usize) -> bool {
+        let faults = [&self.cut, &self.held, &self.congested, &self.slow, &self.narrow];
+        faults.iter().all(|links| !links.contains(&(one, other)) && !links.contains(&(other, one)))
     }
 
     pub fn is_congested(&self, (node, shard): (usize, u16), to: usize) -> bool {

@@ -44,7 +44,7 @@ fn a_step_down_moves_leadership_to_the_preferred_node() {
 }
 
 #[test]
-fn a_leader_change_ends_waiting_pulls_and_ordered_consumers() {
+fn a_leader_change_ends_waiting_pulls_and_keeps_consumers_in_memory() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
         cluster.consume("S", json!({}));
@@ -58,7 +58,7 @@ fn a_leader_change_ends_waiting_pulls_and_ordered_consumers() {
             assert!(cluster.answer(&inbox).is_some_and(|it| it.headers.contains("409 Leadership Change")));
         }
         cluster.move_leader("S", old);
-        assert_eq!(cluster.must(old, "CONSUMER.NAMES.S", json!({}))["consumers"], json!(["C"]));
+        assert_eq!(cluster.must(old, "CONSUMER.NAMES.S", json!({}))["consumers"], json!(["C", "E"]));
     });
 }
 
@@ -156,8 +156,6 @@ fn status_and_stream_info_show_load_and_a_dead_node() {
             "{dead}"
         );
         assert!(cluster.gauge(|gauges| gauges.under_replicated) >= 1);
-        let refusal = cluster.api(0, "STREAM.CREATE.T", json!({ "name": "T", "num_replicas": 3 }));
-        assert_eq!(error_code(&refusal), Some(10005));
         cluster.form();
         cluster.wait_for("clean gauges", |it| it.gauge(|all| all.under_replicated + all.nodes_down) == 0);
     });

@@ -1,6 +1,7 @@
-//! Random faults under a random workload, on three and five nodes.
+//! Random faults under a random workload: nothing acknowledged is lost, and a healthy majority commits.
 
 use super::invariants::META;
+use super::progress::assert_progress;
 use super::workload::{ALL_STREAMS, SUBSETS, TIGHT_MEMORY_BYTES, Workload};
 use super::world::{Cluster, each_seed};
 use crate::world::{MILLISECOND, SECOND};
@@ -11,13 +12,16 @@ use std::panic::catch_unwind;
 fn break_network(cluster: &mut Cluster, node: usize) {
     let (count, dice, network) = (cluster.nodes.len(), &mut cluster.env.dice, &mut cluster.env.network);
     let other = (node + 1 + dice.below(count - 1)) % count;
-    match dice.below(9) {
+    match dice.below(13) {
         0..3 => cluster.isolate(&[node]),
         3 => cluster.isolate(&[node, other]),
         4 => cluster.cut(node, other),
         5 => drop(network.held.insert(dice.pick(&[(node, other), (other, node)]))),
         6 => drop(network.congested.insert((node, other))),
         7 => network.loss_percent = dice.pick(&[2, 10, 40]),
+        8 | 9 => cluster.slow_down_links(node),
+        10 => cluster.drop_large_frames(node, false),
+        11 => cluster.drop_large_frames(node, true),
         _ => network.latency = dice.pick(&[10, 100]) * MILLISECOND,
     }
     let network = &cluster.env.network;
@@ -27,8 +31,13 @@ fn break_network(cluster: &mut Cluster, node: usize) {
 
 fn degrade_node(cluster: &mut Cluster, node: usize) {
     let (own, dice) = (&mut cluster.nodes[node], &mut cluster.env.dice);
-    let fault = dice.pick(&["pause", "pause", "hung disk", "slow disk", "full disk", "disk error", "clock"]);
+    let faults = ["pause", "brief pause", "hung disk", "slow disk", "full disk", "disk error", "clock"];
+    let fault = dice.pick(&faults);
     match fault {
+        "brief pause" => {
+            let nanos = dice.pick(&[300, 1000, 1300, 2000]) * MILLISECOND;
+            cluster.pause(node, nanos);
+        }
         "pause" => own.is_paused = true,
         "hung disk" => own.is_disk_hung = true,
         "slow disk" => own.disk_latency = dice.pick(&[20, 400]) * MILLISECOND,
@@ -45,12 +54,18 @@ fn degrade_node(cluster: &mut Cluster, node: usize) {
 fn inject_fault(cluster: &mut Cluster, names: &[&str], may_wipe: &mut bool) {
     let dice = &mut cluster.env.dice;
     let (any, name) = (dice.below(cluster.nodes.len()), dice.pick(names));
-    let (name, choice) = (dice.pick(&[name, name, META, ""]), dice.below(24));
+    let (name, choice) = (dice.pick(&[name, name, META, ""]), dice.below(28));
     let node = cluster.current_leader(name).unwrap_or(any);
     match choice {
         _ if !cluster.is_up(node) => cluster.start(node),
-        0..5 => break_network(cluster, node),
-        5..9 => degrade_node(cluster, node),
+        0..5 | 24 | 25 => break_network(cluster, node),
+        5..9 | 26 => degrade_node(cluster, node),
+        27 => {
+            cluster.kill(node);
+            cluster.nodes[node].is_old =
+                cluster.nodes.iter().any(|node| node.is_old) && cluster.env.dice.one_in(3);
+            cluster.start(node);
+        }
         9 => cluster.kill(node),
         10 => cluster.lose_power(node),
         11 | 12 => cluster.reboot(node),
@@ -68,11 +83,12 @@ fn inject_fault(cluster: &mut Cluster, names: &[&str], may_wipe: &mut bool) {
     }
 }
 
-/// Ends all faults. A volume that had an I/O error needs a restart.
+/// Ends all faults, and upgrades all nodes. A volume that had an I/O error needs a restart.
 fn recover(cluster: &mut Cluster) {
     cluster.heal();
     for node in cluster.all() {
-        if cluster.nodes[node].shards.iter().any(|streams| streams.gauges().volumes_failed > 0) {
+        let was_old = std::mem::take(&mut cluster.nodes[node].is_old);
+        if was_old || cluster.nodes[node].shards.iter().any(|streams| streams.gauges().volumes_failed > 0) {
             cluster.reboot(node);
         }
     }
@@ -80,8 +96,14 @@ fn recover(cluster: &mut Cluster) {
 }
 
 pub fn cluster_for(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(seed, if seed % 4 == 3 { 5 } else { 3 });
+    cluster_of(seed, if seed % 4 == 3 { 5 } else { 3 })
+}
+
+fn cluster_of(seed: u64, nodes: usize) -> Cluster {
+    let mut cluster = Cluster::new(seed, nodes);
+    let is_mixed = cluster.env.dice.one_in(5);
     for node in &mut cluster.nodes {
+        node.is_old = is_mixed && cluster.env.dice.one_in(2);
         node.turn_steps = cluster.env.dice.pick(&[40, 10_000, 10_000]);
         node.settings.sizes.chunk_bytes = cluster.env.dice.pick(&[128, 512, 8192]);
         node.settings.sizes.checkpoint_bytes = cluster.env.dice.pick(&[48 << 10, 256 << 10]);
@@ -94,6 +116,8 @@ pub struct Tally {
     /// The answers that were checked during the faults.
     answers: u64,
     dead_letters: u64,
+    /// For each check of progress: how long the stream took to commit.
+    commit_nanos: Vec<u64>,
 }
 
 pub fn run(cluster: &mut Cluster) -> Tally {
@@ -103,7 +127,7 @@ pub fn run(cluster: &mut Cluster) -> Tally {
         node.settings.sync =
             cluster.env.dice.pick(&[SyncPolicy::Always, SyncPolicy::Every(SECOND), SyncPolicy::Os]);
     }
-    let counts = [3, cluster.nodes.len(), 1, 2][..if has_r1 { 4 } else { 2 }].to_vec();
+    let counts = [3, cluster.nodes.len().min(5), 1, 2][..if has_r1 { 4 } else { 2 }].to_vec();
     let dice = &mut cluster.env.dice;
     let (names, actions) = if dice.one_in(32) { (ALL_STREAMS, 250) } else { (dice.pick(&SUBSETS), 70) };
     if names != ALL_STREAMS && dice.one_in(3) {
@@ -114,9 +138,13 @@ pub fn run(cluster: &mut Cluster) -> Tally {
     cluster.form();
     let (mut workload, mut may_wipe) = (Workload::new(cluster, names, counts), !has_r1);
     let calm = cluster.env.dice.pick(&[4, 8, 16]);
+    let mut commit_nanos = Vec::new();
     for _ in 0..actions {
         if cluster.env.dice.one_in(calm) {
             inject_fault(cluster, names, &mut may_wipe);
+            if cluster.env.dice.one_in(2) {
+                commit_nanos.extend(assert_progress(cluster, &mut workload));
+            }
         }
         workload.act(cluster);
         match cluster.env.dice.below(200) {
@@ -130,27 +158,44 @@ pub fn run(cluster: &mut Cluster) -> Tally {
     let answers = workload.answers;
     recover(cluster);
     workload.verify(cluster);
-    cluster.converge(META, cluster.nodes.len());
+    cluster.converge(META, cluster.nodes.len().min(5));
     assert_eq!(cluster.gauge(|gauges| gauges.invalid_frames), 0);
-    Tally { answers, dead_letters: workload.dead_letters }
+    assert_eq!(cluster.env.warnings.iter().find(|line| line.contains("old copy")), None);
+    Tally { answers, dead_letters: workload.dead_letters, commit_nanos }
 }
 
 #[test]
 fn random_faults_break_no_promise_of_replication() {
     let (mut runs, mut answers, mut events, mut nanos) = (0, 0, 0, 0);
     let (mut dead_letters, mut paused) = (0, 0);
+    let mut commit_nanos = Vec::new();
     each_seed(40, |seed| {
         let mut cluster = cluster_for(seed);
         let tally = run(&mut cluster);
         answers += tally.answers;
         dead_letters += tally.dead_letters;
+        commit_nanos.extend(tally.commit_nanos);
         paused += cluster.nodes.iter().map(|node| node.paused_clients.count).sum::<u64>();
         (runs, events, nanos) = (runs + 1, events + cluster.events, nanos + cluster.env.now);
     });
     println!("{runs} seeds: {answers} answers during faults, {events} events, {} s", nanos / SECOND);
     println!("{paused} requests were paused, and {dead_letters} dead letters were stored");
+    let slowest = commit_nanos.iter().max().unwrap_or(&0) / MILLISECOND;
+    println!("{} healthy majorities committed, the slowest after {slowest} ms", commit_nanos.len());
+    assert!(runs < 20 || commit_nanos.len() as u64 > runs / 2, "progress was rarely checked");
     assert!(runs < 40 || paused > 0 && dead_letters > 0, "backpressure or dead letters were not exercised");
     assert!(runs < 20 || answers > runs * 10, "too few requests succeed to test anything");
+}
+
+#[test]
+fn random_faults_in_clusters_of_up_to_16_nodes() {
+    each_seed(3, |seed| drop(run(&mut cluster_of(seed, [7, 10, 16][seed as usize % 3]))));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn random_faults_in_clusters_of_up_to_64_nodes() {
+    each_seed(2, |seed| drop(run(&mut cluster_of(seed, [32, 64][seed as usize % 2]))));
 }
 
 /// In this seed a backlogged mirror's leader still has unconfirmed requests for the previous leader.

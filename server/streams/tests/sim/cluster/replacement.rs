@@ -3,7 +3,7 @@
 use super::client::Messages;
 use super::world::{Cluster, PATIENCE, each_seed};
 use crate::world::SECOND;
-use ringbolt_streams::{ClusterGauges, Streams};
+use ringbolt_streams::{ClusterGauges, Problem, Streams};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ pub fn is_healthy(cluster: &Cluster, node: usize) -> bool {
     let shards = &cluster.nodes[node].shards;
     let sum = |of: fn(ClusterGauges) -> u64| shards.iter().map(Streams::cluster_gauges).map(of).sum::<u64>();
     sum(|gauges| gauges.metadata_current) == 1
+        && sum(|gauges| gauges.problems.iter().any(Problem::fails_health_check).into()) == 0
         && sum(|gauges| gauges.leaderless + gauges.catching_up + gauges.missing + gauges.unsupported) == 0
 }
 

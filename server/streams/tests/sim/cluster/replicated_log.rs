@@ -109,7 +109,9 @@ fn a_voter_that_crashes_around_its_sync_votes_once_per_term() {
             cluster.cut(other, one);
             cluster.env.network.latency = 30 * MILLISECOND;
             cluster.nodes[voter].disk_latency = 20 * MILLISECOND;
-            cluster.reboot(voter);
+            cluster.lose_power(voter);
+            cluster.pass(MILLISECOND);
+            cluster.start(voter);
             let is_campaigning = |it: &Cluster| {
                 [one, other].iter().any(|&node| it.nodes[node].view("S").is_some_and(|view| view.term > term))
             };

@@ -9,7 +9,7 @@ use crate::world::SECOND;
 use ringbolt_streams::{Streams, sim};
 use serde_json::{Value, json};
 
-fn status(cluster: &mut Cluster, node: usize) -> Value {
+pub fn status(cluster: &mut Cluster, node: usize) -> Value {
     cluster.must(node, "$CLUSTER.STATUS", json!({}))
 }
 
@@ -18,7 +18,7 @@ fn is_ready(cluster: &Cluster, node: usize) -> bool {
 }
 
 #[track_caller]
-fn assert_warned(cluster: &Cluster, text: &str) {
+pub fn assert_warned(cluster: &Cluster, text: &str) {
     assert!(cluster.env.warnings.iter().any(|line| line.contains(text)), "{:?}", cluster.env.warnings);
 }
 
@@ -57,7 +57,7 @@ fn a_feature_is_used_only_while_every_node_has_it() {
         restart_as(&mut cluster, 2, false);
         assert_eq!(
             status(&mut cluster, 0)["features"],
-            json!(["clocks", "current_replicas", "local_zone", "group_members", "key_order"])
+            json!(["clocks", "current_replicas", "local_zone", "group_members", "key_order", "node_health"])
         );
         restart_as(&mut cluster, 2, true);
         assert_eq!(status(&mut cluster, 0)["features"], json!([]));

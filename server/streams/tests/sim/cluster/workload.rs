@@ -107,9 +107,31 @@ impl Workload {
         self.histories.entry(name).or_default()
     }
 
-    /// Bucket writes have no id, so a request that the cluster sends twice is stored twice.
+    /// The streams that exist throughout the run and take publishes.
+    pub fn written_streams(&self) -> Vec<&'static str> {
+        self.names.iter().copied().filter(|name| [LOG, BUCKET, QUEUE, JOBS].contains(name)).collect()
+    }
+
+    /// The highest sequence that a client has seen.
+    pub fn floor(&mut self, name: &'static str) -> u64 {
+        self.history(name).floor()
+    }
+
     fn publish(&mut self, cluster: &mut Cluster, node: usize, name: &'static str) -> String {
-        let is_tight = is_tight(cluster, node);
+        let large_share = if is_tight(cluster, node) { 2 } else { 30 };
+        let dice = &mut cluster.env.dice;
+        let padding = if dice.one_in(large_share) { dice.below(9000) } else { dice.below(60) };
+        self.publish_padded(cluster, node, name, padding)
+    }
+
+    /// Bucket writes have no id, so a request that the cluster sends twice is stored twice.
+    pub fn publish_padded(
+        &mut self,
+        cluster: &mut Cluster,
+        node: usize,
+        name: &'static str,
+        bytes: usize,
+    ) -> String {
         let (history, dice) = (self.history(name), &mut cluster.env.dice);
         let (count, floor) = (history.writes.len(), history.floor());
         let back = if name != BUCKET && dice.one_in(4) { dice.below(count.min(8) + 1) } else { 0 };
@@ -123,8 +145,7 @@ impl Workload {
             None if name == BUCKET => String::new(),
             None => format!("Nats-Msg-Id: {payload}"),
         };
-        let is_large = dice.one_in(if is_tight { 2 } else { 30 });
-        let padding = " ".repeat(if is_large { dice.below(9000) } else { dice.below(60) });
+        let padding = " ".repeat(bytes);
         let inbox = cluster.send(node, &write.subject, &lines, &format!("{payload}{padding}"));
         self.pending.insert(inbox.clone(), (name, Pending::Publish(payload)));
         inbox

@@ -87,6 +87,7 @@ impl Cluster {
             network: Network::new(),
             inboxes: Default::default(),
             warnings: Vec::new(),
+            notices: Vec::new(),
             trace_level: seeds::number("RINGBOLT_TRACE").unwrap_or(0),
             digest: 0,
         };

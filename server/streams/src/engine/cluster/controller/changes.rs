@@ -6,6 +6,7 @@ use super::state::{Change, Controller, ControllerState, Stage};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, Result};
+use crate::base::health::Problem;
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -27,11 +28,16 @@ const PLACING_NANOS: u64 = SECOND;
 const CREATING_NANOS: u64 = 20 * SECOND;
 const CHECKING_NANOS: u64 = 3 * SECOND;
 const PUBLISHING_NANOS: u64 = SECOND;
-/// A creation fails if one of its nodes has been silent for this long.
+/// A creation fails if its founder, or most of its nodes, have been silent for this long.
 const SILENCE_NANOS: u64 = 2 * SECOND;
 const LOADING_BYTES_MAX: usize = 256 << 10;
 /// Common numbers of shards divide this, so consecutive streams get different shards on each node.
 const SPREAD: u64 = 2_882_880;
+
+/// Returns a random group id whose shard is determined by `number`.
+fn draw_group(number: u64, turn: &mut Turn<'_>) -> GroupId {
+    METADATA + ((turn.random() >> 2) / SPREAD + 1) * SPREAD + number % SPREAD
+}
 
 impl Controller<'_> {
     /// Takes a request for the metadata leader.
@@ -46,9 +52,12 @@ impl Controller<'_> {
                 let is_awaiting =
                     |change: &Change| change.group == group && change.stage == Stage::Preparing(ticket);
                 let Some(position) = self.state.changes.iter().position(is_awaiting) else { return };
-                let change = self.state.changes.remove(position);
-                match result.and_then(|config| self.activate(group, leader, &config, turn)) {
-                    Ok(sequence) => self.await_record(change.call, group, sequence, turn),
+                let mut change = self.state.changes.remove(position);
+                match result {
+                    Ok(config) => {
+                        self.advance(Change { stage: Stage::Prepared(leader, config), ..change }, turn)
+                    }
+                    Err(_) if self.replace_founder(&mut change, turn) => self.state.changes.push(change),
                     Err(error) => self.fail(&change, error, turn),
                 }
             }
@@ -84,7 +93,7 @@ impl Controller<'_> {
         let record = self.stream_record(group).filter(|record| record.phase == Phase::Active).cloned();
         match (change.call.verb, record) {
             _ if is_new => {
-                change.group = METADATA + ((turn.random() >> 2) / SPREAD + 1) * SPREAD + id.number % SPREAD;
+                change.group = draw_group(id.number, turn);
                 self.advance(change, turn);
             }
             (_, None) => self.fail(&change, NO_STREAM, turn),
@@ -153,13 +162,31 @@ impl Controller<'_> {
                 Err(_) => {}
             },
             Stage::Preparing(ticket) => {
+                if ticket == 0 && !is_late {
+                    self.replace_founder(&mut change, turn);
+                }
                 if is_late || ticket == 0 && !self.can_be_created(change.group, turn.clock.now) {
+                    return self.fail(&change, NO_LEADER, turn);
+                }
+            }
+            Stage::Prepared(leader, ref config) => {
+                let proposed = self.state.proposed.get(&change.group);
+                if proposed.is_none_or(|proposed| proposed.sequence <= self.metadata.read) {
+                    return match self.activate(change.group, leader, config, turn) {
+                        Ok(sequence) => self.await_record(change.call, change.group, sequence, turn),
+                        Err(error) => self.fail(&change, error, turn),
+                    };
+                }
+                if is_late {
                     return self.fail(&change, NO_LEADER, turn);
                 }
             }
             Stage::Publishing(sequence) => {
                 let lacks_record = |peer: &Peer| {
-                    peer.is_reachable && !peer.beat.has_disk_fault && peer.beat.applied < sequence
+                    let is_stuck = |problem| {
+                        matches!(problem, Problem::DiskFailed | Problem::DiskStalled | Problem::BrokenLinks)
+                    };
+                    peer.is_reachable && peer.beat.applied < sequence && !peer.problems().iter().any(is_stuck)
                 };
                 if self.metadata.applied >= sequence && (is_late || !self.peers.values().any(lacks_record)) {
                     release(&change.call, self.catalogue);
@@ -171,28 +198,52 @@ impl Controller<'_> {
         self.state.changes.push(change);
     }
 
-    /// Whether the founder of a new stream is still running, and its other nodes are too.
-    fn can_be_created(&self, group: GroupId, now: u64) -> bool {
-        let Some(record) = self.stream_record(group) else { return false };
-        let is_present = |node| {
-            self.peers
-                .get(&node)
-                .is_some_and(|peer| peer.is_reachable || now <= peer.heard_at + SILENCE_NANOS)
-        };
-        self.peers.values().any(|peer| Some(peer.beat.boot) == record.founder)
-            && record.assignment.targets.all().all(is_present)
+    /// The founder of a new stream, unless it has restarted.
+    fn founder_of(&self, record: &StreamRecord) -> Option<&Peer> {
+        self.peers.values().find(|peer| Some(peer.beat.boot) == record.founder)
     }
 
-    fn place_new(&mut self, change: &Change, turn: &mut Turn<'_>) -> Result<()> {
-        let mut record = StreamRecord::new(&change.call.account, &json::parse(&change.call.payload, false)?);
+    /// Whether the founder of a new stream is still running, and a majority of its nodes is too.
+    fn can_be_created(&self, group: GroupId, now: u64) -> bool {
+        let Some(record) = self.stream_record(group) else { return false };
+        let is_present = |peer: &Peer| peer.is_reachable || now <= peer.heard_at + SILENCE_NANOS;
+        let voters = &record.assignment.targets.voters;
+        let present = voters.iter().filter(|node| self.peers.get(node).is_some_and(is_present));
+        self.founder_of(record).is_some_and(is_present) && 2 * present.count() > voters.len()
+    }
+
+    /// The record of a stream that is about to be created.
+    fn new_record(&self, call: &Call, group: GroupId, turn: &mut Turn<'_>) -> Result<StreamRecord> {
+        let mut record = StreamRecord::new(&call.account, &json::parse(&call.payload, false)?);
         NO_LEADER.when(self.directory.get(&record.account, &record.name).is_some())?;
-        let voters = self.place_stream(change.group, &record, None, turn);
+        let voters = self.place_new_stream(group, &record, turn);
         require_replicas(voters.len(), &record)?;
         record.phase = Phase::Creating;
         record.founder = Some(self.peers[&voters[0]].beat.boot);
         record.assignment.targets.voters = voters;
+        Ok(record)
+    }
+
+    fn place_new(&mut self, change: &Change, turn: &mut Turn<'_>) -> Result<()> {
+        let record = self.new_record(&change.call, change.group, turn)?;
         self.write_stream(change.group, record, turn);
         Ok(())
+    }
+
+    /// Starts a creation again under a new id, if its founder has stopped or cannot store it and another
+    /// node can. Returns whether it did.
+    fn replace_founder(&mut self, change: &mut Change, turn: &mut Turn<'_>) -> bool {
+        let can_found = |record: &StreamRecord| self.founder_of(record).is_some_and(Peer::can_store);
+        let is_stuck = |record: &&StreamRecord| record.phase == Phase::Creating && !can_found(record);
+        let Some(stuck) = self.stream_record(change.group).filter(is_stuck).cloned() else { return false };
+        let group = draw_group(change.group - METADATA, turn);
+        let Some(record) = self.new_record(&change.call, group, turn).ok().filter(can_found) else {
+            return false;
+        };
+        self.write_stream(change.group, stuck.tombstone(), turn);
+        self.write_stream(group, record, turn);
+        change.group = group;
+        true
     }
 
     /// Records a created or updated stream. Returns the last sequence written.
@@ -296,7 +347,7 @@ impl ControllerState {
                 }
                 // The record may or may not commit, so the call gets no answer.
                 Stage::Publishing(_) => {}
-                Stage::Loading | Stage::Placing | Stage::Preparing(_) => {
+                Stage::Loading | Stage::Placing | Stage::Preparing(_) | Stage::Prepared(..) => {
                     Request::Call(Box::new(change.call), 0).submit(METADATA, turn);
                 }
             }

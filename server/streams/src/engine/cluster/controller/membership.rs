@@ -71,6 +71,7 @@ impl Controller<'_> {
                 node,
                 profile: &peer.beat.profile,
                 is_available: true,
+                can_store: true,
                 is_healthy: true,
                 assigned: Assigned::default(),
             }));

@@ -1,6 +1,7 @@
 //! Keeps every stream assigned to enough nodes.
 
 use super::state::{Controller, Proposed};
+use crate::base::features::Features;
 use crate::base::json;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
@@ -28,6 +29,7 @@ impl<'a> Controller<'a> {
                 node,
                 profile: &record.profile,
                 is_available: peer.is_some_and(|peer| peer.accepts_replicas()),
+                can_store: peer.is_some_and(|peer| peer.can_store()),
                 is_healthy: peer.is_some_and(|peer| !peer.is_unhealthy),
                 assigned,
             });
@@ -43,12 +45,47 @@ impl<'a> Controller<'a> {
         excluded: Option<NodeId>,
         turn: &mut Turn<'_>,
     ) -> Vec<NodeId> {
+        let mut candidates = self.candidates();
+        candidates.retain(|candidate| Some(candidate.node) != excluded);
+        self.place_among(candidates, group, record, turn)
+    }
+
+    /// Chooses the nodes of a new stream, with its founder first. If too few nodes are available but they are
+    /// a majority, members that are down get the other replicas once they return.
+    pub(super) fn place_new_stream(
+        &self,
+        group: GroupId,
+        record: &StreamRecord,
+        turn: &mut Turn<'_>,
+    ) -> Vec<NodeId> {
+        let mut voters = self.place_stream(group, record, None, turn);
+        if voters.len() == record.replicas || 2 * voters.len() <= record.replicas {
+            return voters;
+        }
+        // A founder of an earlier version would wait for all nodes.
+        let can_found = |node: &NodeId| self.peers[node].release.features.has(Features::NODE_HEALTH);
+        let Some(founder) = voters.iter().position(can_found) else { return voters };
+        voters.swap(0, founder);
+        let mut candidates = self.candidates();
+        for candidate in &mut candidates {
+            candidate.is_available = true;
+        }
+        let mut record = record.clone();
+        record.assignment.targets.voters = voters;
+        self.place_among(candidates, group, &record, turn)
+    }
+
+    fn place_among(
+        &self,
+        mut candidates: Vec<Candidate<'_>>,
+        group: GroupId,
+        record: &StreamRecord,
+        turn: &mut Turn<'_>,
+    ) -> Vec<NodeId> {
         turn.budget.charge(json::steps(record.assignment.config.len()));
         let config = record.config();
-        let mut candidates = self.candidates();
         candidates.retain(|candidate| {
             self.has_storage(candidate, group, record, config.storage as usize, turn)
-                && Some(candidate.node) != excluded
                 && candidate.profile.has_tags(&config.placement.tags)
                 && config.placement.allows_cluster(&turn.common.network.settings.name)
         });

@@ -17,7 +17,7 @@ use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
 use std::collections::BTreeMap;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     /// Any call, before the catalogue sees it: this node is loading the call's account.
     Loading,
@@ -25,6 +25,9 @@ pub(super) enum Stage {
     Placing,
     /// The stream is checking an update under this ticket. With ticket 0, it is being created.
     Preparing(u64),
+    /// The stream's leader, with its node, has accepted this configuration. The change takes effect once this
+    /// node has read the stream's previous record. Until then the next controller can take it over.
+    Prepared(NodeId, String),
     /// The record with this sequence is on its way to all nodes.
     Publishing(u64),
 }
