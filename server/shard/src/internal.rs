@@ -6,6 +6,7 @@ pub use crate::collections::hash_ring;
 pub use crate::queue_groups::balance;
 pub use crate::registry::api::reads_payload as registry_reads_payload;
 pub use crate::shard::report::QueueCursor;
+pub use crate::shard::stream_report::StreamAccountReport;
 
 pub mod delivery {
     pub use crate::delivery::buffer_pool::BufferPool;

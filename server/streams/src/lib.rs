@@ -65,7 +65,7 @@ pub use context::host::{
     ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
 };
 #[doc(hidden)]
-pub use engine::GroupReport;
+pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};

@@ -13,6 +13,7 @@ mod reload;
 pub(crate) mod report;
 mod scheduler;
 mod shutdown;
+pub(crate) mod stream_report;
 mod teardown;
 mod traces;
 mod turn_budget;

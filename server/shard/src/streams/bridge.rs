@@ -57,6 +57,11 @@ impl Bridge {
         }
     }
 
+    /// The number of an account that streams know by this name.
+    pub fn account_id(&self, name: &str) -> Option<AccountId> {
+        self.state.accounts.get(name).copied()
+    }
+
     pub fn has_input(&self, bus: &Bus) -> bool {
         self.unfinished.is_some()
             || !self.state.answers.is_empty()

@@ -211,7 +211,11 @@ impl Consumer {
     /// The ack floor to report. A durable group delivers out of order, so its floor must also stay below the
     /// first pending or parked message.
     pub fn ack_floor(&self) -> Pair {
-        let Progress { floor, pending, exhausted, .. } = &self.progress;
+        self.ack_floor_of(&self.progress)
+    }
+
+    /// Like [`Consumer::ack_floor`], for the working copy or the committed progress.
+    pub fn ack_floor_of(&self, Progress { floor, pending, exhausted, .. }: &Progress) -> Pair {
         let open = pending.keys().next().copied().into_iter().chain(exhausted.at_least(0));
         let below = open.filter(|_| self.lanes.is_some()).map(|first| first - 1);
         Pair { stream_seq: below.fold(floor.stream_seq, u64::min), ..*floor }
