@@ -112,7 +112,7 @@ pub fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {
         .block_on(async { tokio::time::timeout(PATIENCE, flows).await })
         .expect("the flows end")
         .expect("no error");
-    assert_eq!(storing.page("/jsz")["streams"], 2);
+    assert_eq!(Nats::connect(storing, "").api("INFO", "")["streams"], 2);
 }
 
 async fn stream(context: &Context, name: &str) -> Outcome {

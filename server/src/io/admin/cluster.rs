@@ -145,19 +145,20 @@ pub(super) async fn meta_cluster(state: &AdminState) -> Option<Value> {
     let status = status(state).await.ok()?;
     let nodes: Vec<&Value> =
         status["nodes"].as_array()?.iter().filter(|node| node["removed"] != true).collect();
-    let mut meta = json!({ "name": status["name"], "cluster_size": nodes.len(), "pending": 0 });
+    let voters = nodes.iter().filter(|node| node["voter"] == true).count();
+    let mut meta = json!({
+        "name": status["name"], "cluster_size": nodes.len(), "quorum_needed": voters / 2 + 1, "pending": 0,
+    });
     if let Some(leader) = nodes.iter().find(|node| node["name"] == status["leader"]) {
         (meta["leader"], meta["peer"]) = (leader["name"].clone(), leader["id"].clone());
     }
-    if status["leader"] == status["server"] {
-        let replicas = nodes.iter().filter(|node| node["name"] != status["leader"]).map(|node| {
-            json!({
-                "name": node["name"], "current": node["current"], "offline": node["online"] == false,
-                "active": node["active"], "peer": node["id"],
-            })
-        });
-        meta["replicas"] = replicas.collect();
-    }
+    let replicas = nodes.iter().filter(|node| node["name"] != status["server"]).map(|node| {
+        json!({
+            "name": node["name"], "current": node["current"], "offline": node["online"] == false,
+            "active": node["active"], "peer": node["id"],
+        })
+    });
+    meta["replicas"] = replicas.collect();
     Some(meta)
 }
 

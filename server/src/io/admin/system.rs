@@ -21,7 +21,7 @@ use tokio::runtime::{Builder, Runtime};
 const HEARTBEAT_FIRST: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Request options and the corresponding query parameters.
-const OPTIONS: [(&str, &str); 15] = [
+const OPTIONS: [(&str, &str); 19] = [
     ("sort", "sort"),
     ("auth", "auth"),
     ("subscriptions", "subs"),
@@ -35,7 +35,11 @@ const OPTIONS: [(&str, &str); 15] = [
     ("accounts", "accounts"),
     ("streams", "streams"),
     ("consumer", "consumers"),
+    ("direct_consumer", "direct-consumers"),
     ("config", "config"),
+    ("leader_only", "leader-only"),
+    ("stream_leader_only", "stream-leader-only"),
+    ("raft", "raft"),
     ("include_unused", "unused"),
 ];
 
@@ -152,9 +156,13 @@ struct SystemRequest<'s> {
 impl SystemRequest<'_> {
     async fn of_server(&self, name: &str) -> Option<Result<Value, Response>> {
         let data = match name {
-            "VARZ" | "CONNZ" | "SUBSZ" | "ROUTEZ" | "GATEWAYZ" | "LEAFZ" | "ACCOUNTZ" | "JSZ" => {
+            "VARZ" | "CONNZ" | "SUBSZ" | "ROUTEZ" | "GATEWAYZ" | "LEAFZ" | "ACCOUNTZ" => {
                 self.page(&name.to_lowercase(), &[]).await
             }
+            "JSZ" => match self.page("jsz", &[]).await {
+                Err((_, _, text)) if text == nats::jsz::NOT_LEADER => return None,
+                page => page,
+            },
             "HEALTHZ" if self.state.draining.load(Ordering::Relaxed) => {
                 Ok(json!({ "status": "error", "status_code": 500 }))
             }
@@ -169,7 +177,7 @@ impl SystemRequest<'_> {
     }
 
     fn health_problem(&self) -> Option<String> {
-        self.state.streams_problem().or_else(|| self.state.control().resolver_problem().clone())
+        nats::health_problem(self.state, |switch| self.options[switch] == true)
     }
 
     /// Options cannot override `account`, because other accounts may import this service. Only `STATZ` can
@@ -187,7 +195,8 @@ impl SystemRequest<'_> {
                 page
             }),
             "INFO" => self.page("accountz", &only).await.map(|mut page| page["account_detail"].take()),
-            "JSZ" => self.page("jsz", &only).await.and_then(|page| {
+            // As in nats-server, this request has no `leader_only`.
+            "JSZ" => self.page("jsz", &[only[0], ("leader-only", "0")]).await.and_then(|page| {
                 page["account_details"].get(0).cloned().ok_or((500, TEXT, "jetstream not enabled".to_owned()))
             }),
             "STATZ" | "CONNS" => {
@@ -294,6 +303,9 @@ async fn statistics(state: &AdminState) -> Value {
     });
     all["routes"] = routes.collect();
     omit_empty(&mut all);
+    if let Some(jetstream) = nats::jsz::statsz(state).await {
+        all["jetstream"] = jetstream;
+    }
     json!({ "statsz": all })
 }
 

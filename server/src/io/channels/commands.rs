@@ -5,12 +5,13 @@ use crate::io::transport::dial::DialResult;
 use ringbolt_shard::DeadLetterReport;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::cluster::{ClusterStatus, LinkReport};
-use ringbolt_shard::internal::QueueCursor;
+use ringbolt_shard::internal::{QueueCursor, StreamAccountReport};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::{AgentCursor, AgentPage, ConnectionReport, PatternReport};
 use ringbolt_shard::monitoring::queues::QueueReport;
 use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
+use ringbolt_streams::{ReplicaCursor, ReplicaPage, ReplicaQuery};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -125,6 +126,17 @@ pub enum ShardQuery {
         subject: String,
         payload: Vec<u8>,
         answer: Sender<Vec<u8>>,
+    },
+    /// Those of the named accounts that have JetStream.
+    StreamAccounts {
+        names: Vec<String>,
+        answer: Sender<Vec<StreamAccountReport>>,
+    },
+    /// A page of the streams and replicas that the shard stores.
+    Replicas {
+        query: Arc<ReplicaQuery>,
+        from: ReplicaCursor,
+        answer: Sender<ReplicaPage>,
     },
     /// A page of dead letters.
     Letters {

@@ -106,6 +106,12 @@ impl<P: Platform> ShardLoop<P> {
                     let event = StreamsEvent::Ask { ticket, account: &account, subject: &subject, payload };
                     self.handle(now, Event::Streams(event))?;
                 }
+                ShardQuery::StreamAccounts { names, answer } => {
+                    let _ = answer.send(self.shard.report_stream_accounts(names));
+                }
+                ShardQuery::Replicas { query, from, answer } => {
+                    let _ = answer.send(self.shard.report_replicas(&query, &from, now));
+                }
                 ShardQuery::Letters { from, max, contents, answer } => {
                     let _ = answer.send(self.shard.letters(from, max, contents));
                 }

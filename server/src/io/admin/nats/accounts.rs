@@ -2,8 +2,8 @@
 
 use super::clustering::links;
 use super::connections::open;
-use super::jsz;
 use super::layout::render;
+use super::local_streams;
 use super::time;
 use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::{query_shard, unresponsive};
@@ -97,7 +97,7 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Respon
         None => None,
         Some(name) if names.iter().any(|known| known == name) => {
             let totals = totals(state).await?.remove(&**name).unwrap_or_default();
-            let jetstream_enabled = !jsz::infos(state, Some(name)).await?.is_empty();
+            let jetstream_enabled = local_streams::has_jetstream(state, name).await?;
             let name_tag = state.account_name(name);
             Some(Detail {
                 account_name: name.to_string(),

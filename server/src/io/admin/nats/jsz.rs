@@ -1,59 +1,122 @@
-//! `/jsz` and the stream sections of other pages, assembled from `$JS.API` responses.
+//! `/jsz` and the stream sections of other pages, which describe this server's own streams and replicas.
+//! [`infos`] and [`list`] cover the whole cluster.
 
 use super::clustering;
+use super::jsz_accounts::{self, ACCOUNTS_AT_ONCE};
+use super::local_streams::{LocalStreams, system_account};
 use crate::config::StreamSettings;
 use crate::io::admin::cluster::meta_cluster;
 use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::{request, response};
 use crate::io::admin::state::{AdminState, Response, TEXT};
-use ringbolt_shard::metrics::Counter;
-use ringbolt_streams::SyncPolicy;
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use ringbolt_streams::{ReplicaQuery, SyncPolicy};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 
 const ACCOUNTS_PER_PAGE: usize = 1024;
-/// Accounts queried concurrently.
-const ACCOUNTS_AT_ONCE: usize = 64;
+/// The refusal of `leader-only` by a server that does not lead the metadata.
+pub const NOT_LEADER: &str = "filtered response: not leader";
 
-/// The level of detail per account.
-#[derive(Clone, Copy)]
-struct Depth {
-    streams: bool,
-    consumers: bool,
-    config: bool,
+/// The parameters of `/jsz`.
+struct Options {
+    /// The only account to show.
+    account: Option<String>,
+    has_accounts: bool,
+    has_streams: bool,
+    has_raft_groups: bool,
+    /// Only the metadata leader answers.
+    is_leader_only: bool,
+    offset: usize,
+    limit: usize,
+    details: ReplicaQuery,
+}
+
+impl Options {
+    fn parse(query: &Query<'_>) -> Result<Options, Response> {
+        let has_accounts = query.boolean("accounts")?;
+        let has_streams = query.boolean("streams")?;
+        let has_consumers = query.boolean("consumers")?;
+        let has_direct_consumers = query.boolean("direct-consumers")?;
+        let has_config = query.boolean("config")?;
+        let offset = query.integer("offset")?.max(0) as usize;
+        let limit = match query.integer("limit")? {
+            0 => ACCOUNTS_PER_PAGE,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        };
+        Ok(Options {
+            account: query.text("acc").map(String::from),
+            has_accounts: has_accounts || has_streams || has_consumers,
+            has_streams: has_streams || has_consumers,
+            is_leader_only: query.boolean("leader-only")?,
+            has_raft_groups: query.boolean("raft")?,
+            offset,
+            limit,
+            details: ReplicaQuery {
+                is_leader_only: query.boolean("stream-leader-only")?,
+                has_consumers,
+                has_direct_consumers,
+                has_config,
+                ..ReplicaQuery::default()
+            },
+        })
+    }
+
+    /// The accounts in `account_details`.
+    fn shown(&self, local: &LocalStreams) -> Vec<String> {
+        let all = local.accounts.keys();
+        match &self.account {
+            Some(wanted) => all.filter(|&id| id == wanted).cloned().collect(),
+            None if self.has_accounts => all.skip(self.offset).take(self.limit).cloned().collect(),
+            None => Vec::new(),
+        }
+    }
 }
 
 pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
-    let [accounts, streams, consumers, config] =
-        ["accounts", "streams", "consumers", "config"].map(|flag| query.boolean(flag));
-    let (accounts, streams, consumers, config) = (accounts?, streams?, consumers?, config?);
-    let depth = Depth { streams: streams || consumers, consumers, config };
-    let (offset, limit) = (query.integer("offset")?.max(0) as usize, query.integer("limit")?);
-    let all = infos(state, None).await?;
-    let (mut page, sum) = (statistics(&all), state.sum());
-    page["total"] = json!(all.len());
-    page["streams"] = json!(total(&all, "/streams"));
-    page["consumers"] = json!(total(&all, "/consumers"));
-    page["messages"] = json!(sum.get(Counter::StreamMessages));
-    page["bytes"] = json!(total(&all, "/memory") + total(&all, "/storage"));
+    let options = Options::parse(query)?;
+    let mut local = LocalStreams::of_accounts(state).await?;
+    let meta = meta_cluster(state).await;
+    let leads = match &meta {
+        Some(meta) => leads_metadata(state, meta),
+        None => state.info.streams.is_some() && !state.is_clustered(),
+    };
+    if options.is_leader_only && !leads {
+        return Err((400, TEXT, NOT_LEADER.to_owned()));
+    }
+    let shown = options.shown(&local);
+    let mut details = ReplicaQuery { system_account: system_account(state), ..options.details };
+    if options.has_streams {
+        details.accounts.extend(shown.iter().cloned());
+    }
+    local.add_streams(state, details).await?;
+
+    let totals = local.totals;
+    let mut page = statistics(state, &local);
+    page["total"] = json!(local.accounts.len());
+    page["streams"] = json!(totals.streams);
+    page["consumers"] = json!(totals.consumers);
+    page["messages"] = json!(totals.messages);
+    page["bytes"] = json!(totals.stored[0] + totals.stored[1]);
+    for (key, count) in [("streams_leader", totals.streams_led), ("consumers_leader", totals.consumers_led)] {
+        if options.has_raft_groups && count > 0 {
+            page[key] = json!(count);
+        }
+    }
     match &state.info.streams {
         Some(settings) => (page["config"], page["limits"]) = configuration(settings),
         None => {
             (page["config"], page["disabled"]) = (json!({ "max_memory": 0, "max_storage": 0 }), json!(true));
         }
     }
-    if let Some(meta) = meta_cluster(state).await {
-        (page["meta_cluster"], page["ha_assets"]) = (meta, json!(sum.get(Counter::ClusterReplicas)));
+    if let Some(meta) = meta {
+        page["meta_cluster"] = meta;
     }
-    let wanted = query.text("acc");
-    let shown = all
-        .iter()
-        .filter(|info| wanted.as_ref().map_or(accounts || depth.streams, |name| info["id"] == **name));
-    let mut details = Vec::new();
-    for info in shown.skip(offset).take(if limit > 0 { limit as usize } else { ACCOUNTS_PER_PAGE }) {
-        details.push(account(state, info, depth).await?);
+    local.accounts.retain(|id, _| shown.binary_search(id).is_ok());
+    if !local.accounts.is_empty() {
+        page["account_details"] =
+            jsz_accounts::describe(state, local.accounts, options.has_raft_groups).await;
     }
-    put(&mut page, "account_details", details);
     Ok(clustering::page(state, page))
 }
 
@@ -61,8 +124,10 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Respon
 pub(super) async fn summary(state: &AdminState) -> Value {
     let Some((config, limits)) = state.info.streams.as_ref().map(configuration) else { return json!({}) };
     let mut summary = json!({ "config": config, "limits": limits });
-    if let Ok(all) = infos(state, None).await {
-        summary["stats"] = statistics(&all);
+    if let Ok(mut local) = LocalStreams::of_accounts(state).await
+        && local.add_streams(state, ReplicaQuery::default()).await.is_ok()
+    {
+        summary["stats"] = statistics(state, &local);
     }
     if let Some(meta) = meta_cluster(state).await {
         summary["meta"] = meta;
@@ -70,44 +135,34 @@ pub(super) async fn summary(state: &AdminState) -> Value {
     summary
 }
 
-/// `$JS.API.INFO` plus `id` for each account with streams enabled, or for `only`.
-pub async fn infos(state: &AdminState, only: Option<&str>) -> Result<Vec<Value>, Response> {
-    if state.info.streams.is_none() {
-        return Ok(Vec::new());
+/// The `jetstream` section of `STATSZ`, if the server has streams. As in nats-server, it omits the store's
+/// directory, and only the metadata leader names the cluster and lists the other nodes.
+pub async fn statsz(state: &AdminState) -> Option<Value> {
+    state.info.streams.as_ref()?;
+    let mut summary = summary(state).await;
+    summary["config"].as_object_mut()?.remove("store_dir");
+    if let Some(meta) = summary.get_mut("meta")
+        && !leads_metadata(state, meta)
+    {
+        meta["name"] = json!("_meta_");
+        meta.as_object_mut()?.remove("replicas");
     }
-    if !state.ready.load(Ordering::Relaxed) {
-        return Err((503, TEXT, "streams are being recovered\n".to_owned()));
-    }
-    // Monitoring must not wait for an election.
-    if state.metadata_problem().is_some() {
-        return Ok(Vec::new());
-    }
-    let system =
-        state.system_account().and_then(|system| state.settings().account(system.0).map(str::to_owned));
-    let (mut names, mut infos) = (state.settings().account_names(), Vec::new());
-    names.retain(|name| Some(name) != system.as_ref() && only.is_none_or(|only| only == name));
-    for some in names.chunks(ACCOUNTS_AT_ONCE) {
-        let asked: Vec<_> = some.iter().map(|name| request(state, name, "INFO", String::new())).collect();
-        for (name, asked) in some.iter().zip(asked) {
-            let mut info = response(asked).await?;
-            info["id"] = json!(name);
-            infos.extend(info["error"].is_null().then_some(info));
-        }
-    }
-    Ok(infos)
+    Some(summary)
 }
 
-fn total(infos: &[Value], pointer: &str) -> u64 {
-    infos.iter().filter_map(|info| info.pointer(pointer)?.as_u64()).fold(0, u64::saturating_add)
+fn leads_metadata(state: &AdminState, meta: &Value) -> bool {
+    meta["leader"] == state.info.server_name.as_str()
 }
 
-fn statistics(infos: &[Value]) -> Value {
-    let sum = |pointer| total(infos, pointer);
-    let level = infos.first().and_then(|info| info["api"]["level"].as_u64()).unwrap_or(0);
+fn statistics(state: &AdminState, local: &LocalStreams) -> Value {
+    let totals = &local.totals;
+    let level = if state.info.streams.is_some() { json!(COMPATIBLE_API_LEVEL) } else { json!(0) };
+    // The metadata counts as one. Consumers have no Raft groups of their own.
+    let raft_groups = totals.replicated_streams + u64::from(state.is_clustered());
     json!({
-        "memory": sum("/memory"), "storage": sum("/storage"), "reserved_memory": sum("/reserved_memory"),
-        "reserved_storage": sum("/reserved_storage"), "accounts": infos.len(), "ha_assets": 0,
-        "api": { "level": level, "total": sum("/api/total"), "errors": sum("/api/errors") },
+        "memory": totals.stored[0], "storage": totals.stored[1], "reserved_memory": totals.reserved[0],
+        "reserved_storage": totals.reserved[1], "accounts": local.accounts.len(), "ha_assets": raft_groups,
+        "api": { "level": level, "total": totals.api_calls[0], "errors": totals.api_calls[1] },
     })
 }
 
@@ -127,32 +182,30 @@ fn configuration(StreamSettings { directory, rules, .. }: &StreamSettings) -> (V
     (without_empty(config), without_empty(limits))
 }
 
-async fn account(state: &AdminState, info: &Value, depth: Depth) -> Result<Value, Response> {
-    let id = info["id"].as_str().unwrap_or_default();
-    let mut detail = statistics(std::slice::from_ref(info));
-    (detail["name"], detail["id"], detail["accounts"]) = (json!(state.account_name(id)), json!(id), json!(0));
-    if !depth.streams {
-        return Ok(detail);
+/// `$JS.API.INFO` plus `id` for each account with streams enabled.
+pub async fn infos(state: &AdminState) -> Result<Vec<Value>, Response> {
+    if state.info.streams.is_none() {
+        return Ok(Vec::new());
     }
-    let mut streams = Vec::new();
-    for info in list(state, id, "STREAM.LIST", "streams").await? {
-        let name = info["config"]["name"].as_str().unwrap_or_default();
-        let mut stream = without_empty(json!({
-            "name": name, "created": info["created"], "cluster": info["cluster"], "state": info["state"],
-            "config": depth.config.then_some(&info["config"]), "mirror": info["mirror"],
-            "sources": info["sources"],
-        }));
-        if depth.consumers && info["state"]["consumer_count"] != 0 {
-            let mut consumers = list(state, id, &format!("CONSUMER.LIST.{name}"), "consumers").await?;
-            for consumer in consumers.iter_mut().filter_map(Value::as_object_mut).filter(|_| !depth.config) {
-                consumer.remove("config");
-            }
-            put(&mut stream, "consumer_detail", consumers);
+    if !state.ready.load(Ordering::Relaxed) {
+        return Err((503, TEXT, "streams are being recovered\n".to_owned()));
+    }
+    // Monitoring must not wait for an election.
+    if state.metadata_problem().is_some() {
+        return Ok(Vec::new());
+    }
+    let system = system_account(state);
+    let (mut names, mut infos) = (state.settings().account_names(), Vec::new());
+    names.retain(|name| Some(name) != system.as_ref());
+    for some in names.chunks(ACCOUNTS_AT_ONCE) {
+        let asked: Vec<_> = some.iter().map(|name| request(state, name, "INFO", String::new())).collect();
+        for (name, asked) in some.iter().zip(asked) {
+            let mut info = response(asked).await?;
+            info["id"] = json!(name);
+            infos.extend(info["error"].is_null().then_some(info));
         }
-        streams.push(stream);
     }
-    put(&mut detail, "stream_detail", streams);
-    Ok(detail)
+    Ok(infos)
 }
 
 /// All pages of a list.
@@ -171,12 +224,6 @@ pub async fn list(
         if page["total"].as_u64() <= Some(all.len() as u64) {
             return Ok(all);
         }
-    }
-}
-
-fn put(object: &mut Value, key: &str, list: Vec<Value>) {
-    if !list.is_empty() {
-        object[key] = list.into();
     }
 }
 

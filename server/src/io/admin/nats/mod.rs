@@ -6,7 +6,9 @@ mod clustering;
 pub(super) mod connections;
 mod connz;
 pub(super) mod jsz;
+mod jsz_accounts;
 mod layout;
+mod local_streams;
 mod subsz;
 mod time;
 mod varz;
@@ -52,13 +54,18 @@ fn health(state: &AdminState, query: &Query<'_>) -> Option<Response> {
     if let Some(refusal) = HEALTH_SWITCHES.iter().find_map(|switch| query.boolean(switch).err()) {
         return Some(refusal);
     }
+    let error = health_problem(state, |switch| query.boolean(switch) == Ok(true))?;
+    Some((503, JSON, serde_json::json!({ "status": "unavailable", "error": error }).to_string()))
+}
+
+/// Why the health check fails with the switches that are set, if it does.
+pub(super) fn health_problem(state: &AdminState, is_set: impl Fn(&str) -> bool) -> Option<String> {
     // Liveness probes use these parameters, and a restart fixes neither a full disk nor lost data.
-    let is_of_server = HEALTH_SWITCHES[..3].iter().any(|switch| query.boolean(switch) == Ok(true));
-    let is_of_metadata = query.boolean("js-meta-only") == Ok(true);
+    let is_of_server = HEALTH_SWITCHES[..3].iter().any(|switch| is_set(switch));
+    let is_of_metadata = is_set("js-meta-only");
     let error = if is_of_metadata { state.metadata_problem() } else { state.streams_problem() };
     let error = error.or_else(|| state.control().resolver_problem().clone().filter(|_| !is_of_metadata));
-    let error = error.filter(|_| !is_of_server)?;
-    Some((503, JSON, serde_json::json!({ "status": "unavailable", "error": error }).to_string()))
+    error.filter(|_| !is_of_server)
 }
 
 /// The HTML index of the pages.

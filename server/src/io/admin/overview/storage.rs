@@ -80,7 +80,7 @@ async fn accounts(state: &AdminState) -> Result<Vec<String>, Response> {
             "streams cannot be listed: this node lacks the cluster's current metadata\n".into(),
         ));
     }
-    let all = jsz::infos(state, None).await?;
+    let all = jsz::infos(state).await?;
     Ok(all.iter().filter(|info| info["streams"] != 0).map(|info| Text.format(&info["id"])).collect())
 }
 
