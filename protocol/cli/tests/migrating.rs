@@ -1,25 +1,36 @@
-//! `ringbolt migrate` from real nats-servers. `migrating.py` has the scenario.
+//! `ringbolt migrate` from real nats-servers. `migrating.py` and `migrating_cluster.py` have the
+//! scenarios.
 
 use crate::support::{PROGRAM, isolated};
 use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python};
 use std::process::Command;
 
-fn migrate_from(source: Option<Command>) {
+fn migrate_from(source: Option<Command>, script: &str) {
     let (Some(source), Some(mut python)) = (source, python()) else { return };
     let target = Server::start(&["--shards", "2"]);
-    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/migrating.py")).arg(source.get_program());
+    python.arg(format!("{}/tests/{script}", env!("CARGO_MANIFEST_DIR"))).arg(source.get_program());
     let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
 fn streams_consumers_buckets_and_objects_arrive_unchanged() {
-    migrate_from(nats_server());
+    migrate_from(nats_server(), "migrating.py");
 }
 
 #[test]
 fn the_same_holds_for_nats_server_2_10() {
-    migrate_from(nats_server_2_10());
+    migrate_from(nats_server_2_10(), "migrating.py");
+}
+
+#[test]
+fn redeliveries_after_leaving_a_cluster_are_counted_and_can_be_accepted() {
+    migrate_from(nats_server(), "migrating_cluster.py");
+}
+
+#[test]
+fn consumers_that_a_snapshot_of_a_2_10_cluster_lacks_are_copied_too() {
+    migrate_from(nats_server_2_10(), "migrating_cluster.py");
 }
 
 #[test]

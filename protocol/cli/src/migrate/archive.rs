@@ -1,8 +1,9 @@
-//! Before 2.15, nats-server's snapshots cannot hold streams or consumers that are in memory. This module
-//! reads such a stream through the API and writes the snapshot that 2.15 would: the state, the consumers, the
-//! messages and an empty entry.
+//! Before 2.15, nats-server's snapshots hold only what is on the disk of the stream's leader. This module
+//! reads any other stream through the API and writes the snapshot that 2.15 would: the state, the consumers,
+//! the messages and an empty entry.
 
 use super::copy::Restore;
+use super::positions::items;
 use super::server::{Server, number};
 use super::verify::is_durable;
 use crate::failure::Result;
@@ -22,6 +23,21 @@ fn append(archive: &mut Writer<Vec<u8>>, time: i64, sequence: u64, [name, header
     archive.write_all(&[&head, name, headers, payload].concat()).expect(IN_MEMORY);
 }
 
+/// Whether a snapshot of the source would lack the stream's messages or one of its durable consumers.
+pub fn is_needed<'a>(source: &Server, stream: &Value, consumers: impl Iterator<Item = &'a Value>) -> bool {
+    let leader = &stream["cluster"]["leader"];
+    let is_missing = |consumer: &Value| {
+        let cluster = &consumer["cluster"];
+        let is_on_leader = cluster["leader"].is_null()
+            || cluster["leader"] == *leader
+            || items(&cluster["replicas"]).any(|replica| replica["name"] == *leader);
+        consumer["config"]["mem_storage"] == true || !is_on_leader
+    };
+    let mut durables = consumers.filter(|consumer| is_durable(consumer));
+    let is_incomplete = stream["config"]["storage"] == "memory" || durables.any(is_missing);
+    is_incomplete && !source.client.is_server_compatible(2, 15, 0)
+}
+
 pub async fn copy(
     [source, target]: &[Server; 2],
     name: &str,
@@ -36,11 +52,9 @@ pub async fn copy(
     archive.write_all(b"NATSARC1").expect(IN_MEMORY);
     append(&mut archive, 0, 0, [b"state.json", b"", state.to_string().as_bytes()]);
     for (name, consumer) in consumers {
-        if number(&consumer["num_ack_pending"]) > 0 {
-            let why = "has unacknowledged messages, which this nats-server cannot export for this stream";
-            return Err(source.failure(format!("consumer {name} {why}: let its workers finish them")));
-        }
-        let position = json!({ "delivered": consumer["delivered"], "ack_floor": consumer["ack_floor"] });
+        // The API does not show which messages above the ack floor are unacknowledged.
+        let resumes_at = if number(&consumer["num_ack_pending"]) > 0 { "ack_floor" } else { "delivered" };
+        let position = json!({ "delivered": consumer[resumes_at], "ack_floor": consumer["ack_floor"] });
         let saved = json!({ "config": consumer["config"], "state": position }).to_string();
         append(&mut archive, 0, 0, [format!("consumers/{name}").as_bytes(), b"", saved.as_bytes()]);
     }

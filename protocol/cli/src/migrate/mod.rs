@@ -6,6 +6,7 @@ mod copy;
 mod login;
 mod positions;
 mod progress;
+mod redelivery;
 mod server;
 mod verify;
 
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use server::{Server, number};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use verify::{Compared, Stop, Verified, copier_of, is_durable, verify};
+use verify::{Compared, Stop, Verified, copier_of, verify};
 
 #[derive(clap::Args)]
 pub struct Migrate {
@@ -33,6 +34,9 @@ pub struct Migrate {
     /// Delete a target stream that differs and copy it again, unless it has newer messages
     #[arg(long)]
     replace: bool,
+    /// Accept that consumers deliver messages again if the source exports only their ack floors
+    #[arg(long)]
+    redeliver: bool,
     /// Compare without copying
     #[arg(long, conflicts_with_all = ["replace", "replicas"])]
     verify_only: bool,
@@ -56,7 +60,7 @@ impl Migrate {
             let source = connect("source", &self.source, self.source_creds.as_deref()).await?;
             let target = connect("target", &self.target, None).await?;
             let [from, to] = [&source, &target].map(|server| server.client.server_info());
-            if to.go.starts_with("go1") || from.server_id == to.server_id {
+            if target.is_nats_server() || from.server_id == to.server_id {
                 return Err(
                     Status::Usage.because("the target must be a ringbolt server other than the source")
                 );
@@ -97,24 +101,43 @@ impl Migrate {
         }
         let mut rows = Vec::new();
         // A client may have used a stream while the later ones were copied.
-        for (name, (copied, Verified { messages, consumers, last })) in done {
+        for (name, (copied, Verified { messages, consumers, last, .. })) in done {
             if !self.verify_only {
                 drop_sourcing_consumers(&servers[1], name).await?;
             }
-            match verify(servers, name, last, out).await {
-                Ok(_) => rows.push(
-                    json!({ "stream": name, "compared": messages, "consumers": consumers, "copied": copied }),
-                ),
+            let verified = verify(servers, name, last, out).await;
+            match verified.and_then(|verified| self.accept_redeliveries(name, &verified, out)) {
+                Ok(redelivered) => rows.push(json!({
+                    "stream": name, "compared": messages, "consumers": consumers, "copied": copied,
+                    "redelivered": redelivered,
+                })),
                 Err(stop) => report(name, stop)?,
             }
         }
         failed.extend(self.selected(&servers[0]).await?.into_keys().filter(|name| !names.contains(name)));
-        out.table(&["/stream", "/compared", "/consumers", "/copied"], &rows)?;
+        out.table(&["/stream", "/compared", "/consumers", "/copied", "/redelivered"], &rows)?;
         if !failed.is_empty() {
             return Err(Status::Failed.because(format!("not verified: {}", failed.join(", "))));
         }
         out.note(format!("Streams verified: {}", rows.len()));
         Ok(())
+    }
+
+    /// Reports the messages that consumers will deliver again, and returns their number if it is accepted.
+    fn accept_redeliveries(&self, name: &str, verified: &Verified, out: Output) -> Compared<u64> {
+        for redelivery in &verified.redeliveries {
+            out.note(format!("{name}: {redelivery}"));
+        }
+        let total = verified.redeliveries.iter().map(|redelivery| redelivery.messages).sum();
+        if total > 0 && !self.redeliver {
+            let why = format!(
+                "{} will be delivered again, because the source exports only ack floors: accept that with \
+                 --redeliver, or let the workers finish on the source before you copy the stream again",
+                redelivery::count_text(total)
+            );
+            return Err(Status::Failed.because(why).into());
+        }
+        Ok(total)
     }
 
     /// The first sequence to compare.
@@ -173,10 +196,7 @@ impl Migrate {
         let [source, _] = servers;
         let mut info = source.info(name).await?;
         info["positions"] = positions::read(source, name, &info).await?;
-        let is_unsaved = |consumer: &Value| is_durable(consumer) && consumer["config"]["mem_storage"] == true;
-        let is_in_memory =
-            info["config"]["storage"] == "memory" || source.consumers(name).await?.values().any(is_unsaved);
-        if is_in_memory && !source.client.is_server_compatible(2, 15, 0) {
+        if archive::is_needed(source, &info, source.consumers(name).await?.values()) {
             archive::copy(servers, name, &info, self.replicas, out).await?;
         } else {
             copy::copy(servers, name, info["positions"].take(), self.replicas, out).await?;

@@ -56,7 +56,9 @@ pub async fn read(server: &Server, stream: &str, info: &Value) -> Result<Value> 
         sources.push(copied_to(server, info, origin).await?.unwrap_or(0));
     }
     for (name, consumer) in server.consumers(stream).await? {
-        if consumer["config"]["deliver_policy"] != "last_per_subject" || consumer["num_pending"] == 0 {
+        // A consumer with unacknowledged messages may resume at its ack floor.
+        let is_finished = consumer["num_pending"] == 0 && consumer["num_ack_pending"] == 0;
+        if consumer["config"]["deliver_policy"] != "last_per_subject" || is_finished {
             continue;
         }
         let created: Option<jiff::Timestamp> = consumer["created"].as_str().and_then(|own| own.parse().ok());

@@ -64,6 +64,11 @@ impl Server {
         Err(Status::Connection.because(format!("{role} {host}:{port}: {reason}")))
     }
 
+    /// Whether the server is a nats-server, as opposed to ringbolt.
+    pub fn is_nats_server(&self) -> bool {
+        self.client.server_info().go.starts_with("go1")
+    }
+
     pub fn failure(&self, why: impl Display) -> Failure {
         Status::Failed.because(why).about(self.role)
     }

@@ -2,6 +2,7 @@
 
 use super::positions::{copied_to, items, status};
 use super::progress::Progress;
+use super::redelivery::{Redelivery, lacks_start, loses_acks};
 use super::server::{Server, Stored, number};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -35,12 +36,12 @@ impl From<Failure> for Stop {
 
 pub type Compared<T = ()> = Result<T, Stop>;
 
-#[derive(Clone, Copy)]
 pub struct Verified {
     pub messages: u64,
     pub consumers: usize,
     /// The last sequence that both servers had.
     pub last: u64,
+    pub redeliveries: Vec<Redelivery>,
 }
 
 struct Comparison<'a> {
@@ -85,6 +86,7 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
         generated: Cell::new(0),
         copied_at: ours["created"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default(),
     };
+    let stream = &theirs;
     let (theirs, ours) = (&theirs["state"], &ours["state"]);
     let last = number(&theirs["last_seq"]).min(number(&ours["last_seq"]));
     let first = number(&theirs["first_seq"]).min(number(&ours["first_seq"])).max(start.min(last)).max(1);
@@ -104,8 +106,8 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
     if !is_moving {
         same("the message count", &theirs["messages"], &ours["messages"])?;
     }
-    let consumers = comparison.consumers().await?;
-    Ok(Verified { messages: comparison.progress.done.get(), consumers, last })
+    let (consumers, redeliveries) = comparison.consumers(stream).await?;
+    Ok(Verified { messages: comparison.progress.done.get(), consumers, last, redeliveries })
 }
 
 /// A stream's info, which shows its positions only once it has asked its origins.
@@ -201,14 +203,24 @@ impl Comparison<'_> {
         Err(Stop::Differs(format!("message {sequence} is only on the {}", holder.role)))
     }
 
-    async fn consumers(&self) -> Compared<usize> {
+    /// Returns the number of compared consumers, and those that will deliver messages again. `stream` is the
+    /// source's info.
+    async fn consumers(&self, stream: &Value) -> Compared<(usize, Vec<Redelivery>)> {
         let [source, target] = self.servers;
         let (mut all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
+        let may_redeliver = loses_acks(source, stream, all.values());
+        let mut redeliveries = Vec::new();
         all.retain(|_, consumer| is_durable(consumer) && copier_of(consumer).is_none());
         for (name, theirs) in &all {
             let ours = copies
                 .get(name)
                 .ok_or_else(|| Stop::Differs(format!("consumer {name} is only on the source")))?;
+            if (may_redeliver || lacks_start(theirs))
+                && let Some(redelivery) = Redelivery::between(theirs, ours)
+            {
+                redeliveries.extend((redelivery.messages > 0).then_some(redelivery));
+                continue;
+            }
             let check = |path: &str| {
                 let [theirs, ours] = [theirs, ours].map(|info| info.pointer(path).unwrap_or_default());
                 same(&format!("{} of consumer {name}", &path[1..]), theirs, ours)
@@ -222,6 +234,6 @@ impl Comparison<'_> {
                 check("/num_ack_pending")?;
             }
         }
-        Ok(all.len())
+        Ok((all.len(), redeliveries))
     }
 }
