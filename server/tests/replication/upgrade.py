@@ -1,139 +1,95 @@
-"""Upgrades a cluster of three nodes one node at a time, and uses it in every mix of the two builds.
+"""Upgrades a cluster of three nodes one node at a time under load, and rolls one node back on the way.
 
-Usage: upgrade.py RELEASED_SERVER CURRENT_SERVER
+Usage: upgrade.py RELEASED_SERVER CURRENT_SERVER LINEARIZABILITY_CHECKER
 """
 
 import asyncio
-import json
-import os
-import shutil
 import signal
-import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Awaitable, Callable
-from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any, TypeVar
 
-import nats
-from nats.aio.client import Client
+from loopback import NUMBERS, PATIENCE, Node, eventually, workspace
 from nats.aio.msg import Msg
 
-T = TypeVar("T")
-PATIENCE = 120
-TOKEN = "a-token-for-the-admin-api-test"
-STREAMS = ["ORDERS", "KV_state"]
-# No other test process uses this loopback address.
-HOST = f"127.{os.getpid() >> 8 & 255}.{os.getpid() & 255}.252"
+sys.path.append(str(Path(__file__).resolve().parent / "faults"))
+import verdict
+import workload
+
+STREAMS = ["ORDERS", "KV_state", *workload.STREAMS]
+# The index of the node that restarts, and its build from then on.
+STEPS = [(0, "current"), (1, "current"), (1, "released"), (1, "current"), (2, "current")]
 
 
-async def eventually(step: Callable[..., Awaitable[T]], *arguments: object) -> T:
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        try:
-            return await step(*arguments)
-        except (OSError, AssertionError, nats.errors.Error):
-            if time.monotonic() > deadline:
-                raise
-            await asyncio.sleep(0.1)
-
-
-async def ignore_error(_error: Exception) -> None:
-    pass
-
-
-class Node:
-    """A server, and a client of it that is also an agent with the node's name as its capability."""
-
-    client: Client
-    process: subprocess.Popen[bytes] | None = None
-
-    def __init__(self, program: Path, number: int) -> None:
-        self.program, self.number, self.name = program, number, f"n{number}"
+class Agent(Node):
+    """A node whose client is also an agent with the node's name as its capability."""
 
     async def start(self) -> None:
-        routes = ",".join(f"{HOST}:{16222 + other}" for other in range(3))
-        flags = (
-            f"--name {self.name} --shards 2 --wait efficient --native off --streams-directory {self.name}"
-            f" --nats {HOST}:{14222 + self.number} --admin {HOST}:{18222 + self.number}"
-            f" --cluster {HOST}:{16222 + self.number} --cluster-name test --cluster-routes {routes}"
-            " --cluster-election-timeout 1s --admin-token-file token"
-        )
-        await eventually(self.bind_ports)
-        self.spawn(flags)
-        self.client = await eventually(self.connect)
+        await super().start()
         await self.client.subscribe(f"echo.{self.name}", cb=self.answer)
         await self.client.subscribe(f"$REG.agent.{self.name}.>", cb=self.answer)
         await self.ask("$REG.register", name=self.name, inbox=self.name, caps=[self.name])
 
-    def spawn(self, flags: str) -> None:
-        with Path(f"{self.name}.log").open("a") as log:
-            self.process = subprocess.Popen([self.program, *flags.split()], env={}, stdout=log, stderr=log)
-
-    async def bind_ports(self) -> None:
-        """The kernel releases the listeners of a ring shortly after its process has gone."""
-        for first in (14222, 16222, 18222):
-            listener = await asyncio.get_running_loop().create_server(
-                asyncio.Protocol, HOST, first + self.number
-            )
-            listener.close()
-
-    async def connect(self) -> Client:
-        url = f"nats://{HOST}:{14222 + self.number}"
-        return await nats.connect(url, allow_reconnect=False, reconnect_time_wait=0.1, error_cb=ignore_error)
-
     async def answer(self, message: Msg) -> None:
         await message.respond(self.name.encode())
 
-    async def stop(self, how: signal.Signals) -> None:
-        assert self.process and self.process.poll() is None, f"{self.name} has exited"
-        counts = [
-            line for line in self.http("GET", "/metrics").splitlines() if "invalid_frames_total{" in line
-        ]
-        assert counts and all(line.endswith(" 0") for line in counts), (self.name, counts)
-        await self.client.close()
-        self.process.send_signal(how)
-        status = await asyncio.to_thread(self.process.wait, PATIENCE)
-        assert how == signal.SIGKILL or status == 0, f"{self.name} exited with {status}"
 
-    def http(self, method: str, path: str) -> str:
-        connection = HTTPConnection(HOST, 18222 + self.number, timeout=30)
-        connection.request(method, path, headers={"Ringbolt-Admin": "1", "Authorization": f"Bearer {TOKEN}"})
-        return connection.getresponse().read().decode()
+class Load:
+    """The clients of the fault test. Each stays with one node, and reconnects when that node restarts."""
 
-    async def ask(self, subject: str, /, **request: object) -> Any:
-        payload = json.dumps(request).encode() if request else b""
-        answer = json.loads((await self.client.request(subject, payload, 5)).data)
-        assert "error" not in answer, (self.name, subject, answer)
-        return answer
+    def __init__(self) -> None:
+        self.record = workload.Workload(seed=0)
+        self.writers: list[asyncio.Task[None]] = []
+        self.readers: list[asyncio.Task[None]] = []
 
-    async def replicas(self, stream: str) -> Any:
-        """Fails unless the stream has three current replicas."""
-        cluster = (await self.ask(f"$JS.API.STREAM.INFO.{stream}"))["cluster"]
-        assert [peer["current"] for peer in cluster.get("replicas", [])] == [True, True], (stream, cluster)
-        return cluster
+    async def start(self, nodes: list[Node], tasks: asyncio.TaskGroup) -> None:
+        await eventually(workload.create, nodes[0].client, len(nodes))
+        for node in nodes:
+            client = await workload.connect(node.url)
+            bucket = await eventually(client.jetstream(timeout=workload.TIMEOUT).key_value, "B")
+            self.writers.append(tasks.create_task(self.record.use_bucket(node.name, bucket)))
+            self.writers.append(tasks.create_task(self.record.publish(node.name, client)))
+            self.readers.append(tasks.create_task(self.record.consume(node.name, client)))
 
-    async def lead(self, stream: str) -> None:
-        if (await self.replicas(stream))["leader"] != self.name:
-            await self.ask(f"$JS.API.STREAM.LEADER.STEPDOWN.{stream}", placement={"preferred": self.name})
-            assert (await self.replicas(stream))["leader"] == self.name
+    async def is_served(self, nodes: list[Node]) -> None:
+        """Waits until each kind of call has succeeded several more times through each of these nodes."""
+        before = self.record.progress.copy()
 
-    async def lead_metadata(self) -> None:
-        if json.loads(self.http("GET", "/cluster")).get("leader") != self.name:
-            answer = self.http("POST", f"/cluster/step-down?preferred={self.name}")
-            assert json.loads(self.http("GET", "/cluster")).get("leader") == self.name, answer
+        async def progress() -> None:
+            assert not (stuck := self.record.stuck([node.name for node in nodes], before)), stuck
 
-    async def create(self, name: str, **config: object) -> None:
-        await eventually(lambda: self.ask(f"$JS.API.STREAM.CREATE.{name}", name=name, **config))
+        await eventually(progress)
+
+    async def finish(self, nodes: list[Node]) -> list[workload.Contents]:
+        """Returns the contents of the load's streams, on which all replicas must agree."""
+
+        async def is_consumed() -> None:
+            assert await workload.is_consumed(nodes[0].client), "the consumer has unfinished messages"
+
+        self.record.is_writing = False
+        await asyncio.wait_for(asyncio.gather(*self.writers), PATIENCE)
+        await eventually(is_consumed)
+        for reader in self.readers:
+            reader.cancel()
+        copies = []
+        for node in nodes:
+            copies.append([await eventually(self.read_replica, node, name) for name in workload.STREAMS])
+            await eventually(is_consumed)
+            assert copies[-1] == copies[0], f"the replicas of {node.name} and {nodes[0].name} differ"
+        return copies[0]
+
+    async def read_replica(self, node: Node, stream: str) -> workload.Contents:
+        await node.lead(stream)
+        contents = await workload.read_all(node.client, stream)
+        assert (await node.replicas(stream))["leader"] == node.name
+        return contents
 
 
-class Workload:
+class Orders:
     """Order N has the sequence N and the payload N. The key `count` holds the number of orders."""
 
     def __init__(self) -> None:
-        self.orders = 0
+        self.count = 0
         self.revision = 0
         self.archives: list[str] = []
 
@@ -145,17 +101,17 @@ class Workload:
 
     async def order(self, node: Node) -> None:
         """Publishes, consumes and counts one order through this node."""
-        self.orders += 1
-        payload, streams = b"%d" % self.orders, node.client.jetstream(timeout=5)
-        headers = {"Nats-Msg-Id": str(self.orders)}
+        self.count += 1
+        payload, streams = b"%d" % self.count, node.client.jetstream(timeout=5)
+        headers = {"Nats-Msg-Id": str(self.count)}
         assert (
             await eventually(lambda: streams.publish("orders", payload, headers=headers))
-        ).seq == self.orders
+        ).seq == self.count
         headers["Nats-Expected-Last-Subject-Sequence"] = str(self.revision)
         stored = await eventually(lambda: streams.publish("$KV.state.count", payload, headers=headers))
         self.revision = stored.seq
         message = await eventually(self.pull, node)
-        assert message.data == payload, f"order {message.data!r} was delivered in place of {self.orders}"
+        assert message.data == payload, f"order {message.data!r} was delivered in place of {self.count}"
         await eventually(node.client.request, message.reply, b"+ACK", 5)
 
     async def pull(self, node: Node) -> Msg:
@@ -170,7 +126,7 @@ class Workload:
         self.archives.append(name)
         await node.create(name, mirror={"name": "ORDERS"})
         await eventually(node.ask, f"$JS.API.STREAM.INFO.{name}")
-        await eventually(self.has_orders, node, name, self.orders)
+        await eventually(self.has_orders, node, name, self.count)
         update = {"name": name, "mirror": {"name": "ORDERS"}, "num_replicas": 3}
         await eventually(lambda: node.ask(f"$JS.API.STREAM.UPDATE.{name}", **update))
         await eventually(node.replicas, name)
@@ -183,13 +139,13 @@ class Workload:
         """Reads the replicas of the node that leads the streams."""
         streams = leader.client.jetstream(timeout=30)
         for stream in ["ORDERS", *self.archives]:
-            await eventually(self.has_orders, leader, stream, self.orders)
-        for sequence in range(1, self.orders + 1):
+            await eventually(self.has_orders, leader, stream, self.count)
+        for sequence in range(1, self.count + 1):
             assert (await eventually(streams.get_msg, "ORDERS", sequence)).data == b"%d" % sequence
         entry = await eventually(streams.get_msg, "KV_state", self.revision)
-        assert entry.data == b"%d" % self.orders
+        assert entry.data == b"%d" % self.count
         consumer = await eventually(leader.ask, "$JS.API.CONSUMER.INFO.ORDERS.packer")
-        assert consumer["ack_floor"]["stream_seq"] == self.orders, consumer
+        assert consumer["ack_floor"]["stream_seq"] == self.count, consumer
 
 
 async def reach(sender: Node, receiver: Node) -> None:
@@ -216,62 +172,108 @@ async def hand_over(sender: Node, receiver: Node) -> None:
     await second.unsubscribe()
 
 
-async def exercise(nodes: list[Node], workload: Workload, has_failovers: bool) -> None:
+async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> None:
     """Makes each node the leader of everything, and uses the cluster through all nodes."""
     for leader in nodes:
         others = [node for node in nodes if node is not leader]
-        await eventually(leader.lead_metadata)
-        for stream in STREAMS:
-            await eventually(leader.lead, stream)
+        await lead_everything(leader)
         for node in nodes:
-            await workload.order(node)
+            await orders.order(node)
         for node in others:
             await eventually(reach, leader, node)
             await hand_over(leader, node)
-        await workload.archive(others[0])
-        await workload.verify(leader)
+        await orders.archive(others[0])
+        await orders.verify(leader)
         if has_failovers:
             await leader.stop(signal.SIGKILL)
             for node in others:
-                await workload.order(node)
+                await orders.order(node)
             await leader.start()
 
 
-async def upgrade(nodes: list[Node], current: Path) -> None:
-    workload = Workload()
-    await asyncio.gather(*(node.start() for node in nodes))
-    await workload.set_up(nodes[0])
-    await exercise(nodes, workload, has_failovers=False)
-    for node in nodes:
+async def lead_everything(node: Node) -> None:
+    await eventually(node.lead_metadata)
+    for stream in STREAMS:
+        await eventually(node.lead, stream)
+
+
+async def create_without(absent: Node, leader: Node, stream: str) -> bool:
+    """Returns whether this metadata leader creates a stream with three replicas while a node is down."""
+
+    async def is_down() -> None:
+        online = {node["name"]: node["online"] for node in (await leader.cluster())["nodes"]}
+        assert not online[absent.name], f"{leader.name} does not list {absent.name} as down"
+
+    async def create() -> None:
+        await leader.lead_metadata()
+        await leader.ask(f"$JS.API.STREAM.CREATE.{stream}", name=stream, num_replicas=3)
+
+    await eventually(is_down)
+    await eventually(leader.lead_metadata)
+    try:
+        await eventually(create, seconds=10)
+    except AssertionError as error:
+        print(f"{leader.name} refuses to create {stream} while {absent.name} is down: {error}", flush=True)
+        return False
+    streams = leader.client.jetstream(timeout=5)
+    await eventually(lambda: streams.publish(stream, stream.encode(), headers={"Nats-Msg-Id": stream}))
+    print(f"{leader.name} creates {stream} while {absent.name} is down", flush=True)
+    return True
+
+
+async def upgrade(nodes: list[Node], builds: dict[str, Path], load: Load) -> list[str]:
+    """Returns the streams that the current build refused to create."""
+    orders, refused = Orders(), []
+    await orders.set_up(nodes[0])
+    await exercise(nodes, orders, has_failovers=False)
+    for step, (index, build) in enumerate(STEPS, 1):
+        node, others = nodes[index], nodes[:index] + nodes[index + 1 :]
+        await lead_everything(node)
         await node.stop(signal.SIGTERM)
-        for other in nodes:
-            if other is not node:
-                await workload.order(other)
-        node.program = current
+        await load.is_served(others)
+        for other in others:
+            await orders.order(other)
+        stream, is_created = f"STEP_{step}", False
+        if upgraded := [other for other in others if other.program == builds["current"]]:
+            is_created = await create_without(node, upgraded[0], stream)
+            refused += [] if is_created else [stream]
+        node.program = builds[build]
         await node.start()
-        await exercise(nodes, workload, has_failovers=node is not nodes[-1])
-        print(f"{node.name} is upgraded, and all {workload.orders} orders are on each node", flush=True)
+        await eventually(node.is_healthy)
+        await load.is_served(nodes)
+        if is_created:
+            await eventually(node.lead, stream)
+            assert (await eventually(node.client.jetstream().get_msg, stream, 1)).data == stream.encode()
+        await exercise(nodes, orders, has_failovers=step < len(STEPS))
+        print(
+            f"{node.name} runs the {build} build, and all {orders.count} orders are on each node", flush=True
+        )
+    return refused
+
+
+async def run(nodes: list[Node], builds: dict[str, Path], checker: Path) -> None:
+    load = Load()
+    await asyncio.gather(*(node.start() for node in nodes))
+    async with asyncio.TaskGroup() as tasks:
+        await load.start(nodes, tasks)
+        refused = await upgrade(nodes, builds, load)
+        log, bucket = await load.finish(nodes)
     for node in nodes:
         await node.stop(signal.SIGTERM)
+    verdict.check_log(load.record, log)
+    print(f"All {len(log)} acknowledged messages are stored once on each node, and were delivered")
+    verdict.check_bucket(load.record.history, bucket, checker, Path.cwd())
+    assert not refused, f"the current build did not create {refused} while a node was down"
 
 
 def main() -> None:
-    if len(sys.argv) != 3:
+    if len(sys.argv) != 4:
         sys.exit(__doc__)
-    released, current = (Path(path).resolve() for path in sys.argv[1:])
-    directory = tempfile.mkdtemp(prefix="ringbolt-upgrade-")
-    print(f"A failed run keeps its stores and logs in {directory}", flush=True)
-    os.chdir(directory)
-    Path("token").write_text(TOKEN)
-    nodes = [Node(released, number) for number in range(3)]
-    try:
-        asyncio.run(upgrade(nodes, current))
-    finally:
-        for node in nodes:
-            if node.process:
-                node.process.kill()
-                node.process.wait()
-    shutil.rmtree(directory)
+    released, current, checker = (Path(path).resolve(strict=True) for path in sys.argv[1:])
+    nodes: list[Node] = [Agent(released, number, "--cluster-election-timeout 1s") for number in NUMBERS]
+    with workspace(nodes, "ringbolt-upgrade-"):
+        asyncio.run(run(nodes, {"released": released, "current": current}, checker))
+    print("PASS")
 
 
 if __name__ == "__main__":

@@ -32,6 +32,7 @@ from workload import (
     api,
     connect,
     create,
+    is_consumed,
     read_all,
 )
 
@@ -68,12 +69,9 @@ class Run:
     async def serve(self, nodes: list[Node]) -> None:
         """Waits until each kind of call has succeeded several more times through each of these nodes."""
         before = self.workload.progress.copy()
-        wanted = [
-            (node.name, kind) for node in nodes for kind in ("publish", "consume", "get", "put", "update")
-        ]
 
         async def progress() -> bool:
-            if stuck := [key for key in wanted if self.workload.progress[key] < before[key] + 5]:
+            if stuck := self.workload.stuck([node.name for node in nodes], before):
                 raise TimeoutError(stuck)
             return True
 
@@ -164,8 +162,7 @@ class Run:
         print(f"healed in {time.monotonic() - started:.1f} s", flush=True)
 
     async def is_consumed(self) -> bool:
-        info = await api(self.clients[self.nodes[0]], "CONSUMER.INFO.LOG.reader")
-        return bool(info["num_pending"] == info["num_ack_pending"] == 0)
+        return await is_consumed(self.clients[self.nodes[0]])
 
     async def read_replica(self, node: Node, stream: str) -> Contents | None:
         """Only a leader serves consumers, so the replica must lead while it is read."""

@@ -52,6 +52,11 @@ async def create(client: Client, replicas: int) -> bool:
     return True
 
 
+async def is_consumed(client: Client) -> bool:
+    info = await api(client, "CONSUMER.INFO.LOG.reader")
+    return bool(info["num_pending"] == info["num_ack_pending"] == 0)
+
+
 async def read_all(client: Client, stream: str) -> Contents:
     js, contents = client.jetstream(), Contents()
     info = await js.stream_info(stream)
@@ -77,6 +82,11 @@ class Workload:
         self.confirmed: dict[int, int] = {}
         # Successful calls by node and kind.
         self.progress: Counter[tuple[str, str]] = Counter()
+
+    def stuck(self, nodes: list[str], before: Counter[tuple[str, str]]) -> list[tuple[str, str]]:
+        """The nodes and kinds of call with fewer than five successes since `progress` was `before`."""
+        wanted = itertools.product(nodes, ("publish", "consume", "get", "put", "update"))
+        return [key for key in wanted if self.progress[key] < before[key] + 5]
 
     async def publish(self, node: str, client: Client) -> None:
         """Repeats each message under the same id until it is acknowledged."""
