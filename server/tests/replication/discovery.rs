@@ -82,7 +82,7 @@ fn multicast_joins_only_nodes_with_the_key() {
 }
 
 #[test]
-fn incomplete_discovery_settings_are_refused() {
+fn incomplete_or_invalid_cluster_settings_are_refused() {
     let node = "--cluster 127.0.0.1:0 --name a --cluster-name east";
     for (flags, text) in [
         ("--cluster-dns bus.test".to_owned(), "needs a route listener"),
@@ -91,6 +91,7 @@ fn incomplete_discovery_settings_are_refused() {
         (format!("{node} --cluster-multicast yes"), "keys new token"),
         (format!("{node} --cluster-multicast-key-file key"), "has no effect"),
         (format!("{node} --cluster-multicast-group 127.0.0.1:1"), "multicast address"),
+        (format!("{node} --cluster-catch-up-rate 1KiB"), "cluster_catch_up_rate"),
     ] {
         let output = program().arg("check-config").args(flags.split(' ')).output().expect("it runs");
         assert_eq!(output.status.code(), Some(2), "{flags}");

@@ -80,6 +80,7 @@ export const API = {
   wrongSequence: 10071,
   notClustered: 10074,
   storeFailed: 10077,
+  offline: 10118,
 } as const;
 
 export function invalid(message: string): RingboltError {
@@ -101,6 +102,7 @@ export function hasApiCode(error: unknown, apiCode: number): error is RingboltEr
 /** The request had no effect, and may succeed later. */
 export function isUnavailable(error: unknown): boolean {
   if (!(error instanceof RingboltError)) return false;
+  if (error.apiCode === API.offline) return true;
   return error.status === 503 && (!error.apiCode || error.apiCode === API.noLeader);
 }
 

@@ -83,3 +83,17 @@ fn a_wiped_node_catches_up_on_many_streams_within_its_memory() {
     assert!(has_caught_up && peak < MEMORY_BYTES, "{has_caught_up}, {peak} bytes");
     cluster.converge("G7", 3);
 }
+
+#[test]
+fn all_shards_of_a_node_share_its_catch_up_rate() {
+    const RATE: u64 = 2_000_000;
+    let mut cluster = with_filled_streams(20);
+    cluster.wipe(2);
+    cluster.nodes[2].shard_count = 3;
+    cluster.nodes[2].cluster.catch_up_rate = RATE;
+    let start = cluster.env.now;
+    cluster.start(2);
+    assert!(cluster.run_until(60 * SECOND, |cluster| is_healthy(cluster, 2)));
+    let seconds = (cluster.env.now - start) / SECOND;
+    assert!((9..20).contains(&seconds), "20 MB took {seconds} s");
+}
