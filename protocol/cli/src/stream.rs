@@ -164,7 +164,7 @@ impl Action {
             }
             Self::List => {
                 let mut infos = Vec::new();
-                for info in streams.list_streams().await? {
+                for info in streams.list_all_streams().await? {
                     let mut shown = json!(info);
                     if info.lacks_leader() {
                         out.note(format!("{} has no leader, so its size is unknown", info.config.name));

@@ -51,3 +51,16 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
         prints 3 refused ringbolt pub a x -s 127.0.0.1:7700"#,
     );
 }
+
+#[test]
+fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
+    isolated(
+        r#""$SERVER" cluster start --streams
+        ringbolt stream add LOST lost; ringbolt stream add KEPT kept --replicas 3
+        node=$(ringbolt nodes streams | awk '$2 == "LOST" { print $5 }')
+        kill -KILL $("$SERVER" cluster status | awk -v node=$node '$1 == node { print $2 }')
+        await prints 0 'LOST has no leader' ringbolt stream list
+        prints 0 KEPT ringbolt stream list
+        prints 1 'stream is offline' ringbolt stream info LOST"#,
+    );
+}

@@ -1,7 +1,7 @@
 //! Requests to the JSON APIs of streams and the registry, with retries across reconnects and elections.
 
 use crate::client::Client;
-use crate::error::{Error, Result};
+use crate::error::{Error, OFFLINE, Result};
 use crate::message::{Ack, Message, Publish};
 use crate::options::after;
 use serde::de::DeserializeOwned;
@@ -55,6 +55,8 @@ impl Client {
         let is_idempotent = retry != Retry::IfUnapplied;
         let mut attempt_time = if is_idempotent { ATTEMPT_TIME } else { Duration::MAX };
         let (mut no_responders, mut may_be_applied) = (0, false);
+        // Only reads get this error, and it says more than the timeout of the last attempt.
+        let mut offline = None;
         loop {
             let lasting = move |error| match may_be_applied && retry == Retry::Write {
                 true => Error::Uncertain(format!("one attempt got no answer, and the next failed: {error}")),
@@ -73,8 +75,11 @@ impl Client {
                 return Err(lasting(error));
             }
             no_responders += u32::from(error == Error::NoResponders && !may_be_applied);
+            if matches!(error, Error::Api { error_code: OFFLINE, .. }) {
+                offline = Some(error.clone());
+            }
             if no_responders > NO_RESPONDERS_MAX || Instant::now() + RETRY_DELAY >= deadline {
-                return Err(if may_be_applied { Error::TimedOut } else { error });
+                return Err(if may_be_applied { offline.unwrap_or(Error::TimedOut) } else { error });
             }
             self.sleep(RETRY_DELAY).await;
         }

@@ -41,6 +41,9 @@ pub enum Error {
     TaskCanceled,
 }
 
+/// The error code of a stream whose nodes are all down.
+pub(crate) const OFFLINE: u32 = 10118;
+
 impl Error {
     /// Whether a reconnect or a leader election can cause this error, so that a retry may succeed.
     pub fn is_transient(&self) -> bool {
@@ -70,7 +73,6 @@ impl Error {
     /// Whether the error is transient and the operation certainly had no effect.
     pub(crate) fn is_unavailable(&self) -> bool {
         const NO_LEADER: u32 = 10008;
-        const OFFLINE: u32 = 10118;
         matches!(
             self,
             Error::NoResponders

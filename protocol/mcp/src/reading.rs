@@ -151,7 +151,7 @@ impl Bus {
             keys.retain(is_wanted);
             return Ok(Reply(json!({ "total": keys.len(), "keys": keys[..limit.min(keys.len())] })));
         }
-        let mut all = client.streams().list_streams().await?;
+        let mut all = client.streams().list_all_streams().await?;
         all.retain(|info| is_wanted(&info.config.name));
         all.sort_by(|one, other| one.config.name.cmp(&other.config.name));
         let streams = all.iter().take(limit).map(|info| {

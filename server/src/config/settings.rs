@@ -225,7 +225,7 @@ settings! {
              at least ten times their round-trip time.";
         cluster_catch_up_rate: "SIZE" = "256MiB", Normal Restart Public,
             "Bytes per second at which this node copies replicas that are new or far behind, for all streams \
-             together. At least 1MiB. A stream that grows faster does not catch up until it slows down.";
+             together. From 1MiB to 1024GiB. A stream that grows faster stays behind until it slows down.";
         cluster_unique_tag: "TEXT" = "", Normal Restart Public,
             "Tag prefix, such as `az:`. The replicas of a stream must be on nodes that differ in this tag.";
         server_tags: "LIST" = "", Normal Restart Public,

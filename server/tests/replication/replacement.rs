@@ -69,13 +69,15 @@ fn an_empty_node_is_unhealthy_while_another_replica_is_paused() {
         let page = http::get(&cluster.node(wiped).admin, "/healthz?js-meta-only=true");
         (page.status == 200).then_some(())
     });
+    await_some("a started node", || {
+        (http::get(&cluster.node(wiped).admin, "/readyz").status == 200).then_some(())
+    });
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(3) {
         assert!(!is_healthy(&cluster, wiped), "the node has no replica yet");
         assert_eq!(readiness(&cluster, wiped), "503 catching up");
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(http::get(&cluster.node(wiped).admin, "/readyz").status, 200);
 
     cluster.node(paused).signal("CONT");
     await_some("a healthy node", || is_healthy(&cluster, wiped).then_some(()));

@@ -71,8 +71,14 @@ impl Streams {
         self.query(&format!("STREAM.INFO.{}", token("stream", stream)?), &()).await
     }
 
+    /// Fails if a stream has no leader.
     pub async fn list_streams(&self) -> Result<Vec<StreamInfo>> {
         self.list("STREAM.LIST").await
+    }
+
+    /// Also lists the streams that [have no leader](StreamInfo::lacks_leader), if the server describes them.
+    pub async fn list_all_streams(&self) -> Result<Vec<StreamInfo>> {
+        self.list_with("STREAM.LIST", |info: &StreamInfo, missing| info.config.name == missing).await
     }
 
     pub async fn delete_stream(&self, stream: &str) -> Result<()> {
@@ -153,6 +159,15 @@ impl Streams {
     }
 
     pub(crate) async fn list<T: DeserializeOwned>(&self, operation: &str) -> Result<Vec<T>> {
+        self.list_with(operation, |_, _| false).await
+    }
+
+    /// Fails if the server reports a name as missing, unless an item `stands_for` that name.
+    async fn list_with<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        stands_for: fn(&T, &str) -> bool,
+    ) -> Result<Vec<T>> {
         #[derive(Deserialize)]
         struct Page<T> {
             total: usize,
@@ -164,11 +179,14 @@ impl Streams {
         loop {
             let offset = all.len();
             let page: Page<T> = self.query(operation, &json!({ "offset": offset })).await?;
-            if let Some(missing) = page.missing.filter(|names| !names.is_empty()) {
+            let items = page.streams.unwrap_or_default();
+            let mut missing = page.missing.unwrap_or_default();
+            missing.retain(|name| !items.iter().any(|item| stands_for(item, name)));
+            if !missing.is_empty() {
                 let description = format!("unavailable: {}", missing.join(", "));
                 return Err(Error::Api { code: 503, error_code: 0, description });
             }
-            all.extend(page.streams.unwrap_or_default());
+            all.extend(items);
             if all.len() == offset || all.len() >= page.total {
                 return Ok(all);
             }

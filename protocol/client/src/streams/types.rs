@@ -65,7 +65,7 @@ pub struct StreamInfo {
 }
 
 impl StreamInfo {
-    /// Whether this is an item of a list for a stream without a leader. Its `state` is then unknown, and zero.
+    /// Whether this item of a list is a stream without a leader. Its `state` is then unknown, and zero.
     pub fn lacks_leader(&self) -> bool {
         self.extra
             .get("cluster")

@@ -159,7 +159,11 @@ mod tests {
     #[test]
     fn node_table_is_followed_by_the_problems_of_unhealthy_nodes() {
         let problems = json!([{ "name": "disk_full", "description": "its disk is full" }]);
-        let node = |name, is_healthy| json!({ "name": name, "reachable": true, "healthy": is_healthy, "problems": problems });
+        let node = |name, is_healthy| {
+            json!({
+                "name": name, "reachable": true, "healthy": is_healthy, "problems": problems,
+            })
+        };
         let text = nodes(&json!({ "nodes": [node("a", true), node("b", false)] }));
         assert!(text.contains("unhealthy") && text.ends_with("\nb: its disk is full\n"), "{text}");
         assert!(!text.contains("\na: "), "{text}");

@@ -22,6 +22,7 @@ mod pages;
 mod peer_watch;
 mod query;
 mod queues;
+mod replica_wait;
 mod security_metrics;
 mod server;
 mod server_info;

@@ -4,8 +4,8 @@ use super::cpu_usage::CpuUsage;
 use super::history::History;
 use super::liveness::Liveness;
 use super::pages::Requests;
-use super::query::Query;
 use super::queues::QueueMonitor;
+use super::replica_wait::{ReplicaWait, Replicas};
 use super::security_metrics::SecurityMetrics;
 use super::server_info::ServerInfo;
 use super::settings::Settings;
@@ -68,8 +68,7 @@ pub struct AdminState {
     /// All shards have started.
     pub ready: AtomicBool,
     pub draining: AtomicBool,
-    /// A readiness probe has found all replicas current since the start.
-    has_caught_up: AtomicBool,
+    replica_wait: Mutex<ReplicaWait>,
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<CpuUsage>,
@@ -115,7 +114,7 @@ impl AdminState {
             query_sender,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-            has_caught_up: AtomicBool::new(false),
+            replica_wait: Mutex::default(),
             stop: AtomicBool::new(false),
             requests: Requests::default(),
             usage: Mutex::new(CpuUsage::new(Instant::now())),
@@ -268,12 +267,21 @@ impl AdminState {
             .or_else(|| (missing > 0).then(|| format!("replicas that are absent or behind: {missing}")))
     }
 
-    /// Answers `/readyz`. With `replicas=current`, a node that has started is not ready until all its
-    /// replicas have been current once. Later failures leave it ready, because they often affect all nodes.
-    pub(super) fn readiness(&self, query: &Query<'_>) -> Response {
-        let awaits_replicas = match query.get("replicas").as_deref() {
+    fn has_awaited_replicas(&self) -> bool {
+        let sum = self.sum();
+        let replicas = match self.replicas_problem() {
+            None => Replicas::Current,
+            Some(_) if sum.get(Counter::ClusterCatchingUp) > 0 => Replicas::Copying,
+            Some(_) => Replicas::Missing(sum.get(Counter::ClusterReplicasMissing)),
+        };
+        self.replica_wait.lock().unwrap_or_else(PoisonError::into_inner).observe(replicas, Instant::now())
+    }
+
+    /// Answers `/readyz`. With `replicas=current`, a node that has started also waits for its replicas.
+    pub(super) fn readiness(&self, replicas: Option<&str>) -> Response {
+        let awaits_replicas = match replicas {
             None => false,
-            Some("current") => !self.has_caught_up.load(Ordering::Relaxed),
+            Some("current") => true,
             Some(_) => return (400, TEXT, "the only value of 'replicas' is 'current'\n".to_owned()),
         };
         let problem = if self.draining.load(Ordering::Relaxed) {
@@ -282,10 +290,9 @@ impl AdminState {
             "incompatible"
         } else if !self.has_started() {
             "starting"
-        } else if awaits_replicas && self.replicas_problem().is_some() {
+        } else if awaits_replicas && !self.has_awaited_replicas() {
             "catching up"
         } else {
-            self.has_caught_up.fetch_or(awaits_replicas, Ordering::Relaxed);
             return (200, TEXT, "ready\n".to_owned());
         };
         (503, TEXT, format!("{problem}\n"))

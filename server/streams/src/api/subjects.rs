@@ -99,6 +99,8 @@ pub enum RequestKind {
     Call(Verb, &'static str),
 }
 
+pub const PULL_PREFIX: &str = "$JS.API.CONSUMER.MSG.NEXT.";
+
 /// A parsed request subject.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
@@ -149,7 +151,7 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
     }
     for (prefix, kind) in [
         ("$JS.API.DIRECT.GET.", RequestKind::Direct),
-        ("$JS.API.CONSUMER.MSG.NEXT.", RequestKind::Next),
+        (PULL_PREFIX, RequestKind::Next),
         ("$JS.FC.", RequestKind::Flow),
         (restore::CHUNKS, RequestKind::Transfer),
         (restore::SNAPSHOT_ACKS, RequestKind::Transfer),

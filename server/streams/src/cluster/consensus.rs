@@ -61,6 +61,8 @@ pub struct Consensus {
     unsynced: VecDeque<Unsynced>,
     /// The leader's request to take over (`MsgTimeoutNow`), held until this replica may campaign.
     takeover: Option<Message>,
+    /// This replica votes as if its log ended here, while that is its last committed entry.
+    disowned_after: Option<Point>,
     /// The last term with a known leader.
     last_led_term: u64,
     ticks: u64,
@@ -182,6 +184,7 @@ impl Consensus {
             members,
             unsynced: VecDeque::new(),
             takeover: None,
+            disowned_after: None,
             last_led_term: term,
             ticks: 0,
             silent_ticks: 0,
@@ -276,6 +279,17 @@ impl Consensus {
     pub fn follow(&mut self, term: u64, leader: ReplicaId) {
         self.node.raft.become_follower(term, leader);
         self.silent_ticks = 0;
+        self.disowned_after.take_if(|_| leader != 0);
+    }
+
+    /// On a leader that is about to step down: lets it vote for replicas that lack its uncommitted entries.
+    /// That is safe until it hears of another leader, because nobody else can have counted its copy of them.
+    pub fn disown_uncommitted(&mut self) {
+        let committed = self.point(self.commit());
+        // An entry of an earlier term may have been committed by an earlier leader.
+        if committed.term == self.term() {
+            self.disowned_after = Some(committed);
+        }
     }
 
     /// Stops protecting a leader that is known to be gone: this follower grants votes from now on, and
@@ -312,10 +326,15 @@ impl Consensus {
 
     /// Passes a received message to Raft.
     pub fn step(&mut self, message: &RaftMessage<'_>) {
+        let is_complete = |end: Point| end.index == self.commit() && message.log >= end;
+        let is_excused = message.is_campaign() && self.disowned_after.is_some_and(is_complete);
+        let log_end = if is_excused { message.log.max(self.last()) } else { message.log };
         let Some(message) = from_wire(message).filter(|_| self.unsynced.len() < UNSYNCED_MAX) else { return };
+        let message = Message { log_term: log_end.term, index: log_end.index, ..message };
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_from_leader && message.term >= self.term() {
             self.silent_ticks = 0;
+            self.disowned_after = None;
         }
         match message.msg_type {
             MessageType::MsgTimeoutNow => self.takeover = Some(message),

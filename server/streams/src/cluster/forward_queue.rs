@@ -4,10 +4,12 @@
 //! the queue sends it to the next leader ahead of newer requests.
 
 use super::wire::{Message, Request};
+use crate::api::subjects::PULL_PREFIX;
 use crate::base::frame;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
 use crate::base::time::{MILLISECOND, SECOND};
+use crate::context::content::Status;
 use crate::context::network::View;
 use crate::context::turn::Turn;
 use std::collections::VecDeque;
@@ -42,6 +44,8 @@ struct Window {
     /// The value of `sent` in the last probe that the leader has answered.
     confirmed: usize,
     probe_at: u64,
+    /// Pulls may be waiting at the leader.
+    has_pulls: bool,
     /// Set once the tenure seems to be over.
     ending: Option<Ending>,
 }
@@ -58,7 +62,7 @@ struct Ending {
 
 impl Window {
     fn new(leader: Leader) -> Window {
-        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, ending: None }
+        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, has_pulls: false, ending: None }
     }
 
     fn end(&mut self, now: u64) -> &mut Ending {
@@ -66,6 +70,17 @@ impl Window {
             self.probe_at = 0;
         }
         self.ending.get_or_insert(Ending { since: now, drain_until: now + DRAIN_NANOS, is_returning: false })
+    }
+
+    /// Stops waiting for a leader that has failed, and tells the clients of its pulls to pull again.
+    fn abandon(&mut self, turn: &mut Turn<'_>) {
+        self.confirmed = self.sent;
+        if std::mem::take(&mut self.has_pulls) {
+            for pull in turn.common.network.pulls.take(self.leader.tenure) {
+                turn.budget.charge(1);
+                turn.status(pull.reply.within(&pull.account), &Status::LEADERSHIP_CHANGE);
+            }
+        }
     }
 
     fn probe(&mut self, group: GroupId, turn: &mut Turn<'_>) {
@@ -131,6 +146,12 @@ impl ForwardQueue {
         if window.sent == window.confirmed {
             window.probe_at = turn.clock.now + POLL_NANOS;
         }
+        if let Request::Direct(input) = &request
+            && input.subject.starts_with(PULL_PREFIX)
+        {
+            window.has_pulls = true;
+            turn.common.network.pulls.insert(leader.tenure, input);
+        }
         window.sent += Message::Request(leader.tenure, request).send(leader.node, group, turn);
         turn.common.network.gauges.forwarded += 1;
         if window.sent - window.probed >= WINDOW_BYTES / 8 {
@@ -165,7 +186,7 @@ impl ForwardQueue {
             let is_lost = next.is_some() && !turn.common.network.view.is_reachable(window.leader.node);
             let ending = window.end(now);
             if ending.drain_until <= now || is_lost && !ending.is_returning {
-                window.confirmed = window.sent;
+                window.abandon(turn);
                 return (true, None);
             }
         }
@@ -194,7 +215,13 @@ impl ForwardQueue {
             Message::Returned(tenure, request) => {
                 self.leader.take_if(|leader| leader.tenure == tenure);
                 let window = self.window.as_mut().filter(|window| window.leader.tenure == tenure);
-                let ending = window.map(|window| window.end(now));
+                let ending = window.map(|window| {
+                    // A pull that comes back goes to the next leader, so it must not be ended.
+                    let is_pull =
+                        matches!(&request, Request::Direct(it) if it.subject.starts_with(PULL_PREFIX));
+                    window.has_pulls &= !is_pull;
+                    window.end(now)
+                });
                 let Some(ending) = ending.filter(|ending| now < ending.since + RETURN_NANOS) else {
                     return Some(request);
                 };
@@ -206,8 +233,11 @@ impl ForwardQueue {
                 self.leader.take_if(|leader| has_ended && leader.tenure == tenure);
                 let window = self.window.as_mut().filter(|window| window.leader.tenure == tenure)?;
                 window.confirmed = bytes.clamp(window.confirmed, window.sent);
-                if has_ended && bytes >= window.sent {
-                    self.window = None;
+                let may_have_restarted = view.changes(node) != window.leader.node_changes;
+                match has_ended && bytes >= window.sent {
+                    true if window.has_pulls && may_have_restarted => window.end(now).drain_until = now,
+                    true => self.window = None,
+                    false => {}
                 }
             }
             _ => {}
@@ -245,6 +275,10 @@ impl ForwardQueue {
     /// The bytes of waiting and unconfirmed requests.
     pub fn bytes(&self) -> usize {
         self.waiting_bytes + self.unconfirmed_bytes()
+    }
+
+    pub fn has_pulls(&self) -> bool {
+        self.window.as_ref().is_some_and(|window| window.has_pulls)
     }
 
     pub fn is_idle(&self) -> bool {

@@ -69,7 +69,7 @@ impl Forwarder {
     /// Searches for leaders at once, because nodes may have come or gone.
     pub fn on_view_change(&mut self) {
         for (&group, queue) in &mut self.queues {
-            if !queue.is_idle() || group == METADATA {
+            if !queue.is_idle() || queue.has_pulls() || group == METADATA {
                 queue.locate_at = 0;
                 self.scheduler.wake(group);
             }
@@ -80,7 +80,7 @@ impl Forwarder {
     pub fn on_served(&mut self, group: GroupId) {
         if let Some(queue) = self.queues.get_mut(&group) {
             queue.forget_leader();
-            if !queue.is_idle() {
+            if !queue.is_idle() || queue.has_pulls() {
                 self.scheduler.wake(group);
             }
         }
@@ -219,7 +219,8 @@ impl Drain {
     }
 
     fn needs_leader(&self) -> bool {
-        self.leader.is_none() && (self.queue.first_deadline().is_some() || self.group == METADATA)
+        let has_clients = self.queue.first_deadline().is_some() || self.queue.has_pulls();
+        self.leader.is_none() && (has_clients || self.group == METADATA)
     }
 
     /// When the first waiting request can be sent or must be refused.

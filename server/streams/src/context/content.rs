@@ -73,6 +73,7 @@ pub struct Status {
 
 impl Status {
     pub(crate) const CONSUMER_DELETED: Status = Status::new(409, "Consumer Deleted");
+    pub(crate) const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
     pub const HEARTBEAT: Status = Status::new(100, "Idle Heartbeat");
 
     pub const fn new(code: u16, description: &'static str) -> Status {

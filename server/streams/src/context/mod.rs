@@ -3,6 +3,7 @@
 pub mod catch_up_budget;
 pub mod content;
 pub mod election_log;
+pub mod forwarded_pulls;
 pub mod host;
 pub mod input;
 pub mod network;

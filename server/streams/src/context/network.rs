@@ -5,6 +5,7 @@
 
 use super::catch_up_budget::CatchUpBudget;
 use super::election_log::ElectionLog;
+use super::forwarded_pulls::ForwardedPulls;
 use super::host::Host;
 use crate::base::features::{Features, Release};
 use crate::base::frame;
@@ -129,6 +130,7 @@ pub struct Network {
     pub no_progress_until: u64,
     pub catch_ups: CatchUpBudget,
     pub election_log: ElectionLog,
+    pub pulls: ForwardedPulls,
     /// The version and features that this node advertises. Simulations remove them to act as version 0.2.0.
     pub release: Option<Release>,
     /// The node is not ready until this monotonic time, because it has received input that it cannot decode.

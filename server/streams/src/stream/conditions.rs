@@ -17,7 +17,7 @@ pub struct Conditions {
     pub is_log_blocked: bool,
     /// In a cluster: the disk must write pending entries before the replica takes more.
     pub is_behind_disk: bool,
-    /// In a cluster: this node lacks the stream's account, is near its storage limit, or was instructed not to
+    /// In a cluster: this node lacks the stream's account, is near its storage limit, or was told not to
     /// lead streams.
     pub avoids_leading: bool,
 }

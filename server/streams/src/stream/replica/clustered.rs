@@ -2,10 +2,10 @@
 //! unless noted.
 
 use super::gauges::ReplicaGauges;
-use super::handback::Handback;
 use super::state::Group;
 use crate::api::requests::Call;
 use crate::base::members::GroupId;
+use crate::base::node::NodeId;
 use crate::base::time::Time;
 use crate::config::metadata_records::StreamRecord;
 use std::collections::VecDeque;
@@ -16,6 +16,16 @@ use std::sync::Arc;
 pub enum Change {
     Elected,
     QuorumLost,
+}
+
+/// The requests of an ended tenure that have had no effect.
+#[derive(Debug)]
+pub struct Handback {
+    pub tenure: u64,
+    /// The monotonic time at which the requests are returned in any case.
+    pub until: u64,
+    /// The encoded requests in their order, each with the node that forwarded it.
+    pub requests: Vec<(Option<NodeId>, Vec<u8>)>,
 }
 
 /// An API call that has arrived before the stream has logged the assignment that the call needs.

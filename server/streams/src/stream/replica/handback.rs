@@ -3,6 +3,7 @@
 //! Entries that Raft has taken may still commit. Later requests must not overtake them, and so wait until
 //! each entry is applied or overwritten.
 
+use super::clustered::Handback;
 use crate::base::error::NO_LEADER;
 use crate::base::frame;
 use crate::base::node::NodeId;
@@ -17,16 +18,6 @@ use crate::stream::state::Stream;
 
 /// How long later requests wait for undecided entries. A forwarding node waits longer for them.
 const WAIT_NANOS: u64 = 500 * MILLISECOND;
-
-/// The requests of an ended tenure that have had no effect.
-#[derive(Debug)]
-pub struct Handback {
-    pub tenure: u64,
-    /// The monotonic time at which the requests are returned in any case.
-    pub until: u64,
-    /// The encoded requests in their order, each with the node that forwarded it.
-    requests: Vec<(Option<NodeId>, Vec<u8>)>,
-}
 
 impl Handback {
     fn new(tenure: u64, now: u64) -> Handback {

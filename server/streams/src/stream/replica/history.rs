@@ -7,23 +7,13 @@
 //! The history of a leader that has committed is kept. A replica is given up only while the others are a
 //! quorum.
 
-use super::state::{Group, Replicator};
+use super::state::{Comparison, Group, Replicator};
 use crate::base::features::Features;
 use crate::base::members::{EPOCH_SHIFT, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, Landmark, RaftMessage, ReplicaMessage};
 use crate::context::turn::Turn;
 use std::task::{Poll, ready};
-
-/// A follower's comparison with its latest leader.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Comparison {
-    /// That leader's term and id.
-    leader: (u64, ReplicaId),
-    node: NodeId,
-    /// `Some` until the leader has answered.
-    pub landmark: Option<Landmark>,
-}
 
 impl Replicator<'_> {
     /// Call this before an append, a heartbeat or a catch-up changes the replica. `committed` are entries
@@ -163,8 +153,8 @@ impl Replicator<'_> {
         turn.host.log(
             true,
             format_args!(
-                "the replica of stream {name:?} {problem}, and is copied again; a server may have started from \
-                 an old copy of its store, which can lose acknowledged writes"
+                "the replica of stream {name:?} {problem}, and is copied again; a server may have started \
+                 from an old copy of its store, which can lose acknowledged writes"
             ),
         );
         self.machine.replication.is_lossy = true;

@@ -4,7 +4,7 @@
 //! steps down when it has lost its quorum, and gives way when its followers respond but nothing commits.
 
 use super::election::SLOW_TICKS;
-use super::state::Replicator;
+use super::state::{Cause, Replicator, Vacancy};
 use crate::base::features::Features;
 use crate::base::members::{METADATA, ReplicaId};
 use crate::base::node::NodeId;
@@ -26,22 +26,6 @@ const BEHIND_CHECKS_MAX: u64 = 10;
 const UNFIT_NANOS: u64 = 30 * SECOND;
 /// Its node reports the problem for this long.
 const NO_PROGRESS_NANOS: u64 = 10 * SECOND;
-
-/// Why a group has lost its leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cause {
-    Disconnected,
-    Silent,
-    SteppedDown,
-    HandedOver,
-}
-
-/// The node of a group's last leader, and what became of that leader.
-#[derive(Clone, Copy, Debug)]
-pub struct Vacancy {
-    pub node: NodeId,
-    pub cause: Cause,
-}
 
 impl Vacancy {
     fn describe(self, turn: &Turn<'_>) -> String {
@@ -193,9 +177,17 @@ impl Replicator<'_> {
             return self.give_way("it has committed nothing, although a majority responds", turn);
         }
         // Uncommitted messages that full followers drop would block every deletion. The next leader
-        // overwrites them.
+        // overwrites them. If there can be none, this one still serves reads.
         let is_stuck = is_waiting && group.leading.recent_commits[0] == commit;
-        if is_stuck && group.id != METADATA && !group.has_capacity(view) && self.log.has_sealed_messages() {
+        let could_win = |&replica: &ReplicaId| {
+            replica != group.base.replica
+                && group.is_reachable(replica, view)
+                && group.consensus.matched(replica) >= commit
+        };
+        let is_needed = self.is_serving && !group.consensus.members.voters.keys().any(could_win);
+        let is_blocked = group.id != METADATA && !group.has_capacity(view) && self.log.has_sealed_messages();
+        if is_stuck && is_blocked && !is_needed {
+            group.consensus.disown_uncommitted();
             self.give_way("most replicas are too full for its messages", turn);
         }
     }

@@ -123,6 +123,8 @@ impl Replicator<'_> {
             group.is_confirmed = false;
             return;
         };
+        // A leader that cannot commit the first entry of its term serves nobody.
+        group.is_confirmed &= self.is_serving || !group.is_leader();
         if group.is_confirmed || group.health > Health::Unfit || !group.has_full_vote() {
             return;
         }
@@ -156,7 +158,7 @@ impl Stream {
             .into_iter()
             .chain(self.log.pending_members())
             .all(|members| !members.has_quorum(is_other));
-        let is_intact = matches!(group.health, Health::Fit | Health::Unfit)
+        let is_intact = group.health <= Health::Unfit
             && self.machine.counters.index >= group.base.local_index
             && self.log.written_index() == self.log.last_index();
         let is_wanted = view.is_current

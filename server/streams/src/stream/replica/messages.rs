@@ -1,8 +1,7 @@
 //! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
 use super::election::SLOW_TICKS;
-use super::liveness::Cause;
-use super::state::{Contact, Leading, RaftJournal, Replicator};
+use super::state::{Cause, Contact, Leading, RaftJournal, Replicator};
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::cluster::consensus::Consensus;

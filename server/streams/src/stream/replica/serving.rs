@@ -24,7 +24,6 @@ use crate::stream::state::{Step, Stream};
 const REPORT_NANOS: u64 = 2 * SECOND;
 /// The work budget of an outgoing catch-up per turn.
 const CATCH_UP_STEPS: i64 = 4096;
-pub(super) const LEADERSHIP_CHANGE: Status = Status::new(409, "Leadership Change");
 
 impl Stream {
     pub fn clustered(&mut self) -> &mut Clustered {
@@ -102,7 +101,7 @@ impl Stream {
         if let ReplicaMessage::CatchUp(step) = &message {
             self.on_term(step.term, turn);
             if self.group().is_some_and(|group| step.term > group.consensus.term()) {
-                self.stop_serving(&LEADERSHIP_CHANGE, turn);
+                self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
             }
         }
         self.check_health(conditions, turn);
@@ -119,7 +118,7 @@ impl Stream {
         if self.group().is_some_and(|group| group.is_dismissed) {
             self.discard(false, turn);
         } else if !self.may_serve(turn) {
-            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+            self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
         }
     }
 
@@ -137,7 +136,7 @@ impl Stream {
     fn synchronise(&mut self, conditions: Conditions, turn: &mut Turn<'_>) {
         self.check_health(conditions, turn);
         if !self.may_serve(turn) {
-            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+            self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
         }
         if let Some(mut replicator) = self.replicator(turn) {
             replicator.exchange(turn);
@@ -297,7 +296,7 @@ impl Stream {
         self.clustered().has_unsupported_record = false;
         if self.clustered().record.take().is_some() && self.is_serving() {
             self.log_all_progress(turn);
-            self.stop_serving(&LEADERSHIP_CHANGE, turn);
+            self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
         }
     }
 
@@ -307,7 +306,10 @@ impl Stream {
             self.copies.end();
         }
         self.clustered().announces_deletion |= is_deleted && self.is_serving();
-        self.stop_serving(&if is_deleted { Status::CONSUMER_DELETED } else { LEADERSHIP_CHANGE }, turn);
+        self.stop_serving(
+            &if is_deleted { Status::CONSUMER_DELETED } else { Status::LEADERSHIP_CHANGE },
+            turn,
+        );
         if self.is_read_only && !is_deleted || std::mem::replace(&mut self.clustered().is_discarded, true) {
             return;
         }
@@ -373,7 +375,7 @@ impl Stream {
         if !is_alone && self.group().is_none() {
             if self.is_serving() {
                 self.log_all_progress(turn);
-                self.stop_serving(&LEADERSHIP_CHANGE, turn);
+                self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
             }
             if !self.log.is_empty() {
                 return None;

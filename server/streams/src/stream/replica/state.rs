@@ -2,8 +2,6 @@
 //!
 //! Times are monotonic, in nanoseconds. Indexes are Raft indexes unless they are called local.
 
-use super::history::Comparison;
-use super::liveness::Vacancy;
 use crate::base::frame;
 use crate::base::members::{Base, GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::NodeId;
@@ -17,6 +15,32 @@ use crate::store::flush::{HardState, Mark};
 use crate::stream::log::Log;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+
+/// Why a group has lost its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    Disconnected,
+    Silent,
+    SteppedDown,
+    HandedOver,
+}
+
+/// The node of a group's last leader, and what became of that leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Vacancy {
+    pub node: NodeId,
+    pub cause: Cause,
+}
+
+/// A follower's comparison with its latest leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Comparison {
+    /// That leader's term and id.
+    pub leader: (u64, ReplicaId),
+    pub node: NodeId,
+    /// `Some` until the leader has answered.
+    pub landmark: Option<Landmark>,
+}
 
 /// What this replica knows about another one from its last message.
 #[derive(Clone, Copy, Debug)]

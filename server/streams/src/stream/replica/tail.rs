@@ -34,7 +34,7 @@ impl Replicator<'_> {
             (None, true) => (matched_by_all(), available.min(LEADER_TAIL_BYTES)),
             (None, false) => (0, available.min(FOLLOWER_TAIL_BYTES)),
         };
-        // A replica that cannot keep up loses its pin and gets another catch-up. Publishers never wait for it.
+        // A replica that is too slow loses its pin and gets another catch-up, so publishers never wait.
         let pinned_bytes_max = shard_bytes_max + catch_up_budget::memory_bytes_max(&common.settings);
         let is_too_long =
             consensus.tail_bytes() > pinned_bytes_max.saturating_sub(others_bytes).min(4 * LEADER_TAIL_BYTES);

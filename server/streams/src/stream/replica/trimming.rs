@@ -1,12 +1,12 @@
 //! Frees space on a full replica. It cannot reach a purge in the log, because it drops the messages that
 //! precede it. The leader therefore tells it which messages are gone.
 
-use super::serving::LEADERSHIP_CHANGE;
 use super::state::{Group, Replicator};
 use crate::base::budget::Budget;
 use crate::base::features::Features;
 use crate::base::node::NodeId;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, ReplicaMessage};
+use crate::context::content::Status;
 use crate::context::turn::Turn;
 use crate::index::page::Entry;
 use crate::machine::state::Machine;
@@ -125,7 +125,7 @@ impl Stream {
         if replicator.group.is_leader() {
             replicator.give_way("its disk is full", turn);
         }
-        self.stop_serving(&LEADERSHIP_CHANGE, turn);
+        self.stop_serving(&Status::LEADERSHIP_CHANGE, turn);
         let Some(Replicator { group, machine, log, .. }) = self.replicator(turn) else { return };
         log.drop_unwritten();
         group.replace(Group::resume(group.id, base, machine, log));

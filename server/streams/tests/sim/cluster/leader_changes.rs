@@ -191,3 +191,39 @@ fn a_watcher_continues_after_a_step_down_and_after_a_crash() {
         assert!(next.payload == "2" && next.reply.starts_with("$JS.ACK.S.W.1.2.2."), "{next:?}");
     });
 }
+
+#[test]
+fn a_waiting_pull_ends_when_its_leader_fails_but_not_when_it_pauses() {
+    each_seed(12, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 4, json!({}));
+        let body = json!({ "stream_name": "S", "config": { "durable_name": "C", "ack_policy": "explicit" } });
+        cluster.must(0, "CONSUMER.CREATE.S.C", body);
+        let leader = cluster.leader("S");
+        let client = (leader + 1 + seed as usize % 3) % 4;
+        let inbox = cluster.call(client, "CONSUMER.MSG.NEXT.S.C", json!({ "expires": 60 * SECOND }));
+        cluster.pass(SECOND / 10);
+        cluster.pause(leader, SECOND);
+        cluster.pass(3 * SECOND);
+        assert!(cluster.take(&inbox).is_empty());
+
+        let leader = cluster.leader("S");
+        let start = cluster.env.now;
+        let limit = match seed / 3 % 3 {
+            0 => {
+                cluster.kill(leader);
+                SECOND / 2
+            }
+            1 => {
+                cluster.reboot(leader);
+                SECOND
+            }
+            _ => {
+                cluster.nodes[leader].is_paused = true;
+                2 * SECOND
+            }
+        };
+        let status = cluster.answer(&inbox).expect("the pull ends");
+        assert!(status.headers.contains("409 Leadership Change"), "{status:?}");
+        assert!(cluster.env.now - start < limit, "after {} ns", cluster.env.now - start);
+    });
+}
