@@ -58,11 +58,13 @@ impl Engine {
     pub(super) fn own_problems(&self, turn: &Turn<'_>) -> Problems {
         let network = &turn.common.network;
         let nodes = &self.cluster.nodes;
-        let others = nodes.peers.iter().filter(|(node, peer)| **node != network.node && peer.is_reachable);
-        let broken = others.clone().filter(|(_, peer)| peer.has_broken_link()).count();
+        let alive = network.view.nodes.iter().filter(|(node, view)| **node != network.node && !view.is_down);
+        let others: Vec<_> = alive.filter_map(|(node, _)| nodes.peers.get(node)).collect();
+        let drops_probes = others.iter().any(|peer| peer.is_reachable && peer.has_broken_link());
+        let broken = others.iter().filter(|peer| !peer.is_reachable || peer.has_broken_link()).count();
         let of_node = Problems::of([
             // One broken link does not show which of its ends is at fault.
-            (Problem::BrokenLinks, broken > 1 && 2 * broken > others.count()),
+            (Problem::BrokenLinks, drops_probes && broken > 1 && 2 * broken > others.len()),
             (Problem::Removed, self.cluster.metadata.state_of(network.node) == Some(NodeState::Removed)),
         ]);
         nodes.problems.values().fold(of_node, |all, &of_shard| all.union(of_shard))

@@ -26,12 +26,14 @@ pub(super) const SLOW_TICKS: u64 = 8;
 const STAGGER_NANOS: u64 = 100_000;
 /// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
 const STALL_NANOS: u64 = SECOND;
+/// A quiesced replica that is full checks its health this often.
+const FULL_RECHECK_NANOS: u64 = SECOND;
 /// The contact of a replica that is not a member is dropped this long after its last message.
 const CONTACT_NANOS: u64 = 10 * SECOND;
 
 impl Replicator<'_> {
     /// Wakes a quiesced group if the view has changed, and ticks if a tick is due. Returns when the next tick
-    /// is due, or `None` if the group is quiesced.
+    /// is due, or `None` if the group is quiesced and needs no turn.
     pub fn run_timers(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let now = turn.clock.now;
         let tick = turn.common.network.tick_nanos();
@@ -58,7 +60,11 @@ impl Replicator<'_> {
             group.tick_at = now + tick * slowdown;
             self.tick(turn);
         }
-        self.group.quiesced.is_none().then_some(self.group.tick_at)
+        match self.group.quiesced {
+            None => Some(self.group.tick_at),
+            // The leader refuses messages until it hears that this replica has space again.
+            Some(_) => (self.group.health == Health::Full).then_some(now + FULL_RECHECK_NANOS),
+        }
     }
 
     /// Runs the periodic checks, then either quiesces the group or advances Raft's heartbeat and election
@@ -120,10 +126,16 @@ impl Replicator<'_> {
     pub(super) fn choose_successor(&mut self, is_outgoing: bool, turn: &Turn<'_>) {
         let group = &mut *self.group;
         if (is_outgoing || group.health > Health::Fit) && group.leading.transfer_at <= turn.clock.now {
-            let best = group.successors(&turn.common.network.view).pop().map(|(replica, _)| replica);
-            group.leading.successor = best
-                .filter(|&best| is_outgoing || group.health_of(best) < group.health)
-                .or(group.leading.successor);
+            let view = &turn.common.network.view;
+            // An unfit replica can lead with a wrong clock, but not with broken links or a stalled disk.
+            let cannot_lead = view.avoids_leading || group.is_stalled(turn.clock.now);
+            let is_healthier = |&(replica, node): &(ReplicaId, NodeId)| {
+                let breaks_tie = cannot_lead && view.can_store(node);
+                group.health_of(replica) < group.health
+                    || breaks_tie && group.health_of(replica) == group.health
+            };
+            let best = group.successors(view).into_iter().rfind(|best| is_outgoing || is_healthier(best));
+            group.leading.successor = best.map(|(replica, _)| replica).or(group.leading.successor);
         }
     }
 

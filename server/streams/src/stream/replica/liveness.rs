@@ -158,11 +158,12 @@ impl Replicator<'_> {
         let view = &turn.common.network.view;
         let commit = group.consensus.commit();
         let is_waiting = commit < group.consensus.last().index && group.leading.recent_commits[1] == commit;
+        // Others may reach a node that this one does not.
+        let may_store = |node| view.can_store(node) || !view.is_reachable(node) && !view.is_down(node);
         let could_commit = |worst: Health| {
             group.consensus.members.has_quorum(|replica| {
                 let health = group.health_of(replica);
-                let can_store =
-                    group.consensus.members.node_of(replica).is_some_and(|node| view.can_store(node));
+                let can_store = group.consensus.members.node_of(replica).is_some_and(may_store);
                 replica != group.base.replica && can_store && health != Health::Full && health <= worst
             })
         };

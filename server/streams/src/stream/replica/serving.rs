@@ -83,7 +83,8 @@ impl Stream {
         self.synchronise(conditions, turn);
         if let Some(mut replicator) = self.replicator(turn) {
             replicator.compact(turn);
-            ticks = ticks.or(replicator.group.quiesced.is_none().then_some(0));
+            ticks =
+                earliest([ticks, replicator.group.quiesced.is_none().then_some(replicator.group.tick_at)]);
         }
         let has_more = self.advise_changes(turn) || progress(self) != before;
         let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);

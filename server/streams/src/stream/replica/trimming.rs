@@ -69,7 +69,7 @@ impl Replicator<'_> {
             let step = if gaps.is_empty() || turn.host.is_congested(node) {
                 CatchUpStep::Trim(self.machine.first())
             } else {
-                CatchUpStep::Removed([0..self.machine.first()].into_iter().chain(gaps.clone()).collect())
+                CatchUpStep::Removed(std::iter::once(0..self.machine.first()).chain(gaps.clone()).collect())
             };
             let message = CatchUp {
                 term: consensus.term(),

@@ -56,7 +56,7 @@ impl Controller<'_> {
                 let mut change = self.state.changes.remove(position);
                 match result {
                     Ok(config) => {
-                        self.advance(Change { stage: Stage::Prepared(leader, config), ..change }, turn)
+                        self.advance(Change { stage: Stage::Prepared(leader, config), ..change }, turn);
                     }
                     Err(_) if self.replace_founder(&mut change, turn) => self.state.changes.push(change),
                     Err(error) => self.fail(&change, error, turn),
