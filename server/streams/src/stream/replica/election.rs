@@ -10,6 +10,7 @@ use super::state::{Group, Replicator};
 use crate::api::requests::StepDown;
 use crate::base::codes;
 use crate::base::error::{NOT_CLUSTERED, Result, refuse};
+use crate::base::features::Features;
 use crate::base::members::{METADATA, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -126,15 +127,10 @@ impl Replicator<'_> {
     pub(super) fn choose_successor(&mut self, is_outgoing: bool, turn: &Turn<'_>) {
         let group = &mut *self.group;
         if (is_outgoing || group.health > Health::Fit) && group.leading.transfer_at <= turn.clock.now {
-            let view = &turn.common.network.view;
-            // An unfit replica can lead with a wrong clock, but not with broken links or a stalled disk.
-            let cannot_lead = view.avoids_leading || group.is_stalled(turn.clock.now);
-            let is_healthier = |&(replica, node): &(ReplicaId, NodeId)| {
-                let breaks_tie = cannot_lead && view.can_store(node);
-                group.health_of(replica) < group.health
-                    || breaks_tie && group.health_of(replica) == group.health
-            };
-            let best = group.successors(view).into_iter().rfind(|best| is_outgoing || is_healthier(best));
+            let own = group.leader_rank(group.base.replica, turn.common.network.node, turn);
+            let candidates = group.successors(&turn.common.network.view).into_iter().rev();
+            let rank = |&(replica, node): &(ReplicaId, NodeId)| group.leader_rank(replica, node, turn);
+            let best = candidates.min_by_key(rank).filter(|best| is_outgoing || rank(best) < own);
             group.leading.successor = best.map(|(replica, _)| replica).or(group.leading.successor);
         }
     }
@@ -196,6 +192,20 @@ impl Group {
     /// Whether the disk is stalled. After a pause of the process, a sync is overdue for one tick at most.
     pub fn is_stalled(&self, now: u64) -> bool {
         self.stalled_ticks > 1 && self.is_sync_overdue(now)
+    }
+
+    /// Orders replicas by how well they would lead, the best first. An unfit replica whose node can store,
+    /// such as one with a wrong clock, still takes messages.
+    fn leader_rank(&self, replica: ReplicaId, node: NodeId, turn: &Turn<'_>) -> (Health, bool) {
+        let network = &turn.common.network;
+        let is_unable = self.is_stalled(turn.clock.now) || turn.common.is_shutting_down;
+        let can_store = network.view.can_store(node) && !(replica == self.base.replica && is_unable);
+        match self.health_of(replica) {
+            // An unfit leader of an earlier version would hand the stream back to a full replica.
+            Health::Unfit if can_store && network.has(Features::NODE_HEALTH) => (Health::Fit, true),
+            Health::Unfit => (Health::Unfit, !can_store),
+            health => (health, false),
+        }
     }
 
     /// The other current voters, which could take over. The best candidate is last.
