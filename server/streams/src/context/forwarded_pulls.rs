@@ -6,14 +6,14 @@
 use super::input::Input;
 use super::reply::Reply;
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The table keeps at least this many pulls, and at most twice as many.
 const GENERATION_PULLS: usize = 8192;
-const REPLY_BYTES_MAX: usize = 256;
+/// A pull whose subject and reply subject are longer together is not kept.
+const SUBJECTS_BYTES_MAX: usize = 512;
 
-/// The leader's tenure, and a hash of the connection and the consumer.
-type Key = (u64, u64);
+/// The leader's tenure, the shard and slot of the connection, and the pull's subject.
+type Key = (u64, u16, u32, Box<str>);
 
 #[derive(Debug)]
 pub struct Pull {
@@ -29,15 +29,13 @@ pub struct ForwardedPulls {
 
 impl ForwardedPulls {
     pub fn insert(&mut self, tenure: u64, pull: &Input<'_>) {
-        if pull.reply.is_empty() || pull.reply.len() > REPLY_BYTES_MAX {
+        if pull.reply.is_empty() || pull.subject.len() + pull.reply.len() > SUBJECTS_BYTES_MAX {
             return;
         }
         if self.newer.len() >= GENERATION_PULLS {
             self.older = std::mem::take(&mut self.newer);
         }
-        let mut hasher = DefaultHasher::new();
-        (pull.client.requester.shard, pull.client.requester.slot, pull.subject).hash(&mut hasher);
-        let key = (tenure, hasher.finish());
+        let key = (tenure, pull.client.requester.shard, pull.client.requester.slot, pull.subject.into());
         self.older.remove(&key);
         self.newer.insert(key, Pull { account: pull.account.into(), reply: pull.reply() });
     }
@@ -45,8 +43,8 @@ impl ForwardedPulls {
     /// Removes and returns the pulls that went to a tenure.
     pub fn take(&mut self, tenure: u64) -> Vec<Pull> {
         let generations = [&mut self.older, &mut self.newer].into_iter();
-        let taken =
-            generations.flat_map(|pulls| pulls.extract_if((tenure, 0)..=(tenure, u64::MAX), |_, _| true));
+        let keys = || (tenure, 0, 0, Box::default())..(tenure, u16::MAX, u32::MAX, Box::default());
+        let taken = generations.flat_map(|pulls| pulls.extract_if(keys(), |_, _| true));
         taken.map(|(_, pull)| pull).collect()
     }
 }
