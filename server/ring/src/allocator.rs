@@ -3,9 +3,28 @@
 
 use libmimalloc_sys as mi;
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::ffi::c_void;
+use std::ptr;
 
 /// The minimum alignment of every mimalloc block.
 const WORD_BYTES: usize = size_of::<usize>();
+
+thread_local! {
+    /// The heap of the thread's NUMA node, or null for the common heap.
+    pub(crate) static THREAD_HEAP: Cell<*mut mi::mi_heap_t> = const { Cell::new(ptr::null_mut()) };
+}
+
+/// Allocates from the thread's own heap if it has one with space, and otherwise from the common heap.
+#[inline]
+fn allocate(
+    own: impl FnOnce(*mut mi::mi_heap_t) -> *mut c_void,
+    common: impl FnOnce() -> *mut c_void,
+) -> *mut u8 {
+    let heap = THREAD_HEAP.get();
+    let block = if heap.is_null() { ptr::null_mut() } else { own(heap) };
+    if block.is_null() { common() } else { block }.cast()
+}
 
 /// mimalloc as a global allocator.
 ///
@@ -20,22 +39,42 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: mimalloc accepts any size, and a layout's alignment is a power of two.
-        unsafe { if align <= WORD_BYTES { mi::mi_malloc(size) } else { mi::mi_malloc_aligned(size, align) } }
-            .cast()
+        // SAFETY: mimalloc accepts any size, a layout's alignment is a power of two, and no heap is deleted.
+        unsafe {
+            if align <= WORD_BYTES {
+                allocate(|heap| mi::mi_heap_malloc(heap, size), || mi::mi_malloc(size))
+            } else {
+                allocate(
+                    |heap| mi::mi_heap_malloc_aligned(heap, size, align),
+                    || mi::mi_malloc_aligned(size, align),
+                )
+            }
+        }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: mimalloc accepts any size, and a layout's alignment is a power of two.
-        unsafe { mi::mi_zalloc_aligned(layout.size(), layout.align()) }.cast()
+        let (size, align) = (layout.size(), layout.align());
+        // SAFETY: as in `alloc`.
+        unsafe {
+            allocate(
+                |heap| mi::mi_heap_zalloc_aligned(heap, size, align),
+                || mi::mi_zalloc_aligned(size, align),
+            )
+        }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller got the block from this allocator. mimalloc's function already ignores an
-        // alignment of up to one word.
-        unsafe { mi::mi_realloc_aligned(block.cast(), size, layout.align()) }.cast()
+        let (block, align) = (block.cast(), layout.align());
+        // SAFETY: the caller got the block from this allocator, and a failed call leaves it as it was.
+        // mimalloc's functions already ignore an alignment of up to one word.
+        unsafe {
+            allocate(
+                |heap| mi::mi_heap_realloc_aligned(heap, block, size, align),
+                || mi::mi_realloc_aligned(block, size, align),
+            )
+        }
     }
 
     #[inline]
@@ -47,8 +86,9 @@ unsafe impl GlobalAlloc for Allocator {
 
 /// Returns the calling thread's empty pages to the allocator.
 pub fn collect_free_pages() {
-    // SAFETY: any thread may call this function at any time.
-    unsafe { mi::mi_collect(false) }
+    let heap = THREAD_HEAP.get();
+    // SAFETY: any thread may call these functions at any time, and no heap is deleted.
+    unsafe { if heap.is_null() { mi::mi_collect(false) } else { mi::mi_heap_collect(heap, false) } }
 }
 
 /// Returns pages that no thread owns to the operating system. The time taken grows with their number.

@@ -19,6 +19,7 @@ mod epoll;
 mod file;
 mod filing;
 mod memory;
+mod node_heap;
 mod operations;
 mod raw;
 mod rights;
@@ -39,6 +40,8 @@ pub use descriptors::{descriptor_limit, raise_descriptor_limit};
 pub use doorbell::Doorbell;
 pub use file::{FileCall, FileOutcome, FlushForm};
 pub use memory::{Region, RegionBacking};
+#[doc(hidden)]
+pub use node_heap::NodeHeap;
 pub use raw::Wait;
 pub use ring::{Ring, RingConfig};
 pub use send::Chunk;

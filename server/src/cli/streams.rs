@@ -54,7 +54,7 @@ fn keys(matches: &ArgMatches) -> Result<Option<Keys>, String> {
 
 fn examine(path: &Path, mode: Mode, keys: Option<Keys>) -> Result<String, String> {
     let volumes =
-        recover_all(&Directory::lock(path).map_err(|error| error.to_string())?, 0, mode, keys.as_ref())?;
+        recover_all(&Directory::lock(path).map_err(|error| error.to_string())?, &[], mode, keys.as_ref())?;
     if volumes.is_empty() {
         return Err("the directory contains no stream files".to_owned());
     }

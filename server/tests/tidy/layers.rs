@@ -47,7 +47,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "server/src/io/",
         &[
-            &["error", "os", "telemetry"],
+            &["error", "os"],
+            &["telemetry"],
             &["storage", "transport"],
             &["platform"],
             &["channels"],

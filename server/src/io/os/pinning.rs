@@ -1,10 +1,13 @@
 //! Adaptive pinning. A pinned shard cannot move away from another process on its core, which adds
 //! milliseconds to tail latency. A monitor thread releases the pin of a shard that keeps waiting for its core
-//! and restores it when the host is calm. Each shard applies the decision at its next tick.
+//! and restores it when the host is calm. Each shard applies the decision at its next tick. A released shard
+//! stays on its NUMA node, where its memory is.
 
+use super::affinity;
+use super::numa::Node;
 use crate::config::Resources;
 use ringbolt_ring::Ring;
-use rustix::thread::{CpuSet, gettid, sched_setaffinity};
+use rustix::thread::gettid;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,10 +52,11 @@ impl Pin {
         self.shared.core
     }
 
-    /// Pins the calling thread and makes it known to the monitor.
+    /// Pins the calling thread, gives it the heap of its node and makes it known to the monitor.
     pub fn attach(&self) -> io::Result<()> {
         self.shared.thread_id.store(gettid().as_raw_pid(), Ordering::Relaxed);
-        set_affinity(&[self.core()])
+        Node::of_core(self.core()).enter();
+        affinity::set(&[self.core()])
     }
 
     /// Applies the monitor's latest decision to the calling thread and its disk workers.
@@ -62,8 +66,8 @@ impl Pin {
         }
         self.is_released = !self.is_released;
         let core = self.core();
-        let cores = if self.is_released { &Resources::of_host().cores[..] } else { &[core] };
-        match set_affinity(cores).and_then(|()| ring.set_worker_affinity(cores)) {
+        let cores = if self.is_released { &Node::of_core(core).cores[..] } else { &[core] };
+        match affinity::set(cores).and_then(|()| ring.set_worker_affinity(cores)) {
             Ok(()) if self.is_released => {
                 tracing::info!(core, "shard unpinned: its core is shared (--cores keeps shards pinned)");
             }
@@ -71,13 +75,6 @@ impl Pin {
             Err(error) => tracing::warn!(core, "cannot change the CPU affinity of a shard: {error}"),
         }
     }
-}
-
-/// Restricts the calling thread to these cores.
-pub fn set_affinity(cores: &[usize]) -> io::Result<()> {
-    let mut set = CpuSet::new();
-    cores.iter().filter(|&&core| core < CpuSet::MAX_CPU).for_each(|&core| set.set(core));
-    Ok(sched_setaffinity(None, &set)?)
 }
 
 /// Starts the monitor thread, which ends with the process. Without scheduler statistics, shards stay pinned.

@@ -3,7 +3,7 @@
 use super::blocking::{await_call, small_ring};
 use super::disk::WriteMode;
 use crate::config::allowed_cores;
-use crate::io::os::pinning::set_affinity;
+use crate::io::os::affinity;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
 use ringbolt_streams::BLOCK_BYTES;
 use rustix::fs::{OFlags, fcntl_setfl, major, minor};
@@ -93,7 +93,7 @@ pub(super) fn choose(directory: &Path) -> io::Result<WriteMode> {
 /// busy.
 pub fn measure(directory: &Path) -> io::Result<String> {
     let cores = allowed_cores();
-    set_affinity(&cores[..1])?;
+    affinity::set(&cores[..1])?;
     let mut probe = Probe::new(directory, THOROUGH)?;
     probe.ring.pin_workers(cores[0])?;
     let mut table = format!("{:<34}{:<12}{:>8}{:>8}\n", "flush of 4 KiB", "busy cores", "p50 µs", "p99 µs");
@@ -109,7 +109,7 @@ pub fn measure(directory: &Path) -> io::Result<String> {
 fn while_busy<T>(cores: &[usize], work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let is_done = AtomicBool::new(false);
     let spin = &|core| {
-        set_affinity(&[core]).map(|()| {
+        affinity::set(&[core]).map(|()| {
             while !is_done.load(Ordering::Relaxed) {
                 std::hint::spin_loop();
             }

@@ -6,11 +6,12 @@ use super::disk::{Disk, WriteMode};
 use super::probe;
 use crate::config::StreamSettings;
 use crate::config::nats::temporary_store;
+use crate::io::os::numa::Node;
 use ringbolt_ring::Ring;
 use ringbolt_shard::Shard;
 use ringbolt_shard::limits::Limits;
 use ringbolt_streams::{
-    BatchLimits, ClusterSettings, Keys, Listing, Mode, Recovered, Settings, Streams, SyncPolicy,
+    BatchLimits, ClusterSettings, Keys, Listing, Mode, Recovered, Root, Settings, Streams, SyncPolicy,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -64,7 +65,7 @@ impl Store {
             WriteMode::DEFAULT
         });
         write_mode.is_lazy = self.settings.rules.sync != SyncPolicy::Always;
-        let mut volumes = recover_all(&self.directory, shards, Mode::Serve, self.settings.keys.as_ref())?;
+        let mut volumes = recover_all(&self.directory, cores, Mode::Serve, self.settings.keys.as_ref())?;
         if self.settings.cluster.is_none() && volumes.iter().any(Recovered::is_clustered) {
             let problem = "this store belongs to a cluster, and serving it alone would split its streams: \
                            start the server with its cluster settings, or use another directory";
@@ -142,13 +143,15 @@ impl ShardStore {
     }
 }
 
-/// Recovers all volumes on `shards` threads, creating at least one per shard. Returns them in order.
+/// Recovers all volumes in parallel, creating at least one per shard. `cores` are those of the shards: each
+/// volume is loaded into the memory of its shard's NUMA node. Returns the volumes in order.
 pub fn recover_all(
     directory: &Directory,
-    shards: u16,
+    cores: &[usize],
     mode: Mode,
     keys: Option<&Keys>,
 ) -> Result<Vec<Recovered>, String> {
+    let shards = cores.len() as u16;
     let files = || Blocking::new(directory).map_err(|error| format!("cannot set up disk I/O: {error}"));
     let (mut own, sizes) = (files()?, directory.sizes(shards));
     let mut entropy = [0; 32];
@@ -159,7 +162,15 @@ pub fn recover_all(
         Mutex::new(ringbolt_streams::open_with_keys(&mut own, shards, secret(), keys.zip(Some(entropy)))?);
     let work = |mut files: Blocking| -> Result<Vec<Recovered>, String> {
         let roots = std::iter::from_fn(|| roots.lock().unwrap_or_else(PoisonError::into_inner).pop());
-        roots.map(|root| ringbolt_streams::recover(&mut files, root, sizes, mode)).collect()
+        let recover = |root: Root| {
+            let core = cores.iter().cycle().nth(root.volume().into());
+            let run = || ringbolt_streams::recover(&mut files, root, sizes, mode);
+            match core {
+                Some(&core) => Node::of_core(core).visit(run),
+                None => run(),
+            }
+        };
+        roots.map(recover).collect()
     };
     std::thread::scope(|scope| {
         // If a thread or a ring cannot be created, the others do its work.

@@ -3,6 +3,7 @@
 
 use super::log;
 use super::profile::{self, TickReport};
+use crate::io::os::numa;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
@@ -165,6 +166,12 @@ impl Collector for ShardCollector {
         }
         let profiles: Vec<_> = self.shards.iter().map(|shared| shared.report().profile).collect();
         profile::encode(&mut encoder, &profiles)?;
+        let help = "Memory of the shards on this NUMA node that lies on other nodes";
+        let mut metric = encoder.encode_descriptor("numa_remote_bytes", help, None, MetricType::Gauge)?;
+        for (node, bytes) in numa::remote_bytes() {
+            ConstGauge::new(bytes as i64)
+                .encode(metric.encode_family(&[("numa_node", node.to_string())])?)?;
+        }
         let gauges = [
             ("start_time_seconds", "Server start time as a Unix timestamp", self.started_unix_seconds),
             ("uptime_seconds", "Time since the server started", self.started.elapsed().as_secs_f64()),

@@ -64,6 +64,11 @@ pub(crate) fn run(files: &mut dyn Files, file: FileName, action: Action) -> Resu
 }
 
 impl Root {
+    #[doc(hidden)]
+    pub fn volume(&self) -> u16 {
+        self.volume
+    }
+
     /// The id under which this store takes part in a cluster.
     pub fn node_id(&self) -> crate::base::node::NodeId {
         crate::base::node::NodeId(frame::seed(self.store, u64::MAX, 0))
