@@ -343,7 +343,11 @@ impl<'s> Reader<'s> {
             }
         };
         let allowed = Resources::of_host().cores.clone();
+        let oversubscribes = self.choice("oversubscribe", YES_OR_NO);
         match (named, count) {
+            (named, Some(count)) if oversubscribes && count > named.as_ref().unwrap_or(&allowed).len() => {
+                named.unwrap_or(allowed).into_iter().cycle().take(count).collect()
+            }
             (Some(cores), Some(count)) if cores.len() != count => {
                 let message =
                     format!("{count} shards do not fit {} cores: list one core per shard", cores.len());
@@ -357,7 +361,8 @@ impl<'s> Reader<'s> {
             (Some(cores), _) => cores,
             (None, Some(count)) if count > allowed.len() => {
                 let message = format!(
-                    "{count} shards need {count} cores, but this process can use only {}",
+                    "{count} shards need {count} cores, but this process can use only {} \
+                     (tests can set oversubscribe)",
                     allowed.len()
                 );
                 self.fail("shards", message);

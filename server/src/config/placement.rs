@@ -13,6 +13,18 @@ const SMALL_RING: (u32, u64) = (256, 280 << 10);
 /// glommio refuses to start below this limit.
 const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
+/// By default a server admits so many connections, if it has `BYTES_PER_CONNECTION` for each.
+const CONNECTIONS: usize = 128 << 10;
+/// What an idle connection takes in the server and in the kernel.
+const BYTES_PER_CONNECTION: usize = 4 << 10;
+const CONNECTIONS_PER_SHARD_MIN: usize = 16 << 10;
+
+/// The default limit on one shard's connections.
+pub(super) fn default_connections_max(memory_bytes_max: usize, shards: usize) -> usize {
+    let total = CONNECTIONS.min(memory_bytes_max / BYTES_PER_CONNECTION);
+    total.div_ceil(shards.max(1)).max(CONNECTIONS_PER_SHARD_MIN)
+}
+
 /// What the settings and the host decide about the shards' threads, apart from their cores.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
@@ -98,6 +110,14 @@ mod tests {
             assert!(named.unwrap_or_default().contains(limit.unwrap_or_default()), "{host:?}");
         }
         assert_eq!(Resources { rings_are_charged: true, ..host(64) }.default_shards(|| false), (64, None));
+    }
+
+    #[test]
+    fn any_number_of_shards_admits_100_000_connections_if_memory_allows() {
+        for shards in 1..=SHARDS_MAX {
+            assert!(shards * default_connections_max(512 << 20, shards) >= 130_000, "{shards}");
+        }
+        assert_eq!([32, 128].map(|mebibytes| default_connections_max(mebibytes << 20, 1)), [16_384, 32_768]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::links::Links;
 use super::parse::{Reader, YES_OR_NO};
 use super::placement::Placement;
+use super::placement::default_connections_max;
 use super::read_streams::streams;
 use super::{
     Config, ConfigError, ConfigFile, Listener, LogFormat, Sources, TlsSettings, WaitMode, WebSocket,
@@ -36,6 +37,11 @@ impl Config {
         let ([native, nats, admin], native_unix, websocket, mut links, tls) = listeners(read, sources);
         let labels = read.labels();
         links.settings.zone.clone_from(&labels.zone);
+        let memory_bytes_max = read.memory("memory_bytes_max", 1 << 20, 1 << 44);
+        let connections_max = match read.text("connections_max").as_str() {
+            "auto" => default_connections_max(memory_bytes_max, cores.len()),
+            _ => read.count("connections_max", 1, 1_000_000),
+        };
         Config {
             cores,
             placement,
@@ -70,7 +76,7 @@ impl Config {
             ports_file: read.path("ports_file"),
             nats_ports_directory: read.path("nats_ports_directory"),
             huge_pages: read.choice("huge_pages", &[("try", true), ("off", false)]),
-            connections_max: read.count("connections_max", 1, 1_000_000),
+            connections_max,
             nats_connections_max: read.count("nats_connections_max", 0, 100_000_000),
             closed_connections_max: read.count("closed_connections_max", 0, 1_000_000),
             subscriptions_max: read.count("subscriptions_max", 1, u32::MAX as usize),
@@ -100,7 +106,7 @@ impl Config {
             send_stall_nanos_max: read.duration("send_stall_time_max"),
             lane_shares: read.lane_shares("lane_shares_min"),
             work_bytes_max: read.size("work_bytes_max", 1 << 20, 1 << 40),
-            memory_bytes_max: read.memory("memory_bytes_max", 1 << 20, 1 << 44),
+            memory_bytes_max,
             dead_letters_bytes_max: read.size("dead_letters_bytes_max", 0, 1 << 40),
             capture: read.capture(),
         }

@@ -104,6 +104,9 @@ settings! {
             "Number of shards (event-loop threads). It must match `cores` if both are set. If neither is \
              set, the server uses as many as the CPU affinity mask, the cgroup CPU quota, memory and \
              RLIMIT_MEMLOCK allow.";
+        oversubscribe: "yes|no" = "no", Normal Restart Public,
+            "Allow more `shards` than cores, which then share the cores in turn. This is for tests and \
+             capacity planning: it adds milliseconds of latency. Use it with `wait = \"efficient\"`.";
         io: "BACKEND" = "auto", Normal Restart Public,
             "Kernel interface for network and disk I/O: `uring`, `epoll` or `auto`. `auto` uses io_uring if \
              it is available, and otherwise uses epoll and logs why.";
@@ -473,9 +476,11 @@ settings! {
              `close` the connection.";
     }
     "Client limits" {
-        connections_max: "N" = "16384", Normal Restart Public,
-            "Maximum connections per shard. The open-file limit may lower it.";
-        nats_connections_max: "N" = "65536", Normal Reload Public,
+        connections_max: "N" = "auto", Normal Restart Public,
+            "Maximum connections per shard. `auto` divides 131072 among the shards, or one per 4 KiB of \
+             `memory_bytes_max` if that is fewer, and gives each at least 16384. The open-file limit may \
+             lower it.";
+        nats_connections_max: "N" = "131072", Normal Reload Public,
             "Maximum NATS client connections across all shards.";
         subscriptions_max: "N" = "65536", Normal Reload Public,
             "Maximum subscriptions per connection.";

@@ -91,7 +91,7 @@ fn a_second_server_waits_for_the_directory_until_the_first_has_gone() {
     let mut lines = BufReader::new(second.0.stderr.take().expect("piped")).lines().map_while(Result::ok);
     assert!(
         lines
-            .find(|line| !line.contains("using epoll"))
+            .find(|line| !line.contains("using epoll") && !line.contains("open-file limit"))
             .is_some_and(|line| line.contains("is in use: waiting"))
     );
     drop(first);
