@@ -147,6 +147,30 @@ pub fn result_subjects(block: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     Some((value(rest), after(rest).map(|start| value(&rest[start..]))))
 }
 
+/// Whether the block is certain to have no header that routing acts on or removes. Headers that only streams
+/// read, such as [`MESSAGE_ID`], are inert.
+#[doc(hidden)]
+#[inline]
+pub fn is_inert(block: &[u8]) -> bool {
+    let ends_with =
+        |end: usize, word: &[u8]| block[end.saturating_sub(word.len())..end].eq_ignore_ascii_case(word);
+    !places(block, b'-').any(|dash| match block[..dash] {
+        [.., b't' | b'T'] => OWNED_WORDS.iter().any(|word| ends_with(dash, word)),
+        [.., b'e'] => ends_with(dash, b"nats-trace"),
+        _ => false,
+    })
+}
+
+/// Splits a block at each line feed.
+#[doc(hidden)]
+#[inline]
+pub fn lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    places(block, b'\n')
+        .chain([block.len()])
+        .map(move |end| &block[std::mem::replace(&mut start, end + 1)..end])
+}
+
 /// Removes the headers that only the server may set. Returns `None` if the block has none.
 pub fn without_owned(block: &[u8]) -> Option<Vec<u8>> {
     let begins_owned = |dash: usize| {

@@ -155,7 +155,8 @@ impl<'a> Pattern<'a> {
 
 /// Whether a pattern has no wildcard token.
 pub fn is_literal(pattern: &str) -> bool {
-    tokens(pattern).all(|token| token != b"*" && token != b">")
+    let has = |byte| crate::swar::contains(pattern.as_bytes(), byte);
+    !(has(b'*') || has(b'>')) || tokens(pattern).all(|token| token != b"*" && token != b">")
 }
 
 /// Whether a pattern matches a subject. In the subject, `*` and `>` are ordinary tokens.

@@ -76,9 +76,24 @@ pub(crate) fn places(text: &[u8], byte: u8) -> impl Iterator<Item = usize> {
     )
 }
 
+/// Whether a short text contains a byte. Longer ones are better searched with `memchr`.
+#[doc(hidden)]
+#[inline]
+pub fn contains(text: &[u8], byte: u8) -> bool {
+    let has = |word: &[u8; WORD_BYTES]| {
+        let others = u64::from_le_bytes(*word) ^ (Word::ONES * u64::from(byte));
+        others.wrapping_sub(Word::ONES) & !others & Word::TOPS != 0
+    };
+    match text.last_chunk() {
+        Some(last) => has(last) || text.as_chunks().0.iter().any(has),
+        None => text.contains(&byte),
+    }
+}
+
 /// Whether two byte strings are equal. Most inputs are short, and for those this avoids a call to `memcmp`.
 #[inline(always)]
 pub fn same(left: &[u8], right: &[u8]) -> bool {
+    #[inline(always)]
     fn ends<const N: usize>(text: &[u8]) -> ([u8; N], [u8; N]) {
         let first = text.first_chunk::<N>().copied().unwrap_or([0; N]);
         (first, text.last_chunk::<N>().copied().unwrap_or([0; N]))
@@ -98,7 +113,7 @@ pub fn same(left: &[u8], right: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{first_blank, places, same};
+    use super::{contains, first_blank, places, same};
 
     #[test]
     fn every_place_of_a_byte_is_found_and_no_other() {
@@ -109,6 +124,7 @@ mod tests {
                 let mut text = vec![other; bits.ilog2() as usize];
                 expected.iter().for_each(|&place| text[place] = b'\n');
                 assert_eq!(places(&text, b'\n').collect::<Vec<_>>(), expected, "{text:?}");
+                assert_eq!(contains(&text, b'\n'), !expected.is_empty(), "{text:?}");
             }
         }
     }

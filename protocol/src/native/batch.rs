@@ -77,9 +77,10 @@ impl<'a> Messages<'a> {
 #[inline]
 fn split(bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     const WHOLE: DecodeError = DecodeError::Truncated { field: "message of a batch" };
-    // Most lengths fit in one byte.
-    let (length, length_bytes) = match bytes.first() {
-        Some(&byte) if byte < 0x80 => (u32::from(byte), 1),
+    // Most lengths fit in one or two bytes.
+    let (length, length_bytes) = match *bytes {
+        [byte @ ..0x80, ..] => (u32::from(byte), 1),
+        [low, high @ 1..0x80, ..] => (u32::from(low & 0x7f) | (u32::from(high) << 7), 2),
         _ => varint::decode(bytes)?.ok_or(WHOLE)?,
     };
     bytes[length_bytes..].split_at_checked(length as usize).ok_or(WHOLE)

@@ -15,6 +15,8 @@ mod run;
 pub use connect::Connect;
 pub use error::ParseError;
 pub use info::Info;
+#[doc(hidden)]
+pub use parse::fast_header_publish;
 pub use parse::{Command, ParseLimits, Parsed, fast_publish, parse};
 pub use run::{SPAN_END_BYTES, Span, scan_run};
 

@@ -64,7 +64,7 @@ pub enum Parsed<'a> {
 /// Parses the operation at the start of `input`.
 #[inline]
 pub fn parse<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, ParseError> {
-    match fast_publish(input, limits) {
+    match fast_publish(input, limits).or_else(|| fast_header_publish(input, limits)) {
         Some((publish, consumed)) => Ok(Parsed::Command { command: Command::Publish(publish), consumed }),
         None => parse_any(input, limits),
     }
@@ -74,41 +74,51 @@ pub fn parse<'a>(input: &'a [u8], limits: &ParseLimits) -> Result<Parsed<'a>, Pa
 /// its length. For any other input it returns `None`, and the caller must use [`parse`].
 #[inline]
 pub fn fast_publish<'a>(input: &'a [u8], limits: &ParseLimits) -> Option<(Publish<'a>, usize)> {
-    let arguments = input.strip_prefix(b"PUB ")?;
+    let (subject, reply, sizes) = subjects(input.strip_prefix(b"PUB ")?)?;
+    let (payload, consumed) = sized_payload(input, sizes, limits)?;
+    Some((plain_publish(subject, reply, 0, payload), consumed))
+}
+
+/// Like [`fast_publish`], for `HPUB`.
+#[doc(hidden)]
+#[inline]
+pub fn fast_header_publish<'a>(input: &'a [u8], limits: &ParseLimits) -> Option<(Publish<'a>, usize)> {
+    let (subject, reply, sizes) = subjects(input.strip_prefix(b"HPUB ").filter(|_| limits.headers)?)?;
+    let (header_bytes, digits) = decimal::parse_leading(sizes, SIZE_DIGITS_MAX)?;
+    let (payload, consumed) = sized_payload(input, sizes[digits..].strip_prefix(b" ")?, limits)?;
+    let publish = plain_publish(subject, reply, header_bytes as u32, payload);
+    (header_bytes as usize <= payload.len()).then_some((publish, consumed))
+}
+
+/// A publish's subject, its reply subject, and the input from its first size on.
+type Subjects<'a> = (&'a [u8], Option<&'a [u8]>, &'a [u8]);
+
+#[inline(always)]
+fn subjects(arguments: &[u8]) -> Option<Subjects<'_>> {
     let subject_bytes = first_blank(arguments).filter(|&bytes| bytes > 0)?;
     let (subject, behind) = arguments.split_at(subject_bytes);
-    let mut behind = behind.strip_prefix(b" ")?;
-    let mut reply = None;
-    if !behind.first()?.is_ascii_digit() {
-        let reply_bytes = first_blank(behind).filter(|&bytes| bytes > 0)?;
-        let (text, rest) = behind.split_at(reply_bytes);
-        reply = Some(text);
-        behind = rest.strip_prefix(b" ")?;
+    let behind = behind.strip_prefix(b" ")?;
+    if behind.first()?.is_ascii_digit() {
+        return Some((subject, None, behind));
     }
-    let (payload_bytes, digits) = leading_size(behind)?;
-    let body = behind[digits..].strip_prefix(b"\r\n")?;
+    let (reply, rest) = behind.split_at(first_blank(behind).filter(|&bytes| bytes > 0)?);
+    Some((subject, Some(reply), rest.strip_prefix(b" ")?))
+}
+
+/// Reads the last size of a control line and the payload after it. `size` is the end of `input` from that
+/// size on. Returns the payload and the length of the operation.
+#[inline(always)]
+fn sized_payload<'a>(input: &[u8], size: &'a [u8], limits: &ParseLimits) -> Option<(&'a [u8], usize)> {
+    let (payload_bytes, digits) = decimal::parse_leading(size, SIZE_DIGITS_MAX)?;
+    let payload_bytes = payload_bytes as usize;
+    let body = size[digits..].strip_prefix(b"\r\n")?;
     let line_bytes = input.len() - body.len();
     if line_bytes > limits.line_bytes_max || payload_bytes > limits.payload_bytes_max {
         return None;
     }
     let (payload, end) = body.split_at_checked(payload_bytes)?;
     end.strip_prefix(b"\r\n")?;
-    Some((plain_publish(subject, reply, 0, payload), line_bytes + payload_bytes + 2))
-}
-
-/// Parses the size at the start of `text`. Returns it and its number of digits.
-#[inline]
-fn leading_size(text: &[u8]) -> Option<(usize, usize)> {
-    let (mut size, mut digits) = (0, 0);
-    for &byte in text.iter().take(SIZE_DIGITS_MAX) {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            break;
-        }
-        size = size * 10 + usize::from(digit);
-        digits += 1;
-    }
-    (digits > 0).then_some((size, digits))
+    Some((payload, line_bytes + payload_bytes + 2))
 }
 
 #[inline]

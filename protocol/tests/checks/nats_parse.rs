@@ -48,8 +48,9 @@ pub fn check(input: &[u8]) -> usize {
 
 /// The fast way and the plain way say the same: only the plain one knows small letters.
 fn check_case(rest: &[u8], parsed: &Result<Parsed<'_>, ParseError>) {
-    if let Some(behind) = rest.strip_prefix(b"PUB") {
-        let plain = [b"pub", behind].concat();
+    if rest.starts_with(b"PUB") || rest.starts_with(b"HPUB") {
+        let mut plain = rest.to_vec();
+        plain[0].make_ascii_lowercase();
         assert_eq!(format!("{:?}", parse(&plain, &LIMITS)), format!("{parsed:?}"));
     }
 }

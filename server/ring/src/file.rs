@@ -36,7 +36,7 @@ pub enum FileCall {
     Open { name: CString, flags: i32 },
     /// Removes `name` from a directory.
     Unlink { name: CString },
-    /// Writes all bytes, from an aligned copy.
+    /// Writes all bytes: in place if they start at a multiple of 4096, and otherwise from an aligned copy.
     Write { offset: u64, bytes: Vec<u8>, flush: Option<FlushForm> },
     /// Reads `bytes` bytes, or fewer at the end of the file.
     Read { offset: u64, bytes: usize },
@@ -63,7 +63,7 @@ pub enum FileOutcome {
 /// A file call in flight. It may move, because the kernel points only into its heap buffers.
 pub(crate) struct FileOperation {
     pub file: Arc<File>,
-    /// Holds the piece that is being written.
+    /// Holds the piece that is being written, unless the caller's bytes are aligned.
     pub staging: Vec<u8>,
     call: FileCall,
     pub is_urgent: bool,
@@ -223,13 +223,14 @@ fn sync_data(file: types::Fd) -> Entry {
     opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build()
 }
 
-/// Stages the next piece of a write. A linked sync follows only the last piece.
+/// The next piece of a write, at an aligned address. A linked sync follows only the last piece.
 fn next_piece<'s>(
     staging: &'s mut Vec<u8>,
-    rest: &[u8],
+    rest: &'s [u8],
     flush: Option<FlushForm>,
 ) -> (&'s [u8], Option<FlushForm>) {
-    let piece = stage(staging, &rest[..rest.len().min(PIECE_BYTES_MAX)]);
+    let piece = &rest[..rest.len().min(PIECE_BYTES_MAX)];
+    let piece = if piece.as_ptr().addr().is_multiple_of(ALIGNMENT) { piece } else { stage(staging, piece) };
     (piece, flush.filter(|&form| form == FlushForm::Dsync || piece.len() == rest.len()))
 }
 
@@ -268,7 +269,19 @@ mod tests {
         let mut operation = flush();
         assert!(answer(&mut operation, 4096, -libc::ECANCELED).is_none());
         assert!(matches!(answer(&mut operation, 4096, 0), Some(FileOutcome::Done(_))));
-        assert!(operation.staging.ends_with(&[2; 4096]) && !operation.staging.contains(&1));
+        assert_eq!(operation.written, 8192);
+    }
+
+    #[test]
+    fn only_an_unaligned_piece_is_copied() {
+        let bytes: Vec<u8> = (0..3 * ALIGNMENT).map(|place| (place % 251) as u8).collect();
+        let start = bytes.as_ptr().align_offset(ALIGNMENT);
+        for shift in [0, 1, 512] {
+            let (mut staging, rest) = (Vec::new(), &bytes[start + shift..][..ALIGNMENT]);
+            let (piece, _) = next_piece(&mut staging, rest, None);
+            assert!(piece == rest && piece.as_ptr().addr().is_multiple_of(ALIGNMENT));
+            assert_eq!(piece.as_ptr() == rest.as_ptr(), shift == 0);
+        }
     }
 
     #[test]

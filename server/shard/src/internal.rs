@@ -18,6 +18,7 @@ pub mod mesh {
     pub use crate::message::mesh_batch::{
         Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Routing,
     };
+    pub use crate::message::mesh_run::{MeshRun, RunFormat};
 }
 
 pub mod message {
@@ -25,6 +26,7 @@ pub mod message {
 }
 
 pub mod router {
+    pub use crate::router::shared_index::{IndexedPattern, SharedIndex};
     pub use crate::router::subjects::{Quota, Subjects};
     pub use crate::router::{MatchSet, Router, Target};
 }

@@ -2,8 +2,11 @@
 
 use super::payloads::{LEFT_OUT_BYTES_MAX, Payloads, is_understood};
 use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::nats::Span;
 use ringbolt_shard::MeshBatch;
-use ringbolt_shard::internal::mesh::{Forward, MeshPublish, OfferAnswer, Read, Recipient, Record, Routing};
+use ringbolt_shard::internal::mesh::{
+    Forward, MeshPublish, MeshRun, OfferAnswer, Read, Recipient, Record, Routing, RunFormat,
+};
 use ringbolt_shard::internal::message::{self, Message, Publication};
 use ringbolt_shard::{AccountId, ConnectionId, PublisherId};
 use serde::{Deserialize, Serialize};
@@ -34,6 +37,8 @@ enum Item<'a> {
     Link(u64, #[serde(borrow)] &'a Bytes),
     /// The next item is the message.
     Relay(#[serde(borrow)] &'a Bytes),
+    /// The spans are those of the whole input, from which the payloads may be cut out.
+    Run(Head, &'a str, RunFormat, Vec<[u32; 3]>, #[serde(borrow)] Payload<'a>),
 }
 
 /// The fixed-size fields of a message.
@@ -69,6 +74,10 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
                 write_publish(&publish, payloads, into);
                 continue;
             }
+            Read::Run(common, run) => {
+                write_run(&common, run, payloads, into);
+                continue;
+            }
             Read::Control(record) => record,
         };
         let item = match record {
@@ -82,7 +91,9 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
             Record::Answer { client, account, reply, words } => {
                 Item::Answer(client, account, Bytes::new(reply), Bytes::new(words))
             }
-            Record::Streams { .. } => unreachable!("a server with streams is not captured"),
+            Record::Streams { .. } | Record::Block { .. } => {
+                unreachable!("a server with streams is not captured")
+            }
             Record::Link { sequence, bytes } => Item::Link(sequence, Bytes::new(bytes)),
             Record::Relay { bytes } => Item::Relay(Bytes::new(bytes)),
             Record::Fence => Item::Fence,
@@ -96,22 +107,72 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
     }
 }
 
+impl Head {
+    fn of(MeshPublish { publication, way, .. }: &MeshPublish<'_>) -> Head {
+        Head {
+            account: publication.account,
+            flags: publication.flags.0,
+            plain: way.plain,
+            hops: way.hops,
+            publisher_shard: publication.publisher.shard,
+            publisher: publication.publisher.connection,
+            timestamp_nanos: publication.timestamp_nanos,
+            correlation_id: publication.correlation_id,
+            subject_hash: way.subject_hash,
+            header_bytes: publication.header_bytes,
+            deliveries: publication.deliveries,
+        }
+    }
+
+    fn publication(&self) -> Publication<'static> {
+        Publication {
+            publisher: PublisherId { shard: self.publisher_shard, connection: self.publisher },
+            account: self.account,
+            flags: Flags(self.flags),
+            timestamp_nanos: self.timestamp_nanos,
+            correlation_id: self.correlation_id,
+            header_bytes: self.header_bytes,
+            deliveries: self.deliveries,
+            ..Publication::EMPTY
+        }
+    }
+}
+
+fn write_run(common: &MeshPublish<'_>, run: MeshRun<'_>, payloads: Payloads, into: &mut Vec<u8>) {
+    let subject = std::str::from_utf8(common.subject).expect("a shard sends what it has as text");
+    let keeps = payloads == Payloads::Kept || is_understood(common.subject);
+    let (mut kept, mut copied) = (Vec::new(), 0);
+    for span in run.spans().filter(|_| !keeps) {
+        kept.extend_from_slice(&run.input[copied..span.payload as usize]);
+        copied = span.end as usize;
+    }
+    kept.extend_from_slice(&run.input[copied..]);
+    let payload =
+        Payload { kept: Bytes::new(&kept), omitted: (run.input.len() - kept.len()) as u32, shared: false };
+    let spans = run.spans().map(|span| [span.start, span.payload, span.end]).collect();
+    write_item(&Item::Run(Head::of(common), subject, run.format, spans, payload), into);
+}
+
+/// Restores the input of a run, with zeros for omitted payloads. Returns `None` if the spans do not fit it.
+fn run_input(spans: &[Span], payload: &Payload<'_>) -> Option<Vec<u8>> {
+    let length = payload.kept.len() + payload.omitted as usize;
+    let offsets = spans.iter().flat_map(|span| [span.start, span.payload, span.end].map(|at| at as usize));
+    if spans.is_empty() || !offsets.chain([length]).is_sorted() {
+        return None;
+    }
+    let (mut input, mut kept) = (Vec::with_capacity(length), &**payload.kept);
+    for span in spans.iter().filter(|_| payload.omitted > 0) {
+        input.extend_from_slice(kept.split_off(..span.payload as usize - input.len())?);
+        input.resize(span.end as usize, 0);
+    }
+    input.extend_from_slice(kept);
+    (input.len() == length).then_some(input)
+}
+
 fn write_publish(publish: &MeshPublish<'_>, payloads: Payloads, into: &mut Vec<u8>) {
     let MeshPublish { subject, publication, way } = publish;
     let subject = std::str::from_utf8(subject).expect("a shard sends what it has as text");
-    let head = Head {
-        account: publication.account,
-        flags: publication.flags.0,
-        plain: way.plain,
-        hops: way.hops,
-        publisher_shard: publication.publisher.shard,
-        publisher: publication.publisher.connection,
-        timestamp_nanos: publication.timestamp_nanos,
-        correlation_id: publication.correlation_id,
-        subject_hash: way.subject_hash,
-        header_bytes: publication.header_bytes,
-        deliveries: publication.deliveries,
-    };
+    let head = Head::of(publish);
     let shared = matches!(publication.payload, message::Payload::Shared(_));
     let whole = publication.payload.bytes();
     let keeps = payloads == Payloads::Kept || is_understood(subject.as_bytes());
@@ -132,48 +193,48 @@ pub fn read(mut bytes: &[u8]) -> Option<MeshBatch> {
     let (mut left_out, mut offered) = (0, false);
     while !bytes.is_empty() {
         let (item, rest) = postcard::take_from_bytes::<Item<'_>>(bytes).ok()?;
-        if let Item::Publish(_, _, _, _, payload) = &item {
+        if let Item::Publish(.., payload) | Item::Run(.., payload) = &item {
             left_out += payload.omitted as usize;
-            if left_out > LEFT_OUT_BYTES_MAX {
-                return None;
-            }
-        } else if offered {
+        }
+        if left_out > LEFT_OUT_BYTES_MAX || offered && !matches!(item, Item::Publish(..)) {
             return None;
         }
         offered = matches!(item, Item::Offer(_) | Item::Relay(_));
-        push(&item, &mut batch);
+        push(&item, &mut batch)?;
         bytes = rest;
     }
     (!offered).then_some(batch)
 }
 
-fn push(item: &Item<'_>, batch: &mut MeshBatch) {
+fn push(item: &Item<'_>, batch: &mut MeshBatch) -> Option<()> {
     let record = match *item {
         Item::Publish(ref head, subject, reply, group, ref payload) => {
             let mut whole = payload.kept.to_vec();
             whole.resize(whole.len() + payload.omitted as usize, 0);
             let whole = bytes::Bytes::from(whole);
             let publication = Publication {
-                publisher: PublisherId { shard: head.publisher_shard, connection: head.publisher },
-                account: head.account,
-                flags: Flags(head.flags),
-                timestamp_nanos: head.timestamp_nanos,
-                correlation_id: head.correlation_id,
                 reply: reply.map(|reply| &**reply),
-                header_bytes: head.header_bytes,
-                deliveries: head.deliveries,
                 payload: if payload.shared {
                     message::Payload::Shared(&whole)
                 } else {
                     message::Payload::Copied(&whole)
                 },
-                ..Publication::EMPTY
+                ..head.publication()
             };
             let message = Message { subject, publication: &publication };
             let &Head { subject_hash, plain, hops, .. } = head;
             let way = Routing { subject_hash, plain, recipient: group.map(Recipient::Group), hops };
             batch.push_message(&Forward { message: &message, way });
-            return;
+            return Some(());
+        }
+        Item::Run(ref head, subject, format, ref spans, ref payload) => {
+            let spans: Vec<Span> =
+                spans.iter().map(|&[start, payload, end]| Span { start, payload, end }).collect();
+            let message = &Message { subject, publication: &head.publication() };
+            let way =
+                Routing { subject_hash: head.subject_hash, plain: true, recipient: None, hops: head.hops };
+            batch.push_run(&Forward { message, way }, format, &run_input(&spans, payload)?, &spans);
+            return Some(());
         }
         Item::Interest(sequence, account, count, pattern, group) => {
             Record::Interest { sequence, account, count, pattern, group }
@@ -193,4 +254,5 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) {
         Item::MembersChanged(account, group) => Record::MembersChanged { account, group },
     };
     batch.push(&record);
+    Some(())
 }

@@ -7,6 +7,7 @@ use super::payloads::LEFT_OUT_BYTES_MAX;
 use super::payloads::Payloads;
 use ringbolt_shard::auth::{Access, Verdict};
 use ringbolt_shard::control::ControlCommand;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{
     CloseReason, ConnectionId, Departure, Nanos, Opening, ServerIdentity, Shard, ShardId, TlsInfo, TurnLength,
@@ -21,7 +22,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Increase this with every change to the file's content.
-const VERSION: u32 = 11;
+const VERSION: u32 = 12;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// A block starts with its kind, length, record count and checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -45,9 +46,11 @@ pub struct Header {
 
 impl Header {
     /// Creates a shard with these parameters.
-    pub fn shard(&self) -> Shard {
+    pub fn shard(&self, index: &SharedIndex) -> Shard {
         let Header { shard, limits, access, identity, hash_seed, random_seed, .. } = self;
-        Shard::new(*shard, limits, access, identity.clone(), *hash_seed, *random_seed)
+        let mut shard = Shard::new(*shard, limits, access, identity.clone(), *hash_seed, *random_seed);
+        shard.share_interest(index);
+        shard
     }
 }
 

@@ -4,6 +4,8 @@ use super::answers::Answers;
 use super::batch;
 use super::format::{Capture, Digest, End, Entry, Place};
 use ringbolt_shard::Segment;
+use ringbolt_shard::internal::mesh::{Read, Record};
+use ringbolt_shard::internal::router::{IndexedPattern, SharedIndex};
 use ringbolt_shard::{Effects, Event, Nanos, Shard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -33,6 +35,8 @@ pub struct Difference {
 struct Replay<'c> {
     capture: &'c Capture<'c>,
     shard: Shard,
+    /// Filled from the captured batches, in place of the other shards.
+    index: SharedIndex,
     answers: Answers,
     effects: Effects,
     /// The position, time and effects digest of the last event, until its `Effects` record is compared.
@@ -43,11 +47,21 @@ struct Replay<'c> {
     events: u64,
 }
 
+/// The pattern and sequence of an announcement for the shared index, and whether it begins the interest.
+fn indexed_interest(record: Read<'_>) -> Option<(IndexedPattern<&str>, u64, bool)> {
+    let Read::Control(Record::Interest { sequence, account, count, pattern, group: None }) = record else {
+        return None;
+    };
+    Some((IndexedPattern::new(account, pattern)?, sequence, count > 0))
+}
+
 /// Runs a capture to its end or to the first difference. `watch` sees each record before it is run.
 pub fn replay(capture: &Capture<'_>, mut watch: impl FnMut(Place, Nanos, &Entry<'_>)) -> Outcome {
+    let index = SharedIndex::new(capture.header.hash_seed);
     let mut replay = Replay {
         capture,
-        shard: capture.header.shard(),
+        shard: capture.header.shard(&index),
+        index,
         answers: Answers::new(capture.header.payloads),
         effects: Effects::default(),
         asked: None,
@@ -136,7 +150,13 @@ impl Replay<'_> {
             }
             Entry::Mesh(from, records) => {
                 let Some(batch) = batch::read(records) else { return false };
+                let announced = || batch.records().filter_map(indexed_interest);
+                for (pattern, sequence, begins) in announced() {
+                    self.index.announce(pattern, from, sequence, begins);
+                }
                 self.shard.handle(at, Event::Mesh(from, &batch), &mut self.effects);
+                announced()
+                    .for_each(|(pattern, sequence, _)| self.index.prune(pattern.to_owned(), from, sequence));
             }
             Entry::Settings(json) => {
                 let Ok((access, limits)) = serde_json::from_slice(json) else { return false };

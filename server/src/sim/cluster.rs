@@ -7,6 +7,7 @@ use ringbolt_shard::cluster::{
 };
 use ringbolt_shard::control::{ControlCommand, RegistrySettings};
 use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::internal::step_check;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
@@ -139,6 +140,8 @@ impl Network {
         };
         let shard = |id| Shard::new(id, limits, access, identity.clone(), seed, self.random.number());
         let mut shards: Vec<Shard> = (0..limits.shards as ShardId).map(shard).collect();
+        let interest = SharedIndex::new(seed);
+        shards.iter_mut().for_each(|shard| shard.share_interest(&interest));
         if let Some(disk) = self.disks.get_mut(&host) {
             start_streams(&mut shards, disk, [&identity.server_name, &settings.cluster_name], seed);
         }

@@ -15,6 +15,7 @@ use ringbolt_shard::MeshBatch;
 use ringbolt_shard::Segment;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::internal::mesh::Read;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::internal::step_check;
 use ringbolt_shard::limits::{Limits, Shares, SlowConsumerPolicy};
 use ringbolt_shard::metrics::Counter;
@@ -129,7 +130,9 @@ pub enum Sabotage {
 fn are_ordered(first: &MeshBatch, second: &MeshBatch) -> bool {
     let flows = |batch: &MeshBatch| -> BTreeSet<_> {
         let flow = |read| match read {
-            Read::Publish(publish) => Some((publish.publication.publisher, publish.subject.to_vec())),
+            Read::Publish(publish) | Read::Run(publish, _) => {
+                Some((publish.publication.publisher, publish.subject.to_vec()))
+            }
             Read::Control(_) => None,
         };
         batch.records().filter_map(flow).collect()
@@ -168,9 +171,13 @@ impl World {
             nats: None,
             websocket: None,
         };
+        let interest = SharedIndex::new(seed);
         let shards = (0..count as ShardId)
             .map(|id| {
-                Shard::new(id, &limits, &Access::default(), identity.clone(), seed, seed ^ u64::from(id))
+                let mut shard =
+                    Shard::new(id, &limits, &Access::default(), identity.clone(), seed, seed ^ u64::from(id));
+                shard.share_interest(&interest);
+                shard
             })
             .collect();
         World {

@@ -42,6 +42,8 @@ mod shard_message;
 mod store;
 mod stream;
 
+#[doc(hidden)]
+pub use api::subjects::block_prefix;
 pub use api::subjects::{is_request, response_kind};
 pub use base::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};
 pub use base::filter::covers;
@@ -60,12 +62,14 @@ pub use config::shared::is_name;
 #[doc(hidden)]
 pub use consumer::job_acks::job_verb;
 pub use consumer::lanes::GROUPS;
-pub use context::content::{Content, DeliveryInfo, Response};
 #[doc(hidden)]
-pub use context::host::Requester;
+pub use context::block::{Block, BlockWriter};
+pub use context::content::{Content, DeliveryInfo, Response};
 pub use context::host::{
     ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
 };
+#[doc(hidden)]
+pub use context::host::{PubAcks, Requester};
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 pub use engine::{RequestQueue, Streams};

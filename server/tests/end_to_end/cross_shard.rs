@@ -88,32 +88,27 @@ fn a_queue_group_on_two_shards_gets_each_message_once() {
         publisher.publish("work.item", &numbered(0, number));
     }
     publisher.barrier();
-    let mut seen = Vec::new();
-    for member in &mut members {
-        // Whoever waits for its own barrier has received what was sent to it before.
-        let mut own = 0;
-        while seen.len() < MESSAGES as usize {
+    // A member's PONG can overtake messages that are still in the mesh.
+    let (mut seen, mut counts) = (Vec::new(), [0; 4]);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    while seen.len() < MESSAGES as usize && std::time::Instant::now() < deadline {
+        for (member, count) in members.iter_mut().zip(&mut counts) {
             member.send(&ringbolt_protocol::native::control::Control::Ping(
                 ringbolt_protocol::native::control::Ping { correlation_id: 5 },
             ));
-            let mut came = 0;
             loop {
                 match member.next() {
                     Some(Got::Delivery(delivery)) => {
                         seen.push(number_in(&delivery.payload).1);
-                        came += 1;
+                        *count += 1;
                     }
                     Some(Got::Pong(5)) => break,
                     other => panic!("{other:?}"),
                 }
             }
-            own += came;
-            if came == 0 && own > 0 {
-                break;
-            }
         }
-        assert!(own > 0, "every member gets some");
     }
+    assert!(counts.iter().all(|&count| count > 0), "every member gets some");
     seen.sort_unstable();
     assert_eq!(seen, (0..MESSAGES).collect::<Vec<_>>(), "each once");
 }

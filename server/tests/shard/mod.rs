@@ -1,6 +1,7 @@
 //! The pure half from outside, promise by promise. One program: each further one links the whole server.
 
 mod accounts;
+mod blocks;
 mod copies;
 mod deadlines;
 mod due;
@@ -9,6 +10,7 @@ mod lanes;
 mod latency;
 mod leaving;
 mod letters;
+mod mesh_runs;
 mod offers;
 mod operators;
 mod overload;
@@ -16,6 +18,7 @@ mod prices;
 mod queue_groups;
 mod requests;
 mod runs;
+mod server;
 mod shares;
 mod table;
 mod turns;

@@ -363,7 +363,9 @@ fn what_decides_knows_no_socket_file_thread_or_clock() {
             // The copies of a root share the counter of their keys, and move between threads together.
             let is_counter =
                 source.name.ends_with("/store/encryption.rs") && whole.starts_with("std::sync::atomic");
-            if IMPURE.iter().any(is_impure) && !is_memory && !is_counter {
+            // A reader sees only what its own input has announced (docs/decisions/0036).
+            let is_versioned = source.name.ends_with("/router/shared_index.rs") && whole == "std::sync::Arc";
+            if IMPURE.iter().any(is_impure) && !is_memory && !is_counter && !is_versioned {
                 found.push(format!("{}:{line}: {whole}", source.name));
             }
         }

@@ -9,6 +9,7 @@ use crate::auth::{Access, Delegation, Permissions, Transport, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
+use crate::router::IndexView;
 use crate::router::subjects::{Quota, Round};
 use imports::Imports;
 use mappings::Mappings;
@@ -40,6 +41,7 @@ pub struct Accounts {
     rounds_left: u8,
     seed: HashSeed,
     quota: Rc<Quota>,
+    pub shared_index: Option<Rc<IndexView>>,
 }
 
 impl Accounts {
@@ -57,10 +59,19 @@ impl Accounts {
             seed,
             quota: Quota::new(limits.subjects_max, limits.routes_bytes_max()),
             access: access.clone(),
+            shared_index: None,
         };
         accounts.create_namespaces(access.account_numbers());
         access.accounts().iter().for_each(|account| accounts.set_policy(account.number, &account.policy));
         accounts
+    }
+
+    /// Makes all accounts use the shared index. They must have no interest yet.
+    pub fn share_interest(&mut self, view: IndexView) {
+        let view = self.shared_index.insert(Rc::new(view));
+        for (namespace, number) in self.namespaces.iter_mut().zip(0..=u16::MAX) {
+            namespace.router.share(Rc::clone(view), AccountId(number));
+        }
     }
 
     pub fn access(&self) -> &Access {
@@ -184,7 +195,7 @@ impl Accounts {
             let was_there = number >= before.account_numbers() || before.account(number as u16).is_some();
             if was_there && self.access.account(number as u16).is_none() {
                 bytes += self.namespaces[number].router.bytes();
-                let namespace = self.new_namespace();
+                let namespace = self.new_namespace(number);
                 self.evicting = None;
                 self.removed.add(std::mem::replace(&mut self.namespaces[number], namespace));
                 debug_assert_eq!(self.namespaces[number].router.bytes(), 0, "the new namespace is empty");
@@ -250,15 +261,19 @@ impl Accounts {
         Some(known.map_or_else(|| Rc::new(permissions.clone()), Rc::clone))
     }
 
-    fn new_namespace(&self) -> Namespace {
-        Namespace::new(self.seed, Rc::clone(&self.quota))
+    fn new_namespace(&self, number: usize) -> Namespace {
+        let mut namespace = Namespace::new(self.seed, Rc::clone(&self.quota));
+        if let Some(view) = &self.shared_index {
+            namespace.router.share(Rc::clone(view), AccountId(number as u16));
+        }
+        namespace
     }
 
     /// Creates the namespaces for account numbers below `numbers`.
     fn create_namespaces(&mut self, numbers: usize) {
         assert!(numbers <= 1 << u16::BITS, "too many accounts");
         while self.namespaces.len() < numbers {
-            let namespace = self.new_namespace();
+            let namespace = self.new_namespace(self.namespaces.len());
             self.namespaces.push(namespace);
         }
     }

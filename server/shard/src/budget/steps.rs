@@ -94,6 +94,9 @@ pub const CLOSE_STEPS: usize = 64;
 /// so each send should be large.
 pub const RUN_STEPS: usize = 1 << 16;
 
+/// Encoding and queueing a block for a stream, excluding its messages.
+pub const BLOCK_STEPS: usize = 16;
+
 /// Adding or removing a subscription, including the announcement to other shards.
 pub const INTEREST_STEPS: usize = 64;
 

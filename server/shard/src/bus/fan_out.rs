@@ -227,9 +227,18 @@ impl FanOut<'_> {
             if self.sinks.mesh.is_throttled(shard, common.publication.publisher, turn.now) {
                 self.sinks.delivery.throttle(common.publication.publisher, run.payload_bytes, turn);
             }
-            run.each(common.publication, |publication| {
-                Message { publication, ..*common }.forward(self, shard, None, turn);
-            });
+            let Some(parts) = run.for_mesh() else {
+                run.each(common.publication, |publication| {
+                    Message { publication, ..*common }.forward(self, shard, None, turn);
+                });
+                continue;
+            };
+            let way = Routing { subject_hash: self.subject_hash, plain: true, recipient: None, hops: 0 };
+            let forwarded =
+                self.sinks.mesh.forward_run(shard, &Forward { message: common, way }, parts, turn);
+            if forwarded != Forwarded::Taken {
+                self.apply_mesh_backpressure(forwarded, common.publication, turn);
+            }
         }
     }
 
@@ -432,6 +441,7 @@ impl FanOut<'_> {
     #[inline(never)]
     pub fn streams(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let mut taken = false;
+        self.sinks.may_have_block = true;
         for &target in match_set.streams() {
             turn.charge(MEMBER_STEPS);
             let recipient = Some(Recipient::Streams(target));

@@ -260,7 +260,11 @@ impl Bus {
         };
         turn.charge(job.payload.len() / BYTES_PER_STEP);
         let publish = MeshPublish { subject: job.subject.as_bytes(), publication, way };
-        !self.publish_from_shard(publish, true, turn)
+        // The message has answered its call when it was deferred.
+        self.requests.calls.ignores_replies = true;
+        let is_deferred = self.publish_from_shard(publish, true, turn);
+        self.requests.calls.ignores_replies = false;
+        !is_deferred
     }
 }
 

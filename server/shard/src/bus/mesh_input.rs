@@ -6,7 +6,7 @@ use crate::budget::steps::{MEMBER_STEPS, RETAIN_STEPS, steps_of};
 use crate::event::follow_up::{FollowUp, ServerReply};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::MeshBatch;
-use crate::message::mesh_batch::{Kind, Record};
+use crate::message::mesh_batch::{Kind, MeshPublish, Record};
 use crate::metrics::Counter;
 
 /// A draining shard that accepts no more client messages.
@@ -27,14 +27,16 @@ impl Bus {
             if kind == Kind::Message {
                 let publish = reader.message();
                 let subject = publish.subject.as_ptr();
-                // Defer if the budget is spent or the publisher has earlier messages queued.
-                let waits = turn.left() < until
-                    || !self.fan_outs.is_empty() && self.fan_outs.has_queued(publish.publication.publisher);
-                if waits {
+                if self.must_defer(&publish, until, turn) {
                     self.defer_unread_message(batch.again(&reader, subject), turn);
                 } else if self.publish_from_shard(publish, false, turn) {
                     self.defer_mesh_message(batch.again(&reader, subject), turn);
                 }
+                continue;
+            }
+            if kind == Kind::Run {
+                let (common, run) = reader.run();
+                self.receive_run(common, run, until, turn);
                 continue;
             }
             match reader.control() {
@@ -54,6 +56,13 @@ impl Bus {
         fenced
     }
 
+    /// Whether the event has fewer than `until` steps left, or the publisher has earlier messages queued.
+    #[inline(always)]
+    pub(super) fn must_defer(&self, publish: &MeshPublish<'_>, until: i64, turn: &Turn<'_>) -> bool {
+        turn.left() < until
+            || !self.fan_outs.is_empty() && self.fan_outs.has_queued(publish.publication.publisher)
+    }
+
     /// Handles a control record, off the hot path. `interest` collects the sequence to confirm.
     #[cold]
     #[inline(never)]
@@ -69,7 +78,7 @@ impl Bus {
                 unreachable!("the caller handles them")
             }
             Record::Interest { sequence, account, count, pattern, group } => {
-                self.apply_remote_interest(from, account, (pattern, group), count, turn);
+                self.apply_remote_interest((from, sequence), account, (pattern, group), count, turn);
                 debug_assert!(interest.is_none_or(|before| before < sequence), "sequences increase");
                 *interest = Some(sequence);
             }
@@ -84,6 +93,7 @@ impl Bus {
             Record::InterestInForce { sequence } => {
                 self.sinks.mesh.interest.confirm(from, sequence);
                 self.release_replies(turn);
+                self.prune_shared_index(turn);
                 for client in self.sinks.mesh.interest.resume() {
                     self.sinks.delivery.resume(client, turn);
                 }
@@ -95,9 +105,12 @@ impl Bus {
             Record::MembersChanged { account, group } => {
                 self.sinks.ack_groups.members_elsewhere(account, group);
             }
-            Record::Streams { bytes } => {
+            Record::Streams { bytes } | Record::Block { bytes } => {
                 // Charge more than streams need to process the record, so that their backlog does not grow.
-                turn.charge(MEMBER_STEPS + 4 * steps_of(bytes.len()));
+                let steps = steps_of(bytes.bytes().len());
+                turn.charge(
+                    MEMBER_STEPS + steps * if matches!(record, Record::Block { .. }) { 16 } else { 4 },
+                );
                 self.sinks.mesh.push(self.sinks.own, record, turn);
             }
             Record::Pause { publisher } => self.sinks.delivery.pause(publisher, turn),

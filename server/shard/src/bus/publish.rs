@@ -269,16 +269,8 @@ impl Bus {
                 return run.first(0);
             }
             let steps = self.sinks.delivery.turns.of(RUN_STEPS) as i64;
-            let bytes_max = match_set.bytes_within(turn.left().max(steps));
-            if run.bytes_to(subject) > bytes_max
-                && !self.sinks.delivery.share_batch(
-                    &match_set.plain,
-                    &run,
-                    &Message { subject, publication: common },
-                )
-            {
-                run = run.at_most(run.messages() as usize * bytes_max / run.bytes_to(subject));
-            }
+            let message = Message { subject, publication: common };
+            run = self.sinks.delivery.fit_run(match_set, run, &message, turn.left().max(steps));
             turn.charge(match_set.steps(run.bytes_to(subject)));
         }
         turn.charge(run.messages() as usize * steps_each);
@@ -446,7 +438,7 @@ fn bulk_write_for(match_set: &MatchSet, publication: &Publication<'_>, sinks: &S
 /// Whether to defer a fan-out that arrives after a short turn's budget is spent. It would use up the reserve
 /// or the mesh time meant for the small messages behind it.
 #[inline]
-fn is_late_fan_out(match_set: &MatchSet, size: Size, sinks: &Sinks) -> bool {
+pub(super) fn is_late_fan_out(match_set: &MatchSet, size: Size, sinks: &Sinks) -> bool {
     let Sinks { delivery, limits, .. } = sinks;
     let filling = || if delivery.pool.is_compact() { steps_of_filling(size.copied_bytes(limits)) } else { 0 };
     delivery.is_late

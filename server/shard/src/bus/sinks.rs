@@ -19,6 +19,8 @@ pub struct Sinks {
     pub links: Links,
     pub ack_groups: AckGroups,
     pub memory: MemoryAccounting,
+    /// A message has gone to a stream, so the input that follows it may be a block.
+    pub may_have_block: bool,
 }
 
 impl Sinks {
@@ -33,6 +35,7 @@ impl Sinks {
             ack_groups,
             links: Links::default(),
             memory: MemoryAccounting::default(),
+            may_have_block: false,
             limits,
         }
     }

@@ -3,8 +3,10 @@
 use super::durable_members::DurableMembers;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::queue_groups::options::AckOptions;
+use crate::router::MatchSet;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::native::control::SlowConsumer;
+use ringbolt_streams::BlockWriter;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -16,6 +18,15 @@ pub struct StreamHooks {
     pub members: DurableMembers,
     /// Subscriptions that receive typed answers, by index, with the lane for pushed messages.
     pub inboxes: BTreeMap<u32, Priority>,
+    /// Taken while a client collects blocks.
+    pub blocks: Option<Box<BlockBuffers>>,
+}
+
+/// The buffers that all clients of a shard use to collect blocks.
+#[derive(Debug, Default)]
+pub struct BlockBuffers {
+    pub writer: BlockWriter,
+    pub match_set: MatchSet,
 }
 
 impl StreamHooks {

@@ -11,12 +11,17 @@ use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
 use crate::queue_groups::options::durable_name;
 use crate::registry::api::INBOXES;
+use crate::router::shared_index::IndexedPattern;
 use crate::router::{Router, Target, WIDTH_MAX};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
 
 /// Limit on subscriptions that are removed in one operation.
 const FEW: usize = 64;
+
+/// Limit on the patterns that one event frees in the shared index, and the cost of each.
+const PRUNED_MAX: usize = 1024;
+const INDEX_STEPS: usize = 8;
 
 /// The subject that routes to a durable group's members. Their own pattern serves only for permissions.
 pub fn address_of(name: &str) -> String {
@@ -73,15 +78,16 @@ impl Bus {
         let after = router.bytes();
         debug_assert!(count > 0, "the subscription was added");
         self.account_router_memory(before, after);
+        let is_new = count == 1 && !(group.is_none() && self.registry.held.holds(account, pattern.as_str()));
+        let indexed_bytes = self.interest_changed(account, pattern, group, (count, is_new), turn);
         let subscription = &mut self.sinks.delivery.subscriptions[key];
         let own_bytes = subscription.own_bytes();
-        subscription.details.bytes = own_bytes + member_bytes + after.saturating_sub(before);
+        subscription.details.bytes = own_bytes + member_bytes + indexed_bytes + after.saturating_sub(before);
         let bytes = subscription.details.bytes;
         self.sinks.memory.add(MemoryKind::Interest, own_bytes);
         if let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) {
             receiver.interest_bytes += bytes;
         }
-        self.interest_changed(account, pattern, group, (count, count == 1), turn);
         self.pause_on_interest_backlog(id, turn);
         Some(key)
     }
@@ -161,8 +167,7 @@ impl Bus {
         let member = subscription.ack_group().zip(group.map(|name| (account, name, pattern.as_str())));
         if !self.accounts.has(account) {
             member.into_iter().for_each(|(key, member)| self.withdraw_member(key, member, true, turn));
-            // All shards dropped the account's patterns when it was removed.
-            return;
+            return self.end_interest_of_removed(account, pattern, group);
         }
         let target = Target { subscription: key.index(), slot: subscription.details.slot };
         let router = &mut self.accounts.namespace(account).router;
@@ -179,6 +184,28 @@ impl Bus {
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
             self.pause_on_interest_backlog(id, turn);
+        }
+    }
+
+    /// All shards drop the patterns of a removed account, so nothing is announced. The shared index frees the
+    /// pattern after the next announcement, which no shard receives before it has removed the account.
+    pub(super) fn end_interest_of_removed(
+        &mut self,
+        account: AccountId,
+        pattern: Pattern<'_>,
+        group: Option<&str>,
+    ) {
+        if let Some(view) = &self.accounts.shared_index
+            && let Some(pattern) = IndexedPattern::new(account, pattern.as_str()).filter(|_| group.is_none())
+        {
+            view.announce(pattern, self.sinks.mesh.interest.next_sequence(), false);
+        }
+    }
+
+    /// Frees some of the patterns whose end all shards have confirmed.
+    pub fn prune_shared_index(&mut self, turn: &mut Turn<'_>) {
+        if let Some(view) = &self.accounts.shared_index {
+            turn.charge(INDEX_STEPS * view.prune(self.sinks.mesh.interest.settled(), PRUNED_MAX));
         }
     }
 
@@ -225,13 +252,16 @@ impl Bus {
     /// Applies interest that another shard announced.
     pub fn apply_remote_interest(
         &mut self,
-        shard: ShardId,
+        (shard, sequence): (ShardId, u64),
         account: AccountId,
         (pattern, group): (&str, Option<&str>),
         count: u32,
         turn: &mut Turn<'_>,
     ) {
         debug_assert_ne!(shard, self.sinks.own, "local subscriptions are added by `subscribe`");
+        if let Some(view) = &self.accounts.shared_index {
+            view.receive(shard, sequence);
+        }
         self.edit_router(account, pattern, turn, |router, pattern| {
             router.set_remote(pattern, group, shard, count);
         });
@@ -320,7 +350,7 @@ impl Bus {
     }
 
     /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
-    /// because members are chosen in proportion.
+    /// because members are chosen in proportion. Returns the memory of the pattern in the shared index.
     pub(super) fn interest_changed(
         &mut self,
         account: AccountId,
@@ -328,7 +358,7 @@ impl Bus {
         group: Option<&str>,
         (count, turned): (u32, bool),
         turn: &mut Turn<'_>,
-    ) {
+    ) -> usize {
         debug_assert!(turned || count > 0, "the last unsubscribe must end the interest");
         self.accounts.namespace(account).invalidate(pattern);
         self.notify_streams(account, pattern.as_str());
@@ -336,11 +366,23 @@ impl Bus {
             self.record_clients(self.sinks.own, account, (pattern.as_str(), group), count, turn);
         }
         if self.limits().shards == 1 || (group.is_none() && !turned) {
-            return;
+            return 0;
         }
         let sequence = self.sinks.mesh.interest.announce();
         let record = Record::Interest { sequence, account, count, pattern: pattern.as_str(), group };
         self.sinks.mesh.broadcast(&record, turn);
+        let router = &mut self.accounts.namespace(account).router;
+        let Some(indexed) = router.indexed(pattern, group) else { return 0 };
+        let before = router.bytes();
+        router.count_announced(indexed, count > 0);
+        let after = router.bytes();
+        self.account_router_memory(before, after);
+        self.accounts.shared_index.as_ref().expect("the router uses it").announce(
+            indexed,
+            sequence,
+            count > 0,
+        );
+        indexed.bytes()
     }
 }
 

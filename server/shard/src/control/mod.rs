@@ -47,6 +47,8 @@ pub enum ControlCommand {
     Seat(ConnectionId, bool),
     /// Sets the cluster name that a server without links reports.
     ClusterName(String),
+    /// Sets which shards have interactive clients, with a bit for each.
+    InteractiveShards(u128),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -9,12 +9,27 @@ use crate::budget::steps::BYTES_PER_STEP;
 use crate::event::turn::Turn;
 use crate::message::Message;
 use crate::metrics::Counter;
-use crate::router::Target;
+use crate::router::{MatchSet, Target};
 
 impl Delivery {
+    /// The part of a run that can be delivered to a costly match set within `steps`.
+    pub fn fit_run<'r>(
+        &mut self,
+        match_set: &MatchSet,
+        run: Run<'r>,
+        common: &Message<'_>,
+        steps: i64,
+    ) -> Run<'r> {
+        let (bytes, bytes_max) = (run.bytes_to(common.subject), match_set.bytes_within(steps));
+        if bytes <= bytes_max || self.share_batch(&match_set.plain, &run, common) {
+            return run;
+        }
+        run.at_most(run.messages() as usize * bytes_max / bytes)
+    }
+
     /// Whether the run is a batch with one encoding for all targets, which is cheap at any size.
     #[cold]
-    pub fn share_batch(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
+    fn share_batch(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
         let mut shapes = targets.iter().map(|target| {
             let subscription = self.subscriptions.at(target.subscription);
             let receiver = self.receivers.at(target.slot)?;

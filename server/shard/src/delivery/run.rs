@@ -9,12 +9,14 @@ use super::receiver::Receiver;
 use super::segment::Segment;
 use super::shared_frames::{Overcount, SharedFrames};
 use super::subscription::Subscription;
+use crate::message::mesh_run::{MeshRun, RunFormat};
 use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};
 use ringbolt_protocol::native::batch::{DeliverBatch, Messages, deliver_batch};
+use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
-use ringbolt_protocol::nats::{Span, encode};
+use ringbolt_protocol::nats::{SPAN_END_BYTES, Span, encode};
 use ringbolt_protocol::{decimal, headers, varint};
 
 /// The format of a run in the publisher's input.
@@ -26,6 +28,8 @@ pub enum Form<'a> {
     Native,
     /// One PUBLISH_BATCH, with a shared header.
     Batch(Messages<'a>),
+    /// Whole PUBLISH_BATCH frames, which differ only in their timestamps and messages.
+    Batches,
     /// A single message whose payload is the whole input.
     Alone,
 }
@@ -48,6 +52,31 @@ impl<'a> Run<'a> {
         debug_assert!(spans.windows(2).all(|pair| pair[0].end <= pair[1].start), "spans overlap");
         let payload_bytes = spans.iter().map(|span| (span.end - span.payload) as usize).sum();
         Run { form, input, spans, payload_bytes }
+    }
+
+    /// A run from another shard, with its decoded spans.
+    pub fn from_mesh(MeshRun { format, input, .. }: MeshRun<'a>, spans: &'a [Span]) -> Run<'a> {
+        let form = match format {
+            RunFormat::Nats => Form::Nats,
+            RunFormat::Native => Form::Native,
+            RunFormat::Batches => Form::Batches,
+            RunFormat::Batch => {
+                Form::Batch(Messages::new(input).expect("the sender has validated the batch"))
+            }
+        };
+        Run::new(form, input, spans)
+    }
+
+    /// The parts that another shard needs, or `None` if the run is a single message.
+    pub fn for_mesh(&self) -> Option<(RunFormat, &'a [u8], &'a [Span])> {
+        let (format, end_bytes) = match self.form {
+            Form::Nats if self.spans.len() > 1 => (RunFormat::Nats, SPAN_END_BYTES),
+            Form::Native if self.spans.len() > 1 => (RunFormat::Native, 0),
+            Form::Batch(_) => (RunFormat::Batch, 0),
+            Form::Batches => (RunFormat::Batches, 0),
+            _ => return None,
+        };
+        Some((format, &self.input[..self.end()? + end_bytes], self.spans))
     }
 
     pub fn messages(&self) -> u64 {
@@ -75,6 +104,13 @@ impl<'a> Run<'a> {
         match self.form {
             _ if self.spans.len() <= messages => self,
             Form::Batch(_) => self.first(0),
+            Form::Batches => {
+                let ends = self.batches().scan(0, |end, (_, batch)| {
+                    *end += batch.spans.len();
+                    Some(*end)
+                });
+                self.first(ends.take_while(|&end| end <= messages).last().unwrap_or(0))
+            }
             _ => self.first(messages),
         }
     }
@@ -84,9 +120,33 @@ impl<'a> Run<'a> {
         Run::new(self.form, self.input, &self.spans[..messages])
     }
 
+    /// The messages after the first so many, for [`Run::each`].
+    pub fn after(self, messages: usize) -> Run<'a> {
+        Run::new(self.form, self.input, &self.spans[messages..])
+    }
+
     /// The input offset at which the last message ends.
     pub fn end(&self) -> Option<usize> {
         self.spans.last().map(|span| span.end as usize)
+    }
+
+    /// The batches that have messages in a run of [`Form::Batches`], with their timestamps.
+    fn batches(&self) -> impl Iterator<Item = (u64, Run<'a>)> + use<'a> {
+        let (input, mut spans, mut end) = (self.input, self.spans, 0);
+        std::iter::from_fn(move || {
+            loop {
+                let first = spans.first()?;
+                let decoded = decode_frame(&input[end..], &DecodeLimits { body_bytes_max: u32::MAX });
+                let Ok(Decoded::Frame { frame: Frame::PublishBatch(batch), consumed }) = decoded else {
+                    unreachable!("the publisher's shard has validated the batches");
+                };
+                end += consumed;
+                if first.end as usize <= end {
+                    let own = spans.split_off(..spans.partition_point(|span| span.end as usize <= end))?;
+                    return Some((batch.timestamp_nanos, Run::new(Form::Batch(batch.messages), input, own)));
+                }
+            }
+        })
     }
 
     /// Calls `act` for each message, with the shared fields from `common`.
@@ -99,8 +159,15 @@ impl<'a> Run<'a> {
             return act(common);
         }
         let mut one = *common;
+        let mut batches = matches!(self.form, Form::Batches).then(|| self.batches());
+        let mut batch_end = 0;
         for span in self.spans {
             one.payload = Payload::Copied(span.payload(self.input));
+            if let Some(batches) = batches.as_mut().filter(|_| span.end as usize > batch_end)
+                && let Some((timestamp_nanos, batch)) = batches.next()
+            {
+                (one.timestamp_nanos, batch_end) = (timestamp_nanos, batch.end().unwrap_or(0));
+            }
             if let Form::Native = self.form {
                 (one.timestamp_nanos, one.correlation_id) = stamps(self.input, *span);
             }
@@ -135,7 +202,9 @@ impl<'a> Run<'a> {
             Form::Native => {
                 self.spans.iter().any(|span| headers::needed(common.flags, stamps(self.input, *span).1))
             }
-            Form::Batch(_) | Form::Alone => headers::needed(common.flags, common.correlation_id),
+            Form::Batch(_) | Form::Batches | Form::Alone => {
+                headers::needed(common.flags, common.correlation_id)
+            }
         }
     }
 }
@@ -163,7 +232,7 @@ pub enum Shape {
     Lines,
     /// A DELIVER frame per message, with this subscription id and an implied subject.
     Frames(u32),
-    /// A DELIVER_BATCH frame for all.
+    /// A DELIVER_BATCH frame per batch.
     Batch(u32),
 }
 
@@ -183,7 +252,7 @@ impl Shape {
         match run.form {
             // For a wildcard, the subject's encoding depends on the connection's interned subjects.
             _ if !subscription.exact => None,
-            Form::Batch(_) if receiver.batches => Some(Shape::Batch(id)),
+            Form::Batch(_) | Form::Batches if receiver.batches => Some(Shape::Batch(id)),
             _ => Some(Shape::Frames(id)),
         }
     }
@@ -222,6 +291,19 @@ impl Encoded {
         self.shape = Some(shape);
         self.bytes.clear();
         debug_assert!(self.common.is_none(), "shared frames are immutable");
+        if let (Form::Batches, Shape::Frames(_) | Shape::Batch(_)) = (run.form, shape) {
+            for (timestamp_nanos, batch) in run.batches() {
+                let publication = &Publication { timestamp_nanos, ..*common.publication };
+                self.append(shape, subscription, &batch, &Message { publication, ..*common });
+            }
+        } else {
+            self.append(shape, subscription, run, common);
+        }
+        debug_assert!(self.bytes.len() > run.payload_bytes, "every message has a header");
+    }
+
+    #[inline(always)]
+    fn append(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
         match (shape, run.form) {
             (Shape::Lines, _) => {
                 self.begin(subscription, common);
@@ -240,7 +322,6 @@ impl Encoded {
             }
             (Shape::Frames(id) | Shape::Batch(id), _) => self.frames(id, run, common),
         }
-        debug_assert!(self.bytes.len() > run.payload_bytes, "every message has a header");
     }
 
     /// Appends the encoding to an outbox and returns its length.

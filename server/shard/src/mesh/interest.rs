@@ -92,7 +92,13 @@ impl Interest {
         self.waiting.iter().copied()
     }
 
-    fn settled(&self) -> u64 {
+    /// The sequence that [`Interest::announce`] will return next.
+    pub fn next_sequence(&self) -> u64 {
+        self.announced + 1
+    }
+
+    /// The sequence up to which all shards have confirmed the announcements.
+    pub fn settled(&self) -> u64 {
         self.confirmed.iter().copied().min().unwrap_or(u64::MAX)
     }
 }

@@ -12,8 +12,10 @@ use crate::event::turn::Turn;
 use crate::limits::{Limits, Shares};
 use crate::message::Message;
 use crate::message::mesh_batch::{Forward, HEAD_BYTES, MeshBatch, Record};
+use crate::message::mesh_run::RunFormat;
 use crate::metrics::Counter;
 use crate::monitoring::latency::ShortTime;
+use ringbolt_protocol::nats::Span;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -32,8 +34,9 @@ pub struct Mesh {
     own: ShardId,
     limits: Rc<Limits>,
     links: Vec<Link>,
-    /// Smaller in short turns, because a request waits behind several batches.
-    batch_bytes: usize,
+    turns: TurnLength,
+    /// A bit for each shard that has an interactive client. All are set until the I/O layer says otherwise.
+    interactive_shards: u128,
     pub interest: Interest,
     pub windows: StreamWindows,
 }
@@ -53,17 +56,24 @@ pub enum Forwarded {
 
 impl Mesh {
     pub fn new(own: ShardId, limits: Rc<Limits>) -> Mesh {
-        let slow_path_from = slow_path_from(limits.mesh_batch_bytes, &limits);
+        let batch_bytes = limits.mesh_batch_bytes;
+        let slow_path_from = slow_path_from(batch_bytes, &limits);
         // The link to the shard itself feeds its streams and is never announced to the I/O layer.
         let links = (0..limits.shards)
-            .map(|shard| Link { slow_path_from, announced: shard == usize::from(own), ..Link::default() })
+            .map(|shard| Link {
+                batch_bytes,
+                slow_path_from,
+                announced: shard == usize::from(own),
+                ..Link::default()
+            })
             .collect();
         Mesh {
             own,
             interest: Interest::new(limits.shards, own),
             windows: StreamWindows::new(&limits),
             links,
-            batch_bytes: limits.mesh_batch_bytes,
+            turns: TurnLength::Long,
+            interactive_shards: u128::MAX,
             limits,
         }
     }
@@ -74,9 +84,26 @@ impl Mesh {
     }
 
     pub fn change_turns(&mut self, length: TurnLength) {
-        self.batch_bytes = length.of_batch(self.limits.mesh_batch_bytes);
-        // The next message recomputes the threshold.
-        self.links.iter_mut().for_each(|link| link.slow_path_from = 0);
+        self.turns = length;
+        self.size_batches();
+    }
+
+    pub fn set_interactive_shards(&mut self, shards: u128) {
+        self.interactive_shards = shards;
+        self.size_batches();
+    }
+
+    /// Shortens the batches only where an interactive client's messages can wait behind them: to and from its
+    /// shard, and on the way to the streams.
+    fn size_batches(&mut self) {
+        let is_interactive = |shard: ShardId| self.interactive_shards >> shard & 1 == 1;
+        for (shard, link) in (0..).zip(&mut self.links) {
+            let is_shared = shard == self.own || is_interactive(self.own) || is_interactive(shard);
+            let turns = if is_shared { self.turns } else { TurnLength::Long };
+            link.batch_bytes = turns.of_batch(self.limits.mesh_batch_bytes);
+            // The next message recomputes the threshold.
+            link.slow_path_from = 0;
+        }
     }
 
     /// Hands one message to a link.
@@ -99,14 +126,55 @@ impl Mesh {
             turn.count_drops(Counter::DropsMeshFull, 1, forward.message);
             return Forwarded::Dropped;
         }
-        let link = &mut self.links[usize::from(self.own)];
-        let sizes = (self.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
-        let pauses = can_pause
-            && link.pending_bytes() >= slow_path_from(self.batch_bytes, &self.limits)
-            && link.exceeds_quota(forward, sizes, turn.now)
-            && link.paused.insert(publisher.connection);
+        let pauses =
+            can_pause && self.pauses(self.own, publisher.connection, record_bytes(forward), turn.now);
         self.push_message(self.own, forward, turn);
         if pauses { Forwarded::QueuedAndPause(publisher.connection) } else { Forwarded::Taken }
+    }
+
+    /// Queues a client's block of so many messages and bytes for the next turn of this shard's streams.
+    /// Returns whether to pause the client until the link has space.
+    pub fn forward_block(
+        &mut self,
+        block: &Record<'_>,
+        client: ConnectionId,
+        (messages, bytes): (usize, usize),
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let pauses = self.pauses(self.own, client, bytes, turn.now);
+        turn.counters.add(Counter::MeshMessagesOut, messages as u64);
+        self.push(self.own, block, turn);
+        pauses
+    }
+
+    /// Hands a run to a link that is at most half full. `common` holds the fields that its messages share.
+    pub fn forward_run(
+        &mut self,
+        shard: ShardId,
+        common: &Forward<'_>,
+        (format, input, spans): (RunFormat, &[u8], &[Span]),
+        turn: &mut Turn<'_>,
+    ) -> Forwarded {
+        let (publisher, lane) = (common.message.publication.publisher, common.message.publication.lane());
+        let pauses =
+            self.can_pause(publisher) && self.pauses(shard, publisher.connection, input.len(), turn.now);
+        turn.counters.add(Counter::MeshMessagesOut, spans.len() as u64);
+        let write = |batch: &mut MeshBatch| batch.push_run(common, format, input, spans);
+        let link = &mut self.links[usize::from(shard)];
+        if link.append(Queue::Lane(lane), link.batch_bytes, turn.received, write) {
+            turn.effects.mesh.push(shard);
+        }
+        if pauses { Forwarded::QueuedAndPause(publisher.connection) } else { Forwarded::Taken }
+    }
+
+    /// Counts a local publisher's bytes against its quota, if the link has a backlog. Returns whether the
+    /// publisher has to be paused now.
+    fn pauses(&mut self, shard: ShardId, publisher: ConnectionId, bytes: usize, now: Nanos) -> bool {
+        let link = &mut self.links[usize::from(shard)];
+        let sizes = (link.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
+        link.message_bytes() >= slow_path_from(link.batch_bytes, &self.limits)
+            && link.exceeds_quota(publisher.slot, bytes, sizes, now)
+            && link.paused.insert(publisher)
     }
 
     pub fn can_pause(&self, publisher: PublisherId) -> bool {
@@ -116,7 +184,8 @@ impl Mesh {
     #[inline]
     fn push_message(&mut self, shard: ShardId, forward: &Forward<'_>, turn: &mut Turn<'_>) {
         turn.counters.add(Counter::MeshMessagesOut, 1);
-        if self.links[usize::from(shard)].push_message(forward, self.batch_bytes, turn.received) {
+        let link = &mut self.links[usize::from(shard)];
+        if link.push_message(forward, link.batch_bytes, turn.received) {
             turn.effects.mesh.push(shard);
         }
     }
@@ -140,10 +209,11 @@ impl Mesh {
         let is_full = link.pending_bytes() > self.limits.mesh_pending_bytes_max;
         // Pausing defers the publisher's further input. Only local publishers can be paused here.
         let may_wait = from == self.own && !publisher.is_server();
-        let is_long = link.message_bytes() >= slow_path_from(self.batch_bytes, &self.limits);
-        let sizes = (self.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
+        let is_long = link.message_bytes() >= slow_path_from(link.batch_bytes, &self.limits);
+        let sizes = (link.batch_bytes, SMALL_REQUEST_BYTES.min(self.limits.mesh_batch_bytes / 16));
         let is_new = may_wait
-            && (is_full || is_long && link.exceeds_quota(forward, sizes, turn.now))
+            && (is_full
+                || is_long && link.exceeds_quota(connection.slot, record_bytes(forward), sizes, turn.now))
             && link.paused.insert(connection);
         // The server cannot be paused, so it may not use the headroom meant for paused publishers.
         if is_full && publisher.is_server() {
@@ -175,7 +245,7 @@ impl Mesh {
         }
         link.expire_throttles(turn.now);
         if link.throttled.is_empty() {
-            link.slow_path_from = slow_path_from(self.batch_bytes, &self.limits);
+            link.slow_path_from = slow_path_from(link.batch_bytes, &self.limits);
         }
         if link.is_throttled(connection, turn.now) { Forwarded::QueuedAndThrottle } else { Forwarded::Taken }
     }
@@ -213,7 +283,8 @@ impl Mesh {
                 batch.push(head);
                 batch.push_message(forward);
             };
-            if self.links[usize::from(shard)].append(lane, self.batch_bytes, turn.received, write) {
+            let link = &mut self.links[usize::from(shard)];
+            if link.append(lane, link.batch_bytes, turn.received, write) {
                 turn.effects.mesh.push(shard);
             }
         }
@@ -233,7 +304,7 @@ impl Mesh {
         let room = link.pending_bytes() <= self.limits.mesh_pending_bytes_max;
         if room {
             turn.counters.add(Counter::MeshMessagesOut, 1);
-            if link.push_offer(head, offer, self.batch_bytes) {
+            if link.push_offer(head, offer, link.batch_bytes) {
                 turn.effects.mesh.push(shard);
             }
         }
@@ -270,10 +341,11 @@ impl Mesh {
     #[inline]
     pub fn push(&mut self, shard: ShardId, record: &Record<'_>, turn: &mut Turn<'_>) {
         debug_assert!(
-            shard != self.own || matches!(record, Record::Streams { .. }),
+            shard != self.own || matches!(record, Record::Streams { .. } | Record::Block { .. }),
             "the local link carries only stream records"
         );
-        if self.links[usize::from(shard)].push(record, self.batch_bytes) {
+        let link = &mut self.links[usize::from(shard)];
+        if link.push(record, link.batch_bytes) {
             turn.effects.mesh.push(shard);
         }
     }
@@ -301,7 +373,7 @@ impl Mesh {
         }
         let is_over = link.quota.as_ref().is_none_or(|quota| quota.is_over(turn.now));
         let has_room = is_over && link.pending_bytes() <= self.limits.mesh_pending_bytes_max / 2;
-        if !has_room && link.message_bytes() >= slow_path_from(self.batch_bytes, &self.limits) {
+        if !has_room && link.message_bytes() >= slow_path_from(link.batch_bytes, &self.limits) {
             return BTreeSet::new();
         }
         link.quota = None;
@@ -328,6 +400,12 @@ impl Mesh {
     }
 }
 
+/// The bytes that a message counts as in its publisher's quota.
+fn record_bytes(forward: &Forward<'_>) -> usize {
+    let Message { subject, publication } = forward.message;
+    HEAD_BYTES + subject.len() + publication.payload.bytes().len()
+}
+
 /// The backlog from which publisher quotas apply.
 fn slow_path_from(batch_bytes: usize, limits: &Limits) -> usize {
     batch_bytes.min(limits.mesh_pending_bytes_max)
@@ -343,6 +421,8 @@ pub struct Link {
     /// Batches of the other lanes, while there are some.
     priority_queues: Option<Box<PriorityQueues>>,
     pending_bytes: usize,
+    /// Smaller in short turns, because a request waits behind several batches.
+    batch_bytes: usize,
     /// The size of the last batch, as a capacity hint for the next.
     last_bytes: usize,
     /// The I/O layer was notified and has not taken the data yet.
@@ -375,11 +455,14 @@ enum Queue {
 impl Link {
     /// Counts a message against its publisher's quota: a quarter of a batch, but at least `little`. Returns
     /// whether to pause the publisher.
-    fn exceeds_quota(&mut self, forward: &Forward<'_>, (batch, little): (usize, usize), now: Nanos) -> bool {
-        let Message { subject, publication } = forward.message;
-        let bytes = HEAD_BYTES + subject.len() + publication.payload.bytes().len();
+    fn exceeds_quota(
+        &mut self,
+        slot: u32,
+        bytes: usize,
+        (batch, little): (usize, usize),
+        now: Nanos,
+    ) -> bool {
         let quota = self.quota.get_or_insert_with(|| Box::new(PublisherQuota::since(now)));
-        let slot = publication.publisher.connection.slot;
         // Other publishers may have used up the shared counter.
         quota.is_used_up(slot, bytes, (batch / 4).max(little))
             && (bytes > little || !quota.is_only_queued(slot, self.pending_bytes + bytes))

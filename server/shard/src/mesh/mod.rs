@@ -10,4 +10,4 @@ mod stream_windows;
 
 pub use crate::message::mesh_batch::MeshBatch;
 pub(crate) use link::{Forwarded, Mesh};
-pub(crate) use stream_windows::WindowKey;
+pub(crate) use stream_windows::{WINDOW_MESSAGE_BYTES, WindowKey};

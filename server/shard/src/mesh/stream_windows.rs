@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Counted for each message in addition to its own bytes.
-const MESSAGE_BYTES: usize = 96;
+pub const WINDOW_MESSAGE_BYTES: usize = 96;
 /// Probes are sent once this many windows need one, which bounds the work of sending them.
 const UNPROBED_MAX: usize = 512;
 
@@ -102,7 +102,7 @@ impl StreamWindows {
     /// Returns the window if it is full now.
     #[inline]
     fn fill(&mut self, key: WindowKey, bytes: usize) -> Option<&mut Window> {
-        let (window, bytes) = (self.windows.entry(key).or_default(), bytes + MESSAGE_BYTES);
+        let (window, bytes) = (self.windows.entry(key).or_default(), bytes + WINDOW_MESSAGE_BYTES);
         if window.unprobed_bytes == 0 {
             self.unprobed.push(key);
         }

@@ -3,12 +3,14 @@
 //! Both ends are the same process of the same build: the layout is private, carries no version, and
 //! a record that does not parse is a bug.
 
+use super::mesh_run::{MeshRun, RunFormat, SPAN_BYTES, write_spans};
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, StreamTarget};
 use crate::monitoring::latency::ShortTime;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::nats::Span;
 use ringbolt_streams::StreamId;
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +123,11 @@ pub enum Record<'a> {
     },
     /// Opaque data for the receiver's streams.
     Streams {
-        bytes: &'a [u8],
+        bytes: Payload<'a>,
+    },
+    /// An encoded block of a client's messages for the receiver's streams.
+    Block {
+        bytes: Payload<'a>,
     },
     /// An encoded note about links. Unless `sequence` is 0, it is confirmed like interest.
     Link {
@@ -159,6 +165,7 @@ impl Record<'_> {
             | Record::Registry { .. }
             | Record::Relocation { .. }
             | Record::Streams { .. }
+            | Record::Block { .. }
             | Record::Fence => false,
         }
     }
@@ -181,6 +188,8 @@ pub enum OfferAnswer {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Read<'a> {
     Publish(MeshPublish<'a>),
+    /// The fields that the messages of a run share, and the messages.
+    Run(MeshPublish<'a>, MeshRun<'a>),
     Control(Record<'a>),
 }
 
@@ -197,6 +206,8 @@ const OFFER_ANSWERED: u8 = 9;
 const MEMBERS_CHANGED: u8 = 10;
 const STREAMS: u8 = 12;
 const RELOCATION: u8 = 13;
+const BLOCK: u8 = 14;
+const RUN: u8 = 15;
 const LINK: u8 = 20;
 const RELAY: u8 = 21;
 const REGISTRY: u8 = 30;
@@ -259,10 +270,8 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(&account.0.to_le_bytes());
                 self.put(group.as_bytes());
             }
-            Record::Streams { bytes } => {
-                self.push_number(STREAMS, bytes.len() as u64);
-                self.bytes.extend_from_slice(bytes);
-            }
+            Record::Streams { bytes } => self.push_data(STREAMS, bytes),
+            Record::Block { bytes } => self.push_data(BLOCK, bytes),
             Record::Relocation { bytes } => {
                 self.bytes.push(RELOCATION);
                 self.put(bytes);
@@ -364,7 +373,43 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(&id.number.to_le_bytes());
             }
         }
-        match publication.payload {
+        self.put_payload(publication.payload);
+        self.messages += 1;
+    }
+
+    /// Appends a run for plain subscriptions. `common` holds the fields that its messages share.
+    pub fn push_run(&mut self, common: &Forward<'_>, format: RunFormat, input: &[u8], spans: &[Span]) {
+        debug_assert!(common.way.plain && common.way.recipient.is_none(), "runs have no other recipients");
+        let Message { subject, publication } = *common.message;
+        self.bytes.reserve(2 * HEAD_BYTES + subject.len() + input.len() + spans.len() * SPAN_BYTES);
+        self.bytes.extend_from_slice(&[RUN, format as u8]);
+        let publication = &Publication { payload: Payload::Copied(input), ..*publication };
+        self.push_message(&Forward { message: &Message { subject, publication }, ..*common });
+        self.bytes.extend_from_slice(&(spans.len() as u32).to_le_bytes());
+        write_spans(spans, &mut self.bytes);
+        self.messages += spans.len() as u32 - 1;
+    }
+
+    /// Verifies the running totals and indexes by recounting.
+    pub fn check(&self) {
+        let published = self.records().map(|record| match record {
+            Read::Publish(_) => 1,
+            Read::Run(_, run) => run.spans().len(),
+            Read::Control(_) => 0,
+        });
+        assert_eq!(self.messages as usize, published.sum::<usize>(), "messages of a batch");
+        let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
+        assert_eq!(self.payload_bytes, shared, "bytes that a batch shares");
+    }
+
+    fn push_data(&mut self, kind: u8, data: Payload<'_>) {
+        self.bytes.extend_from_slice(&[kind, u8::from(matches!(data, Payload::Shared(_)))]);
+        self.put_payload(data);
+    }
+
+    #[inline(always)]
+    fn put_payload(&mut self, payload: Payload<'_>) {
+        match payload {
             Payload::Copied(payload) => {
                 self.bytes.extend_from_slice(&(payload.len() as u32).to_le_bytes());
                 self.bytes.extend_from_slice(payload);
@@ -374,15 +419,6 @@ impl MeshBatch {
                 self.shared.push(payload.clone());
             }
         }
-        self.messages += 1;
-    }
-
-    /// Verifies the running totals and indexes by recounting.
-    pub fn check(&self) {
-        let published = self.records().filter(|record| matches!(record, Read::Publish(_))).count();
-        assert_eq!(self.messages as usize, published, "messages of a batch");
-        let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
-        assert_eq!(self.payload_bytes, shared, "bytes that a batch shares");
     }
 
     fn push_number(&mut self, kind: u8, number: u64) {
@@ -408,6 +444,7 @@ impl MeshBatch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Message,
+    Run,
     Control,
 }
 
@@ -423,14 +460,35 @@ impl<'a> Reader<'a> {
     pub fn kind(&self) -> Option<Kind> {
         debug_assert!(!self.rest.is_empty() || self.shared.len() == 0, "each shared payload has its record");
         let &kind = self.rest.first()?;
-        Some(if kind == PUBLISH { Kind::Message } else { Kind::Control })
+        Some(match kind {
+            PUBLISH => Kind::Message,
+            RUN => Kind::Run,
+            _ => Kind::Control,
+        })
     }
 
     fn record(&mut self) -> Option<Read<'a>> {
         Some(match self.kind()? {
             Kind::Message => Read::Publish(self.message()),
+            Kind::Run => {
+                let (common, run) = self.run();
+                Read::Run(common, run)
+            }
             Kind::Control => Read::Control(self.control()),
         })
+    }
+
+    /// Reads a run, and the fields that its messages share.
+    #[inline(never)]
+    pub fn run(&mut self) -> (MeshPublish<'a>, MeshRun<'a>) {
+        let format = RunFormat::ALL[usize::from(self.take(2)[1])];
+        let mut common = self.message();
+        let Payload::Copied(input) = std::mem::replace(&mut common.publication.payload, Payload::Copied(b""))
+        else {
+            unreachable!("the input of a run is copied")
+        };
+        let count = self.u32() as usize;
+        (common, MeshRun { format, input, spans: self.take(count * SPAN_BYTES).as_chunks().0 })
     }
 
     /// Reads a control record, off the hot path.
@@ -483,10 +541,10 @@ impl<'a> Reader<'a> {
                 let account = AccountId(self.u16());
                 Record::MembersChanged { account, group: self.text() }
             }
-            STREAMS => {
-                self.take(1);
-                let length = self.u64() as usize;
-                Record::Streams { bytes: self.take(length) }
+            STREAMS | BLOCK => {
+                let is_shared = self.take(2)[1] != 0;
+                let bytes = self.payload(is_shared);
+                if kind == BLOCK { Record::Block { bytes } } else { Record::Streams { bytes } }
             }
             RELOCATION => {
                 self.take(1);
@@ -523,12 +581,7 @@ impl<'a> Reader<'a> {
                 Recipient::Streams(StreamTarget::Stream(StreamId { volume: self.u16(), number: self.u64() }))
             }
         });
-        let payload = if parts & SHARED != 0 {
-            Payload::Shared(self.shared.next().expect("a shared payload for its record"))
-        } else {
-            let bytes = self.u32() as usize;
-            Payload::Copied(self.take(bytes))
-        };
+        let payload = self.payload(parts & SHARED != 0);
         let connection = ConnectionId { slot: u32_at(8), generation: u32_at(12) };
         let publication = Publication {
             publisher: PublisherId { shard: u16_at(4), connection },
@@ -547,6 +600,15 @@ impl<'a> Reader<'a> {
         };
         let way = Routing { subject_hash: u64_at(32), plain: parts & PLAIN != 0, recipient, hops };
         MeshPublish { subject, publication, way }
+    }
+
+    #[inline(always)]
+    fn payload(&mut self, is_shared: bool) -> Payload<'a> {
+        if is_shared {
+            return Payload::Shared(self.shared.next().expect("a shared payload for its record"));
+        }
+        let bytes = self.u32() as usize;
+        Payload::Copied(self.take(bytes))
     }
 
     #[inline]

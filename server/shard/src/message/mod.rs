@@ -2,6 +2,7 @@
 
 pub mod dead_letter_reason;
 pub mod mesh_batch;
+pub mod mesh_run;
 pub mod result_address;
 pub mod retained;
 pub mod source;

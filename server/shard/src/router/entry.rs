@@ -398,6 +398,22 @@ impl MatchSet {
         self.streams.as_deref().unwrap_or_default()
     }
 
+    /// The stream, or the JetStream API, if it is the only recipient.
+    pub fn only_stream(&self) -> Option<StreamTarget> {
+        let &[target] = self.streams() else { return None };
+        (self.plain.is_empty() && self.is_local_and_ungrouped()).then_some(target)
+    }
+
+    /// The local plain subscription, if it is the only recipient.
+    pub fn only_plain(&self) -> Option<Target> {
+        let &[target] = &self.plain[..] else { return None };
+        (self.streams.is_none() && self.is_local_and_ungrouped()).then_some(target)
+    }
+
+    fn is_local_and_ungrouped(&self) -> bool {
+        self.remote.is_empty() && self.groups.is_empty() && self.peers.is_empty()
+    }
+
     /// Whether [`MatchSet::steps`] must be charged for a message.
     #[inline]
     pub fn is_costly(&self) -> bool {

@@ -1,28 +1,37 @@
 //! The subscription index, for local subscriptions and the interest of other shards.
 //!
 //! Literal patterns are in a hash table, and wildcards in a trie. `subjects` caches each match set, so the
-//! index is searched once per subject instead of once per message.
+//! index is searched once per subject instead of once per message. Most plain subscriptions of other shards
+//! are not copied here, but looked up in `shared_index`.
 
+mod alike;
 mod entry;
 mod match_cost;
 mod peers;
+mod remote_patterns;
+pub mod shared_index;
 pub mod subjects;
 mod subscribers;
 mod trie;
 
+pub use alike::Alike;
 pub use entry::{GroupMatch, MatchSet, Size};
 pub use match_cost::WIDTH_MAX;
 pub use peers::PeerInterest;
+pub use remote_patterns::IndexView;
 pub use subscribers::Target;
 
-use crate::base::ids::{HashSeed, ShardId, StreamTarget};
+use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet, StreamTarget};
 use crate::collections::segmented_map::SegmentedMap;
 use compact_str::CompactString;
 use entry::Entry;
 use foldhash::fast::FixedState;
 use match_cost::GROUP_WIDTH;
+use remote_patterns::RemotePatterns;
 use ringbolt_protocol::subject::{Pattern, Subject};
+use shared_index::{Ending, IndexedPattern};
 use std::hash::BuildHasher;
+use std::rc::Rc;
 use trie::{NODE_BYTES, Trie};
 
 /// All interest known to one shard.
@@ -35,6 +44,10 @@ pub struct Router {
     generations: Box<[u64; KINDS]>,
     /// Memory of patterns and entries, excluding trie nodes.
     entries_bytes: usize,
+    /// `None` if the shard has no shared index, and so stores all interest itself.
+    remote: Option<RemotePatterns>,
+    /// Memory of this shard's patterns in the shared index.
+    announced_bytes: usize,
     state: FixedState,
 }
 
@@ -58,7 +71,28 @@ impl Router {
             wildcards: Trie::new(state.clone()),
             generations: Box::new([1; KINDS]),
             entries_bytes: 0,
+            remote: None,
+            announced_bytes: 0,
             state,
+        }
+    }
+
+    /// Makes an empty router use the shared index.
+    pub fn share(&mut self, view: Rc<IndexView>, account: AccountId) {
+        self.remote = Some(RemotePatterns::new(view, account));
+    }
+
+    /// The form of a subscription's pattern in the shared index, if it belongs there.
+    pub fn indexed<'p>(&self, pattern: Pattern<'p>, group: Option<&str>) -> Option<IndexedPattern<&'p str>> {
+        IndexedPattern::new(self.remote.as_ref().filter(|_| group.is_none())?.account, pattern.as_str())
+    }
+
+    /// Accounts for a pattern that this shard has added to the shared index, or ended there.
+    pub fn count_announced(&mut self, pattern: IndexedPattern<&str>, begins: bool) {
+        if begins {
+            self.announced_bytes += pattern.bytes();
+        } else {
+            self.announced_bytes -= pattern.bytes();
         }
     }
 
@@ -79,7 +113,13 @@ impl Router {
 
     /// Sets another shard's subscription count for a pattern and group.
     pub fn set_remote(&mut self, pattern: Pattern<'_>, group: Option<&str>, shard: ShardId, count: u32) {
-        self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
+        let Some((indexed, remote)) = self.indexed(pattern, group).zip(self.remote.as_mut()) else {
+            return self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
+        };
+        remote.count(kind_of(pattern.as_str(), &self.state), indexed.ending, count > 0);
+        if pattern.has_wildcard() {
+            self.outdate(pattern.as_str());
+        }
     }
 
     /// Starts or stops routing the subjects of a pattern to a stream or to the JetStream API.
@@ -94,7 +134,27 @@ impl Router {
 
     /// Whether a pattern without wildcards equals the subject.
     pub fn has_exact(&self, subject: &str) -> bool {
+        let is_remote = |(remote, kind): (&RemotePatterns, u8)| {
+            remote.has_literals(kind) && !remote.exact(subject).is_empty()
+        };
         !self.exact.is_empty() && self.exact.get(subject).is_some()
+            || self.remote_of(subject).is_some_and(is_remote)
+    }
+
+    /// The indexed patterns of other shards and the subject's bucket, if there are any such patterns.
+    #[inline]
+    fn remote_of(&self, subject: &str) -> Option<(&RemotePatterns, u8)> {
+        let remote = self.remote.as_ref().filter(|remote| !remote.is_empty())?;
+        Some((remote, kind_of(subject, &self.state)))
+    }
+
+    /// Whether an indexed pattern of another shard matches and `counts`, and the cost of the lookups.
+    fn has_remote_match(&self, subject: &str, counts: impl Fn(Ending) -> bool) -> (bool, usize) {
+        let Some((remote, kind)) = self.remote_of(subject) else { return (false, 0) };
+        let mut is_found = false;
+        let steps =
+            remote.matches(kind, subject, |ending, shards| is_found |= !shards.is_empty() && counts(ending));
+        (is_found, steps)
     }
 
     /// Whether this shard has a plain subscription whose pattern equals the subject.
@@ -111,7 +171,8 @@ impl Router {
             _ => !entry.is_empty(),
         };
         let (is_found, nodes) = self.wildcards.has_named_match(subject, counts).unwrap_or_default();
-        (is_found || self.has_exact(subject.as_str()), nodes)
+        let (is_remote, steps) = self.has_remote_match(subject.as_str(), |ending| ending != Ending::Rest(1));
+        (is_found || is_remote || self.exact.get(subject.as_str()).is_some(), nodes + steps)
     }
 
     /// Like [`Router::has_named_interest`], for a consumer's deliveries. If the subject `is_exported`, the
@@ -120,7 +181,10 @@ impl Router {
         if self.exact.get(subject.as_str()).is_some_and(|entry| entry.has_receiver(true)) {
             return (true, 1);
         }
-        self.wildcards.has_named_match(subject, |entry| entry.has_receiver(!is_exported)).unwrap_or_default()
+        let has_receiver = |entry: &Entry| entry.has_receiver(!is_exported);
+        let (is_found, nodes) = self.wildcards.has_named_match(subject, has_receiver).unwrap_or_default();
+        let (is_remote, steps) = self.has_remote_match(subject.as_str(), |_| true);
+        (is_found || is_remote, nodes + steps)
     }
 
     /// Computes a subject's match set, replacing the previous contents. If it returns true, subjects that
@@ -133,9 +197,48 @@ impl Router {
             debug_assert!(!entry.is_empty(), "empty entries are removed");
             match_set.merge(entry);
         }
-        let (nodes, ignores_last_token) = self.wildcards.matches(subject, |entry| match_set.merge(entry));
+        let (mut nodes, ignores_last_token) = self.wildcards.matches(subject, |entry| match_set.merge(entry));
+        let mut has_exact = exact.is_some();
+        if let Some((remote, kind)) = self.remote_of(subject.as_str()) {
+            nodes += remote.matches(kind, subject.as_str(), |ending, shards: ShardSet| {
+                match_set.remote = match_set.remote.union(shards);
+                has_exact |= ending == Ending::Literal && !shards.is_empty();
+            });
+        }
         match_set.settle(nodes);
-        ignores_last_token && exact.is_none()
+        ignores_last_token && !has_exact
+    }
+
+    /// Like [`Router::match_into`], and describes the other last tokens that give the same set.
+    pub fn match_last_token(&self, subject: Subject<'_>, match_set: &mut MatchSet) -> Alike {
+        let is_shared = self.match_into(subject, match_set);
+        // Without a dot, the other subjects would be in other buckets.
+        let Some(dot) = subject.as_bytes().iter().rposition(|&byte| byte == b'.').filter(|_| is_shared)
+        else {
+            return Alike::default();
+        };
+        let may_have_exact = !self.exact.is_empty()
+            || self.remote_of(subject.as_str()).is_some_and(|(remote, kind)| remote.has_literals(kind));
+        Alike { prefix_bytes: Some(dot + 1), has_any_depth: false, may_have_exact }
+    }
+
+    /// Like [`Router::match_last_token`], but finds a shorter prefix if the tokens after it do not matter.
+    pub fn match_alike(&self, subject: Subject<'_>, match_set: &mut MatchSet) -> Alike {
+        let alike = self.match_last_token(subject, match_set);
+        let has_unseen_wildcards =
+            || self.remote_of(subject.as_str()).is_some_and(|(remote, kind)| remote.has_wildcards(kind));
+        match alike.prefix_bytes.and_then(|_| self.wildcards.decisive_prefix(subject)) {
+            Some(bytes) if !has_unseen_wildcards() => {
+                Alike { prefix_bytes: Some(bytes), has_any_depth: true, ..alike }
+            }
+            _ => alike,
+        }
+    }
+
+    /// Whether a subject without empty tokens has the match set of `matched`, for which `alike` was returned.
+    #[inline]
+    pub fn is_alike(&self, alike: Alike, matched: &str, subject: &str) -> bool {
+        alike.includes(matched, subject) && !(alike.may_have_exact && self.has_exact(subject))
     }
 
     /// The current generation of a subject bucket.
@@ -146,7 +249,7 @@ impl Router {
 
     /// Approximate memory use.
     pub fn bytes(&self) -> usize {
-        self.entries_bytes + self.wildcards.nodes_bytes()
+        self.entries_bytes + self.wildcards.nodes_bytes() + self.announced_bytes
     }
 
     /// The most memory that adding a pattern can take.
@@ -238,32 +341,4 @@ fn exact_bytes(text: &str) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use ringbolt_protocol::subject::matches;
-
-    #[test]
-    fn a_match_set_is_shared_only_by_subjects_that_match_the_same_patterns() {
-        const PATTERNS: [&str; 8] = ["a.b", "a.*", "*.b", "*.*", "a.>", ">", "a.b.*", "*.c.>"];
-        let mut shared = 0;
-        for chosen in 0..1 << PATTERNS.len() {
-            let patterns =
-                || (0..PATTERNS.len()).filter(|bit| chosen >> bit & 1 == 1).map(|bit| PATTERNS[bit]);
-            let mut router = Router::new(HashSeed::new(1));
-            for text in patterns() {
-                router.set_stream(Pattern::new(text.as_bytes()).expect("a pattern"), StreamTarget::Api, true);
-            }
-            for (one, other) in
-                [("a.b", "a.c"), ("a.c", "a.b"), ("x.c", "x.b"), ("a", "x"), ("a.b.c", "a.b.d")]
-            {
-                if router.match_into(Subject::trusted(one), &mut MatchSet::default())
-                    && !router.has_exact(other)
-                {
-                    assert!(patterns().all(|pattern| matches(pattern, one) == matches(pattern, other)));
-                    shared += 1;
-                }
-            }
-        }
-        assert!(shared > 100);
-    }
-}
+mod tests;

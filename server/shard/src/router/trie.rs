@@ -185,6 +185,28 @@ impl Trie {
         }
     }
 
+    /// The length of some leading tokens of the subject, with the dot after them, if all subjects that begin
+    /// with those match the same patterns.
+    pub(super) fn decisive_prefix(&self, subject: Subject<'_>) -> Option<usize> {
+        let (mut node, mut start) = (&*self.nodes[ROOT as usize], 0);
+        for (dot, _) in subject.as_str().match_indices('.') {
+            let literal =
+                node.literals.as_ref().and_then(|literals| literals.nodes.get(&subject.as_str()[start..dot]));
+            let child = match (literal, node.star) {
+                (Some(_), Some(_)) => return None,
+                (None, None) => return Some(dot + 1),
+                (Some(&child), None) => child,
+                (None, Some(child)) => child.get(),
+            };
+            (node, start) = (&self.nodes[child as usize], dot + 1);
+            if node.star.is_none() && node.literals.as_ref().is_none_or(|literals| literals.nodes.is_empty())
+            {
+                return Some(start);
+            }
+        }
+        None
+    }
+
     /// The entry of the pattern that consists of the subject's first token and `>`.
     pub(super) fn below_first_token(&self, subject: Subject<'_>) -> Option<&Entry> {
         let child = *self.nodes[ROOT as usize].literals.as_ref()?.nodes.get(subject.tokens().next()?)?;

@@ -35,6 +35,7 @@ pub fn apply(
         ControlCommand::Amend(id, ref grant) => amend(clients.get_mut(id)?, grant, bus, turn),
         ControlCommand::Dismiss(id, reason) => clients.get_mut(id)?.dismiss(reason, bus, turn),
         ControlCommand::Registry(ref settings) => bus.registry.settings = Some(settings.clone()),
+        ControlCommand::InteractiveShards(shards) => bus.sinks.mesh.set_interactive_shards(shards),
         ControlCommand::ClusterName(_) if bus.sinks.links.is_enabled => {}
         ControlCommand::ClusterName(ref name) => bus.sinks.links.view.name.text.clone_from(name),
         ControlCommand::SharedMemory(id) => clients.get_mut(id)?.sender_mut().uses_shm = true,

@@ -42,6 +42,8 @@ use crate::limits::Limits;
 use crate::message::mesh_batch::MeshBatch;
 use crate::metrics::{Counter, Counters};
 use crate::monitoring::closed_connections::ClosedConnections;
+use crate::router::IndexView;
+use crate::router::shared_index::SharedIndex;
 use crate::streams::bridge::Bridge;
 use client_sweep::ClientSweep;
 use core::net::SocketAddr;
@@ -118,6 +120,17 @@ impl Shard {
             counters: Counters::default(),
             random: Random::new(random_seed),
             follow_ups: FollowUps::default(),
+        }
+    }
+
+    /// Stores the plain interest of all shards once, in `index`. Either all shards of a server call this with
+    /// the same index, before any event, or none does.
+    #[doc(hidden)]
+    pub fn share_interest(&mut self, index: &SharedIndex) {
+        let bus = &mut self.state.bus;
+        assert_eq!(self.state.opened, 0, "interest is shared before the first connection");
+        if bus.limits().shards > 1 {
+            bus.accounts.share_interest(IndexView::new(index.clone(), bus.sinks.own, bus.limits().shards));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Drives a shard's streams engine: passes it queued messages and disk results, then lets it work.
 
 use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
-use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, asker_of};
+use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output};
 use super::group_members::REPORTS_PER_TURN;
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
@@ -11,14 +11,15 @@ use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, Str
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
+use crate::bus::stream_blocks::{asker_of, read_block};
 use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
 
-use crate::message::Publication;
 use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
+use crate::message::{Payload, Publication};
 use crate::metrics::{Counter, Counters};
 use ringbolt_protocol::headers::{self, ServerHeaders};
 use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, NodeId, Reach, Streams};
@@ -130,7 +131,7 @@ impl Bridge {
         act: impl FnOnce(&mut Dispatcher<'_, '_>),
     ) {
         // Interest may have changed since.
-        self.state.routed.0 = None;
+        self.state.forget_routes();
         let clock = Clock { now: turn.now.0, unix: bus.identity.unix_epoch_nanos + turn.now.0 };
         let host = ShardHost { state: &mut self.state, clients, bus, steps_reported: turn.taken(), turn };
         act(&mut Dispatcher {
@@ -305,8 +306,9 @@ impl Dispatcher<'_, '_> {
                 match record {
                     _ if self.host.turn.taken() >= steps => return true,
                     Read::Publish(publish) => self.ingest(&publish),
-                    Read::Control(Record::Streams { bytes }) => self.open(bytes),
-                    Read::Control(other) => unreachable!("{other:?} is for another shard"),
+                    Read::Control(Record::Streams { bytes }) => self.open(bytes.bytes()),
+                    Read::Control(Record::Block { bytes }) => self.dispatch_block(bytes),
+                    other => unreachable!("{other:?} is for another shard"),
                 }
                 false
             });
@@ -440,6 +442,30 @@ impl Dispatcher<'_, '_> {
         self.host.send_envelope(shard, &Envelope::Incoming(target, incoming));
     }
 
+    /// Passes a block to the local engine, or on to the shard that owns its stream.
+    fn dispatch_block(&mut self, bytes: Payload<'_>) {
+        let (target, block) = read_block(bytes.bytes());
+        let own = self.host.bus.sinks.own;
+        self.host.turn.charge(steps_of(0));
+        let shard = match target {
+            _ if block.asker.shard != own => own,
+            StreamTarget::Api => self.host.route_request_block(&block, self.streams),
+            StreamTarget::Stream(id) | StreamTarget::Inbox(id) => {
+                id.shard(self.host.bus.limits().shards as u16)
+            }
+        };
+        if shard != own {
+            return self.host.bus.sinks.mesh.push(shard, &Record::Block { bytes }, self.host.turn);
+        }
+        self.host.turn.charge(block.count() + steps_of(block.bytes()));
+        self.call(|streams, host, clock| match target {
+            StreamTarget::Api => streams.request_block(block, host, clock),
+            StreamTarget::Stream(id) | StreamTarget::Inbox(id) => {
+                streams.publish_block(id, block, host, clock)
+            }
+        });
+    }
+
     fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
         let parsed = if target == StreamTarget::Api { 8 * incoming.payload.len() } else { 0 };
         self.host.turn.charge(
@@ -468,10 +494,14 @@ impl Dispatcher<'_, '_> {
                 self.host.send_typed(to, message, content);
                 self.watch(from, to);
             }
+            Envelope::PubAcks(acks) => self.host.send_pub_acks(acks),
             Envelope::Routed { from, output } => {
-                let Some(found) = self.host.resolve(Address { asker: None, ..output.to }) else { return };
-                self.host.fan_out(&found, &output, &OnceCell::new(), Scope::ThisShard);
-                self.watch(from, output.to);
+                let to = Address { asker: None, ..output.to };
+                if !self.host.send_to_inbox(to, output.message) {
+                    let Some(found) = self.host.resolve(to) else { return };
+                    self.host.fan_out(&found, &output, &OnceCell::new(), Scope::ThisShard);
+                }
+                self.watch(from, to);
             }
             stored @ Envelope::DeadLetterStored { account, reply } => {
                 let Some(account) = self.names.get(usize::from(account.0)) else { return };
@@ -493,6 +523,9 @@ impl Dispatcher<'_, '_> {
     /// Reports to the stream's shard if all local subscribers of the address have full outboxes.
     fn watch(&mut self, from: ShardId, to: Address<'_>) {
         debug_assert_ne!(from, self.host.bus.sinks.own, "expected another shard");
+        if self.host.is_inbox_ready(to) {
+            return;
+        }
         let Some(found) = self.host.resolve(Address { asker: None, ..to }) else { return };
         if self.host.reach_of(&found, to.group).0 == Reach::Full
             && self.host.state.watched.len() < WATCHED_MAX

@@ -5,9 +5,11 @@ use crate::budget::steps::steps_of;
 use crate::bus::sinks::Sinks;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
+use crate::message::Payload;
 use crate::message::mesh_batch::Record;
 use crate::metrics::Counter;
-use ringbolt_streams::{Address, Asker, Content, Incoming, Outgoing};
+use bytes::Bytes;
+use ringbolt_streams::{Address, Asker, Content, Incoming, Outgoing, PubAcks};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 
@@ -18,6 +20,7 @@ pub const ADMINISTRATOR: ConnectionId = ConnectionId { slot: u32::MAX, generatio
 pub const INTERNAL_INBOX: &str = "_INBOX.ringbolt";
 
 const BUFFER_BYTES_MAX: usize = 256 << 10;
+const SHARED_BYTES_MIN: usize = 2 << 10;
 const SHORT_REPLY_BYTES: usize = 2 << 10;
 
 /// A message that the streams engine sends.
@@ -71,6 +74,8 @@ pub enum Envelope<'a> {
     },
     /// Follows the last acknowledgement of the durable group's member with this number.
     MemberClosed(u64),
+    /// For the publisher's shard, which formats them.
+    PubAcks(#[serde(borrow)] PubAcks<'a>),
 }
 
 /// Serialises envelopes onto mesh links through one reused buffer.
@@ -97,6 +102,7 @@ impl EnvelopeWriter {
                 sinks.mesh.can_pause(publisher_of(incoming.asker)) || sinks.mesh.has_room_for_server(shard)
             }
             // Windows bound the requests, and so their short replies.
+            Envelope::PubAcks(_) => true,
             Envelope::Reply { output, .. } if output.message.whole.len() <= SHORT_REPLY_BYTES => true,
             _ => !sinks.mesh.is_overfull(shard),
         };
@@ -107,7 +113,11 @@ impl EnvelopeWriter {
         let bytes = &mut *self.0.borrow_mut();
         postcard::to_io(envelope, &mut *bytes).expect("writing to a vector cannot fail");
         turn.charge(steps_of(bytes.len()));
-        sinks.mesh.push(shard, &Record::Streams { bytes }, turn);
+        // A shared record moves to the receiver's own link without a copy.
+        let shared = (bytes.len() >= SHARED_BYTES_MIN).then(|| Bytes::copy_from_slice(bytes));
+        let record =
+            Record::Streams { bytes: shared.as_ref().map_or(Payload::Copied(bytes), Payload::Shared) };
+        sinks.mesh.push(shard, &record, turn);
         bytes.clear();
         bytes.shrink_to(BUFFER_BYTES_MAX);
         true
@@ -119,8 +129,4 @@ pub fn publisher_of(asker: Asker) -> PublisherId {
         shard: asker.shard,
         connection: ConnectionId { slot: asker.slot, generation: asker.generation },
     }
-}
-
-pub fn asker_of(PublisherId { shard, connection }: PublisherId) -> Asker {
-    Asker { shard, slot: connection.slot, generation: connection.generation, ..Asker::default() }
 }

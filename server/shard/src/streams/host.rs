@@ -20,14 +20,14 @@ use crate::message::source::Source;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::durable_name;
-use crate::router::{MatchSet, Target};
+use crate::router::{Alike, MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{swar, text};
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
-    Operation, Outgoing, Reach, Response, StreamId,
+    Operation, Outgoing, PubAcks, Reach, Response, StreamId,
 };
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -47,9 +47,12 @@ pub struct HostState {
     pub accounts: BTreeMap<String, AccountId>,
     /// The last route looked up, and its key. Reply subjects are used once and would flush the subject cache.
     pub match_set: MatchSet,
-    pub routed: (Option<AccountId>, String),
-    /// Where the key's last token starts, if other last tokens have the same route, as in a client's inbox.
-    varies_from: Option<usize>,
+    routed: (Option<AccountId>, String),
+    /// The other last tokens with which the key has the same route, as in a client's inbox.
+    pub alike: Alike,
+    pub inbox: Inbox,
+    /// The buffer in which publish acknowledgements are formatted.
+    pub_ack: Vec<u8>,
     /// Subjects that other shards have reported as congested.
     pub congested: BTreeSet<(ShardId, AccountId, String)>,
     /// Subjects that this shard has reported as congested, with their queue group.
@@ -65,6 +68,24 @@ pub struct HostState {
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     pub envelopes: EnvelopeWriter,
+}
+
+impl HostState {
+    /// Call this when interest or permissions may have changed.
+    pub fn forget_routes(&mut self) {
+        self.routed.0 = None;
+        self.inbox.receiver = None;
+    }
+}
+
+/// The last address that had one receiver. It is valid until interest or permissions change.
+#[derive(Debug, Default)]
+pub struct Inbox {
+    pub receiver: Option<(AccountId, Target)>,
+    pub asker: Option<Asker>,
+    pub account: String,
+    pub subject: String,
+    pub alike: Alike,
 }
 
 /// Probes that wait for a backlogged stream.
@@ -120,25 +141,18 @@ impl ShardHost<'_, '_> {
 
     /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
     pub fn match_subject(&mut self, account: AccountId, subject: &str) -> bool {
-        let HostState { match_set, routed, varies_from, .. } = self.state;
+        let HostState { match_set, routed, alike, .. } = self.state;
         if routed.0 == Some(account) && swar::same(routed.1.as_bytes(), subject.as_bytes()) {
             return true;
         }
         let Some(namespace) = self.bus.accounts.known_namespace(account) else { return false };
-        if let Some(start) = varies_from.filter(|_| routed.0 == Some(account))
-            && let Some(token) = subject.strip_prefix(&routed.1[..start])
-            && !token.is_empty()
-            && token.bytes().all(|byte| byte != b'.')
-            && !namespace.router.has_exact(subject)
-        {
+        if routed.0 == Some(account) && namespace.router.is_alike(*alike, &routed.1, subject) {
             self.turn.charge(1 + steps_of_text(subject.len()));
-            routed.1.truncate(start);
-            routed.1.push_str(token);
+            subject.clone_into(&mut routed.1);
             return true;
         }
         let Ok(valid) = Subject::relaxed(subject.as_bytes()) else { return false };
-        let last_token = || subject.bytes().rposition(|byte| byte == b'.').map_or(0, |dot| dot + 1);
-        *varies_from = namespace.router.match_into(valid, match_set).then(last_token);
+        *alike = namespace.router.match_last_token(valid, match_set);
         self.turn.charge(match_set.walk_steps() + steps_of_text(subject.len()));
         routed.0 = Some(account);
         subject.clone_into(&mut routed.1);
@@ -405,6 +419,12 @@ impl Host for ShardHost<'_, '_> {
                 }
             }
             asker => {
+                let is_message = matches!(content, Content::Delivery(_) | Content::Stored { .. });
+                if (is_message || matches!(content, Content::PubAck { .. }))
+                    && self.send_to_inbox(to, message)
+                {
+                    return;
+                }
                 if !self.state.audits.is_empty() {
                     self.audit_response(&output);
                 }
@@ -417,6 +437,20 @@ impl Host for ShardHost<'_, '_> {
                 }
             }
         }
+    }
+
+    fn send_pub_acks(&mut self, acks: PubAcks<'_>) {
+        if acks.asker.shard != self.bus.sinks.own {
+            return self.send_envelope(acks.asker.shard, &Envelope::PubAcks(acks));
+        }
+        let is_client = acks.asker.slot != ADMINISTRATOR.slot;
+        let mut buffer = std::mem::take(&mut self.state.pub_ack);
+        acks.for_each(&mut buffer, |to, message, content| {
+            if !(is_client && self.send_to_inbox(to, message)) {
+                self.send_typed(to, message, content);
+            }
+        });
+        self.state.pub_ack = buffer;
     }
 
     fn confirms_dead_letters(&self) -> bool {
@@ -469,6 +503,7 @@ impl Host for ShardHost<'_, '_> {
             {
                 return Reach::Full;
             }
+            _ if self.is_inbox_ready(to) => return Reach::Ready,
             _ => {}
         }
         let Some(found) = self.resolve(to) else { return Reach::Nobody };
@@ -499,14 +534,14 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn listen(&mut self, account: &str, pattern: &str, stream: StreamId, listens: bool) {
-        self.state.routed.0 = None;
+        self.state.forget_routes();
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.route_to_stream(account, pattern, (StreamTarget::Stream(stream), listens), self.turn);
         }
     }
 
     fn listen_inbox(&mut self, account: &str, subject: &str, stream: StreamId, listens: bool) {
-        self.state.routed.0 = None;
+        self.state.forget_routes();
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.route_to_stream(account, subject, (StreamTarget::Inbox(stream), listens), self.turn);
         }

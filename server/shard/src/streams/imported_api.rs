@@ -2,12 +2,13 @@
 //!
 //! Every account listens under `$JS`, so a request that is imported without `to` arrives in several accounts.
 
-use super::envelope::{Output, asker_of, publisher_of};
+use super::envelope::{Output, publisher_of};
 use super::host::ShardHost;
 use crate::auth::LinkKind;
 use crate::base::ids::AccountId;
 use crate::base::reserved::ACKNOWLEDGEMENTS;
 use crate::budget::steps::steps_of_rules;
+use crate::bus::stream_blocks::asker_of;
 use crate::message::Publication;
 use ringbolt_protocol::headers;
 use ringbolt_streams::{Address, Asker, Content, Host, Outgoing, Streams, response_kind};

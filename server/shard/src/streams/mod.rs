@@ -3,7 +3,8 @@
 //! The router lists streams beside subscriptions and queue groups, and the fan-out queues their messages on
 //! the shard's link to itself. Once per turn `bridge` drains that link into the local engine, or into an
 //! `envelope` for the shard that owns the stream. The engine acts through `host`, which passes its `output`
-//! back to the fan-out.
+//! back to the fan-out, or through `inbox` straight to its only subscriber. A NATS client queues consecutive
+//! messages for one stream as one block, which takes the same path.
 
 mod api_audit;
 mod audit_output;
@@ -16,6 +17,7 @@ mod group_members;
 mod group_options;
 mod host;
 mod imported_api;
+mod inbox;
 mod internal_client;
 mod operators;
 mod orphans;

@@ -1,8 +1,9 @@
 //! Carries the outcome of a durable job to the stream and the subscribers of its result subject.
 
-use super::envelope::{ADMINISTRATOR, Envelope, Output, asker_of};
+use super::envelope::{ADMINISTRATOR, Envelope, Output};
 use super::host::{Scope, ShardHost};
 use crate::base::ids::{PublisherId, StreamTarget};
+use crate::bus::stream_blocks::asker_of;
 use ringbolt_streams::group_protocol::{
     GROUP_CONSUMER, GROUP_REQUESTS, GroupRequest, OUTCOME_REPLIES, StoreAnswer,
 };

@@ -4,8 +4,9 @@ use super::envelope::{Envelope, publisher_of};
 use super::host::ShardHost;
 use crate::base::ids::{Nanos, ShardId};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
+use crate::bus::stream_blocks::window_bytes;
 use crate::mesh::WindowKey;
-use ringbolt_streams::{Host, Incoming, RequestQueue, Streams};
+use ringbolt_streams::{Block, Host, Incoming, RequestQueue, Streams};
 
 /// Probes checked per turn. If there are more, a timer brings further turns.
 const CHECKED_MAX: usize = 256;
@@ -17,7 +18,24 @@ const REQUEST_BYTES: usize = 768;
 impl ShardHost<'_, '_> {
     /// Returns the shard that handles a request, and pauses a client that fills one of its windows.
     pub fn route_request(&mut self, incoming: &Incoming<'_>, streams: &Streams) -> ShardId {
-        let Incoming { account, asker, subject, reply, headers, payload } = *incoming;
+        let Incoming { subject, reply, headers, payload, .. } = *incoming;
+        let bytes = subject.len() + reply.len() + headers.len() + payload.len();
+        self.route_requests(incoming, (1, bytes), streams)
+    }
+
+    /// Like [`ShardHost::route_request`], for a block.
+    pub fn route_request_block(&mut self, block: &Block<'_>, streams: &Streams) -> ShardId {
+        self.route_requests(&block.first(), (block.count(), window_bytes(block)), streams)
+    }
+
+    /// Routes `count` requests of `bytes` in total, which all go where the first does.
+    fn route_requests(
+        &mut self,
+        first: &Incoming<'_>,
+        (count, bytes): (usize, usize),
+        streams: &Streams,
+    ) -> ShardId {
+        let Incoming { account, asker, subject, reply, payload, .. } = *first;
         let (sinks, client) = (&mut self.bus.sinks, publisher_of(asker));
         let is_plain_ack = reply.is_empty() && subject.as_bytes().starts_with(ACKNOWLEDGEMENTS);
         let queue = if is_plain_ack { RequestQueue::None } else { streams.queue_of(account, subject) };
@@ -33,7 +51,7 @@ impl ShardHost<'_, '_> {
         if first == WindowKey::Requests(sinks.own) {
             return sinks.own;
         }
-        let bytes = overhead + subject.len() + reply.len() + headers.len() + payload.len();
+        let bytes = count * overhead + bytes;
         for key in [first].into_iter().chain(second) {
             if sinks.fills_window(key, bytes, client) {
                 sinks.delivery.pause(client.connection, self.turn);
@@ -41,7 +59,7 @@ impl ShardHost<'_, '_> {
         }
         let shard = first.shard(sinks.limits.shards);
         if sinks.mesh.is_throttled(shard, client, self.turn.now) {
-            self.slow_down(asker, payload.len());
+            self.slow_down(asker, count * payload.len());
         }
         shard
     }

@@ -1,5 +1,6 @@
 //! Commands for all shards (reload, shutdown), admin queries, and the little state that shards share.
 
+use super::interactivity::Interactivity;
 use crate::config::Links;
 use crate::io::transport::dial::DialResult;
 use ringbolt_shard::DeadLetterReport;
@@ -36,8 +37,7 @@ pub struct Commands {
     queries: Mutex<Vec<(ShardId, ShardQuery)>>,
     query_count: AtomicU64,
     nats_clients: NatsClients,
-    /// Incremented periodically while any shard has an interactive client.
-    interactive_count: AtomicU64,
+    interactivity: Interactivity,
 }
 
 /// The NATS clients of all shards, as tickets in order of arrival. A shard takes the lock when a client
@@ -274,7 +274,7 @@ impl CommandReceiver {
     }
 
     #[inline]
-    pub fn interactive_count(&self) -> &AtomicU64 {
-        &self.shared.interactive_count
+    pub fn interactivity(&self) -> &Interactivity {
+        &self.shared.interactivity
     }
 }

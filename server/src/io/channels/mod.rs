@@ -3,5 +3,6 @@
 mod atomic;
 pub mod commands;
 pub mod control;
+pub mod interactivity;
 pub mod mesh;
 pub mod wakeup;

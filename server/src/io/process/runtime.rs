@@ -32,6 +32,7 @@ use crate::io::workers::verification_pool::{self, PoolEndpoint};
 use ringbolt_ring::Doorbell;
 use ringbolt_shard::auth::Verification;
 use ringbolt_shard::cluster::LinkEvent;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{ServerIdentity, ShardId};
 use signal_hook::iterator::Signals;
@@ -69,6 +70,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
     let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
+    let interest = SharedIndex::new(seeds.hash);
     let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(endpoints);
     for (id, ((((end, listeners), offload), capture), control)) in parts.enumerate() {
         let setup = ShardSetup {
@@ -91,6 +93,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             limits: limits.clone(),
             access: config.access.clone(),
             identity: identity.clone(),
+            interest: interest.clone(),
             hash_seed: seeds.hash,
             random_seed: seeds.random(id),
         };

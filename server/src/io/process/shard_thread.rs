@@ -27,6 +27,7 @@ use glommio::{LocalExecutorBuilder, Placement};
 use ringbolt_ring::{Backend, BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig, descriptor_limit};
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::RegistrySettings;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ServerIdentity, ShardId, Transport, TurnLength};
@@ -69,6 +70,7 @@ pub(super) struct ShardSetup {
     pub limits: Limits,
     pub access: Access,
     pub identity: ServerIdentity,
+    pub interest: SharedIndex,
     pub hash_seed: u64,
     pub random_seed: u64,
     pub pin: Pin,
@@ -183,7 +185,7 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
         hash_seed: setup.hash_seed,
         random_seed: setup.random_seed,
     };
-    let mut shard = header.shard();
+    let mut shard = header.shard(&setup.interest);
     let capture = setup
         .capture
         .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));

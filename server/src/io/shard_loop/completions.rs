@@ -102,7 +102,7 @@ impl<P: Platform> ShardLoop<P> {
                 let published = self.shard.counters().get(Counter::MessagesIn);
                 self.process_input(now, id, buffer, 0)?;
                 if is_interactive && self.shard.counters().get(Counter::MessagesIn) > published {
-                    self.turn_mode.note_interactive(now, self.commands.interactive_count());
+                    self.turn_mode.note_interactive(now, self.commands.interactivity());
                 }
             } else if let Some(from) = self.screen_input(now, id, &buffer)? {
                 self.process_input(now, id, buffer, from)?;

@@ -35,6 +35,7 @@ use super::workers::handshake_pool::HandshakePool;
 use crate::capture::Recorder;
 use crate::config::WaitMode;
 use ringbolt_ring::Wait;
+use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Effects, Event, Nanos, Shard, TurnLength};
@@ -136,6 +137,7 @@ pub enum Step {
 
 impl<P: Platform> ShardLoop<P> {
     pub fn new(setup: LoopSetup<P>) -> io::Result<ShardLoop<P>> {
+        let turn_mode = TurnMode::new(setup.shard.id(), setup.turns);
         let LoopSetup { platform, shard, ring, limits, .. } = setup;
         let buffer_bytes = limits.receive_buffer_bytes as usize;
         // This counts all buffers, because no receive window is set yet.
@@ -161,7 +163,7 @@ impl<P: Platform> ShardLoop<P> {
             control: setup.control,
             commands: CommandReceiver::new(setup.commands),
             stream_io: StreamIo::default(),
-            turn_mode: TurnMode::new(setup.turns),
+            turn_mode,
             timers: Timers::default(),
             waiter: Waiter::new(setup.wait),
             log: ClientLog::new(setup.traced_payload_bytes_max),
@@ -209,7 +211,8 @@ impl<P: Platform> ShardLoop<P> {
             }
             self.ring.turn(Wait::Poll)?;
             if self.turn_mode.is_short() {
-                self.turn_mode.record_turn(started, self.platform.now());
+                let run_queue_nanos = || self.platform.thread_times().run_queue_nanos;
+                self.turn_mode.record_turn(started, self.platform.now(), run_queue_nanos);
                 let is_shortest = self.turn_mode.length() == TurnLength::Shortest;
                 self.shard.counters_mut().add(Counter::ShortestTurns, is_shortest.into());
             }
@@ -235,8 +238,11 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(nanos) = self.timers.stall_nanos(now) {
             self.recover_from_stall(now, nanos)?;
         }
-        if self.turn_mode.changes(now, self.commands.interactive_count()) {
+        if self.turn_mode.changes(now, self.commands.interactivity()) {
             self.apply_turn_mode(now)?;
+        }
+        if let Some(shards) = self.turn_mode.changed_shards(now, self.commands.interactivity()) {
+            self.handle(now, Event::Decree(&ControlCommand::InteractiveShards(shards)))?;
         }
         self.layers.begin_turn();
         Ok(self.run_sources(now)? || !self.sends.is_empty())

@@ -21,6 +21,7 @@ use crate::io::{
 };
 use ringbolt_ring::{Completion, FileOutcome};
 use ringbolt_shard::auth::{Access, Verdict, Verification};
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport, TurnLength};
@@ -155,6 +156,7 @@ impl Server {
         let sabotage = Rc::new(Cell::new(None));
         let commands = Arc::new(Commands::default());
         let identity = identity(*seed, unix_epoch_nanos);
+        let interest = SharedIndex::new(*seed);
         let seats = ends.into_iter().enumerate().map(|(id, ends)| {
             let offload = SimOffload::default();
             let header = Header {
@@ -169,7 +171,7 @@ impl Server {
             };
             let parts = LoopSetup {
                 platform: Simulated { network: Rc::clone(&network), nonces: 0 },
-                shard: header.shard(),
+                shard: header.shard(&interest),
                 ring: SimRing { network: Rc::clone(&network), shard: id },
                 mesh: SimMesh { ends, sabotage: Rc::clone(&sabotage), kept: VecDeque::new() },
                 offload: offload.clone(),

@@ -99,6 +99,8 @@ pub enum RequestKind {
     Call(Verb, &'static str),
 }
 
+const ACK_PREFIX: &str = "$JS.ACK.";
+const GET_PREFIX: &str = "$JS.API.DIRECT.GET.";
 pub const PULL_PREFIX: &str = "$JS.API.CONSUMER.MSG.NEXT.";
 
 /// A parsed request subject.
@@ -129,28 +131,44 @@ pub fn first(text: &str) -> (&str, &str) {
     text.bytes().position(|byte| byte == b'.').map_or((text, ""), |dot| (&text[..dot], &text[dot + 1..]))
 }
 
+/// For an ack or a direct get by subject: the length of the prefix that names its consumer or stream,
+/// including the last dot. Requests with the same prefix can form a block.
+pub fn block_prefix(subject: &str) -> Option<usize> {
+    let rest = match read(subject)? {
+        Target { kind: RequestKind::Acknowledge(_), rest, .. } => first(rest).1,
+        Target { kind: RequestKind::Direct, rest, .. } if !rest.is_empty() => rest,
+        _ => return None,
+    };
+    Some(subject.len() - rest.len())
+}
+
+/// Parses the five numbers at the end of an ack subject.
+#[inline]
+pub fn read_delivery(numbers: &str) -> Option<Delivery> {
+    let mut rest = numbers.as_bytes();
+    let mut number = || {
+        let (number, digits) = decimal::parse_leading(rest, 19)?;
+        rest = rest[digits..].strip_prefix(b".")?;
+        Some(number)
+    };
+    let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
+    // The timestamp and the pending count must follow.
+    (rest.iter().filter(|&&byte| byte == b'.').count() == 1).then_some(delivery)
+}
+
 /// Parses a subject. Returns `None` if streams do not serve it.
 pub fn read(subject: &str) -> Option<Target<'_>> {
     let target = |kind, names| {
         let (stream, rest) = first(names);
         Some(Target { kind, stream, rest })
     };
-    if let Some(names) = subject.strip_prefix("$JS.ACK.") {
+    if let Some(names) = subject.strip_prefix(ACK_PREFIX) {
         let (stream, rest) = first(names);
         let (_consumer, numbers) = first(rest);
-        let mut numbers = numbers.as_bytes();
-        let mut number = || {
-            let dot = numbers.iter().position(|&byte| byte == b'.')?;
-            decimal::parse(&numbers.split_off(..=dot)?[..dot], 19)
-        };
-        let delivery = Delivery { deliveries: number()?, sequence: number()?, consumer_seq: number()? };
-        // The timestamp and the pending count must follow.
-        let has_two_more =
-            numbers.iter().rposition(|&byte| byte == b'.').is_some_and(|dot| !numbers[..dot].contains(&b'.'));
-        return has_two_more.then_some(Target { kind: RequestKind::Acknowledge(delivery), stream, rest });
+        return Some(Target { kind: RequestKind::Acknowledge(read_delivery(numbers)?), stream, rest });
     }
     for (prefix, kind) in [
-        ("$JS.API.DIRECT.GET.", RequestKind::Direct),
+        (GET_PREFIX, RequestKind::Direct),
         (PULL_PREFIX, RequestKind::Next),
         ("$JS.FC.", RequestKind::Flow),
         (restore::CHUNKS, RequestKind::Transfer),

@@ -63,7 +63,7 @@ impl Saved {
     /// Captures a consumer at the Unix time `now`, in nanoseconds.
     pub fn of(consumer: &Consumer, now: u64) -> Saved {
         let Consumer { config, progress, .. } = consumer;
-        let pending = progress.pending.iter().map(|(&stream_seq, message)| {
+        let pending = progress.pending.iter().map(|(stream_seq, message)| {
             let since = if message.not_before > 0 {
                 message.not_before.saturating_sub(config.ack_wait as u64)
             } else {
@@ -75,7 +75,7 @@ impl Saved {
         let redelivered = progress
             .pending
             .iter()
-            .map(|(&stream_seq, message)| (stream_seq, message.deliveries - 1))
+            .map(|(stream_seq, message)| (stream_seq, message.deliveries - 1))
             .filter(|&(_, redeliveries)| redeliveries > 0);
         let exhausted =
             progress.exhausted.iter().map(|stream_seq| (stream_seq, config.max_deliver.max(1) as u64));

@@ -9,13 +9,19 @@ pub fn put(out: &mut Vec<u8>, text: Arguments<'_>) {
     out.write_fmt(text).expect("a vector takes everything");
 }
 
+/// Appends a header block, which may be empty, without its closing empty line.
+#[inline]
+pub fn open_headers(out: &mut Vec<u8>, block: &[u8]) {
+    if block.ends_with(b"\r\n\r\n") {
+        out.extend_from_slice(&block[..block.len() - 2]);
+    } else {
+        out.extend_from_slice(b"NATS/1.0\r\n");
+    }
+}
+
 /// Appends a header block, which may be empty, with `lines` added at its end.
 pub fn put_headers(out: &mut Vec<u8>, block: &[u8], lines: Arguments<'_>) {
-    out.extend_from_slice(if block.ends_with(b"\r\n\r\n") {
-        &block[..block.len() - 2]
-    } else {
-        b"NATS/1.0\r\n"
-    });
+    open_headers(out, block);
     put(out, format_args!("{lines}\r\n\r\n"));
 }
 

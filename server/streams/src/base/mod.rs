@@ -21,4 +21,5 @@ pub mod scheduler;
 pub mod settings;
 pub mod time;
 pub mod transform;
+pub mod varint;
 pub mod wall_clock;

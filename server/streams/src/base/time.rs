@@ -1,6 +1,7 @@
 //! Times and durations in nanoseconds, and their text in Go's formats.
 
 use jiff::Timestamp;
+use jiff::fmt::temporal::DateTimePrinter;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
@@ -24,11 +25,28 @@ pub struct Clock {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Time(pub u64);
 
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
+impl Time {
+    fn timestamp(self) -> Option<Timestamp> {
+        Timestamp::new((self.0 / SECOND) as i64, (self.0 % SECOND) as i32).ok().filter(|_| self.0 > 0)
+    }
+
+    /// Appends the same text as [`fmt::Display`], without the cost of a formatter.
+    pub fn put(self, out: &mut Vec<u8>) {
+        const PRINTER: DateTimePrinter = DateTimePrinter::new();
+        match self.timestamp() {
+            Some(time) => PRINTER.print_timestamp(&time, out).expect("a vector takes everything"),
+            None => out.extend_from_slice(ZERO_TIME.as_bytes()),
+        }
+    }
+}
+
 impl fmt::Display for Time {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match Timestamp::new((self.0 / SECOND) as i64, (self.0 % SECOND) as i32) {
-            Ok(time) if self.0 > 0 => time.fmt(formatter),
-            _ => formatter.write_str("0001-01-01T00:00:00Z"),
+        match self.timestamp() {
+            Some(time) => time.fmt(formatter),
+            None => formatter.write_str(ZERO_TIME),
         }
     }
 }

@@ -118,7 +118,9 @@ impl Consumer {
         let floor = self.progress.floor;
         self.times.acknowledged = turn.clock.unix;
         let is_cumulative = matches!(self.config.ack_policy, AckPolicy::All | AckPolicy::FlowControl);
-        while is_cumulative && let Some((&first, _)) = self.progress.pending.range(..last).next() {
+        while is_cumulative
+            && let Some((first, _)) = self.progress.pending.first().filter(|&(first, _)| first < last)
+        {
             turn.budget.charge(4);
             self.progress.set(first, Standing::Settled);
             origin.settled.push(first);

@@ -238,14 +238,7 @@ impl Consumer {
         }
         let now = turn.clock.now;
         let is_new = sequence >= self.backlog.next();
-        let reach = if self.config.is_push() {
-            turn.reach(self.address(origin.account))
-        } else if self.config.priority_policy.is_none() {
-            self.pulls.find_ready(origin.account, turn)
-        } else {
-            self.find_preferred(is_new, origin.account, turn)
-        };
-        match reach {
+        match self.find_receiver(is_new, origin.account, turn) {
             Reach::Nobody => return Poll::Ready(Some(StopReason::NoMessages)),
             Reach::Full => return Poll::Ready(Some(StopReason::Until(retry_time(self.times.sent, now)))),
             Reach::Ready => {}
@@ -259,6 +252,9 @@ impl Consumer {
                     return Poll::Ready(Some(StopReason::Until(due)));
                 }
                 self.deliver(message, reply, stream, origin.settled, turn);
+                if is_new && self.backlog.count() > 0 && self.may_deliver_run(sequence, origin.end, turn) {
+                    self.deliver_run(sequence, reply, origin, turn);
+                }
             }
             Err(ReadError::Cold | ReadError::Failing) => return Poll::Ready(Some(StopReason::AwaitingDisk)),
             // A lost message is reported as lost and stays in the stream, but does not block the consumer.
@@ -270,6 +266,62 @@ impl Consumer {
             Err(ReadError::Absent) => self.progress.set(sequence, Standing::Settled),
         }
         Poll::Ready(None)
+    }
+
+    /// Whether a receiver can take the next message. A pull request that can is moved to the front.
+    #[inline]
+    fn find_receiver(&mut self, is_new: bool, account: &str, turn: &mut Turn<'_>) -> Reach {
+        if self.config.is_push() {
+            turn.reach(self.address(account))
+        } else if self.config.priority_policy.is_none() {
+            self.pulls.find_ready(account, turn)
+        } else {
+            self.find_preferred(is_new, account, turn)
+        }
+    }
+
+    /// Whether [`Consumer::choose`] would return the matching messages after `delivered` in order and without
+    /// a delay, and most messages match.
+    fn may_deliver_run(&self, delivered: u64, end: u64, turn: &Turn<'_>) -> bool {
+        let Consumer { config, backlog, .. } = self;
+        backlog.next() == delivered + 1
+            && backlog.all_from() == backlog.next()
+            && (self.filter.is_all() || backlog.count() >= (end - delivered) / 4)
+            && self.lanes.is_none()
+            && self.progress.redeliveries().len() == 0
+            && config.rate_limit_bps == 0
+            && config.replay_policy != ReplayPolicy::Original
+            && !turn.common.is_out_of_memory
+    }
+
+    /// Delivers the messages that follow `delivered` in its block, without searching the index for each.
+    #[inline(never)]
+    fn deliver_run(
+        &mut self,
+        delivered: u64,
+        reply: &mut Vec<u8>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let stream = origin.stream_name();
+        let Some(following) = origin.messages.cached_after(delivered) else { return };
+        for message in following {
+            if turn.budget.take(self.filter.steps(message.subject)).is_pending() {
+                return;
+            }
+            if !self.filter.matches(message.subject) {
+                continue;
+            }
+            let is_blocked = self.window.is_closed() || self.is_saturated();
+            if is_blocked || self.find_receiver(true, stream.account, turn) != Reach::Ready {
+                return;
+            }
+            self.deliver(message, reply, stream, origin.settled, turn);
+            // The message has exceeded a request's `max_bytes`.
+            if self.backlog.next() <= message.sequence {
+                return;
+            }
+        }
     }
 
     /// Charges a delivery to the rate limit, or returns the monotonic time at which it may be sent.
@@ -526,9 +578,10 @@ impl Consumer {
 /// Replaces the contents of `out` with the reply subject on which a delivery is acknowledged.
 pub(super) fn write_ack_subject(out: &mut Vec<u8>, info: DeliveryInfo<'_>) {
     out.clear();
-    for part in ["$JS.ACK.", info.stream, ".", info.consumer] {
-        out.extend_from_slice(part.as_bytes());
-    }
+    out.extend_from_slice(b"$JS.ACK.");
+    out.extend_from_slice(info.stream.as_bytes());
+    out.push(b'.');
+    out.extend_from_slice(info.consumer.as_bytes());
     for number in [info.deliveries, info.sequence, info.consumer_sequence, info.unix_nanos, info.pending] {
         out.push(b'.');
         decimal::put(out, number);

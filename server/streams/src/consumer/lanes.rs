@@ -281,7 +281,7 @@ impl Lanes {
             }
         }
         while self.indexed < u64::MAX {
-            let pending = progress.pending.range(self.indexed..).next().map(|(&sequence, _)| sequence);
+            let pending = progress.pending.iter_from(self.indexed).next().map(|(sequence, _)| sequence);
             let next = pending.into_iter().chain(progress.exhausted.at_least(self.indexed)).min();
             let Some(sequence) = next else { break };
             ready!(budget.take(2));

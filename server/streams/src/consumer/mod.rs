@@ -25,5 +25,6 @@ mod pull;
 mod rate_limit;
 mod redelivery;
 mod roll_call;
+mod sequence_map;
 pub mod set;
 pub mod state;

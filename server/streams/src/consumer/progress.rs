@@ -3,6 +3,7 @@
 //!
 //! A message is *open* while it is pending or exhausted, and *settled* once the consumer no longer needs it.
 
+use super::sequence_map::SequenceMap;
 use crate::base::budget::Budget;
 use crate::base::time::Clock;
 use crate::index::sequences::Sequences;
@@ -99,7 +100,7 @@ pub struct Progress {
     /// The ack floor.
     pub floor: Pair,
     /// The unacknowledged messages, by stream sequence.
-    pub pending: BTreeMap<u64, Pending>,
+    pub pending: SequenceMap<Pending>,
     /// The number of pending messages that were delivered more than once.
     pub redelivered: u64,
     /// The number of pending messages that wait to be stored as dead letters.
@@ -136,9 +137,7 @@ impl Progress {
 
     /// Settles a message. Returns whether it was open.
     pub fn settle(&mut self, sequence: u64) -> bool {
-        // Acknowledgements mostly arrive in order.
-        let is_open = self.pending.first_key_value().is_some_and(|(&first, _)| first == sequence)
-            || self.is_open(sequence);
+        let is_open = self.is_open(sequence);
         if is_open {
             self.set(sequence, Standing::Settled);
         }
@@ -152,14 +151,15 @@ impl Progress {
             && !self.is_due_last(sequence, pending.next)
         {
             // This timer is out of order, so the messages up to it now need entries in `timers`.
-            let untimed = self.pending.range(self.timers_up_to + 1..=sequence);
+            let untimed =
+                self.pending.iter_from(self.timers_up_to + 1).take_while(|&(other, _)| other <= sequence);
             self.timers
-                .extend(untimed.filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence))));
+                .extend(untimed.filter_map(|(sequence, pending)| Some((pending.next.due()?, sequence))));
             self.timers_up_to = sequence;
         }
         let before = match standing {
             Standing::Pending(pending) => self.pending.insert(sequence, pending),
-            Standing::Exhausted | Standing::Settled => self.pending.remove(&sequence),
+            Standing::Exhausted | Standing::Settled => self.pending.remove(sequence),
         };
         if let Some(before) = before {
             self.redelivered -= u64::from(before.deliveries > 1);
@@ -200,17 +200,17 @@ impl Progress {
 
     /// Whether a message with this timer would keep the messages above `timers_up_to` due in sequence order.
     fn is_due_last(&self, sequence: u64, next: Next) -> bool {
-        let follows = |(&last, pending): (&u64, &Pending)| {
+        let follows = |(last, pending): (u64, &Pending)| {
             last <= self.timers_up_to || (last < sequence && pending.next.due() <= next.due())
         };
-        next.due().is_some() && self.pending.last_key_value().is_none_or(follows)
+        next.due().is_some() && self.pending.last().is_none_or(follows)
     }
 
     /// Updates the ack floor after a change to the pending message `changed`.
     fn raise_floor(&mut self, changed: u64) {
-        match self.pending.first_key_value() {
+        match self.pending.first() {
             None => self.floor = self.delivered,
-            Some((&first, pending)) if first > changed => {
+            Some((first, pending)) if first > changed => {
                 self.floor = Pair { consumer_seq: pending.consumer_seq - 1, stream_seq: first - 1 }
             }
             Some(_) => {}
@@ -234,7 +234,7 @@ impl Progress {
     /// Settles every message below `end`.
     pub fn settle_below(&mut self, end: u64, budget: &mut Budget) -> Poll<()> {
         loop {
-            let firsts = self.pending.keys().next().copied().into_iter().chain(self.exhausted.at_least(0));
+            let firsts = self.pending.keys().next().into_iter().chain(self.exhausted.at_least(0));
             let Some(first) = firsts.min().filter(|&first| first < end) else { return Poll::Ready(()) };
             ready!(budget.take(4));
             self.set(first, Standing::Settled);
@@ -259,8 +259,8 @@ impl Progress {
 
     /// The earliest timer: its monotonic due time and the message's sequence.
     pub fn timer(&self) -> Option<(u64, u64)> {
-        let untimed = self.pending.range(self.timers_up_to + 1..).next();
-        let untimed = untimed.and_then(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
+        let untimed = self.pending.iter_from(self.timers_up_to + 1).next();
+        let untimed = untimed.and_then(|(sequence, pending)| Some((pending.next.due()?, sequence)));
         untimed.into_iter().chain(self.timers.first().copied()).min()
     }
 
@@ -282,8 +282,8 @@ impl Progress {
     }
 
     fn pending_after(&self, after: u64) -> Update {
-        let pending = self.pending.range(after + 1..);
-        let standings = pending.map(|(&sequence, &pending)| (sequence, Standing::Pending(pending))).collect();
+        let pending = self.pending.iter_from(after + 1);
+        let standings = pending.map(|(sequence, &pending)| (sequence, Standing::Pending(pending))).collect();
         Update { delivered: self.delivered, floor: self.floor, standings }
     }
 
@@ -306,17 +306,17 @@ impl Progress {
 
     pub fn check(&self) {
         let dues =
-            self.pending.iter().filter_map(|(&sequence, pending)| Some((pending.next.due()?, sequence)));
+            self.pending.iter().filter_map(|(sequence, pending)| Some((pending.next.due()?, sequence)));
         assert_eq!(self.timer(), dues.min(), "the next timer");
         assert_eq!(
-            self.pending.range(..=self.timers_up_to).count(),
+            self.pending.keys().take_while(|&sequence| sequence <= self.timers_up_to).count(),
             self.timers.len() + self.redelivery_queue.len(),
             "each pending message has a timer or is queued"
         );
-        let redelivered = self.pending.values().filter(|pending| pending.deliveries > 1);
+        let redelivered = self.pending.iter().filter(|(_, pending)| pending.deliveries > 1);
         assert_eq!(self.redelivered, redelivered.count() as u64, "redeliveries");
         assert!(
-            self.pending.keys().all(|&sequence| sequence <= self.delivered.stream_seq),
+            self.pending.keys().all(|sequence| sequence <= self.delivered.stream_seq),
             "pending messages were delivered"
         );
     }

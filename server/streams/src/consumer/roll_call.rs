@@ -64,7 +64,7 @@ impl Consumer {
         };
         dispatch.members.configure(self.config.group_options());
         turn.budget.charge(self.progress.pending.len());
-        for (&sequence, pending) in &self.progress.pending {
+        for (sequence, pending) in self.progress.pending.iter() {
             if pending.death.is_none() && pending.not_before == 0 && !self.is_queued_or_unsent(sequence) {
                 dispatch.orphans.insert(sequence);
             }

@@ -132,32 +132,23 @@ impl Consumers {
         literal.into_iter().flatten().chain(with_wildcards).copied()
     }
 
-    /// Calls `notify` on each consumer whose filter matches, and wakes the consumer if it returns true.
-    fn notify_matching(
-        &mut self,
-        subject: &str,
-        budget: &mut Budget,
-        notify: impl Fn(&mut Consumer) -> bool,
-    ) {
+    /// Adds a newly stored message to the backlogs of the matching consumers.
+    #[inline]
+    pub fn stored(&mut self, entry: Entry, subject: &str, budget: &mut Budget) {
         if self.all.is_empty() {
             return;
         }
         let mut keys = std::mem::take(&mut self.matching);
         keys.extend(self.matching(subject, budget));
         for key in keys.drain(..) {
-            if self.change(key, &notify) {
+            // This changes none of the totals that `change` maintains.
+            let Consumer { backlog, config, .. } = &mut *self.all[key];
+            backlog.stored(entry);
+            if backlog.count() == 1 || config.priority_policy == PriorityPolicy::Overflow {
                 self.scheduler.wake(key);
             }
         }
         self.matching = keys;
-    }
-
-    /// Adds a newly stored message to the backlogs of the matching consumers.
-    pub fn stored(&mut self, entry: Entry, subject: &str, budget: &mut Budget) {
-        self.notify_matching(subject, budget, |consumer| {
-            consumer.backlog.stored(entry);
-            consumer.backlog.count() == 1 || consumer.config.priority_policy == PriorityPolicy::Overflow
-        });
     }
 
     /// Changes and wakes every consumer.
@@ -175,13 +166,24 @@ impl Consumers {
 
     /// Call this before a message is removed from the stream.
     pub fn removing(&mut self, entry: Entry, messages: &Messages, budget: &mut Budget) {
-        self.notify_matching(messages.subject(entry), budget, |consumer| {
-            consumer.removing(entry, messages);
-            consumer.is_bound
-                || consumer.pulls.count() > 0
-                || consumer.backlog.is_listing()
-                || !consumer.removed.is_empty()
-        });
+        if self.all.is_empty() {
+            return;
+        }
+        let mut keys = std::mem::take(&mut self.matching);
+        keys.extend(self.matching(messages.subject(entry), budget));
+        for key in keys.drain(..) {
+            let has_work = self.change(key, |consumer| {
+                consumer.removing(entry, messages);
+                consumer.is_bound
+                    || consumer.pulls.count() > 0
+                    || consumer.backlog.is_listing()
+                    || !consumer.removed.is_empty()
+            });
+            if has_work {
+                self.scheduler.wake(key);
+            }
+        }
+        self.matching = keys;
     }
 
     /// Whether a consumer has yet to acknowledge the message. With `copiers`, only the consumers that feed

@@ -167,12 +167,13 @@ impl Consumer {
             self.pin = None;
         }
         if config.deliver_subject != self.config.deliver_subject {
-            let pending: Vec<u64> = self.progress.pending.keys().copied().collect();
+            let pending: Vec<u64> = self.progress.pending.keys().collect();
             for sequence in pending {
                 self.progress.queue_redelivery(sequence);
             }
         } else if config.ack_wait != self.config.ack_wait || config.backoff != self.config.backoff {
-            for (sequence, Pending { deliveries, next, not_before, .. }) in self.progress.pending.clone() {
+            let pending = self.progress.pending.clone();
+            for (sequence, &Pending { deliveries, next, not_before, .. }) in pending.iter() {
                 if let Next::Timer(due) = next
                     && not_before == 0
                 {
@@ -216,7 +217,7 @@ impl Consumer {
 
     /// Like [`Consumer::ack_floor`], for the working copy or the committed progress.
     pub fn ack_floor_of(&self, Progress { floor, pending, exhausted, .. }: &Progress) -> Pair {
-        let open = pending.keys().next().copied().into_iter().chain(exhausted.at_least(0));
+        let open = pending.keys().next().into_iter().chain(exhausted.at_least(0));
         let below = open.filter(|_| self.lanes.is_some()).map(|first| first - 1);
         Pair { stream_seq: below.fold(floor.stream_seq, u64::min), ..*floor }
     }

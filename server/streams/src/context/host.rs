@@ -1,9 +1,11 @@
 //! The [`Host`] trait, through which streams use their shard, and the types that pass through it.
 
 use super::content::Content;
+use super::subject_list::SubjectList;
 use crate::base::disk::Operation;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
+use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -95,6 +97,45 @@ pub struct Outgoing<'a> {
     pub whole: &'a [u8],
 }
 
+/// The acknowledgements of one client's publishes, which a stream has stored with consecutive sequences.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct PubAcks<'a> {
+    pub account: &'a str,
+    pub asker: Requester,
+    pub stream: &'a str,
+    /// The JSON text of each acknowledgement, up to the sequence.
+    pub(crate) head: &'a str,
+    /// The sequence of the first message.
+    pub(crate) first: u64,
+    /// Each message's reply subject, which is empty if it needs no acknowledgement.
+    #[serde(borrow)]
+    pub(crate) replies: SubjectList<'a>,
+}
+
+impl<'a> PubAcks<'a> {
+    /// Passes each acknowledgement to `send`. `buffer` is overwritten.
+    #[inline]
+    pub fn for_each(
+        self,
+        buffer: &mut Vec<u8>,
+        mut send: impl FnMut(Address<'a>, Outgoing<'_>, Content<'a>),
+    ) {
+        let PubAcks { account, asker, stream, head, first, replies } = self;
+        buffer.clear();
+        buffer.extend_from_slice(head.as_bytes());
+        for (sequence, subject) in (first..).zip(replies.iter()).filter(|(_, reply)| !reply.is_empty()) {
+            buffer.truncate(head.len());
+            decimal::put(buffer, sequence);
+            buffer.push(b'}');
+            send(
+                Address { asker: Some(asker), ..Address::new(account, subject) },
+                Outgoing { whole: buffer, ..Outgoing::default() },
+                Content::PubAck { stream, sequence, duplicate: false },
+            );
+        }
+    }
+}
+
 /// Whether an address has subscribers that can take more messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reach {
@@ -126,6 +167,12 @@ pub trait Host {
     /// only needs the bytes can keep the default.
     fn send_typed(&mut self, to: Address<'_>, message: Outgoing<'_>, _content: Content<'_>) {
         self.send(to, message);
+    }
+
+    /// Sends several publish acknowledgements, with the same effect as [`Host::send_typed`] for each.
+    #[doc(hidden)]
+    fn send_pub_acks(&mut self, acks: PubAcks<'_>) {
+        acks.for_each(&mut Vec::new(), |to, message, content| self.send_typed(to, message, content));
     }
 
     /// Whether the host calls [`crate::Streams::confirm_dead_letter`]. Otherwise it must route the publish

@@ -2,7 +2,7 @@
 //! advisories. Code that applies logged commands must not use it.
 
 use super::content::{Content, Response, Status};
-use super::host::{ADVISED, Address, Host, Incident, Outgoing, Reach};
+use super::host::{ADVISED, Address, Host, Incident, Outgoing, PubAcks, Reach};
 use super::network::{Network, OUTPUT};
 use super::reply::{Client, Destination, Ingress, Reply};
 use crate::base::budget::Budget;
@@ -144,6 +144,25 @@ impl Turn<'_> {
             _ => {
                 self.host.send_typed(to.address(), message, content);
                 self.budget.charge_bytes(message.whole.len());
+                self.budget.charge(self.host.steps());
+            }
+        }
+    }
+
+    /// Sends the publish acknowledgements of a client, through its node if it has an `ingress`.
+    pub fn send_pub_acks(&mut self, acks: PubAcks<'_>, ingress: Option<Ingress>) {
+        match ingress {
+            _ if acks.replies.bytes() == 0 => {}
+            Some(Ingress { node, .. }) if node != self.common.network.node => {
+                let mut buffer = std::mem::take(&mut self.common.scratch);
+                acks.for_each(&mut buffer, |to, message, content| {
+                    self.send_remote(node, to, message, content);
+                });
+                buffer.clear();
+                self.common.scratch = buffer;
+            }
+            _ => {
+                self.host.send_pub_acks(acks);
                 self.budget.charge(self.host.steps());
             }
         }

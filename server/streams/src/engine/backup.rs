@@ -8,7 +8,7 @@ use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::Command;
-use crate::stream::log::Waiter;
+use crate::stream::waiters::Waiter;
 
 /// The maximum number of streams in one response to a list request.
 const LISTED_MAX: usize = 256;

@@ -22,7 +22,7 @@ use ringbolt_protocol::headers;
 /// The bytes that are admitted in advance for the next messages to the same stream.
 const CREDIT_BYTES: usize = 16 << 10;
 /// The maximum that a message adds to the log beyond its own bytes.
-const MESSAGE_OVERHEAD_BYTES: usize = 80;
+pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 80;
 
 /// Turns the first request of a restore into a create request.
 fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
@@ -31,6 +31,20 @@ fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
             restore::marked_config(&call.payload, &call.stream, turn.random_name(22), &turn.common.settings)?;
     }
     Ok(())
+}
+
+/// Passes a message to its stream. `admission` is the result of checking the server's and account's limits.
+#[inline(always)]
+pub(super) fn pass_to_stream(
+    stream: &mut Stream,
+    input: Input<'_>,
+    admission: Result<(), Error>,
+    turn: &mut Turn<'_>,
+) {
+    if wildcards::may_matter(&input) {
+        return wildcards::publish(stream, input, admission, turn);
+    }
+    stream.publish(input, admission, turn);
 }
 
 impl Engine {
@@ -70,15 +84,7 @@ impl Engine {
             self.credit = None;
             turn.slow_down(input.client, input.bytes());
         }
-        self.update_and_wake(id, |stream| {
-            if !wildcards::may_matter(&input) {
-                return stream.publish(input, admission, turn);
-            }
-            match wildcards::review(stream, &input) {
-                Ok(Some(headers)) => stream.publish(Input { headers: &headers, ..input }, admission, turn),
-                result => stream.publish(input, result.and(admission), turn),
-            }
-        });
+        self.update_and_wake(id, |stream| pass_to_stream(stream, input, admission, turn));
     }
 
     /// Asks the host to slow a client down if the stream has a backlog of requests, unless the host pauses

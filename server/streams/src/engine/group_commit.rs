@@ -8,7 +8,7 @@ use crate::base::settings::SyncPolicy;
 use crate::config::stream::PersistMode;
 use crate::context::host::{Incident, StreamId};
 use crate::context::turn::Turn;
-use crate::store::flush::{OVERHEAD_BYTES, Record};
+use crate::store::flush::{self, OVERHEAD_BYTES, Record};
 use crate::stream::log::Need;
 
 /// The length of a flush of `bytes` with one more record.
@@ -89,7 +89,7 @@ impl Engine {
                     let defers_sync = settings.sync != SyncPolicy::Always
                         || stream.machine.config.persist_mode == PersistMode::Async;
                     sync |= need >= if defers_sync { Need::Sync } else { Need::Policy };
-                    bytes.reserve(length as usize + BLOCK_BYTES - bytes.len());
+                    flush::reserve(&mut bytes, length as usize + BLOCK_BYTES);
                     frame::append(&(next, record), &mut bytes);
                     stream.log.hand_over();
                     taken.push(next);

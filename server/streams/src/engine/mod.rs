@@ -4,6 +4,7 @@ mod account_info;
 mod admission;
 mod backpressure;
 mod backup;
+mod blocks;
 mod cache;
 mod catalogue;
 mod client_input;

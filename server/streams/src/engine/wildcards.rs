@@ -9,6 +9,7 @@ use crate::base::error::{Result, refuse};
 use crate::base::filter::is_literal;
 use crate::base::headers::with_header;
 use crate::context::input::Input;
+use crate::context::turn::Turn;
 use crate::machine::HeaderOptions;
 use crate::stream::state::Stream;
 
@@ -18,9 +19,17 @@ pub fn may_matter(input: &Input<'_>) -> bool {
     !input.headers.is_empty() && !is_literal(input.subject)
 }
 
-/// Refuses the message, or returns replacement headers if it needs them to behave as in nats-server.
+/// Passes a message for which wildcards [may matter](may_matter) to its stream.
 #[cold]
-pub fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
+pub fn publish(stream: &mut Stream, input: Input<'_>, admission: Result<()>, turn: &mut Turn<'_>) {
+    match review(stream, &input) {
+        Ok(Some(headers)) => stream.publish(Input { headers: &headers, ..input }, admission, turn),
+        result => stream.publish(input, result.and(admission), turn),
+    }
+}
+
+/// Refuses the message, or returns replacement headers if it needs them to behave as in nats-server.
+fn review(stream: &Stream, input: &Input<'_>) -> Result<Option<Vec<u8>>> {
     let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
     let subject = mapped.as_deref().unwrap_or(input.subject);
     if is_literal(subject) {

@@ -132,7 +132,31 @@ pub struct Chunk {
     pub is_unsaved: bool,
 }
 
+/// The parts of a chunk that an appended message changes.
+pub struct OpenBlock<'a> {
+    pub summary: &'a mut Summary,
+    pub page: &'a mut Page,
+    pub bodies: &'a mut Vec<u8>,
+    /// A body that starts at this offset among the chunk's bodies belongs to the next block.
+    pub end: usize,
+}
+
 impl Summary {
+    /// Counts an appended message, except for its deadline.
+    #[inline]
+    pub fn add_row(&mut self, entry: Entry) {
+        debug_assert!((self.rows as usize) < ROWS_MAX && self.end <= entry.sequence);
+        if self.live_rows == 0 {
+            self.first = (entry.sequence, entry.time);
+        }
+        let bytes = (BODY_HEAD_BYTES + entry.bytes) as u32;
+        self.end = entry.sequence + 1;
+        self.rows += 1;
+        self.live_rows += 1;
+        self.bytes += bytes;
+        self.live_bytes += bytes;
+    }
+
     /// The sequence of the first live message.
     pub fn first_sequence(&self) -> u64 {
         self.first.0
@@ -268,24 +292,32 @@ impl Chunk {
 
     /// Appends a message to the index only.
     pub fn push_row(&mut self, entry: Entry) {
-        let summary = &mut self.summary;
         let resident = self.resident.get_or_insert_default();
-        debug_assert!((summary.rows as usize) < ROWS_MAX && summary.end <= entry.sequence);
         debug_assert!(self.subjects.is_none());
         resident.page.push(entry);
-        if summary.live_rows == 0 {
-            summary.first = (entry.sequence, entry.time);
-        }
+        self.summary.add_row(entry);
         if let Some(deadline) = entry.deadline() {
-            summary.deadline = Some(summary.deadline.map_or(deadline, |earliest| earliest.min(deadline)));
+            let earliest = &mut self.summary.deadline;
+            *earliest = Some(earliest.map_or(deadline, |earliest| earliest.min(deadline)));
             resident.by_deadline.clear();
         }
-        let bytes = (BODY_HEAD_BYTES + entry.bytes) as u32;
-        summary.end = entry.sequence + 1;
-        summary.rows += 1;
-        summary.live_rows += 1;
-        summary.bytes += bytes;
-        summary.live_bytes += bytes;
+    }
+
+    /// Passes the last block to `append`, unless the next body belongs to a new block.
+    #[inline]
+    pub fn with_open_block<R>(
+        &mut self,
+        block_size: usize,
+        append: impl FnOnce(OpenBlock<'_>) -> R,
+    ) -> Option<R> {
+        let Resident { page, blocks, block_bytes, .. } = self.resident.as_deref_mut()?;
+        let end = blocks.len() * block_size;
+        let block = blocks.last_mut()?.as_mut().filter(|_| (self.summary.bytes as usize) < end)?;
+        *block_bytes -= block.bytes.capacity();
+        let bodies = Arc::make_mut(&mut block.bytes);
+        let result = append(OpenBlock { summary: &mut self.summary, page, bodies, end });
+        *block_bytes += bodies.capacity();
+        Some(result)
     }
 
     /// Appends a message. `write` appends its body to the given buffer.
@@ -305,7 +337,6 @@ impl Chunk {
         let block = resident.blocks.last_mut().and_then(Option::as_mut).expect("the last block is open");
         resident.block_bytes -= block.bytes.capacity();
         let bytes = Arc::make_mut(&mut block.bytes);
-        bytes.reserve(length);
         write(bytes);
         resident.block_bytes += bytes.capacity();
     }
@@ -364,10 +395,14 @@ impl Chunk {
 }
 
 /// Appends a body: a checksum and the length of the headers, 4 bytes each, then the headers and the payload.
+#[inline]
 pub fn write_body(entry: Entry, headers: &[u8], payload: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
+    out.reserve(BODY_HEAD_BYTES + entry.bytes);
     out.extend_from_slice(&((headers.len() as u64) << 32).to_le_bytes());
-    out.extend_from_slice(headers);
+    if !headers.is_empty() {
+        out.extend_from_slice(headers);
+    }
     out.extend_from_slice(payload);
     let (sum, rest) = out[start..].split_at_mut(4);
     sum.copy_from_slice(&checksum(entry, rest));

@@ -65,6 +65,20 @@ impl Duplicates {
         self.table.find(hash[0] as u32, |number| self.at(number)[..2] == hash)
     }
 
+    /// Whether there is a record with this [`Duplicates::hash`].
+    pub fn contains(&self, hash: [u64; 2]) -> bool {
+        self.number(hash).is_some()
+    }
+
+    /// Loads the parts of the table into the CPU's cache that adding these hashes will use.
+    pub fn prefetch(&self, hashes: impl ExactSizeIterator<Item = [u64; 2]>) {
+        let dropped = (self.count + hashes.len()).saturating_sub(IDS_MAX);
+        let oldest = (0..dropped).map(|position| self.at(self.number_at(position))[0]);
+        for low in hashes.map(|[low, _]| low).chain(oldest) {
+            std::hint::black_box(self.table.find(low as u32, |_| true));
+        }
+    }
+
     /// The sequence and time of the last message with this id.
     pub fn find(&self, id: &[u8]) -> Option<(u64, u64)> {
         let [_, _, sequence, time] = self.at(self.number(self.hash(id))?);
@@ -93,13 +107,19 @@ impl Duplicates {
     }
 
     fn push(&mut self, record: Record) {
-        if self.count == IDS_MAX {
-            self.forget_oldest();
-        }
-        let [low, high, ..] = record;
+        let [low, high, sequence, time] = record;
         if let Some(earlier) = self.number([low, high]) {
             self.table.remove(low as u32, earlier);
         }
+        self.add_new([low, high], sequence, time);
+    }
+
+    /// Adds a hash that no record has.
+    pub fn add_new(&mut self, [low, high]: [u64; 2], sequence: u64, time: u64) {
+        if self.count == IDS_MAX {
+            self.forget_oldest();
+        }
+        let record: Record = [low, high, sequence, time];
         if self.pages.back().is_none_or(|page| page.len() == PAGE_BYTES) {
             self.pages.push_back(Vec::new());
         }

@@ -65,13 +65,13 @@ pub enum ReadError {
 /// All messages of one stream.
 #[derive(Debug, Default)]
 pub struct Messages {
-    storage: Storage,
+    pub(super) storage: Storage,
     /// Bodies are read and cached in blocks of about this many bytes.
     pub(super) block_size: usize,
     /// A new chunk is started when the bodies of the last one would exceed this many bytes.
     pub(super) chunk_bytes_max: usize,
     /// How many of its newest sequences each subject lists. See [`Occurrences`].
-    listed_max: usize,
+    pub(super) listed_max: usize,
     pub chunks: Chunks,
     pub subjects: Subjects,
     /// Groups of purged subjects whose memory is not freed yet.
@@ -96,6 +96,13 @@ pub struct Messages {
     pub(super) erasing_from: u64,
     /// The read that was requested to rewrite the current chunk of `erasing`.
     pub(super) erasing_load: Option<Load>,
+}
+
+/// See [`Messages::size`].
+#[inline]
+pub(super) fn record_bytes(storage: Storage, subject: &str, has_headers: bool, bytes: usize) -> u64 {
+    let overhead = if storage == Storage::Memory { 16 } else { 30 + 4 * usize::from(has_headers) };
+    (overhead + subject.len() + bytes) as u64
 }
 
 impl Messages {
@@ -131,8 +138,7 @@ impl Messages {
     /// The size of a message for the purpose of limits, which is the size of nats-server's record. `bytes` is
     /// the length of the headers and the payload.
     pub fn size(&self, subject: &str, has_headers: bool, bytes: usize) -> u64 {
-        let overhead = if self.storage == Storage::Memory { 16 } else { 30 + 4 * usize::from(has_headers) };
-        (overhead + subject.len() + bytes) as u64
+        record_bytes(self.storage, subject, has_headers, bytes)
     }
 
     pub fn size_of(&self, entry: Entry) -> u64 {

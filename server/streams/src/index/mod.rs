@@ -22,4 +22,5 @@ pub mod sequences;
 mod subject_filter;
 pub mod subjects;
 mod table;
+mod tail;
 pub mod tally;

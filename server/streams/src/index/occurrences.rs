@@ -70,6 +70,7 @@ impl Occurrences {
     }
 
     /// Adds a sequence above all others.
+    #[inline]
     pub fn push(&mut self, sequence: u64, listed_max: usize) {
         match self {
             Occurrences::None => *self = Occurrences::One(sequence),

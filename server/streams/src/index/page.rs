@@ -174,6 +174,7 @@ impl Page {
         self.partition_point(|row| self.sequence(row) < sequence)
     }
 
+    #[inline]
     pub fn push(&mut self, entry: Entry) {
         if self.rows == 0 {
             self.first_sequence = entry.sequence;

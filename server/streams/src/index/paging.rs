@@ -56,6 +56,25 @@ impl Messages {
         Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
     }
 
+    /// The messages after this one in its block, if that is in memory. The list ends before a damaged body.
+    pub fn cached_after(&self, sequence: u64) -> Option<impl Iterator<Item = Stored<'_>>> {
+        let (_, chunk) = self.chunks.around(sequence).filter(|_| self.unreadable.count() == 0)?;
+        let resident @ Resident { page, .. } = chunk.resident.as_deref()?;
+        let mut row = page.rank(sequence);
+        let block = resident.block(page.offset(row) / self.block_size)?;
+        Some(std::iter::from_fn(move || {
+            row = chunk.summary.live_from(row + 1)?;
+            let span = page.span(row);
+            let body = block.bytes.get(span.start - block.offset..span.end - block.offset)?;
+            if resident.is_from_disk && !chunk::is_intact(page.entry(row), body) {
+                return None;
+            }
+            let (header_bytes, whole) = chunk::split_body(body);
+            let subject = &self.subjects.at(page.subject(row)).name;
+            Some(Stored { sequence: page.sequence(row), time: page.time(row), subject, header_bytes, whole })
+        }))
+    }
+
     /// Requests the missing blocks among the next [`READ_AHEAD_BLOCKS`], starting at `first_block` of chunk
     /// `key`. Stops at the first chunk whose page is not in memory, and requests that page.
     fn prefetch(&self, key: u64, mut first_block: usize) {

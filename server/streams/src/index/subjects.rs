@@ -4,6 +4,7 @@ use super::occurrences::Occurrences;
 use super::sequences::{bit, first_bit};
 use super::table::{ENTRY_BYTES, Table};
 use compact_str::CompactString;
+use ringbolt_protocol::swar;
 use twox_hash::XxHash3_64;
 
 /// The number of subjects per allocation.
@@ -74,10 +75,11 @@ impl Subjects {
     }
 
     pub fn number(&self, name: &str) -> Option<u32> {
-        self.table.find(self.hash(name), |number| self.at(number).name == name)
+        self.table.find(self.hash(name), |number| self.is_named(number, name))
     }
 
     /// Changes a subject, and marks it as unsaved.
+    #[inline]
     pub fn change<R>(&mut self, number: u32, change: impl FnOnce(&mut Subject) -> R) -> R {
         let subject = &mut self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH];
         self.unsaved[number as usize / 64] |= bit(number.into());
@@ -88,18 +90,27 @@ impl Subjects {
     }
 
     /// Returns the number of a subject, which is created if necessary.
+    #[inline]
     pub fn intern(&mut self, name: &str) -> u32 {
         // An unused number has an empty name, so an empty name is always looked up.
-        let is_cached = self.last < self.numbers && self.at(self.last).name == name && !name.is_empty();
+        let is_cached = self.last < self.numbers && self.is_named(self.last, name) && !name.is_empty();
         if !is_cached {
-            self.last = self.number(name).unwrap_or_else(|| {
-                let number = self.free.pop().unwrap_or(self.numbers);
-                self.set(number, Subject { name: name.into(), occurrences: Occurrences::None });
-                self.table.insert(self.hash(name), number);
-                number
-            });
+            self.last = self.number(name).unwrap_or_else(|| self.add(name));
         }
         self.last
+    }
+
+    #[inline(never)]
+    fn add(&mut self, name: &str) -> u32 {
+        let number = self.free.pop().unwrap_or(self.numbers);
+        self.set(number, Subject { name: name.into(), occurrences: Occurrences::None });
+        self.table.insert(self.hash(name), number);
+        number
+    }
+
+    #[inline]
+    fn is_named(&self, number: u32, name: &str) -> bool {
+        swar::same(self.at(number).name.as_bytes(), name.as_bytes())
     }
 
     /// Stores a subject without making it findable by name. See [`Subjects::reindex`].

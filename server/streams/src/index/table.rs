@@ -46,8 +46,10 @@ impl Table {
     pub fn insert(&mut self, hash: u32, number: u32) {
         if self.count >= self.parts.len() * PART_ENTRIES {
             let split = self.part_of(self.parts.len() as u32);
-            self.parts.push(HashTable::new());
-            for entry in std::mem::take(&mut self.parts[split]) {
+            // The part that is split holds up to twice the average.
+            let capacity = self.parts.get(split).map_or(0, |part| part.len() / 2);
+            self.parts.push(HashTable::with_capacity(capacity));
+            for entry in std::mem::replace(&mut self.parts[split], HashTable::with_capacity(capacity)) {
                 self.put(entry);
             }
         }

@@ -6,11 +6,13 @@
 use crate::base::counter::Totals;
 use crate::base::error::Error;
 use crate::base::members::{Assignment, Base, Members};
+use crate::base::varint;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
 use crate::context::host::StreamId;
+use ringbolt_protocol::swar;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -212,6 +214,46 @@ pub fn read(bytes: &[u8]) -> Decoded<'_> {
     postcard::take_from_bytes(bytes).expect("the command is valid")
 }
 
+/// The number of the variant [`Command::Publish`].
+const PUBLISH: u8 = 0;
+
+/// Appends the same bytes as postcard does for `(time, Command::Publish(message))`.
+#[inline]
+pub fn write_publish(time: u64, Message { subject, headers, payload }: Message<'_>, out: &mut Vec<u8>) {
+    out.reserve(4 * varint::BYTES_MAX + 1 + subject.len() + headers.len() + payload.len());
+    varint::put(time, out);
+    out.push(PUBLISH);
+    for part in [subject.as_bytes(), headers, payload] {
+        varint::put(part.len() as u64, out);
+        if !part.is_empty() {
+            out.extend_from_slice(part);
+        }
+    }
+}
+
+/// Decodes the first command if it is a valid [`Command::Publish`]. A subject that equals `likely` needs no
+/// validation.
+#[inline(always)]
+pub fn read_publish<'a>(mut bytes: &'a [u8], likely: &'a str) -> Option<((u64, Message<'a>), &'a [u8])> {
+    let time = varint::take(&mut bytes)?;
+    bytes = bytes.strip_prefix(&[PUBLISH])?;
+    let subject = varint::take_bytes(&mut bytes)?;
+    let headers = varint::take_bytes(&mut bytes)?;
+    let payload = varint::take_bytes(&mut bytes)?;
+    let subject =
+        if swar::same(subject, likely.as_bytes()) { likely } else { str::from_utf8(subject).ok()? };
+    Some(((time, Message { subject, headers, payload }), bytes))
+}
+
+/// The commands after the valid publishes at the start of `commands`.
+pub fn skip_publishes(mut commands: &[u8]) -> &[u8] {
+    let mut subject = "";
+    while let Some(((_, message), rest)) = read_publish(commands, subject) {
+        (subject, commands) = (message.subject, rest);
+    }
+    commands
+}
+
 /// Decodes a command that another process wrote.
 pub fn try_read(bytes: &[u8]) -> Option<Decoded<'_>> {
     postcard::take_from_bytes(bytes).ok().filter(|((_, command), _): &Decoded<'_>| command.is_well_formed())
@@ -233,8 +275,42 @@ pub fn may_add_messages(commands: &[u8]) -> bool {
 
 /// Whether the bytes consist entirely of well-formed commands.
 pub fn are_valid(mut commands: &[u8]) -> bool {
+    commands = skip_publishes(commands);
     while let Some((_, rest)) = try_read(commands) {
-        commands = rest;
+        commands = skip_publishes(rest);
     }
     commands.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::frame;
+    use crate::sim::Dice;
+
+    #[test]
+    fn publishes_are_written_and_read_as_postcard_does() {
+        let mut dice = Dice(1);
+        let fields = |(time, message): (u64, Message<'_>)| format!("{time} {message:?}");
+        for round in 0..2000 {
+            let time = u64::MAX.unbounded_shr(round % 65) ^ dice.below(100) as u64;
+            let [subject, headers, payload] = [(); 3].map(|()| "é".repeat(dice.below(3) * dice.below(70)));
+            let message =
+                Message { subject: &subject, headers: headers.as_bytes(), payload: payload.as_bytes() };
+            let mut bytes = Vec::new();
+            write_publish(time, message, &mut bytes);
+            assert_eq!(bytes, frame::encode(&(time, Command::Publish(message))));
+            assert_eq!(read_publish(&bytes, "").map(|(read, _)| fields(read)), Some(fields((time, message))));
+
+            let damaged = dice.below(bytes.len().min(16));
+            bytes[damaged] ^= 1 << dice.below(8);
+            bytes.truncate(bytes.len() - dice.below(2));
+            if let Some((read, rest)) = read_publish(&bytes, &subject) {
+                let Some(((time, Command::Publish(message)), expected)) = try_read(&bytes) else {
+                    panic!("postcard refuses {bytes:?}")
+                };
+                assert_eq!((fields(read), rest), (fields((time, message)), expected));
+            }
+        }
+    }
 }

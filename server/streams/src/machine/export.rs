@@ -210,9 +210,9 @@ fn progress_from(progress: &Progress, from: u64) -> Update {
     let next = |from: u64| {
         let pending = progress
             .pending
-            .range(from..)
+            .iter_from(from)
             .next()
-            .map(|(&sequence, &pending)| (sequence, Standing::Pending(pending)));
+            .map(|(sequence, &pending)| (sequence, Standing::Pending(pending)));
         let exhausted = progress.exhausted.at_least(from).map(|sequence| (sequence, Standing::Exhausted));
         pending.into_iter().chain(exhausted).min_by_key(|&(sequence, _)| sequence)
     };

@@ -13,6 +13,7 @@ mod derived;
 pub mod export;
 mod import;
 mod publish;
+mod publishes;
 mod replication;
 mod retention;
 pub mod schedule_headers;

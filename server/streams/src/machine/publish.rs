@@ -13,6 +13,7 @@ use crate::base::{codes, counter};
 use crate::config::stream::{Discard, Retention};
 use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER, IS_SCHEDULE};
+use ringbolt_protocol::headers;
 use std::task::{Poll, ready};
 
 /// The prefix of the hash that replaces an erased message id. No header value contains it.
@@ -20,7 +21,7 @@ const ERASED: &[u8] = b"\n";
 
 /// The values of the headers that control how a stream stores a message. If a header is repeated, its first
 /// non-empty value counts.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeaderOptions<'a> {
     /// `Nats-Msg-Id`.
     pub id: Option<&'a [u8]>,
@@ -31,10 +32,10 @@ pub struct HeaderOptions<'a> {
     pub last_of_subject: Option<&'a [u8]>,
     pub subject: Option<&'a [u8]>,
     pub rollup: Option<&'a [u8]>,
-    ttl: Option<&'a [u8]>,
+    pub(super) ttl: Option<&'a [u8]>,
     /// Set for a delete marker or a key-value purge.
-    marker: Option<&'a [u8]>,
-    source: Option<&'a [u8]>,
+    pub(super) marker: Option<&'a [u8]>,
+    pub(super) source: Option<&'a [u8]>,
     pub increment: Option<&'a [u8]>,
     pub batch: Option<&'a [u8]>,
     pub schedule: Option<&'a [u8]>,
@@ -46,7 +47,8 @@ impl<'a> HeaderOptions<'a> {
         if block.is_empty() {
             return options;
         }
-        for line in block.split(|&byte| byte == b'\n') {
+        // All these names begin with `Nats-` or `KV-`.
+        for line in headers::lines(block).filter(|line| matches!(line, [b'N' | b'K', b'a' | b'V', ..])) {
             let Some(colon) = line.iter().position(|&byte| byte == b':') else { continue };
             let value = line[colon + 1..].trim_ascii();
             let field = match &line[..colon] {
@@ -70,6 +72,12 @@ impl<'a> HeaderOptions<'a> {
             field.get_or_insert(value);
         }
         options
+    }
+
+    /// Whether none of the headers is set.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        *self == HeaderOptions::default()
     }
 
     /// Whether the message requests a rollup with this scope, `sub` or `all`.

@@ -1,6 +1,6 @@
 //! Detects commands and options of a newer server version in the log entries from another node.
 
-use super::command::{ClusterCommand, Command, try_read};
+use super::command::{ClusterCommand, Command, skip_publishes, try_read};
 use super::snapshot::Record;
 use crate::base::json;
 use crate::config::consumer::ConsumerConfig;
@@ -8,12 +8,13 @@ use crate::config::stream::StreamConfig;
 
 /// Checks the commands from another node. The error names what this version does not support.
 pub fn check_supported(mut commands: &[u8]) -> Result<(), String> {
+    commands = skip_publishes(commands);
     while !commands.is_empty() {
         let ((_, command), rest) = try_read(commands).ok_or("a log command")?;
         if let Some(option) = command.unknown_option() {
             return Err(format!("the option {option:?}"));
         }
-        commands = rest;
+        commands = skip_publishes(rest);
     }
     Ok(())
 }

@@ -70,6 +70,15 @@ pub fn begin(header: Header) -> Vec<u8> {
     bytes
 }
 
+/// Lets a buffer grow to `length`. Its capacity stays a multiple of the block size, because the allocator
+/// aligns such buffers, and the ring then writes them without a copy.
+pub fn reserve(bytes: &mut Vec<u8>, length: usize) {
+    if bytes.capacity() < length {
+        let capacity = length.max(4 * bytes.capacity()).next_multiple_of(BLOCK_BYTES);
+        bytes.reserve_exact(capacity - bytes.len());
+    }
+}
+
 /// Encrypts, checksums and pads a flush. The header is authenticated but not encrypted, because its epoch
 /// determines whether the records are encrypted.
 pub fn seal(bytes: &mut Vec<u8>, seed: u64, encryptor: Option<&Encryptor>) {

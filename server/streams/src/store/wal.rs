@@ -58,6 +58,8 @@ pub struct Wal {
     pub is_stuck: bool,
     /// When the last operation completed.
     last_used: u64,
+    /// The length of the largest recent flush. The next one is allocated with this capacity.
+    recent_flush_bytes: usize,
     /// For metrics: the number of completed operations, and their total duration.
     pub flushes: u64,
     pub flush_nanos: u64,
@@ -172,7 +174,10 @@ impl Wal {
     /// Returns a buffer with the header of the next flush. The caller appends the records.
     pub fn begin(&self, root: &Root) -> Vec<u8> {
         let mark = Mark { number: self.written.number + 1, epoch: root.epoch };
-        flush::begin(Header { mark, previous_epoch: self.written.epoch, durable: self.durable })
+        let mut bytes =
+            flush::begin(Header { mark, previous_epoch: self.written.epoch, durable: self.durable });
+        flush::reserve(&mut bytes, self.recent_flush_bytes);
+        bytes
     }
 
     /// Seals a buffer from [`Wal::begin`] and returns the operation that writes it. `streams` are the streams
@@ -195,6 +200,7 @@ impl Wal {
         self.position = Some(Position { file, offset: offset + bytes.len() as u64 });
         self.last_flushes[file] = self.written.number + 1;
         self.bytes += bytes.len() as u64;
+        self.recent_flush_bytes = bytes.len().max(self.recent_flush_bytes / 8 * 7);
         self.sync_marker_due = None;
         self.start_operation(root, Action::Write { offset, bytes, sync }, streams, now)
     }

@@ -2,9 +2,9 @@
 
 use super::conditions::Conditions;
 use super::details::DetailsScan;
-use super::log::Waiter;
 use super::reads::Read;
 use super::state::{QueuedCall, Step, Stream};
+use super::waiters::Waiter;
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
 use crate::api::subjects::Verb;

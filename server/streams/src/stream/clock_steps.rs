@@ -1,7 +1,7 @@
 //! Logs steps of the wall clock, so that message ages stay correct on every replica.
 
-use super::log::Waiter;
 use super::state::Stream;
+use super::waiters::Waiter;
 use crate::base::features::Features;
 use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
 use crate::context::turn::Turn;

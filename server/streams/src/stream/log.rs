@@ -6,75 +6,14 @@
 //!
 //! All indexes here are local: they count this replica's own entries. `Base` maps them to Raft indexes.
 
+use super::waiters::{Waiter, Waiters, WaitersSize};
 use crate::base::frame;
 use crate::base::members::Members;
-use crate::context::reply::Reply;
-use crate::machine::command::{self, ClusterCommand, Command};
+use crate::context::reply::Client;
+use crate::machine::command::{self, ClusterCommand, Command, Message};
 use crate::store::flush::{HardState, Mark, Record};
 use crate::store::replica::Replica;
 use std::collections::VecDeque;
-
-/// The receiver of a command's outcome.
-#[derive(Debug)]
-pub enum Waiter {
-    Nobody,
-    /// A client that waits for a publish ack.
-    Publisher(Reply),
-    /// A mirror or source of this stream, by its ticket.
-    Copier(u64),
-    /// A client that waits for the confirmation of its consumer ack.
-    Acknowledger(Reply),
-    /// The API call that the stream is executing.
-    Caller,
-    /// A client that imports backup records.
-    Importer(Reply),
-    /// The stream itself, which adapts to its new assignment.
-    Assigner,
-    /// The publisher that commits an atomic batch.
-    Committer(Box<Committer>),
-    /// The publisher of a fast batch: the batch's token, and the message's sequence and operation in it.
-    Appender {
-        token: u64,
-        sequence: u64,
-        operation: u8,
-    },
-    /// The stream's message schedules, of which one has fired.
-    Scheduler,
-}
-
-/// The publisher of an atomic batch.
-#[derive(Debug)]
-pub struct Committer {
-    pub reply: Reply,
-    /// The batch id that the publisher chose.
-    pub id: String,
-    /// The number of messages in the batch.
-    pub count: u64,
-}
-
-impl Waiter {
-    /// The memory that the waiter is counted as.
-    fn bytes(&self) -> usize {
-        let subject_bytes = if let Waiter::Publisher(reply) | Waiter::Acknowledger(reply) = self {
-            reply.subject.len()
-        } else {
-            0
-        };
-        size_of::<Waiter>() + subject_bytes
-    }
-
-    pub fn adds_message(&self) -> bool {
-        matches!(
-            self,
-            Waiter::Publisher(_)
-                | Waiter::Copier(_)
-                | Waiter::Importer(_)
-                | Waiter::Committer(_)
-                | Waiter::Appender { .. }
-                | Waiter::Scheduler
-        )
-    }
-}
 
 /// How durable an entry must be before it is committed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -95,9 +34,8 @@ pub struct Batch {
     term: u64,
     /// The encoded commands, each with its Unix time in nanoseconds.
     pub commands: Vec<u8>,
-    /// For each command not yet applied: its proposal number and its waiter. Empty if the entry was not
-    /// proposed on this node.
-    pub waiters: VecDeque<(u64, Waiter)>,
+    /// Empty if the entry was not proposed on this node.
+    pub waiters: Waiters,
     /// The highest need among the commands.
     pub need: Need,
     /// The entry adds messages, so it may not use the space that the write-ahead log reserves for deletions.
@@ -119,9 +57,9 @@ pub struct Abandoned(VecDeque<Batch>);
 impl Abandoned {
     /// Passes on each command with its waiter, in the order of their proposal.
     pub fn for_each(self, mut take: impl FnMut(Command<'_>, Waiter)) {
-        for batch in self.0 {
+        for mut batch in self.0 {
             let mut rest = &batch.commands[..];
-            for (_, waiter) in batch.waiters {
+            while let Some((_, waiter)) = batch.waiters.pop() {
                 let ((_, command), more) = command::read(rest);
                 take(command, waiter);
                 rest = more;
@@ -156,10 +94,10 @@ pub struct Log {
     written: usize,
     /// `None` if the stream runs without Raft.
     replicated: Option<Box<Replicated>>,
-    /// The command bytes of the entry last handed to a flush. The next entry is allocated with this capacity.
+    /// The command bytes of the largest recent entry. The next entry is allocated with this capacity.
     last_entry_bytes: usize,
-    /// The number of commands of that entry, for the same purpose.
-    last_entry_commands: usize,
+    /// The size of that entry's waiters, for the same purpose.
+    last_entry_waiters: WaitersSize,
     /// The proposal number of the last command. Numbers start at 1 and are not stored.
     pub proposed: u64,
     /// The memory of all entries in `batches`, in bytes.
@@ -404,12 +342,7 @@ impl Log {
     /// Drops the waiters of API calls, mirrors and sources. Publishers still get a reply if their entry
     /// commits.
     pub fn forget_callers(&mut self) {
-        let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
-        for (_, waiter) in waiters {
-            if matches!(waiter, Waiter::Caller | Waiter::Copier(_)) {
-                *waiter = Waiter::Nobody;
-            }
-        }
+        self.batches.iter_mut().for_each(|batch| batch.waiters.forget_callers());
     }
 
     /// Records that a checkpoint has saved the result of [`Log::replica`].
@@ -456,7 +389,10 @@ impl Log {
 
     /// Whether the commands up to this proposal number are all applied or dropped.
     pub fn has_applied(&self, number: u64) -> bool {
-        self.batches.iter().find_map(|batch| batch.waiters.front()).is_none_or(|&(first, _)| first > number)
+        self.batches
+            .iter()
+            .find_map(|batch| batch.waiters.numbers().next())
+            .is_none_or(|first| first > number)
     }
 
     /// Adds a command to the open entry and returns its proposal number. `time` is Unix time in nanoseconds.
@@ -466,6 +402,23 @@ impl Log {
         self.proposed
     }
 
+    /// Like [`Log::propose`] for a `Command::Publish` and its publisher, without an allocation.
+    #[inline]
+    pub fn propose_publish(&mut self, time: u64, message: Message<'_>, client: Client, reply: &str) {
+        self.proposed += 1;
+        self.open_entry();
+        let batch = self.batches.back_mut().expect("one is open");
+        let before = batch.commands.len();
+        command::write_publish(time, message, &mut batch.commands);
+        let bytes = batch.commands.len() - before + size_of::<Waiter>() + reply.len();
+        batch.need = batch.need.max(Need::Policy);
+        batch.lacks_totals |= self.needs_totals;
+        batch.has_messages = true;
+        batch.waiters.push_publisher(self.proposed, client, reply);
+        batch.bytes += bytes;
+        self.bytes += bytes;
+    }
+
     /// Makes the last proposed command wait for a sync, whatever the policy.
     pub fn require_sync(&mut self) {
         if let Some(batch) = self.batches.back_mut() {
@@ -473,19 +426,30 @@ impl Log {
         }
     }
 
-    fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
+    /// Adds an entry unless the last one takes more commands.
+    #[inline]
+    fn open_entry(&mut self) {
         let is_open = self.batches.len() > self.closed();
         let is_full = |last: &Batch| last.is_complete || last.commands.len() >= self.entry_bytes_max;
         if !is_open || self.batches.back().is_some_and(is_full) {
-            if let Some(state) = &mut self.replicated {
-                state.unsealed += 1;
-            }
-            self.batches.push_back(Batch {
-                commands: Vec::with_capacity(self.last_entry_bytes),
-                waiters: VecDeque::with_capacity(self.last_entry_commands),
-                ..Batch::default()
-            });
+            self.add_entry();
         }
+    }
+
+    #[inline(never)]
+    fn add_entry(&mut self) {
+        if let Some(state) = &mut self.replicated {
+            state.unsealed += 1;
+        }
+        self.batches.push_back(Batch {
+            commands: Vec::with_capacity(self.last_entry_bytes),
+            waiters: Waiters::with_capacity(self.last_entry_waiters),
+            ..Batch::default()
+        });
+    }
+
+    fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
+        self.open_entry();
         let batch = self.batches.back_mut().expect("one is open");
         let before = batch.commands.len();
         frame::append(&(time, command), &mut batch.commands);
@@ -502,7 +466,7 @@ impl Log {
             batch.is_complete |= matches!(waiter, Waiter::Caller);
         }
         batch.has_messages |= waiter.adds_message();
-        batch.waiters.push_back((number, waiter));
+        batch.waiters.push(number, waiter);
         batch.bytes += bytes;
         self.bytes += bytes;
     }
@@ -512,7 +476,7 @@ impl Log {
     pub fn awaiting_totals(&mut self) -> Option<(u64, &[u8])> {
         let batch = self.batches.front_mut().filter(|batch| batch.lacks_totals)?;
         batch.is_complete = true;
-        Some((batch.waiters[0].0, &batch.commands))
+        Some((batch.waiters.numbers().next()?, &batch.commands))
     }
 
     /// Completes the entry that [`Log::awaiting_totals`] returned.
@@ -523,7 +487,7 @@ impl Log {
         self.bytes += encoded.len();
         batch.commands = [&encoded[..], &batch.commands].concat();
         batch.lacks_totals = false;
-        batch.waiters.push_front((batch.waiters[0].0, Waiter::Nobody));
+        batch.waiters.prepend_nobody();
     }
 
     /// The next record for a flush, the durability that it needs, and whether it adds messages.
@@ -557,8 +521,9 @@ impl Log {
             return;
         }
         let batch = &self.batches[self.handed];
-        self.last_entry_bytes = batch.commands.len().min(self.entry_bytes_max);
-        self.last_entry_commands = batch.waiters.len();
+        let entry_bytes = batch.commands.len().min(self.entry_bytes_max + self.entry_bytes_max / 8);
+        self.last_entry_bytes = entry_bytes.max(self.last_entry_bytes / 8 * 7);
+        self.last_entry_waiters = batch.waiters.size();
         self.handed += 1;
     }
 
@@ -617,7 +582,7 @@ impl Log {
             state.unsealed = unsent.len();
         }
         self.batches.append(&mut unsent);
-        abandoned.iter().flat_map(|batch| &batch.waiters).any(|(_, waiter)| matches!(waiter, Waiter::Caller))
+        abandoned.iter().any(|batch| batch.waiters.has_caller())
     }
 
     /// Removes from the open entries the commands whose waiters match `should_withdraw`, and returns those
@@ -625,9 +590,9 @@ impl Log {
     pub fn withdraw(&mut self, should_withdraw: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let mut withdrawn = Vec::new();
         // Closed entries stay, because Raft or a flush has them.
-        for batch in self.truncate(self.closed()) {
+        for mut batch in self.truncate(self.closed()) {
             let mut rest = &batch.commands[..];
-            for (number, waiter) in batch.waiters {
+            while let Some((number, waiter)) = batch.waiters.pop() {
                 let ((time, command), more) = command::read(rest);
                 if should_withdraw(&waiter) {
                     withdrawn.push(waiter);
@@ -649,7 +614,7 @@ impl Log {
             "the bytes of a log"
         );
         assert!(self.batches.iter().skip(1).all(|batch| batch.applied == 0), "entries are applied in order");
-        let numbers = self.batches.iter().flat_map(|batch| &batch.waiters).map(|&(number, _)| number);
+        let numbers = self.batches.iter().flat_map(|batch| batch.waiters.numbers());
         assert!(numbers.chain([self.proposed]).is_sorted(), "commands keep the order of their proposal");
         if let Some(state) = &self.replicated {
             let stages = [state.written, state.handed, state.hard_state];

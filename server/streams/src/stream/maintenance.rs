@@ -1,8 +1,8 @@
 //! Proposes the commands that no client requests: message releases, consumer progress and expiry.
 
 use super::conditions::Conditions;
-use super::log::Waiter;
 use super::state::Stream;
+use super::waiters::Waiter;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::metadata_records::Phase;

@@ -18,4 +18,5 @@ mod reads;
 pub mod replica;
 pub mod requests;
 pub mod state;
+pub mod waiters;
 mod work;

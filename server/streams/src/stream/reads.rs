@@ -4,8 +4,8 @@
 use crate::api::requests::Get;
 use crate::base::budget::Budget;
 use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY_REQUESTS};
-use crate::base::filter::Filter;
-use crate::base::headers::{put, put_headers};
+use crate::base::filter::{Filter, is_literal};
+use crate::base::headers::{open_headers, put};
 use crate::base::json::without_empty;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
@@ -16,11 +16,13 @@ use crate::context::host::Reach;
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError, Stored};
+use crate::index::occurrences::Hint;
 use crate::index::search::SubjectCursor;
 use crate::index::tally::Tally;
 use crate::machine::state::Machine;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use ringbolt_protocol::decimal;
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -448,14 +450,52 @@ fn collect(
     Poll::Ready(if lasts.is_empty() { Err(Status::new(404, "No Results")) } else { Ok(()) })
 }
 
+/// Answers a direct get for the last message of a literal subject. Returns `None`, and sends nothing, if the
+/// get has to wait or ends in a status.
+pub fn send_cached_last(
+    subject: &str,
+    to: Destination<'_>,
+    machine: &mut Machine,
+    turn: &mut Turn<'_>,
+) -> Option<()> {
+    if turn.budget.is_spent()
+        || machine.replication.is_partial()
+        || subject.is_empty()
+        || !is_literal(subject)
+    {
+        return None;
+    }
+    let messages = &mut machine.messages;
+    let Hint::At(sequence) = messages.occurrences(messages.subjects.number(subject)?).before(u64::MAX)?
+    else {
+        return None;
+    };
+    let message = messages.read(sequence, false).ok()?;
+    if turn.reach(to) != Reach::Ready {
+        return None;
+    }
+    let stream = &machine.config.name;
+    turn.budget.charge(4);
+    turn.compose(to, b"", Content::stored(message, stream), |out| {
+        let (_, payload) = message.parts();
+        describe(out, message, stream);
+        out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(payload);
+        out.len() - payload.len()
+    });
+    Some(())
+}
+
 /// Appends a message's headers and the headers that identify it, without the closing empty line.
 pub fn describe(out: &mut Vec<u8>, message: Stored<'_>, stream: &str) {
-    let Stored { subject, sequence, .. } = message;
-    let time = Time(message.time);
-    let lines = format_args!(
-        "Nats-Stream: {stream}\r\nNats-Subject: {subject}\r\nNats-Sequence: {sequence}\r\n\
-         Nats-Time-Stamp: {time}"
-    );
-    put_headers(out, message.parts().0, lines);
-    out.truncate(out.len() - 2);
+    open_headers(out, message.parts().0);
+    out.extend_from_slice(b"Nats-Stream: ");
+    out.extend_from_slice(stream.as_bytes());
+    out.extend_from_slice(b"\r\nNats-Subject: ");
+    out.extend_from_slice(message.subject.as_bytes());
+    out.extend_from_slice(b"\r\nNats-Sequence: ");
+    decimal::put(out, message.sequence);
+    out.extend_from_slice(b"\r\nNats-Time-Stamp: ");
+    Time(message.time).put(out);
+    out.extend_from_slice(b"\r\n");
 }

@@ -2,9 +2,9 @@
 //! budget each, and proposes the resulting maintenance commands.
 
 use super::conditions::Conditions;
-use super::log::Waiter;
 use super::reads::describe;
 use super::state::{Step, Stream};
+use super::waiters::{Waiter, Waiters};
 use crate::api::backup::{Answer, answer};
 use crate::api::subjects::is_request;
 use crate::base::error::Error;
@@ -12,7 +12,7 @@ use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::consumer::delivery::StopReason;
 use crate::context::content::Content;
-use crate::context::host::Incident;
+use crate::context::host::{Incident, PubAcks};
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
@@ -102,34 +102,17 @@ impl Stream {
         let commands = std::mem::take(&mut batch.commands);
         let mut waiters = std::mem::take(&mut batch.waiters);
         let mut applied = batch.applied;
-        // Only the node that proposed an entry has its waiters, and only that node republishes.
         while applied < commands.len() && !turn.budget.is_spent() {
-            let ((time, command), rest) = command::read(&commands[applied..]);
-            if !waiters.is_empty() && self.machine.has_stepped_back(time) {
-                turn.host.report(
-                    Incident::Clock,
-                    format_args!("stream {:?}: the system clock moved backwards", self.machine.config.name),
-                );
+            let (mut bytes, is_pending) = self.apply_publishes(&commands[applied..], &mut waiters, turn);
+            if bytes == 0 && !is_pending {
+                let Poll::Ready(length) = self.apply_command(&commands[applied..], &mut waiters, turn) else {
+                    break;
+                };
+                bytes = length;
             }
-            let outcome = self.machine.apply(time, &command, &mut turn.budget);
-            if !waiters.is_empty() {
-                for derived in &self.machine.derived {
-                    let Derived { subject, headers, payload, at: (sequence, time), before } = derived;
-                    let message = Message { subject, headers, payload };
-                    self.republish_message(message, *sequence, *time, *before, turn);
-                }
-            }
-            let Poll::Ready(outcome) = outcome else { break };
-            turn.budget.charge(2);
-            applied = commands.len() - rest.len();
-            if let (Some(message), &Outcome::Stored(_, Some(before))) = (command.message(), &outcome)
-                && !waiters.is_empty()
-            {
-                let counters = &self.machine.counters;
-                self.republish_message(*message, counters.last, counters.last_time, before, turn);
-            }
-            if let Some((_, waiter)) = waiters.pop_front() {
-                self.reply_to_waiter(waiter, outcome, turn);
+            applied += bytes;
+            if is_pending {
+                break;
             }
         }
         self.is_applying = applied < commands.len();
@@ -146,6 +129,73 @@ impl Stream {
             self.witnesses.push((self.machine.counters.index, self.machine.counters.last));
         }
         Poll::Ready(())
+    }
+
+    /// Applies one client's publishes at the start of `commands`, and acknowledges them together. Returns
+    /// their encoded length, and whether the next command is pending.
+    fn apply_publishes(
+        &mut self,
+        commands: &[u8],
+        waiters: &mut Waiters,
+        turn: &mut Turn<'_>,
+    ) -> (usize, bool) {
+        let (client, count_max) = match waiters.leading_publishes() {
+            Some((client, count)) => (Some(client), count),
+            None if waiters.is_empty() => (None, usize::MAX),
+            None => return (0, false),
+        };
+        let first = self.machine.end();
+        let applied = self.machine.apply_publishes(commands, count_max, &mut turn.budget);
+        if let Some(client) = client.filter(|_| applied.stored > 0) {
+            let acks = PubAcks {
+                account: self.account(),
+                asker: client.requester,
+                stream: &self.machine.config.name,
+                head: &self.ack_head,
+                first,
+                replies: waiters.take_replies(applied.stored),
+            };
+            turn.send_pub_acks(acks, client.ingress);
+        }
+        if let Some(outcome) = applied.exception
+            && let Some((_, waiter)) = waiters.pop()
+        {
+            self.reply_to_waiter(waiter, outcome, turn);
+        }
+        (applied.bytes, applied.is_pending)
+    }
+
+    /// Applies the first of `commands` and replies to its waiter. Returns its encoded length.
+    fn apply_command(&mut self, commands: &[u8], waiters: &mut Waiters, turn: &mut Turn<'_>) -> Poll<usize> {
+        // Only the node that proposed an entry has its waiters, and only that node republishes.
+        let is_proposer = !waiters.is_empty();
+        let ((time, command), rest) = command::read(commands);
+        if is_proposer && self.machine.has_stepped_back(time) {
+            turn.host.report(
+                Incident::Clock,
+                format_args!("stream {:?}: the system clock moved backwards", self.machine.config.name),
+            );
+        }
+        let outcome = self.machine.apply(time, &command, &mut turn.budget);
+        if is_proposer {
+            for derived in &self.machine.derived {
+                let Derived { subject, headers, payload, at: (sequence, time), before } = derived;
+                let message = Message { subject, headers, payload };
+                self.republish_message(message, *sequence, *time, *before, turn);
+            }
+        }
+        let outcome = ready!(outcome);
+        turn.budget.charge(2);
+        if let (Some(message), &Outcome::Stored(_, Some(before))) = (command.message(), &outcome)
+            && is_proposer
+        {
+            let counters = &self.machine.counters;
+            self.republish_message(*message, counters.last, counters.last_time, before, turn);
+        }
+        if let Some((_, waiter)) = waiters.pop() {
+            self.reply_to_waiter(waiter, outcome, turn);
+        }
+        Poll::Ready(commands.len() - rest.len())
     }
 
     /// Passes the outcome of a command to the client or component that proposed it.

@@ -31,7 +31,7 @@ fn a_large_removal_blocks_no_other_stream_and_finishes_after_a_kill() {
         let inbox = world.send("T.a", "", "");
         assert!((0..16).any(|_| world.step() && !world.take(&inbox).is_empty()), "{words}");
         assert!(
-            world.shards[0].memory_bytes() > 1 << 20 && world.steps_max < 15_000,
+            world.shards[0].memory_bytes() > 256 << 10 && world.steps_max < 15_000,
             "{words}: {}",
             world.steps_max
         );

@@ -189,7 +189,7 @@ fn calls_to_a_shared_inbox_last_as_long_as_one_of_its_agents() {
 
 #[test]
 fn answers_count_when_calls_share_a_reply_subject_that_another_connection_reads() {
-    for mut world in World::each(2) {
+    for mut world in World::each(20) {
         world.registries(3);
         let (agent, _) = world.callee(2, json!({}));
         let (reader, caller) = (world.client(1, "", "SUB back 1\r\n"), world.client(0, "", ""));

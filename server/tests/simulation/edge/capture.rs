@@ -8,6 +8,7 @@ use ringbolt_server::sim::edge::{File, Server};
 use ringbolt_server::sim::small_limits;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity};
 
 const SEEDS: u64 = 30;
@@ -145,7 +146,7 @@ fn the_last_record_of_a_shard_that_panics_is_what_it_panicked_at() {
     let file = File::default();
     let sink = Box::new(file.clone());
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        let mut shard = header().shard();
+        let mut shard = header().shard(&SharedIndex::new(0));
         let mut recorder = Recorder::new(header(), u64::MAX, sink);
         let mut effects = Effects::default();
         recorder.handle(&mut shard, Nanos(1), Event::Tick, &mut effects);
@@ -178,7 +179,7 @@ impl Sink for Narrow {
 #[test]
 fn a_capture_that_its_file_does_not_keep_up_with_ends_and_says_so() {
     let file = File::default();
-    let mut shard = header().shard();
+    let mut shard = header().shard(&SharedIndex::new(0));
     let mut recorder = Recorder::new(header(), u64::MAX, Box::new(Narrow(file.clone(), 4)));
     let mut effects = Effects::default();
     for tick in 1..10 {

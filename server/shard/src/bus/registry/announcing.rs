@@ -78,8 +78,11 @@ impl Bus {
     /// A subscription to the same subject has announced the interest already, and still needs it.
     fn announce_held(&mut self, account: AccountId, subject: &str, count: u32, turn: &mut Turn<'_>) {
         turn.charge(INTEREST_STEPS + steps_of_text(subject.len()));
-        if self.accounts.has(account) && !self.accounts.namespace(account).router.has_local(subject) {
-            self.interest_changed(account, Pattern::trusted(subject, false), None, (count, true), turn);
+        let pattern = Pattern::trusted(subject, false);
+        if !self.accounts.has(account) {
+            self.end_interest_of_removed(account, pattern, None);
+        } else if !self.accounts.namespace(account).router.has_local(subject) {
+            self.interest_changed(account, pattern, None, (count, true), turn);
         }
     }
 }

@@ -55,7 +55,7 @@ pub enum Due {
 #[derive(Default, Debug)]
 pub struct Calls {
     pub ticks: u64,
-    /// The registry is sending a reply of its own, which answers no call.
+    /// The message being published answers no call: it is the registry's own, or was counted before.
     pub ignores_replies: bool,
     all: BTreeMap<u64, Followed>,
     next_number: u64,

@@ -3,6 +3,7 @@
 mod commands;
 mod handshake;
 mod hello;
+mod joined_batches;
 mod publish;
 mod receive;
 mod stream_requests;

@@ -111,13 +111,13 @@ impl NativeClient {
     }
 
     #[inline]
-    fn is_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn is_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
         !bus.accounts.mappings.is_empty() && self.mapped_source(subject, bus, turn).is_some()
     }
 
     /// The publication for a frame, before its headers are parsed.
     #[inline]
-    fn publication<'a>(
+    pub(super) fn publication<'a>(
         &self,
         subject: SubjectId,
         publish: &Publish<'a>,

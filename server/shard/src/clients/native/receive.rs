@@ -9,10 +9,21 @@ use crate::clients::sender::{Screened, Stage};
 use crate::event::turn::Turn;
 use bytes::Bytes;
 use ringbolt_protocol::error::DecodeError;
+use ringbolt_protocol::limits::HEADER_BYTES;
 use ringbolt_protocol::native::control::{Control, RefusalCode};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
-use ringbolt_protocol::native::header::FrameType;
+use ringbolt_protocol::native::header::{FrameType, Header};
 use ringbolt_protocol::native::notices::{Notices, position};
+
+/// Whether reassembled input has the length that its header announces.
+fn is_whole(partial: &[u8]) -> bool {
+    let Ok(Some(header)) = Header::decode(partial) else { return false };
+    partial.len() == HEADER_BYTES + header.body_bytes as usize
+}
+
+fn is_batch(frame: &[u8]) -> bool {
+    matches!(Header::decode(frame), Ok(Some(header)) if header.frame_type == FrameType::PublishBatch)
+}
 
 impl NativeClient {
     /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
@@ -72,6 +83,7 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<&'i [u8], DecodeError> {
+        let mut may_join = true;
         while !input.is_empty() {
             if !self.sender.is_fast_path {
                 match self.screen(input, bus, turn) {
@@ -103,6 +115,13 @@ impl NativeClient {
                         }
                         input = &input[ran..];
                     }
+                    if let (Frame::PublishBatch(batch), true) = (&frame, may_join && !rest.is_empty()) {
+                        let joined = self.join_batches(batch, input, bus, turn);
+                        if joined > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
+                            return Ok(&[]);
+                        }
+                        (input, may_join) = (&input[joined..], joined > 0);
+                    }
                     if !turn.has_budget() {
                         break;
                     }
@@ -125,11 +144,12 @@ impl NativeClient {
         }
         let (mut partial, received) = (self.sender.take_partial(bus), input);
         loop {
+            // The body is decoded later.
+            if is_whole(&partial) {
+                break;
+            }
             let needed = match decode_frame(&partial, &self.limits)? {
-                Decoded::Frame { consumed, .. } => {
-                    debug_assert_eq!(consumed, partial.len(), "reassembled too many bytes");
-                    break;
-                }
+                Decoded::Frame { .. } => unreachable!("the frame is not whole"),
                 Decoded::Incomplete { bytes_needed } => {
                     debug_assert!(bytes_needed > partial.len(), "incomplete input needs more bytes");
                     let large = bytes_needed >= bus.limits().gathered_bytes_min;
@@ -139,6 +159,10 @@ impl NativeClient {
                             self.close_unless(kept, bus, turn);
                             return Ok(Some(input));
                         }
+                        partial.reserve_exact(bytes_needed - partial.len());
+                    }
+                    // One receive usually brings the rest, so the buffer grows only once.
+                    if !large && 2 * (partial.len() + input.len()) >= bytes_needed {
                         partial.reserve_exact(bytes_needed - partial.len());
                     }
                     bytes_needed - partial.len()
@@ -160,7 +184,9 @@ impl NativeClient {
             return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
         }
         let proceed;
-        if partial.len() >= bus.limits().shared_payload_bytes_min {
+        // The messages of a batch that fits a segment are copied in any case.
+        let is_copied = is_batch(&partial) && partial.len() <= bus.limits().outbox_segment_bytes;
+        if partial.len() >= bus.limits().shared_payload_bytes_min && !is_copied {
             // Share the reassembly buffer instead of copying the payload again.
             let backing = bus.sinks.delivery.pool.share(partial);
             proceed = self.reassembled_frame(&backing, Some(&backing), bus, turn)?;

@@ -2,6 +2,7 @@
 //!
 //! Behaviour follows nats-server. `docs/reference/nats-compatibility.md` lists the differences.
 
+mod blocks;
 mod commands;
 mod publish;
 mod receive;

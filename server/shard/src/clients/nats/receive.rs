@@ -115,7 +115,11 @@ impl NatsClient {
                 debug_assert!(head_bytes < consumed, "the prefix exceeds the operation");
                 debug_assert!(consumed <= input.len(), "invalid consumed length");
                 let (head, rest) = (&input[..head_bytes], &input[consumed..]);
-                let ran = self.run(head, rest, bus, turn);
+                let ran = if bus.sinks.may_have_block {
+                    self.blocks(rest, bus, turn)
+                } else {
+                    self.run(head, rest, bus, turn)
+                };
                 if ran > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
@@ -146,6 +150,9 @@ impl NatsClient {
             }
             limits = self.limits;
             input = &input[consumed..];
+            if bus.sinks.may_have_block {
+                input = &input[self.blocks(input, bus, turn)..];
+            }
             if !turn.has_budget() {
                 break;
             }

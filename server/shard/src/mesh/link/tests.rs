@@ -74,6 +74,7 @@ fn lanes_overtake_each_other_and_a_fence_is_last() {
     while let Some(batch) = link.take(Shares::default()) {
         seen.extend(batch.records().map(|record| match record {
             Read::Publish(publish) => (publish.publication.flags.0, publish.publication.correlation_id),
+            Read::Run(..) => unreachable!("no run was queued"),
             Read::Control(_) => (u8::MAX, 0),
         }));
     }
@@ -91,7 +92,7 @@ fn a_single_small_message_is_not_paused_for_other_publishers() {
         let message = Message { subject: "a", publication: &publication };
         let way = Routing { subject_hash: 0, plain: true, recipient: None, hops: 0 };
         let forward = Forward { message: &message, way };
-        let is_paused = link.exceeds_quota(&forward, (4096, 1024), Nanos(0));
+        let is_paused = link.exceeds_quota(64 * nth, record_bytes(&forward), (4096, 1024), Nanos(0));
         let _told = link.push_message(&forward, 4096, Nanos(0));
         is_paused
     };

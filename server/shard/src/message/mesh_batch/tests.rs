@@ -62,6 +62,7 @@ fn records_are_read_as_they_were_written() {
     for record in &records {
         match record {
             Read::Control(record) => batch.push(record),
+            Read::Run(..) => unreachable!("the list has no run"),
             Read::Publish(publish) => {
                 let message = Message { subject: "a.b", publication: &publish.publication };
                 batch.push_message(&Forward { message: &message, way: publish.way });

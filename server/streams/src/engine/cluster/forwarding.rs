@@ -35,6 +35,28 @@ impl Engine {
         }
     }
 
+    /// Whether [`Engine::send_to_leader`] would pass a request to the stream on this shard now.
+    pub fn accepts_at_once(&self, id: StreamId, turn: &Turn<'_>) -> bool {
+        let group = self.cluster.homes.group_of(id);
+        self.is_at_home(id, group, turn)
+            && self.tenure(group).is_some()
+            && self.cluster.forwarder.is_clear(group)
+    }
+
+    /// Whether the stream on this shard may answer a direct get now, without asking other replicas.
+    pub fn reads_at_once(&self, id: StreamId, turn: &Turn<'_>) -> bool {
+        let group = self.cluster.homes.group_of(id);
+        let is_unreplicated = self.clustered(group).is_some_and(|cluster| cluster.group.is_none());
+        self.is_at_home(id, group, turn) && self.has_local_reads(group, turn.clock.now)
+            || is_unreplicated && self.accepts_at_once(id, turn)
+    }
+
+    fn is_at_home(&self, id: StreamId, group: GroupId, turn: &Turn<'_>) -> bool {
+        group != METADATA
+            && self.cluster.homes.id(group) == id
+            && id.shard(turn.common.shards) == turn.common.shard
+    }
+
     /// The cluster state of this node's replica of a stream, if it has one.
     pub(super) fn clustered(&self, group: GroupId) -> Option<&Clustered> {
         self.streams.get(&self.cluster.homes.id(group))?.0.cluster.as_deref()
@@ -52,9 +74,12 @@ impl Engine {
     /// Whether the request is a direct get that this node's replica may serve without the leader.
     fn reads_locally(&self, group: GroupId, request: &Request<'_>, now: u64) -> bool {
         let Request::Direct(input) = request else { return false };
+        self.has_local_reads(group, now) && matches!(request_kind(input), Some(RequestKind::Direct))
+    }
+
+    fn has_local_reads(&self, group: GroupId, now: u64) -> bool {
         self.streams.get(&self.cluster.homes.id(group)).is_some_and(|(stream, _)| {
             stream.machine.config.has_local_reads()
-                && matches!(request_kind(input), Some(RequestKind::Direct))
                 && !stream.machine.replication.is_partial()
                 && stream.cluster.as_ref().is_some_and(|cluster| !cluster.is_unsupported(now))
                 && stream.group().is_some_and(|group| group.health <= Health::Unfit)

@@ -15,11 +15,11 @@ use crate::machine::state::Machine;
 use crate::shard_message::Listing;
 use crate::store::flush::HardState;
 use crate::store::replica::Replica;
-use crate::stream::log::Waiter;
 use crate::stream::replica::clustered::Clustered;
 use crate::stream::replica::gauges::ReplicaGauges;
 use crate::stream::replica::state::{Group, put_local};
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

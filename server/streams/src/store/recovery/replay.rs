@@ -105,8 +105,18 @@ impl Recovery<'_> {
     }
 
     fn apply_entry(&mut self, stream: u64, mut commands: &[u8], mark: Mark) {
+        let is_format1 = mark.epoch <= self.root.format1_epoch;
         while !commands.is_empty() {
-            let ((time, command), rest) = if mark.epoch <= self.root.format1_epoch {
+            if let Some(machine) = self.recovered.machines.get_mut(&stream).filter(|it| !it.is_broken)
+                && !is_format1
+            {
+                commands = &commands
+                    [machine.apply_publishes(commands, usize::MAX, &mut Budget::unbounded()).bytes..];
+                if commands.is_empty() {
+                    break;
+                }
+            }
+            let ((time, command), rest) = if is_format1 {
                 self.format1.read_command(stream, commands)
             } else {
                 command::read(commands)

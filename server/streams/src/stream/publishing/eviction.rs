@@ -10,8 +10,8 @@ use crate::config::stream::{Discard, StreamConfig};
 use crate::context::turn::Turn;
 use crate::index::messages::Messages;
 use crate::machine::command::{Command, Message, Purge};
-use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::task::{Poll, ready};
 
 const STREAM: &str = "DEAD_LETTERS";

@@ -65,7 +65,7 @@ impl Stream {
         match (headers::find(input.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
             (Some(id), checked) => self.publish_atomic(id, input, checked, turn),
             (None, Ok(message)) => match self.make_room(message, turn) {
-                Ok(()) => self.propose_message(message, self.reply_to(input), turn),
+                Ok(()) => self.propose_message(message, input.client, self.reply_subject(input), turn),
                 Err(error) => self.confirm(&self.reply_to(input), 0, &Err(error), turn),
             },
             (None, Err(error)) => self.confirm(&self.reply_to(input), 0, &Err(error), turn),

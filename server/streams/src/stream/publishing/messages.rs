@@ -6,11 +6,10 @@ use crate::base::group_protocol::OUTCOME_REPLIES;
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
-use crate::context::reply::{Destination, Reply};
+use crate::context::reply::{Client, Destination, Reply};
 use crate::context::turn::Turn;
 use crate::machine::Validation;
-use crate::machine::command::{Command, Message};
-use crate::stream::log::Waiter;
+use crate::machine::command::Message;
 use crate::stream::state::Stream;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, REQUEST_INFO};
@@ -35,7 +34,30 @@ pub fn refuse_publish(to: Destination<'_>, stream: &str, error: &Error, turn: &m
 
 impl Stream {
     /// Handles a published message. `room` is the result of checking the server's and the account's limits.
+    #[inline(always)]
     pub fn publish(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
+        let is_plain = room.is_ok()
+            && !self.machine.is_restoring
+            && self.transform.is_none()
+            && self.publishing.is_none()
+            && input.bytes() < MESSAGE_BYTES_MAX
+            && !(input.has_stored_subject || input.has_replay_bookmark() || input.is_fast_batch())
+            && (input.headers.is_empty() || headers::find(input.headers, REQUEST_INFO).is_none());
+        if !is_plain {
+            return self.publish_slow_path(input, room, turn);
+        }
+        let Input { subject, headers, payload, .. } = input;
+        self.propose_message(
+            Message { subject, headers, payload },
+            input.client,
+            self.reply_subject(&input),
+            turn,
+        );
+    }
+
+    /// Handles a message that is refused or rewritten, or that may use a feature.
+    #[inline(never)]
+    fn publish_slow_path(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
         }
@@ -60,19 +82,30 @@ impl Stream {
         if self.publishing.is_some() || input.is_fast_batch() {
             return self.publish_with_features(&input, Ok(message), turn);
         }
-        self.propose_message(message, self.reply_to(&input), turn);
+        self.propose_message(message, input.client, self.reply_subject(&input), turn);
     }
 
-    /// The address for the publish ack. Its subject is empty if the stream has `no_ack`.
-    #[inline(always)]
+    /// The address for the publish ack.
     pub fn reply_to(&self, input: &Input<'_>) -> Reply {
+        Reply { client: input.client, subject: self.reply_subject(input).into() }
+    }
+
+    /// The subject for the publish ack, which is empty if the stream has `no_ack`.
+    #[inline]
+    pub(super) fn reply_subject<'a>(&self, input: &Input<'a>) -> &'a str {
         // A durable group repeats an outcome until it is acknowledged.
         let is_silent = self.machine.config.no_ack && !input.reply.starts_with(OUTCOME_REPLIES);
-        Reply { client: input.client, subject: if is_silent { "" } else { input.reply }.into() }
+        if is_silent { "" } else { input.reply }
     }
 
     #[inline(always)]
-    pub fn propose_message(&mut self, message: Message<'_>, reply: Reply, turn: &mut Turn<'_>) {
+    pub fn propose_message(
+        &mut self,
+        message: Message<'_>,
+        client: Client,
+        reply: &str,
+        turn: &mut Turn<'_>,
+    ) {
         // With an empty log the state is final, so a refusal or a duplicate need not wait for the disk. A
         // Raft leader may have been deposed, so it refuses only through its log.
         if self.log.is_empty()
@@ -80,9 +113,9 @@ impl Stream {
             && let Poll::Ready(screened) = self.machine.precheck(turn.clock.unix, message)
             && screened != Ok(None)
         {
-            return self.confirm(&reply, 0, &screened, turn);
+            return self.confirm(&Reply { client, subject: reply.into() }, 0, &screened, turn);
         }
-        self.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Publisher(reply));
+        self.log.propose_publish(turn.clock.unix, message, client, reply);
     }
 
     /// Whether a job's outcome is refused because its subject has the one message that it may have. The

@@ -12,8 +12,8 @@ use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::snapshot::NUMBER_MAX;
-use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::task::Poll;
 
 const SUFFIX: &str = ".$RP";
@@ -57,7 +57,7 @@ impl Stream {
         }
         let message = Message { subject, headers, payload };
         if !self.replay(message, input, turn) {
-            self.propose_message(message, input.reply(), turn);
+            self.propose_message(message, input.client, input.reply, turn);
         }
     }
 

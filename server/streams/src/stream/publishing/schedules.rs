@@ -13,8 +13,8 @@ use crate::machine::ages::Ages;
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::schedule_headers::Schedule;
 use crate::stream::conditions::Conditions;
-use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::task::{Poll, ready};
 
 /// The message that a due schedule produces.

@@ -13,8 +13,9 @@ use crate::context::input::Input;
 use crate::context::reply::Client;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
-use crate::stream::log::{Abandoned, Waiter};
+use crate::stream::log::Abandoned;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 
 /// How long later requests wait for undecided entries. A forwarding node waits longer for them.
 const WAIT_NANOS: u64 = 500 * MILLISECOND;

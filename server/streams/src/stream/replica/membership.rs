@@ -10,8 +10,8 @@ use crate::config::stream::Storage;
 use crate::context::network::View;
 use crate::context::turn::Turn;
 use crate::machine::command::ClusterCommand;
-use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::collections::BTreeMap;
 
 /// A new stream waits this long for a slow node, and then starts with the others.

@@ -17,8 +17,8 @@ use crate::machine::command::{ClusterCommand, Command};
 use crate::store::replica::Replica;
 use crate::stream::clock_steps::ClockEvent;
 use crate::stream::conditions::Conditions;
-use crate::stream::log::Waiter;
 use crate::stream::state::{Step, Stream};
+use crate::stream::waiters::Waiter;
 
 /// The interval between requests for adoption.
 const REPORT_NANOS: u64 = 2 * SECOND;

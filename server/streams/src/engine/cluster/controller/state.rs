@@ -13,8 +13,8 @@ use crate::engine::cluster::metadata_copy::Metadata;
 use crate::engine::directory::Directory;
 use crate::engine::usage::Usage;
 use crate::machine::command::{Command, Message};
-use crate::stream::log::Waiter;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

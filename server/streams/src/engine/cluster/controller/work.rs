@@ -4,7 +4,7 @@ use super::state::Controller;
 use crate::context::turn::Turn;
 use crate::engine::cluster::metadata_copy::TOMBSTONES_KEPT;
 use crate::machine::command::Command;
-use crate::stream::log::Waiter;
+use crate::stream::waiters::Waiter;
 
 impl Controller<'_> {
     /// Heartbeats wake the controller, so it needs no timer. Returns whether it has more to do at once.

@@ -1,0 +1,143 @@
+//! The index in which all shards of a server find each other's plain subscriptions, so that a pattern is
+//! stored once (`docs/decisions/0036`).
+//!
+//! Each shard numbers its announcements of interest, and each entry names the announcements that began and
+//! ended it. A reader ignores what it has not received yet. Its results therefore depend only on its mesh
+//! input, and not on how far other threads have run.
+
+use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet};
+use foldhash::fast::FixedState;
+use papaya::{Equivalent, HashMap, Operation};
+use smallvec::SmallVec;
+use std::fmt;
+use std::sync::Arc;
+
+/// A pattern that ends in `>` is indexed if at most this many tokens precede that.
+pub const REST_DEPTH_MAX: usize = 8;
+/// The memory of an entry and its place in a half-full table, excluding the text.
+const ENTRY_BYTES: usize = 112;
+const NOT_ENDED: u64 = u64::MAX;
+
+/// The last token of an indexed pattern.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Ending {
+    Literal,
+    Star,
+    /// `>`, after so many tokens.
+    Rest(u8),
+}
+
+/// A pattern whose tokens are literal, except perhaps the last of several. A subject can match only a few
+/// such patterns, which follow from its text.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct IndexedPattern<Text> {
+    pub account: AccountId,
+    pub ending: Ending,
+    /// The literal tokens.
+    pub stem: Text,
+}
+
+impl<'a> IndexedPattern<&'a str> {
+    /// Returns `None` for a pattern that each shard stores itself.
+    pub fn new(account: AccountId, pattern: &'a str) -> Option<IndexedPattern<&'a str>> {
+        let (stem, ending) = match pattern.rsplit_once('.') {
+            Some((stem, "*")) => (stem, Ending::Star),
+            Some((stem, ">")) => match stem.split('.').count() {
+                depth @ ..=REST_DEPTH_MAX => (stem, Ending::Rest(depth as u8)),
+                _ => return None,
+            },
+            _ => (pattern, Ending::Literal),
+        };
+        ringbolt_protocol::subject::is_literal(stem).then_some(IndexedPattern { account, ending, stem })
+    }
+
+    /// The memory that the pattern takes in the index.
+    pub fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.stem.len()
+    }
+
+    pub fn to_owned(self) -> IndexedPattern<Box<str>> {
+        IndexedPattern { account: self.account, ending: self.ending, stem: self.stem.into() }
+    }
+}
+
+impl Equivalent<IndexedPattern<Box<str>>> for IndexedPattern<&str> {
+    fn equivalent(&self, key: &IndexedPattern<Box<str>>) -> bool {
+        self.account == key.account && self.ending == key.ending && self.stem == &*key.stem
+    }
+}
+
+/// A shard has the pattern from its announcement `began` until its announcement `ended`.
+#[derive(Clone, Copy, Debug)]
+struct Period {
+    shard: ShardId,
+    began: u64,
+    ended: u64,
+}
+
+type Periods = SmallVec<[Period; 1]>;
+
+/// A handle to the index. Readers take no lock.
+#[derive(Clone)]
+pub struct SharedIndex(Arc<HashMap<IndexedPattern<Box<str>>, Periods, FixedState>>);
+
+impl SharedIndex {
+    /// `hash_seed` is that of the shards.
+    pub fn new(hash_seed: u64) -> SharedIndex {
+        SharedIndex(Arc::new(HashMap::with_hasher(HashSeed::new(hash_seed).table())))
+    }
+
+    /// The number of patterns.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Records a shard's announcement with this sequence, which must happen before any shard receives it.
+    pub fn announce(&self, pattern: IndexedPattern<&str>, shard: ShardId, sequence: u64, begins: bool) {
+        self.change(pattern.to_owned(), |periods| {
+            match periods.iter_mut().find(|period| period.shard == shard && period.ended == NOT_ENDED) {
+                None if begins => periods.push(Period { shard, began: sequence, ended: NOT_ENDED }),
+                Some(period) if !begins => period.ended = sequence,
+                _ => {}
+            }
+        });
+    }
+
+    /// Frees a shard's periods that had ended by the announcement `confirmed`, which all shards have.
+    pub fn prune(&self, pattern: IndexedPattern<Box<str>>, shard: ShardId, confirmed: u64) {
+        self.change(pattern, |periods| {
+            periods.retain(|period| period.shard != shard || period.ended > confirmed);
+        });
+    }
+
+    /// `edit` is repeated if another shard changes the pattern meanwhile.
+    fn change(&self, pattern: IndexedPattern<Box<str>>, edit: impl Fn(&mut Periods)) {
+        self.0.pin().compute(pattern, |entry| {
+            let mut periods = entry.map(|(_, periods)| periods.clone()).unwrap_or_default();
+            edit(&mut periods);
+            match (periods.is_empty(), entry) {
+                (false, _) => Operation::Insert(periods),
+                (true, Some(_)) => Operation::Remove,
+                (true, None) => Operation::Abort(()),
+            }
+        });
+    }
+
+    /// The shards that have a pattern, for a reader that has `received` each shard's announcements up to
+    /// that sequence.
+    pub fn shards_with(&self, pattern: IndexedPattern<&str>, received: impl Fn(ShardId) -> u64) -> ShardSet {
+        let mut shards = ShardSet::default();
+        for period in self.0.pin().get(&pattern).into_iter().flatten() {
+            if (period.began..period.ended).contains(&received(period.shard)) {
+                shards.insert(period.shard);
+            }
+        }
+        shards
+    }
+}
+
+impl fmt::Debug for SharedIndex {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("SharedIndex")
+    }
+}

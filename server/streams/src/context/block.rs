@@ -1,0 +1,86 @@
+//! Blocks: consecutive messages of one client for one stream, which pass through the server together.
+
+use super::host::{Incoming, Requester};
+use super::subject_list::{SubjectList, SubjectQueue, encode_length, take_length};
+use serde::{Deserialize, Serialize};
+
+/// One or more messages or requests of one client.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Block<'a> {
+    pub account: &'a str,
+    pub asker: Requester,
+    /// Each message's subject, then its reply subject.
+    #[serde(borrow)]
+    subjects: SubjectList<'a>,
+    /// The length of each message's header block, then that of its payload.
+    #[serde(with = "serde_bytes")]
+    lengths: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    bodies: &'a [u8],
+}
+
+impl<'a> Block<'a> {
+    /// The number of messages.
+    pub fn count(&self) -> usize {
+        self.subjects.len() / 2
+    }
+
+    /// The total length of the subjects, reply subjects, headers and payloads.
+    pub fn bytes(&self) -> usize {
+        self.subjects.bytes() + self.bodies.len()
+    }
+
+    /// An upper bound of the encoded size.
+    pub fn encoded_bytes_max(&self) -> usize {
+        self.bytes() + 2 * self.lengths.len() + self.account.len() + 2 * size_of::<Block<'_>>()
+    }
+
+    pub fn first(&self) -> Incoming<'a> {
+        self.messages().next().expect("a block has a message")
+    }
+
+    #[inline]
+    pub fn messages(mut self) -> impl Iterator<Item = Incoming<'a>> {
+        std::iter::from_fn(move || {
+            Some(Incoming {
+                account: self.account,
+                asker: self.asker,
+                subject: self.subjects.pop()?,
+                reply: self.subjects.pop()?,
+                headers: self.bodies.split_off(..take_length(&mut self.lengths)?)?,
+                payload: self.bodies.split_off(..take_length(&mut self.lengths)?)?,
+            })
+        })
+    }
+}
+
+/// The reused buffers in which a host collects a [`Block`].
+#[derive(Debug, Default)]
+pub struct BlockWriter {
+    subjects: SubjectQueue,
+    lengths: Vec<u8>,
+    bodies: Vec<u8>,
+}
+
+impl BlockWriter {
+    pub fn clear(&mut self) {
+        self.subjects.clear();
+        self.lengths.clear();
+        self.bodies.clear();
+    }
+
+    /// Adds a message. `whole` is a header block of `header_bytes`, followed by the payload.
+    #[inline]
+    pub fn push(&mut self, subject: &str, reply: &str, header_bytes: usize, whole: &[u8]) {
+        self.subjects.push(subject);
+        self.subjects.push(reply);
+        let lengths = [header_bytes, whole.len() - header_bytes].map(encode_length);
+        self.lengths.extend_from_slice(lengths.as_flattened());
+        self.bodies.extend_from_slice(whole);
+    }
+
+    pub fn block<'a>(&'a self, account: &'a str, asker: Requester) -> Block<'a> {
+        debug_assert!(!self.lengths.is_empty(), "a block has a message");
+        Block { account, asker, subjects: self.subjects.all(), lengths: &self.lengths, bodies: &self.bodies }
+    }
+}

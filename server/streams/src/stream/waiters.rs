@@ -1,0 +1,182 @@
+//! The receivers of the outcomes of one log entry's commands.
+
+use crate::context::reply::{Client, Reply};
+use crate::context::subject_list::{SubjectList, SubjectQueue};
+use std::collections::VecDeque;
+
+/// The receiver of a command's outcome.
+#[derive(Debug)]
+pub enum Waiter {
+    Nobody,
+    /// A client that waits for a publish ack.
+    Publisher(Reply),
+    /// A mirror or source of this stream, by its ticket.
+    Copier(u64),
+    /// A client that waits for the confirmation of its consumer ack.
+    Acknowledger(Reply),
+    /// The API call that the stream is executing.
+    Caller,
+    /// A client that imports backup records.
+    Importer(Reply),
+    /// The stream itself, which adapts to its new assignment.
+    Assigner,
+    /// The publisher that commits an atomic batch.
+    Committer(Box<Committer>),
+    /// The publisher of a fast batch: the batch's token, and the message's sequence and operation in it.
+    Appender {
+        token: u64,
+        sequence: u64,
+        operation: u8,
+    },
+    /// The stream's message schedules, of which one has fired.
+    Scheduler,
+}
+
+/// The publisher of an atomic batch.
+#[derive(Debug)]
+pub struct Committer {
+    pub reply: Reply,
+    /// The batch id that the publisher chose.
+    pub id: String,
+    /// The number of messages in the batch.
+    pub count: u64,
+}
+
+impl Waiter {
+    /// The memory that the waiter is counted as.
+    pub(super) fn bytes(&self) -> usize {
+        let subject_bytes = if let Waiter::Publisher(reply) | Waiter::Acknowledger(reply) = self {
+            reply.subject.len()
+        } else {
+            0
+        };
+        size_of::<Waiter>() + subject_bytes
+    }
+
+    pub fn adds_message(&self) -> bool {
+        matches!(
+            self,
+            Waiter::Publisher(_)
+                | Waiter::Copier(_)
+                | Waiter::Importer(_)
+                | Waiter::Committer(_)
+                | Waiter::Appender { .. }
+                | Waiter::Scheduler
+        )
+    }
+}
+
+#[derive(Debug)]
+enum Slot {
+    One(Waiter),
+    /// Consecutive `Command::Publish` of one client. Their reply subjects are in [`Waiters::replies`].
+    Publishes {
+        client: Client,
+        count: usize,
+    },
+}
+
+/// The capacities of a [`Waiters`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WaitersSize {
+    slots: usize,
+    replies: [usize; 2],
+}
+
+/// A waiter for each command that is not yet applied, in order.
+#[derive(Debug, Default)]
+pub struct Waiters {
+    /// Each slot with the proposal number of its first command.
+    slots: VecDeque<(u64, Slot)>,
+    replies: SubjectQueue,
+}
+
+impl Waiters {
+    pub fn with_capacity(WaitersSize { slots, replies }: WaitersSize) -> Waiters {
+        Waiters { slots: VecDeque::with_capacity(slots), replies: SubjectQueue::with_capacity(replies) }
+    }
+
+    pub fn size(&self) -> WaitersSize {
+        WaitersSize { slots: self.slots.len(), replies: self.replies.size() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Ascending proposal numbers, which begin with that of the first command.
+    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.slots.iter().map(|&(number, _)| number)
+    }
+
+    pub fn has_caller(&self) -> bool {
+        self.slots.iter().any(|(_, slot)| matches!(slot, Slot::One(Waiter::Caller)))
+    }
+
+    /// The client of the first command and its number of consecutive publishes, if that is a publish.
+    pub fn leading_publishes(&self) -> Option<(Client, usize)> {
+        match *self.slots.front()? {
+            (_, Slot::Publishes { client, count }) => Some((client, count)),
+            (_, Slot::One(_)) => None,
+        }
+    }
+
+    pub fn push(&mut self, number: u64, waiter: Waiter) {
+        self.slots.push_back((number, Slot::One(waiter)));
+    }
+
+    /// Adds the waiter of a `Command::Publish`. It is taken as a [`Waiter::Publisher`].
+    #[inline]
+    pub fn push_publisher(&mut self, number: u64, client: Client, reply: &str) {
+        self.replies.push(reply);
+        match self.slots.back_mut() {
+            Some((first, Slot::Publishes { client: last, count }))
+                if *last == client && *first + *count as u64 == number =>
+            {
+                *count += 1;
+            }
+            _ => self.slots.push_back((number, Slot::Publishes { client, count: 1 })),
+        }
+    }
+
+    /// Puts a command without a waiter first, under the number of the command that follows it.
+    pub fn prepend_nobody(&mut self) {
+        self.slots.push_front((self.slots[0].0, Slot::One(Waiter::Nobody)));
+    }
+
+    /// Takes the first waiter, with its command's proposal number.
+    pub fn pop(&mut self) -> Option<(u64, Waiter)> {
+        match *self.slots.front()? {
+            (number, Slot::Publishes { client, .. }) => {
+                let subject = self.take_replies(1).iter().next()?.into();
+                Some((number, Waiter::Publisher(Reply { client, subject })))
+            }
+            (_, Slot::One(_)) => match self.slots.pop_front()? {
+                (number, Slot::One(waiter)) => Some((number, waiter)),
+                (_, Slot::Publishes { .. }) => None,
+            },
+        }
+    }
+
+    /// Takes some of the [leading publishes](Waiters::leading_publishes), and returns their reply subjects.
+    pub fn take_replies(&mut self, taken: usize) -> SubjectList<'_> {
+        let Some((first, Slot::Publishes { count, .. })) = self.slots.front_mut() else {
+            panic!("the first command is not a publish")
+        };
+        *first += taken as u64;
+        *count -= taken;
+        if *count == 0 {
+            self.slots.pop_front();
+        }
+        self.replies.take(taken)
+    }
+
+    /// Drops the waiters of API calls, mirrors and sources.
+    pub fn forget_callers(&mut self) {
+        for (_, slot) in &mut self.slots {
+            if matches!(slot, Slot::One(Waiter::Caller | Waiter::Copier(_))) {
+                *slot = Slot::One(Waiter::Nobody);
+            }
+        }
+    }
+}
