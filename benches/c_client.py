@@ -1,7 +1,7 @@
 """Compares a request through the C library with one through Rust's `Connection`, over shared memory.
 
 Builds the clients, and prints the medians of interleaved rounds. The server and each client process poll on
-a core of their own, so the row for two processes needs three cores.
+a core of their own, so the row for two processes needs three cores. Two sleeping processes share one core.
 """
 
 import argparse
@@ -17,7 +17,12 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 CORES = sorted(os.sched_getaffinity(0))
-LAYOUTS = {"one thread": ["both"], "two processes": ["serve", "call"]}
+# The role of each process, and the position of its core.
+LAYOUTS = {
+    "one thread": {"both": 1},
+    "two processes": {"serve": 1, "call": 2},
+    "two sleeping processes": {"serve": 1, "call": 1},
+}
 
 
 def cargo_build(profile: str, *selection: str) -> None:
@@ -56,11 +61,12 @@ def serving(program: Path, folder: Path) -> Iterator[str]:
         yield f"shm://{folder}/socket"
 
 
-def measure(program: Path, roles: list[str], address: str, requests: int) -> float:
+def measure(program: Path, roles: dict[str, int], address: str, requests: int) -> float:
     """Returns the median time of a request in microseconds, as the last role reports it."""
+    mode = ["sleep"] if len(set(roles.values())) < len(roles) else []
     with ExitStack() as stack:
-        for core, role in zip(CORES[1:], roles, strict=False):
-            process = stack.enter_context(pinned(core, program, role, address, str(requests)))
+        for role, position in roles.items():
+            process = stack.enter_context(pinned(CORES[position], program, role, address, str(requests), *mode))
             if not process.stdout or not process.stdout.readline():
                 raise SystemExit(f"{program.name} did not start")
             output = process.stdout
@@ -86,7 +92,7 @@ def main() -> None:
         print("| | Rust, µs | C, µs | ratio | range of the ratio |\n|---|--:|--:|--:|--:|")
         with serving(server, Path(folder)) as address:
             for layout, roles in LAYOUTS.items():
-                if len(CORES) <= len(roles):
+                if len(CORES) <= max(roles.values()):
                     print(f"| {layout} (not measured: needs {len(roles) + 1} cores) | - | - | - | - |")
                     continue
                 rust, c = [], []

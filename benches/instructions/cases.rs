@@ -1,6 +1,7 @@
 //! What is counted: shards, who says what, and the deliveries (or messages, if nobody listens) that makes.
 
 use crate::core::Core;
+use crate::stream_cases::{self, StreamCase, acknowledge};
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
@@ -36,6 +37,12 @@ pub const CASES: &[(&str, Make)] = &[
     ("nats queue group of 8, one subject, 16 B", queue_group),
     ("nats acknowledging group of 4, 64 B", acknowledging_group),
     ("nats publish to a memory stream, 128 B", stream_publish),
+    ("file stream: publish, 128 B", || stream(stream_cases::publish(false))),
+    ("file stream: publish from another shard, 128 B", || stream(stream_cases::publish(true))),
+    ("file stream: pull and ack", || stream(stream_cases::pull(false))),
+    ("file stream: pull and ack from another shard", || stream(stream_cases::pull(true))),
+    ("file stream: get", || stream(stream_cases::get(false))),
+    ("file stream: get from another shard", || stream(stream_cases::get(true))),
     ("nats to another shard, 128 B", || sending(nats_pair())),
     ("nats from another shard, 128 B", || receiving(nats_pair())),
     ("to a route, one subject, 128 B", || over_a_route(true, 1)),
@@ -95,6 +102,10 @@ fn permitted(denied: &str) -> Core {
     let mut access = Access::default();
     access.no_auth_user = Some(access.add_user(User { permissions, ..User::new("a", Credential::Nkey, 0) }));
     Core::of(0, 1, &access)
+}
+
+fn stream((core, round): StreamCase) -> Case {
+    Case { core, round, messages: stream_cases::MESSAGES, counter: Counter::MessagesOut }
 }
 
 fn in_turn(core: Core) -> Case {
@@ -202,18 +213,6 @@ fn acknowledging_group() -> Case {
         }
     };
     Case { core, round: Box::new(round), messages: MESSAGES, counter: Counter::AcknowledgementsAck }
-}
-
-/// Writes an acknowledgement of each message in `heard`, all of which have a payload of `payload_bytes`.
-fn acknowledge(mut heard: &[u8], payload_bytes: usize, answer: &mut Vec<u8>) {
-    while let Some(start) = heard.iter().position(|&letter| letter == b'$') {
-        heard = &heard[start..];
-        let end = heard.iter().position(|&letter| letter == b' ').expect("a length follows");
-        answer.extend_from_slice(b"PUB ");
-        answer.extend_from_slice(&heard[..end]);
-        answer.extend_from_slice(b" 4\r\n+ACK\r\n");
-        heard = &heard[end + payload_bytes..];
-    }
 }
 
 /// Each message is routed, stored and acknowledged, and displaces the oldest message of the stream.

@@ -18,6 +18,7 @@ mod cases;
 #[path = "../benches/core/mod.rs"]
 mod core;
 mod gate;
+mod stream_cases;
 
 use baseline::{Baseline, Counts};
 use cases::{CASES, Case};

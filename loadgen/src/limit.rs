@@ -4,6 +4,7 @@
 //! the same sockets, so it bounds every row it stands beside.
 
 mod shm;
+mod streams;
 
 use crate::dialect::raw::{HELLO_BYTES, Hello, IN_FORCE};
 use crate::interrupts;
@@ -29,6 +30,8 @@ pub struct Plan {
     pub listen: SocketAddr,
     /// A Unix socket for shared memory, which replaces `listen`.
     pub shm: Option<PathBuf>,
+    /// A directory for the log of the stream floor, which replaces the relay.
+    pub streams: Option<PathBuf>,
     /// Core to run on; wherever the kernel puts it if there is none.
     pub core: Option<usize>,
     /// Never sleep.
@@ -43,9 +46,10 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     {
         return Err(format!("cannot run on core {id}"));
     }
-    let result = match &plan.shm {
-        Some(path) => shm::run(path, plan.spin, plan.connections as usize),
-        None => Relay::new(plan).and_then(|relay| relay.run(plan.spin)),
+    let result = match (&plan.shm, &plan.streams) {
+        (Some(path), _) => shm::run(path, plan.spin, plan.connections as usize),
+        (None, Some(directory)) => streams::run(plan.listen, directory),
+        (None, None) => Relay::new(plan).and_then(|relay| relay.run(plan.spin)),
     };
     result.map_err(|error| format!("limit: {error}"))?;
     Ok(ExitCode::SUCCESS)

@@ -4,6 +4,7 @@ use ringbolt_protocol::native::control::{Control, Hello, Intern, SlowConsumer, S
 use ringbolt_shard::MeshBatch;
 use ringbolt_shard::Segment;
 use ringbolt_shard::auth::Access;
+use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::{Limits, Shares, SlowConsumerPolicy};
 use ringbolt_shard::{ConnectionId, Dialect, Effects, Event, Nanos, Opening, ServerIdentity, Shard, ShardId};
 
@@ -85,7 +86,16 @@ impl Core {
 
     /// The two shards of a server, which have yet to [`Core::meet`].
     pub fn pair() -> [Core; 2] {
-        [0, 1].map(|id| Core::of(id, 2, &Access::default()))
+        Core::pair_with(&Access::default())
+    }
+
+    pub fn pair_with(access: &Access) -> [Core; 2] {
+        let index = SharedIndex::new(1);
+        [0, 1].map(|id| {
+            let mut core = Core::of(id, 2, access);
+            core.shard.share_interest(&index);
+            core
+        })
     }
 
     /// Both shards hear everything that the other one has for them.

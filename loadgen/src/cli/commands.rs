@@ -170,6 +170,9 @@ pub struct LimitArgs {
     /// Relay over shared memory instead, negotiated on a Unix socket at this path
     #[arg(long, value_name = "PATH", conflicts_with = "listen")]
     shm: Option<PathBuf>,
+    /// Serve `streams stream-publish` instead: only log each message in this directory, sync and acknowledge
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["shm", "spin", "connections"])]
+    streams: Option<PathBuf>,
     /// Core to pin the relay to [default: not pinned]
     #[arg(long, value_name = "N")]
     core: Option<String>,
@@ -288,6 +291,7 @@ impl LimitArgs {
         Ok(limit::Plan {
             listen: self.listen,
             shm: self.shm.clone(),
+            streams: self.streams.clone(),
             core,
             spin: self.spin,
             connections: self.connections,

@@ -68,6 +68,12 @@ pub struct StreamsArgs {
     /// Keys per bucket
     #[arg(long, value_name = "N", default_value = "1000", value_parser = parse_count)]
     keys: u64,
+    /// Subjects per stream that stream-publish writes to in turn
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse_count)]
+    subjects: u64,
+    /// Give each message of stream-publish a Nats-Msg-Id header
+    #[arg(long)]
+    message_ids: bool,
     /// Consumer type for stream-consume [default: pull]
     #[arg(long)]
     consumer: Option<ConsumerName>,
@@ -178,6 +184,9 @@ impl StreamsArgs {
         let is = |workload| self.workload == workload;
         let mistakes = [
             (self.keys == 0 || self.messages == 0, "--keys and --messages must be at least 1"),
+            (self.subjects == 0, "--subjects must be at least 1"),
+            (self.subjects > 1 && !is(Workload::StreamPublish), "--subjects requires stream-publish"),
+            (self.message_ids && !is(Workload::StreamPublish), "--message-ids requires stream-publish"),
             (self.consumer.is_some() && !is(Workload::StreamConsume), "--consumer requires stream-consume"),
             (self.get.is_some() && !is(Workload::KvGet), "--get requires kv-get"),
             (
@@ -213,6 +222,8 @@ impl StreamsArgs {
             leader: self.leader.clone(),
             streams: self.streams,
             keys: (is(Workload::KvPut) || is(Workload::KvGet) || is(Workload::KvWatch)).then_some(self.keys),
+            subjects: self.subjects,
+            has_ids: self.message_ids,
             messages: self.messages,
             payload_bytes: self.common.payload as usize,
             window: self.window,
@@ -294,9 +305,14 @@ mod tests {
 
     #[test]
     fn a_flag_that_does_not_fit_the_workload_is_named() {
-        for flags in
-            ["kv-put --batch 2", "replay --crash-after 1s", "kv-get --keys 0", "kv-watch --streams 2"]
-        {
+        for flags in [
+            "kv-put --batch 2",
+            "replay --crash-after 1s",
+            "kv-get --keys 0",
+            "kv-watch --streams 2",
+            "kv-put --subjects 2",
+            "replay --message-ids",
+        ] {
             let error = read_streams(&format!("streams {flags}")).expect_err(flags);
             assert!(error.starts_with(&words(flags)[1]), "{error}");
         }

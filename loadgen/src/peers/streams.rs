@@ -10,7 +10,10 @@ use crate::host::SyncTime;
 use crate::interrupts;
 use crate::result::encode;
 use crate::streams::{self, Bound, Kind, Measured, Program};
+use std::time::Duration;
 
+/// The generator's API calls give the server short turns for two seconds.
+const WARM_UP_MIN: Duration = Duration::from_millis(2200);
 const LAZY: &str = "nats-server, default";
 const ALWAYS: &str = "nats-server, always";
 const BALANCED: &str = "ringbolt, always, balanced";
@@ -21,7 +24,7 @@ pub type ReadStreams = fn(&str) -> Result<streams::Plan, String>;
 
 pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowResult, String> {
     let mut run = read(row.flags)?;
-    (run.warm_up, run.duration) = (plan.warm_up, plan.duration);
+    (run.warm_up, run.duration) = (plan.warm_up.max(WARM_UP_MIN), plan.duration);
     run.site.directory = plan.directory.clone().unwrap_or(run.site.directory);
     (run.site.server_cores, run.site.driver_core) = (plan.server_cores.clone(), plan.driver_cores[0]);
     let disk = SyncTime::measure(&run.site.directory)?;

@@ -67,6 +67,16 @@ pub struct Client {
 impl Session {
     /// `reply` is a subscription and a number that comes back as the [`token`] of the answer.
     pub fn send(&mut self, subject: &[u8], reply: Option<(u32, u64)>, payload: &[u8]) {
+        self.send_with_headers(subject, reply, b"", payload);
+    }
+
+    pub fn send_with_headers(
+        &mut self,
+        subject: &[u8],
+        reply: Option<(u32, u64)>,
+        headers: &[u8],
+        payload: &[u8],
+    ) {
         let reply = reply.map(|(subscription, token)| {
             self.reply.truncate(self.inbox.len());
             for number in [subscription.into(), token] {
@@ -75,7 +85,7 @@ impl Session {
             }
             &self.reply[..]
         });
-        encode::publish_head_unchecked(&mut self.out, subject, reply, b"", payload.len());
+        encode::publish_head_unchecked(&mut self.out, subject, reply, headers, payload.len());
         self.out.extend_from_slice(payload);
         self.out.extend_from_slice(encode::CRLF);
     }

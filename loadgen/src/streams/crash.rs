@@ -48,8 +48,13 @@ struct Traffic<'t> {
 }
 
 pub fn run(plan: &Plan, crashes: Crashes, mut server: Server<'_>) -> Result<(), String> {
-    let stores: Vec<Store> =
-        (0..plan.streams).map(|place| Store::new(place, Keys::None, plan.payload_bytes)).collect();
+    let stores: Vec<Store> = (0..plan.streams)
+        .map(|place| {
+            Store::new(place, Keys::None, plan.payload_bytes)
+                .with_subjects(plan.subjects)
+                .with_ids(plan.has_ids)
+        })
+        .collect();
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let began = Instant::now();
     let rounds = (0..=crashes.rounds).try_fold(0, |checkpoints, round| {

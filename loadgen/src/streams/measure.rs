@@ -40,7 +40,11 @@ pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
     let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
     let stores: Vec<Store> = (0..plan.streams)
         .map(|place| {
-            Store::new(place, keys, plan.payload_bytes).with_replicas(plan.replicas).with_batching(batching)
+            Store::new(place, keys, plan.payload_bytes)
+                .with_replicas(plan.replicas)
+                .with_batching(batching)
+                .with_subjects(plan.subjects)
+                .with_ids(plan.has_ids)
         })
         .collect();
     plan.site.drive(|| {

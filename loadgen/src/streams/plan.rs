@@ -17,6 +17,10 @@ pub struct Plan {
     pub streams: u16,
     /// Of a bucket; none in a plain stream.
     pub keys: Option<u64>,
+    /// The number of subjects of a plain stream.
+    pub subjects: u64,
+    /// Whether each message has a `Nats-Msg-Id`.
+    pub has_ids: bool,
     /// Stored before a plain stream is read.
     pub messages: u64,
     pub payload_bytes: usize,

@@ -16,6 +16,7 @@ pub struct Publisher<'s> {
     window: u64,
     batch: u64,
     subject: Vec<u8>,
+    headers: Vec<u8>,
     payload: Vec<u8>,
 }
 
@@ -41,7 +42,15 @@ impl<'s> Publisher<'s> {
             Writer { store, acknowledged, sent_at: VecDeque::new(), opening }
         };
         let writers = stores.into_iter().map(writer).collect();
-        Publisher { writers, last: u64::MAX, window, batch, subject: Vec::new(), payload: Vec::new() }
+        Publisher {
+            writers,
+            last: u64::MAX,
+            window,
+            batch,
+            subject: Vec::new(),
+            headers: Vec::new(),
+            payload: Vec::new(),
+        }
     }
 
     /// Takes an acknowledgement, and returns when its message was sent.
@@ -83,10 +92,13 @@ impl Load for Publisher<'_> {
             let room = self.window - writer.sent_at.len() as u64;
             for sequence in writer.sent() + 1..=self.last.min(writer.sent() + room - room % self.batch) {
                 self.subject.clear();
+                self.headers.clear();
                 self.payload.clear();
                 writer.store.put_subject(sequence, &mut self.subject);
+                writer.store.put_headers(sequence, &mut self.headers);
                 writer.store.put_payload(sequence, session.now, &mut self.payload);
-                session.send(&self.subject, Some((STORED, sequence * count + place)), &self.payload);
+                let reply = Some((STORED, sequence * count + place));
+                session.send_with_headers(&self.subject, reply, &self.headers, &self.payload);
                 writer.sent_at.push_back(session.now);
             }
         }

@@ -7,10 +7,13 @@ use ringbolt_protocol::decimal;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// Makes ids about as long as those of real clients.
+const FIRST_ID: u64 = 10u64.pow(19);
+
 /// Which key a sequence is written to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
-    /// No bucket: a stream that keeps everything, of one subject.
+    /// No bucket: a stream that keeps everything.
     None,
     /// So many, in turn.
     Cycle(u64),
@@ -23,6 +26,10 @@ pub struct Store {
     /// Of its subjects; the key follows.
     prefix: String,
     pub keys: Keys,
+    /// The number of subjects that a plain stream is written to, in turn.
+    subjects: u64,
+    /// Whether each message has a `Nats-Msg-Id`.
+    has_ids: bool,
     allows_direct: bool,
     batching: Option<Batching>,
     replicas: u8,
@@ -42,6 +49,8 @@ impl Store {
             name,
             prefix,
             keys,
+            subjects: 1,
+            has_ids: false,
             allows_direct: keys != Keys::None,
             batching: None,
             replicas: 1,
@@ -53,6 +62,14 @@ impl Store {
 
     pub fn with_direct_gets(self) -> Store {
         Store { allows_direct: true, ..self }
+    }
+
+    pub fn with_subjects(self, subjects: u64) -> Store {
+        Store { subjects, ..self }
+    }
+
+    pub fn with_ids(self, has_ids: bool) -> Store {
+        Store { has_ids, ..self }
     }
 
     pub fn with_batching(self, batching: Option<Batching>) -> Store {
@@ -147,6 +164,14 @@ impl Store {
         decimal::put(out, self.key(sequence));
     }
 
+    pub fn put_headers(&self, sequence: u64, out: &mut Vec<u8>) {
+        if self.has_ids {
+            out.extend_from_slice(b"NATS/1.0\r\nNats-Msg-Id: ");
+            decimal::put(out, FIRST_ID + sequence);
+            out.extend_from_slice(b"\r\n\r\n");
+        }
+    }
+
     pub fn put_payload(&self, sequence: u64, now: u64, out: &mut Vec<u8>) {
         let stamp = Stamp { intended: now, lateness: 0, sequence: sequence as u32, publisher: self.place };
         stamp.write(0, self.payload_bytes, &self.pattern, out);
@@ -165,7 +190,8 @@ impl Store {
         match self.keys {
             Keys::Cycle(keys) => sequence % keys,
             Keys::Sparse(every) if sequence % every == 1 => sequence,
-            Keys::None | Keys::Sparse(_) => 0,
+            Keys::Sparse(_) => 0,
+            Keys::None => sequence % self.subjects,
         }
     }
 }

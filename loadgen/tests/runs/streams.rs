@@ -1,7 +1,9 @@
 //! Streams of the real server: each workload, crashes, and the commands that give figures.
 
 use crate::support::{Finished, command, loadgen, server_program};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
 
 const CRASHES: &str = "streams stream-publish --window 16 --streams 2 --crash-after 100ms --rounds 3";
 
@@ -20,6 +22,7 @@ fn passes(line: &str) -> String {
 fn every_write_is_acknowledged_and_every_value_is_the_last() {
     for workload in [
         "stream-publish --streams 3 --window 20 --batch 10",
+        "stream-publish --window 20 --subjects 7 --message-ids",
         "batch-atomic --window 20 --batch 10",
         "batch-fast --window 20 --batch 10",
         "kv-watch --window 8",
@@ -44,6 +47,24 @@ fn every_kind_of_consumer_delivers_each_message_once_and_in_order() {
         let said = passes(&format!("streams {workload} --messages 750 --payload 4096 --batch 100"));
         assert!(said.contains("checked  750 messages"), "{said}");
     }
+}
+
+#[test]
+fn the_stream_floor_passes_the_checks_of_a_publish() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let mut floor =
+        command().args(["limit", "--listen", &address, "--streams"]).arg(folder.path()).spawn().unwrap();
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while TcpStream::connect(&address).is_err() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let publish = run(&format!(
+        "streams stream-publish --streams 2 --window 50 -d 50ms --warm-up 0s --address {address}"
+    ));
+    let _ = (floor.kill(), floor.wait());
+    assert_eq!(publish.code, Some(0), "{}{}", publish.stdout, publish.stderr);
+    assert!(!publish.stdout.contains("checked  0 "), "{}", publish.stdout);
 }
 
 #[test]

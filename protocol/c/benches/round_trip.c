@@ -21,10 +21,10 @@ static void check(ringbolt_status_t status) {
     }
 }
 
-static ringbolt_client_t *connect_polling(const char *address) {
+static ringbolt_client_t *connect_with_spin(const char *address, const char *spin) {
     ringbolt_client_t *client;
     ringbolt_options_t *options = ringbolt_options_new();
-    check(ringbolt_options_set(options, "spin", "60s"));
+    check(ringbolt_options_set(options, "spin", spin));
     check(ringbolt_connect(address, options, &client));
     ringbolt_options_free(options);
     return client;
@@ -49,16 +49,18 @@ static int compare(const void *left, const void *right) {
 }
 
 int main(int argc, char **argv) {
-    int count = argc == 4 ? atoi(argv[3]) : 0;
+    bool sleeps = argc == 5 && !strcmp(argv[4], "sleep");
+    const char *spin = sleeps ? "0s" : "60s";
+    int count = argc == 4 || sleeps ? atoi(argv[3]) : 0;
     bool is_both = count > 0 && !strcmp(argv[1], "both");
     bool is_caller = count > 0 && (is_both || !strcmp(argv[1], "call"));
     bool is_service = count > 0 && (is_both || !strcmp(argv[1], "serve"));
     if (!is_caller && !is_service) {
-        fputs("usage: round_trip serve|call|both ADDRESS COUNT\n", stderr);
+        fputs("usage: round_trip serve|call|both ADDRESS COUNT [sleep]\n", stderr);
         return 2;
     }
-    ringbolt_client_t *caller = is_caller ? connect_polling(argv[2]) : NULL;
-    ringbolt_client_t *service = is_service ? connect_polling(argv[2]) : NULL;
+    ringbolt_client_t *caller = is_caller ? connect_with_spin(argv[2], spin) : NULL;
+    ringbolt_client_t *service = is_service ? connect_with_spin(argv[2], spin) : NULL;
     ringbolt_subscription_t *requests = NULL, *replies = NULL;
     if (is_service) check(ringbolt_subscribe(service, "echo", NULL, NULL, &requests));
     if (is_both) check(ringbolt_subscribe(caller, "reply", NULL, NULL, &replies));

@@ -1,20 +1,25 @@
 //! Times 64-byte requests of polling connections, and prints the median in nanoseconds.
 //! `benches/c_client.py` compares the C library with this.
 //!
-//! The role `both` runs the caller and the service in one thread, on two connections.
+//! The role `both` runs the caller and the service in one thread, on two connections. With `sleep`, a
+//! connection blocks instead of polling.
 
 use ringbolt_client::{ConnectOptions, Connection, Error, Publish, Result};
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
-const USAGE: &str = "usage: round-trip serve|call|both ADDRESS COUNT";
+const USAGE: &str = "usage: round-trip serve|call|both ADDRESS COUNT [sleep]";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAYLOAD: [u8; 64] = [0; 64];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [role, address, count] = &arguments[..] else { return Err(USAGE.into()) };
-    let connect = || Connection::connect(address, ConnectOptions::new().spin(TIMEOUT));
+    let (role, address, count, spin) = match &arguments[..] {
+        [role, address, count] => (role, address, count, TIMEOUT),
+        [role, address, count, mode] if mode == "sleep" => (role, address, count, Duration::ZERO),
+        _ => return Err(USAGE.into()),
+    };
+    let connect = || Connection::connect(address, ConnectOptions::new().spin(spin));
     let (count, request) = (count.parse()?, Publish::new("echo", &PAYLOAD));
     match role.as_str() {
         "serve" => {
