@@ -155,8 +155,7 @@ impl Replay<'_> {
                     self.index.announce(pattern, from, sequence, begins);
                 }
                 self.shard.handle(at, Event::Mesh(from, &batch), &mut self.effects);
-                announced()
-                    .for_each(|(pattern, sequence, _)| self.index.prune(pattern.to_owned(), from, sequence));
+                announced().for_each(|(pattern, sequence, _)| self.index.prune(pattern, from, sequence));
             }
             Entry::Settings(json) => {
                 let Ok((access, limits)) = serde_json::from_slice(json) else { return false };

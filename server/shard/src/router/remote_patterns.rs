@@ -45,7 +45,9 @@ impl IndexView {
     pub fn prune(&self, confirmed: u64, most: usize) -> usize {
         let mut ended = self.ended.borrow_mut();
         let count = ended.iter().take(most).take_while(|&&(sequence, _)| sequence <= confirmed).count();
-        ended.drain(..count).for_each(|(_, pattern)| self.index.prune(pattern, self.own, confirmed));
+        ended
+            .drain(..count)
+            .for_each(|(_, pattern)| self.index.prune(pattern.borrowed(), self.own, confirmed));
         if ended.is_empty() {
             ended.shrink_to(most);
         }

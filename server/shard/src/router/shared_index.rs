@@ -61,6 +61,12 @@ impl<'a> IndexedPattern<&'a str> {
     }
 }
 
+impl IndexedPattern<Box<str>> {
+    pub fn borrowed(&self) -> IndexedPattern<&str> {
+        IndexedPattern { account: self.account, ending: self.ending, stem: &self.stem }
+    }
+}
+
 impl Equivalent<IndexedPattern<Box<str>>> for IndexedPattern<&str> {
     fn equivalent(&self, key: &IndexedPattern<Box<str>>) -> bool {
         self.account == key.account && self.ending == key.ending && self.stem == &*key.stem
@@ -94,7 +100,7 @@ impl SharedIndex {
 
     /// Records a shard's announcement with this sequence, which must happen before any shard receives it.
     pub fn announce(&self, pattern: IndexedPattern<&str>, shard: ShardId, sequence: u64, begins: bool) {
-        self.change(pattern.to_owned(), |periods| {
+        self.change(pattern, |periods| {
             match periods.iter_mut().find(|period| period.shard == shard && period.ended == NOT_ENDED) {
                 None if begins => periods.push(Period { shard, began: sequence, ended: NOT_ENDED }),
                 Some(period) if !begins => period.ended = sequence,
@@ -104,23 +110,23 @@ impl SharedIndex {
     }
 
     /// Frees a shard's periods that had ended by the announcement `confirmed`, which all shards have.
-    pub fn prune(&self, pattern: IndexedPattern<Box<str>>, shard: ShardId, confirmed: u64) {
+    pub fn prune(&self, pattern: IndexedPattern<&str>, shard: ShardId, confirmed: u64) {
         self.change(pattern, |periods| {
             periods.retain(|period| period.shard != shard || period.ended > confirmed);
         });
     }
 
     /// `edit` is repeated if another shard changes the pattern meanwhile.
-    fn change(&self, pattern: IndexedPattern<Box<str>>, edit: impl Fn(&mut Periods)) {
-        self.0.pin().compute(pattern, |entry| {
+    fn change(&self, pattern: IndexedPattern<&str>, edit: impl Fn(&mut Periods)) {
+        let table = self.0.pin();
+        table.compute(pattern.to_owned(), |entry| {
             let mut periods = entry.map(|(_, periods)| periods.clone()).unwrap_or_default();
             edit(&mut periods);
-            match (periods.is_empty(), entry) {
-                (false, _) => Operation::Insert(periods),
-                (true, Some(_)) => Operation::Remove,
-                (true, None) => Operation::Abort(()),
-            }
+            Operation::<_, ()>::Insert(periods)
         });
+        // `compute` does not advance a resize, but this call does. Without it, outgrown tables would pile up,
+        // and each lookup would search all of them.
+        let _kept = table.remove_if(&pattern, |_, periods| periods.is_empty());
     }
 
     /// The shards that have a pattern, for a reader that has `received` each shard's announcements up to
