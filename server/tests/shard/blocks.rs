@@ -272,6 +272,28 @@ fn blocks_give_the_same_state_acknowledgements_and_deliveries_as_single_messages
     assert!(blocks > 200, "only {blocks} blocks crossed the mesh");
 }
 
+#[test]
+fn urgent_deliveries_of_any_size_stay_in_order_for_a_subscriber_on_any_shard() {
+    for (client_shard, reader_shard) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let publish = |bytes| format!("PUB s.a {bytes}\r\n{}\r\n", "x".repeat(bytes));
+        let publishes = [20, 20, 600].repeat(10).into_iter().map(publish).collect();
+        let case = Case { seed: 5, shards: 2, client_shard, config: json!({}), publishes };
+        let mut session = case.start_with_streams();
+        session.send(&case.publishes, Pace::Blocks);
+        session.api("CONSUMER.CREATE.S.C", &json!({ "stream_name": "S", "config": { "durable_name": "C" } }));
+        let reader = session.server.open_nats(reader_shard, "SUB reader 1\r\n");
+        let headers = "NATS/1.0\r\nRingbolt-Priority: high\r\n\r\n";
+        let sizes = format!("{} {}", headers.len(), headers.len() + 2);
+        let pull = format!("HPUB $JS.API.CONSUMER.MSG.NEXT.S.C reader {sizes}\r\n{headers}30\r\n");
+        session.send(&[pull], Pace::Blocks);
+        let deliveries = operations(&session.server.read(reader));
+        assert_eq!(deliveries.len(), 30);
+        for ((_, text), sequence) in deliveries.iter().zip(1..) {
+            assert!(text.contains(&format!(".C.1.{sequence}.{sequence}.")), "{sequence}: {text}");
+        }
+    }
+}
+
 /// The highest sequence that the stream `S` has acknowledged.
 fn acknowledged(heard: &Heard) -> u64 {
     let acks = heard.values().flatten().filter_map(|text| body(text)).filter(|ack| ack["stream"] == "S");

@@ -309,8 +309,10 @@ impl Bus {
         let (own, count) =
             receiver.map_or((0, 0), |receiver| (receiver.interest_bytes, receiver.subscriptions.count()));
         let texts = 2 * pattern.as_str().len() + 2 * sid.len();
-        let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern);
-        let width = self.accounts.namespace(account).router.widened_by(pattern, group);
+        let router = &self.accounts.namespace(account).router;
+        let indexed_bytes = router.indexed(pattern, group).map_or(0, |indexed| indexed.bytes());
+        let more = SUBSCRIPTION_BYTES + texts + Router::bytes_of(pattern) + indexed_bytes;
+        let width = router.widened_by(pattern, group);
         // A client leaves as much headroom to others as it has subscriptions, up to half.
         let width_max = WIDTH_MAX - count.min(WIDTH_MAX / 2);
         let kept = self.sinks.ack_groups.kept_for(id);

@@ -497,7 +497,10 @@ impl Dispatcher<'_, '_> {
             Envelope::PubAcks(acks) => self.host.send_pub_acks(acks),
             Envelope::Routed { from, output } => {
                 let to = Address { asker: None, ..output.to };
-                if !self.host.send_to_inbox(to, output.message) {
+                // The general path gives the message its requester's lane and correlation id.
+                let is_plain =
+                    output.to.asker.is_none_or(|asker| asker.flags == 0 && asker.correlation_id == 0);
+                if !(is_plain && self.host.send_to_inbox(to, output.message)) {
                     let Some(found) = self.host.resolve(to) else { return };
                     self.host.fan_out(&found, &output, &OnceCell::new(), Scope::ThisShard);
                 }
