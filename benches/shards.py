@@ -64,14 +64,15 @@ def serving(
     folder.mkdir(parents=True, exist_ok=True)
     ports = folder / "ports"
     ports.unlink(missing_ok=True)
-    command = [str(options.binaries.resolve() / "ringbolt-server"), f"--ports-file={ports}", "--log=error"]
+    command = [str(options.binaries.resolve() / "ringbolt-server"), f"--ports-file={ports}"]
+    command += [f"--log-file={folder}/log"]
     command += [f"--{name}=127.0.0.1:0" for name in ("native", "nats", "admin")]
     command += [f"--cores={listed(cores)}", f"--shards={shards}", "--oversubscribe=yes"]
     with subprocess.Popen([*command, "--wait=efficient", "--turns=long", *flags]) as process:
         try:
             while not ports.exists():
                 if process.poll() is not None:
-                    raise ValueError(f"a server with {shards} shards did not start")
+                    raise ValueError(f"a server with {shards} shards did not start: see {folder}/log")
                 time.sleep(0.02)
             host, port = json.loads(ports.read_text())["nats"].rsplit(":", 1)
             yield Server(process.pid, (host, int(port)))

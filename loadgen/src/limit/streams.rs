@@ -26,7 +26,9 @@ const INFO: &[u8] = b"INFO {\"proto\":1,\"headers\":true,\"max_payload\":2097152
 const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 
 pub fn run(listen: SocketAddr, directory: &Path) -> io::Result<()> {
-    let mut log = Log::create(directory)?;
+    let mut log = Log::create(directory).map_err(|error| {
+        io::Error::other(format!("cannot write in {}: {}", directory.display(), error.kind()))
+    })?;
     let listener = TcpListener::bind(listen)?;
     listener.set_nonblocking(true)?;
     while interrupts::check().is_ok() {

@@ -101,9 +101,9 @@ settings! {
              to it. If unset, shards start pinned to the available cores, and a shard releases its pin \
              while other programs compete for its core.";
         shards: "N" = "", Common Restart Public,
-            "Number of shards (event-loop threads). It must match `cores` if both are set. If neither is \
-             set, the server uses as many as the CPU affinity mask, the cgroup CPU quota, memory and \
-             RLIMIT_MEMLOCK allow.";
+            "Number of shards (event-loop threads), from 1 to 128. It must match `cores` if both are set, \
+             unless `oversubscribe` allows more. If neither is set, the server uses as many as the CPU \
+             affinity mask, the cgroup CPU quota, memory and RLIMIT_MEMLOCK allow.";
         oversubscribe: "yes|no" = "no", Normal Restart Public,
             "Allow more `shards` than cores, which then share the cores in turn. This is for tests and \
              capacity planning: it adds milliseconds of latency. Use it with `wait = \"efficient\"`.";
@@ -476,10 +476,10 @@ settings! {
              `close` the connection.";
     }
     "Client limits" {
-        connections_max: "N" = "auto", Normal Restart Public,
-            "Maximum connections per shard. `auto` divides 131072 among the shards, or one per 4 KiB of \
-             `memory_bytes_max` if that is fewer, and gives each at least 16384. The open-file limit may \
-             lower it.";
+        connections_max: "N|auto" = "auto", Normal Restart Public,
+            "Maximum connections per shard, up to 1000000. `auto` divides 131072 among the shards, or one \
+             per 4 KiB of `memory_bytes_max` if that is fewer, and gives each at least 16384. The \
+             open-file limit may lower it.";
         nats_connections_max: "N" = "131072", Normal Reload Public,
             "Maximum NATS client connections across all shards.";
         subscriptions_max: "N" = "65536", Normal Reload Public,
