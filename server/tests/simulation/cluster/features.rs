@@ -158,11 +158,8 @@ fn an_urgent_request_overtakes_a_backlog_but_not_the_interest_in_its_reply() {
             world.run(10_000);
             text += &world.text(service);
         }
-        assert!(
-            text.len() < 75_000 && world.count(1, Counter::LinkInterest) == 1,
-            "after {} bytes",
-            text.len()
-        );
+        let ahead = text.find("urgent").unwrap();
+        assert!(ahead < 75_000 && world.count(1, Counter::LinkInterest) == 1, "after {ahead} bytes");
         world.say(service, &publish("inbox", "", "answer"));
         assert_eq!(world.bodies(asker), ["answer"]);
         assert_eq!(
