@@ -6,7 +6,7 @@
 
 use super::command::Message;
 use super::snapshot::{ITEMS_MAX, Record};
-use super::state::{Counters, Machine, Removals};
+use super::state::{Counters, EXAMINED, Machine, Removals};
 use crate::base::budget::Budget;
 use crate::base::frame::append;
 use crate::consumer::progress::{Progress, Standing, Update};
@@ -155,7 +155,12 @@ impl Exporter {
             self.put_ids(machine, out);
         } else {
             let config = &machine.config_text;
-            let counters = Counters { index: 0, ..machine.counters.clone() };
+            let mut counters = Counters { index: 0, ..machine.counters.clone() };
+            if let Some(&sequence) = machine.handover.examined.values().min().filter(|_| !self.is_for_replica)
+            {
+                counters.positions.entry(EXAMINED.to_owned()).or_default().sequence =
+                    sequence.min(machine.end());
+            }
             let messages = machine.messages.count;
             let ids = machine.duplicates.count;
             append(&Record::State { config, counters, messages, ids }, out);

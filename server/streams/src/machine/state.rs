@@ -26,6 +26,9 @@ use std::ops::Range;
 const LOST_SHOWN_MAX: usize = 1024;
 /// The bookmark whose sequence counts the secure erases of a replicated stream.
 pub(super) const ERASURES: &str = " erasures";
+/// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
+/// ids. Its sequence is the lowest of theirs.
+pub const EXAMINED: &str = " examined";
 
 /// The persistent state that cannot be derived from the stored messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -122,6 +122,14 @@ impl Releases {
         Some(Command::Handover(std::mem::take(&mut self.newly_held), self.examined.clone()))
     }
 
+    /// Sets the first sequence to examine for a copier that has no logged position, because the stream was
+    /// restored.
+    pub fn resume_restored(&mut self, id: &CopierId, examined: u64) {
+        if self.copiers.contains_key(id) {
+            self.examined.entry(id.clone()).or_insert(examined);
+        }
+    }
+
     /// Records that a copier needs no message below `from`. Unless it starts there (`is_start`), it has
     /// stored the earlier messages.
     pub fn on_copier_position(&mut self, id: &CopierId, from: u64, is_start: bool) {

@@ -217,6 +217,27 @@ fn no_message_is_lost_between_an_origin_and_its_copy() {
 }
 
 #[test]
+fn a_restored_work_queue_releases_what_was_copied_during_the_backup_and_nothing_else() {
+    let mut old = empty(0);
+    old.create("A", json!({ "retention": "workqueue" }));
+    old.fill("A", 5, 1);
+    old.create("M", json!({ "mirror": { "name": "A", "opt_start_seq": 6 } }));
+    old.fill("A", 5, 1);
+    old.pass(SECOND);
+    let file = save_while(&mut old, &mut |world, _| {
+        if world.bus.answer.is_some() {
+            world.fill("A", 5, 1);
+        }
+        true
+    });
+    let mut new = restored(&file.expect("the backup succeeds"), 0);
+    let last = new.publish("A.x", "", "");
+    new.pass(11 * SECOND);
+    assert_eq!(new.sequences("M"), Vec::from_iter(6..=last));
+    assert_eq!(new.sequences("A"), [1, 2, 3, 4, 5]);
+}
+
+#[test]
 fn streams_that_source_each_other_continue() {
     let mut old = empty(0);
     for (name, other) in [("A", "B"), ("B", "A")] {
