@@ -14,6 +14,7 @@ from typing import Any
 import nats
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.js.errors import ServiceUnavailableError
 
 NATS_SERVER, COMMAND, TARGET = sys.argv[1:]
 PATIENCE = 60
@@ -41,7 +42,15 @@ async def fetch(client: Client, stream: str, consumer: str, count: int) -> list[
     subscription = await client.jetstream(timeout=PATIENCE).pull_subscribe_bind(
         consumer, stream
     )
-    return [(await subscription.fetch(1, PATIENCE))[0] for _ in range(count)]
+    messages: list[Msg] = []
+    async with asyncio.timeout(PATIENCE):
+        while len(messages) < count:
+            try:
+                messages += await subscription.fetch(1, PATIENCE)
+            except ServiceUnavailableError:
+                # A new consumer's leader has not announced itself to this node yet.
+                await asyncio.sleep(0.1)
+    return messages
 
 
 async def create(client: Client, stream: str, keys: str, **config: object) -> None:
