@@ -21,17 +21,17 @@ fn a_large_removal_blocks_no_other_stream_and_finishes_after_a_kill() {
         ("UPDATE", stream_config("S", json!({ "max_msgs": 5 })), json!(5)),
         ("DELETE", json!({}), Value::Null),
     ] {
-        let mut world = large(json!({}), 100_000, 100_000);
+        let mut world = large(json!({}), 200_000, 200_000);
         world.create("T", json!({}));
         world.steps_max = 0;
         world.call(&format!("STREAM.{words}.S"), body);
-        while world.gauge(|gauges| gauges.messages) == 100_000 {
+        while world.gauge(|gauges| gauges.messages) == 200_000 {
             assert!(world.step());
         }
         let inbox = world.send("T.a", "", "");
         assert!((0..16).any(|_| world.step() && !world.take(&inbox).is_empty()), "{words}");
         assert!(
-            world.shards[0].memory_bytes() > 256 << 10 && world.steps_max < 15_000,
+            world.shards[0].memory_bytes() > 1 << 20 && world.steps_max < 15_000,
             "{words}: {}",
             world.steps_max
         );
