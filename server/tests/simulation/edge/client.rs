@@ -80,6 +80,8 @@ pub struct Client {
     pub next_subscription: u32,
     pub marks: u64,
     pub marked: u64,
+    /// All that a hostile client has sent.
+    garbage: Vec<u8>,
 }
 
 impl Client {
@@ -104,6 +106,7 @@ impl Client {
             next_subscription: 1,
             marks: 0,
             marked: 0,
+            garbage: Vec::new(),
         }
     }
 
@@ -166,7 +169,14 @@ impl Client {
         self.marks
     }
 
+    /// Whether the garbage that followed a truncated `PUB` can have made this payload.
+    pub fn has_garbage_payload(&self, payload: &[u8]) -> bool {
+        let framed = [b"\n", payload, b"\r\n"].concat();
+        self.garbage.windows(framed.len()).any(|window| window == framed)
+    }
+
     pub fn garbage(&mut self, bytes: &[u8]) {
+        self.garbage.extend_from_slice(bytes);
         match &mut self.speaker {
             Speaker::Native(client) => client.garbage(bytes),
             Speaker::Nats(client) => client.garbage(bytes),

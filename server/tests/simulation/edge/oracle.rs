@@ -41,6 +41,7 @@ pub fn note(
     id: u32,
     payload: &[u8],
     published: &[Published],
+    clients: &[Client],
 ) -> Result<(), String> {
     let own = |other: &&mut Subscription| other.client == client && other.id == id;
     let Some(subscription) = subscriptions.iter_mut().find(own) else {
@@ -50,7 +51,10 @@ pub fn note(
         return Ok(());
     }
     let number = payload.first_chunk().map_or(u32::MAX, |bytes| u32::from_le_bytes(*bytes));
-    let message = published.get(number as usize).ok_or("a payload that nobody published")?;
+    let Some(message) = published.get(number as usize) else {
+        let is_hostile = clients.iter().any(|client| client.has_garbage_payload(payload));
+        return if is_hostile { Ok(()) } else { Err("a payload that nobody published".to_owned()) };
+    };
     if message.account != subscription.account {
         return Err(format!("message {number} left its account"));
     }

@@ -462,7 +462,14 @@ impl Run {
             }
             News::Delivery { subscription, payload } => {
                 self.outcome.deliveries += 1;
-                oracle::note(&mut self.subscriptions, client, subscription, &payload, &self.published)?;
+                oracle::note(
+                    &mut self.subscriptions,
+                    client,
+                    subscription,
+                    &payload,
+                    &self.published,
+                    &self.clients,
+                )?;
             }
             News::Ended => {
                 self.tell(|| format!("client {client} is told to go"));

@@ -124,17 +124,23 @@ impl Replicator<'_> {
             .targets
             .all()
             .filter(|&node| self.is_serving && group.replica_on(node).is_none());
-        let nodes: Vec<NodeId> = lagging
+        let mut nodes: Vec<NodeId> = lagging
             .chain(new)
             .filter(|&node| node != turn.common.network.node && view.is_reachable(node))
             .collect();
         if nodes.is_empty() {
             return;
         }
+        let stalled = &mut self.group.leading.stalled_nodes;
+        if nodes.iter().all(|node| stalled.contains(node)) {
+            stalled.clear();
+        }
+        nodes.retain(|node| !stalled.contains(node));
         let node = nodes[turn.random() as usize % nodes.len()];
         let ticket = turn.random() >> 1;
         if !self.can_copy_to(node, turn)
-            || self.needs_slot() && !turn.common.network.catch_ups.may_send(group.id, node, turn.clock.now)
+            || self.needs_slot()
+                && !turn.common.network.catch_ups.may_send(self.group.id, node, turn.clock.now)
         {
             return;
         }
@@ -261,8 +267,10 @@ impl Replicator<'_> {
         let leading = &mut self.group.leading;
         let Some(session) = leading.catch_up.as_deref_mut() else { return false };
         if session.deadline <= now || session.node_changes != turn.common.network.view.changes(session.node) {
-            leading.catch_up_failures =
-                (leading.catch_up_failures + u32::from(session.deadline <= now)).min(DOUBLINGS_MAX);
+            if session.deadline <= now {
+                leading.catch_up_failures = (leading.catch_up_failures + 1).min(DOUBLINGS_MAX);
+                leading.stalled_nodes.insert(session.node);
+            }
             self.end_catch_up();
             return false;
         }

@@ -167,7 +167,8 @@ impl Replicator<'_> {
                 replica != group.base.replica && can_store && health != Health::Full && health <= worst
             })
         };
-        let is_at_fault = is_waiting && could_commit(Health::Unfit);
+        let cannot_serve = self.has_outdated_record && !self.is_serving;
+        let is_at_fault = (is_waiting || cannot_serve) && could_commit(Health::Unfit);
         // An unfit follower may be waiting for its disk, so the leader is slower to blame itself.
         let checks_max = if could_commit(Health::Fit) { STUCK_CHECKS_MAX } else { 2 * STUCK_CHECKS_MAX };
         let extra_checks = (group.consensus.first_uncommitted_bytes() / BYTES_PER_CHECK) as u64;
@@ -175,7 +176,12 @@ impl Replicator<'_> {
         if group.leading.stuck_checks >= checks_max + extra_checks {
             group.unfit_until = turn.clock.now + UNFIT_NANOS;
             turn.common.network.no_progress_until = turn.clock.now + NO_PROGRESS_NANOS;
-            return self.give_way("it has committed nothing, although a majority responds", turn);
+            let reason = if cannot_serve {
+                "its copy of the cluster's metadata is outdated"
+            } else {
+                "it has committed nothing, although a majority responds"
+            };
+            return self.give_way(reason, turn);
         }
         // Uncommitted messages that full followers drop would block every deletion. The next leader
         // overwrites them. If there can be none, this one still serves reads.

@@ -32,6 +32,9 @@ impl Stream {
 
     /// Returns `None` if the stream runs without Raft.
     pub fn replicator(&mut self, turn: &Turn<'_>) -> Option<Replicator<'_>> {
+        let has_outdated_record = self.key.number != METADATA
+            && turn.common.network.view.is_loaded
+            && !self.has_current_record(turn);
         let cluster = self.cluster.as_deref_mut()?;
         let node = turn.common.network.node;
         Some(Replicator {
@@ -43,6 +46,7 @@ impl Stream {
             is_exporting: self.export.is_some(),
             is_new: cluster.record.as_ref().is_some_and(|record| record.phase == Phase::Creating),
             is_wanted: cluster.record.as_ref().is_none_or(|record| record.assignment.targets.contains(node)),
+            has_outdated_record,
             unsupported_until: &mut cluster.unsupported_until,
         })
     }

@@ -13,7 +13,7 @@ use crate::machine::export::Exporter;
 use crate::machine::state::Machine;
 use crate::store::flush::{HardState, Mark};
 use crate::stream::log::Log;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// Why a group has lost its leader.
@@ -133,6 +133,8 @@ pub struct Leading {
     pub catch_up_at: u64,
     /// The number of consecutive catch-ups that timed out. Each doubles the timeout of a step.
     pub catch_up_failures: u32,
+    /// The nodes whose catch-up has timed out. Other nodes go first, so that a stalled one delays them once.
+    pub stalled_nodes: BTreeSet<NodeId>,
     /// Set after a catch-up, until the replica has the entries that followed it.
     pub pin: Option<Pin>,
     /// The sequence from which the next offer to full replicas looks for removed messages.
@@ -421,6 +423,8 @@ pub struct Replicator<'a> {
     pub is_new: bool,
     /// The metadata assigns a replica to this node, or has no record of the stream.
     pub is_wanted: bool,
+    /// This node's copy of the metadata is older than the stream's log, so it cannot serve the stream.
+    pub has_outdated_record: bool,
     /// See `Clustered::unsupported_until`.
     pub unsupported_until: &'a mut u64,
 }

@@ -1,5 +1,6 @@
 //! The health of a node: how it is reported, and how it affects the placement of new streams.
 
+use super::invariants::META;
 use super::replacement::is_healthy;
 use super::versions::{assert_warned, status};
 use super::world::{Cluster, each_seed};
@@ -71,6 +72,42 @@ fn a_node_with_a_stalled_disk_hands_over_its_idle_streams() {
         );
         cluster.pass(6 * SECOND);
         assert_ne!(cluster.leader("S"), leader);
+    });
+}
+
+#[test]
+fn a_stalled_node_delays_the_other_replicas_of_a_new_stream_only_once() {
+    each_seed(24, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        let [leader, stalled] = cluster.roles(META);
+        cluster.nodes[stalled].is_disk_hung = true;
+        let start = cluster.env.now;
+        let config = crate::client::stream_config("S", json!({ "num_replicas": 3 }));
+        cluster.must(leader, "STREAM.CREATE.S", config);
+        assert!(cluster.env.now - start < 4 * SECOND, "it took {} ns", cluster.env.now - start);
+    });
+}
+
+#[test]
+fn a_leader_with_outdated_metadata_gives_way() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let [controller, outdated, other] = cluster.roles(META);
+        cluster.move_leader("S", other);
+        cluster.env.network.held.insert((controller, outdated));
+        let config = crate::client::stream_config("S", json!({ "num_replicas": 3, "max_msgs": 50 }));
+        cluster.retry(other, "STREAM.UPDATE.S", config);
+        cluster.pass(SECOND / 10);
+        cluster.must(
+            other,
+            "STREAM.LEADER.STEPDOWN.S",
+            json!({ "placement": { "preferred": format!("n{outdated}") } }),
+        );
+        cluster.pass(SECOND / 10);
+        assert!(cluster.nodes[outdated].view("S").is_some_and(|view| view.is_leader));
+        cluster.pass(6 * SECOND);
+        assert_warned(&cluster, "metadata is outdated");
+        assert_eq!(cluster.fill(other, "S", 1).len(), 1);
     });
 }
 

@@ -151,7 +151,8 @@ fn catch_up_finishes_under_load_after_a_crash_of_either_end() {
         let mut stored = cluster.fill(one, "S", 200);
         [Cluster::lose_power, Cluster::wipe][seed as usize % 2](&mut cluster, laggard);
         stored.extend(cluster.fill(one, "S", 300));
-        // A restart empties the in-memory log, so only a copy can help the laggard.
+        // A restart after a checkpoint empties the in-memory log, so only a copy can help the laggard.
+        cluster.pass(SECOND);
         [one, other].into_iter().for_each(|node| cluster.stop(node));
         cluster.heal();
         cluster.nodes[laggard].disk_latency = 3 * MILLISECOND;

@@ -64,7 +64,8 @@ fn overwritten_entries_never_return() {
             });
             cluster.wait_for("a checkpoint", |cluster| checkpoints(cluster) > before);
             stored.extend(cluster.fill(other, "S", 3));
-            cluster.pass(2 * SECOND);
+            // A publish that Raft has not taken would go to the next leader, until it times out.
+            cluster.pass(5 * SECOND);
             cluster.heal_network();
             let limit = cluster.nodes[old].disk_operations + operations;
             let was_cut = cluster.run_until(2 * SECOND, |it| it.nodes[old].disk_operations >= limit);
