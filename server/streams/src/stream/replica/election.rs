@@ -88,7 +88,7 @@ impl Replicator<'_> {
         if !self.is_wanted && group.ticks.is_multiple_of(4 * SLOW_TICKS) {
             Message::Replica(ReplicaMessage::Stray(group.base.replica)).broadcast(group.id, turn);
         }
-        if self.may_quiesce(&turn.common.network.view) && !self.return_to_preferred(false, turn) {
+        if self.may_quiesce(&turn.common.network.view, now) && !self.return_to_preferred(false, turn) {
             for (_, node) in self.group.consensus.members.all() {
                 ReplicaMessage::Quiesce(self.group.consensus.last()).send(node, self.group.id, turn);
             }

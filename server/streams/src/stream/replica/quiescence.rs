@@ -10,7 +10,7 @@ const IDLE_TICKS: u64 = 10;
 
 impl Replicator<'_> {
     /// On the leader: whether the group is idle, and every reachable member has the whole log.
-    pub(super) fn may_quiesce(&self, view: &View) -> bool {
+    pub(super) fn may_quiesce(&self, view: &View, now: u64) -> bool {
         let group = &*self.group;
         let leading = &self.group.leading;
         let members = &self.group.consensus.members;
@@ -26,6 +26,8 @@ impl Replicator<'_> {
             && self.log.is_empty()
             && leading.catch_up.is_none()
             && leading.successor.is_none()
+            // An unhealthy leader whose transfer has failed must try again.
+            && (group.health == Health::Fit || leading.transfer_at <= now)
             && leading.wanted_round <= group.consensus.confirmed_round
             && group.outgoing_voters().is_none()
             && members.has_quorum(|replica| group.is_reachable(replica, view))

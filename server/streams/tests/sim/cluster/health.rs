@@ -112,6 +112,25 @@ fn a_leader_with_outdated_metadata_gives_way() {
 }
 
 #[test]
+fn an_idle_leader_with_a_full_disk_repeats_a_failed_transfer() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let [leader, successor] = cluster.roles("S");
+        cluster.env.network.held.insert((leader, successor));
+        let placement = json!({ "placement": { "preferred": format!("n{successor}") } });
+        cluster.must(leader, "STREAM.LEADER.STEPDOWN.S", placement);
+        cluster.nodes[successor].is_paused = true;
+        cluster.pass(SECOND / 4);
+        cluster.kill(successor);
+        cluster.heal();
+        cluster.nodes[leader].disk.capacity = Some(0);
+        cluster.send(leader, "S.last", "", "");
+        cluster.pass(5 * SECOND);
+        assert_ne!(cluster.leader("S"), leader);
+    });
+}
+
+#[test]
 fn a_follower_that_gets_no_entries_is_not_healthy() {
     each_seed(2, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
