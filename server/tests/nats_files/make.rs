@@ -200,5 +200,7 @@ pub fn file(seed: u64) -> String {
             text.insert_str(0, &format!("{name}: {value}\n"));
         }
     }
+    // Only ringbolt accepts CRLF at the end of a block string.
+    let text = text.replace("\n)\r\n", "\n)\n");
     if once_in(random, 10) { format!("{{{text}}}") } else { text }
 }

@@ -68,9 +68,16 @@ fn compare_generations(servers: &Servers, seeds: Range<u64>, unordered: bool) {
         let known = pages::settled(&monitoring, &people);
         for _ in 0..QUERIES_A_POPULATION {
             let query = queries::query(dice, &people, unordered);
-            let said = [0, 1].map(|place| pages::ask(monitoring[place], &query.path(&known[place])));
-            let [theirs, ours] = [0, 1].map(|place| query.comparable(&said[place], &known[place]));
-            let differences = differences("", &theirs, &ours);
+            let compare = || {
+                let said = [0, 1].map(|place| pages::ask(monitoring[place], &query.path(&known[place])));
+                let [theirs, ours] = [0, 1].map(|place| query.comparable(&said[place], &known[place]));
+                differences("", &theirs, &ours)
+            };
+            let mut differences = compare();
+            // nats-server pings a client when it lists it, and may show that `PING` as pending.
+            if differences.iter().any(|line| line.ends_with("/pending_bytes: 6  0")) {
+                differences = compare();
+            }
             assert!(
                 differences.is_empty(),
                 "RINGBOLT_FIRST_SEED={} RINGBOLT_SEEDS={}, {}\n{done:#?}\nnats-server and ringbolt:\n{}",

@@ -130,6 +130,7 @@ impl Known {
                     self.is_retained && is_cumulative && past.has_last_try && past.has_redeliveries,
                 ),
                 ("ack policy all out of order", is_cumulative && is_of_redelivery && open > 0),
+                ("a redelivery exceeds max_bytes", past.has_redeliveries && open > 1 && is_refused()),
                 ("a limit unblocks a consumer", evicts && is_blocked),
                 ("a removal under ack policy all", makes_gap && is_cumulative && open > 1),
                 (
@@ -186,12 +187,15 @@ impl Known {
     pub fn excuse(&self, step: &str, difference: &Difference) -> Option<&'static str> {
         let kind = difference.kind.as_str();
         let is_of_consumers = !kind.starts_with('[') && (step.contains("CONSUMER") || !kind.contains(INBOX));
+        // nats-server goes on to check the other headers of a message whose id it has forgotten.
+        let is_only_our_duplicate = kind.ends_with("duplicate [true, false]")
+            || kind.starts_with("[None, Some(") && step.contains("Nats-Msg-Id");
         match kind {
             _ if kind.ends_with("Some(10074)]") && self.is_replicated => Some("only ringbolt is a cluster"),
             "[Some(10099), None]" | "[Some(10099), Some(10012)]" if self.consumers.len() > 1 => {
                 Some("a worker drops its filter")
             }
-            _ if self.has_new_window && self.is_retained && kind.ends_with("duplicate [true, false]") => {
+            _ if self.has_new_window && self.is_retained && is_only_our_duplicate => {
                 Some("ids outlast an update")
             }
             _ if self.stream["discard"] == "new"

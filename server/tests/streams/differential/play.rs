@@ -11,7 +11,7 @@
 use super::known::Known;
 use super::replicated::{as_standalone, extra_rest, with_replicas};
 use super::view::{Difference, difference, view};
-use crate::harness::server::Server;
+use crate::harness::server::{Server, await_some};
 use crate::streams::wire::{INBOX, Nats};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -37,7 +37,11 @@ impl Play {
             names
                 .iter()
                 .for_each(|name| client.publish(&format!("$JS.API.STREAM.DELETE.{name}"), "clean", &[], ""));
-            names.iter().for_each(|_| drop(client.message("clean")));
+            let mut missing = names.len();
+            await_some(&format!("the answers of {} to the deletions of {user}", server.nats), || {
+                missing -= client.drain().iter().filter(|message| message.sid == "clean").count();
+                (missing == 0).then_some(())
+            });
             client.drain();
             assert_eq!(client.api("STREAM.NAMES", "")["total"], 0);
             client
