@@ -100,3 +100,17 @@ fn the_stored_subject_follows_the_ack_subject() {
 fn accounts_are_pooled_by_fnv_1a() {
     assert_eq!(u32::from(link::pool_index("a", 1000)), 0xe40c_292c_u32 % 1000);
 }
+
+#[test]
+fn the_commands_of_a_gateway_are_info_lines_that_may_be_split_anywhere() {
+    let (mut bytes, limits) = (Vec::new(), link::Limits { line_bytes_max: 200, ..LIMITS });
+    encode::interest_only_mode(&mut bytes, "east", "$G");
+    check(&bytes);
+    for (line, command) in bytes.split_inclusive(|&byte| byte == b'\n').zip([2, 3]) {
+        assert!((0..line.len()).all(|end| parse(&line[..end], OLD, &limits) == Ok(Parsed::IncompleteLine)));
+        let Ok(Parsed::Op { op: Op::Info(json), .. }) = parse(line, OLD, &limits) else { panic!("not INFO") };
+        let extension: link::InfoExtension = serde_json::from_slice(json).unwrap();
+        assert_eq!((extension.gateway_cmd, &*extension.gateway_cmd_payload), (command, "JEc="));
+        assert_eq!(serde_json::from_slice::<Info>(json).unwrap().gateway, "east");
+    }
+}

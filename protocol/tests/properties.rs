@@ -18,7 +18,7 @@ use ringbolt_protocol::varint;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: 1 << 20 };
 
-fn config() -> ProptestConfig {
+pub fn config() -> ProptestConfig {
     let failure_persistence = Some(Box::new(FileFailurePersistence::Off) as _);
     ProptestConfig { failure_persistence, ..ProptestConfig::with_cases(2048) }
 }

@@ -11,6 +11,7 @@ mod notices;
 mod properties;
 mod proxy;
 mod released_api;
+mod s2;
 mod schema;
 mod split;
 mod subjects;

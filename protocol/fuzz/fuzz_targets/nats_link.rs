@@ -1,4 +1,4 @@
-//! Arbitrary bytes on a route or leaf node connection.
+//! Arbitrary bytes on a route, a gateway or a leaf node connection.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -5,6 +5,7 @@ pub mod nats_client;
 pub mod nats_link;
 pub mod nats_parse;
 pub mod proxy_header;
+pub mod s2_stream;
 pub mod subject_pattern;
 pub mod websocket_frames;
 pub mod websocket_head;

@@ -1,6 +1,6 @@
 //! Properties of the server-to-server parser that hold for any input.
 
-use ringbolt_protocol::nats::link::{self, Framing, Limits, Op, Parsed, encode, parse};
+use ringbolt_protocol::nats::link::{self, Framing, Info, InfoExtension, Limits, Op, Parsed, encode, parse};
 
 /// Small enough for short inputs to reach.
 pub const LIMITS: Limits = Limits { line_bytes_max: 96, payload_bytes_max: 64 };
@@ -18,6 +18,9 @@ pub fn check(whole: &[u8]) {
             check_prefixes(input, framing);
             let Ok(Parsed::Op { op, consumed }) = parse(input, framing, &LIMITS) else { break };
             check_round_trip(op, framing);
+            if let (Op::Info(json), OLD) = (op, framing) {
+                check_info(json);
+            }
             input = &input[consumed..];
         }
     }
@@ -69,4 +72,20 @@ fn check_round_trip(op: Op<'_>, framing: Framing) {
         let limits = Limits { line_bytes_max: LIMITS.line_bytes_max + 1, ..LIMITS };
         assert_eq!(parse(&bytes, framing, &limits), Ok(Parsed::Op { op, consumed: bytes.len() }));
     }
+}
+
+/// Whatever a peer's `INFO` says, it can be passed on in one line that says the same.
+fn check_info(json: &[u8]) {
+    let read = |json: &[u8]| {
+        Some((
+            serde_json::from_slice::<Info>(json).ok()?,
+            serde_json::from_slice::<InfoExtension>(json).ok()?,
+        ))
+    };
+    let Some((info, extension)) = read(json) else { return };
+    let mut line = Vec::new();
+    encode::extended_info(&mut line, &info, &extension);
+    let parsed = parse(&line, OLD, &Limits { line_bytes_max: line.len(), ..LIMITS });
+    let Ok(Parsed::Op { op: Op::Info(again), consumed }) = parsed else { panic!("{parsed:?}") };
+    assert_eq!((read(again), consumed), (Some((info, extension)), line.len()));
 }

@@ -230,9 +230,16 @@ counters! {
         Counter "dead_letters_forgotten", "Dead letters discarded for lack of space." => DeadLettersForgotten;
         Counter "dead_letters_replayed", "Dead letters published again by a replay." => DeadLettersReplayed;
     }
-    "Routes and leaf nodes" {
+    "Routes, gateways and leaf nodes" {
         Gauge "routes", "Established route connections." => Routes;
         Gauge "leaves", "Established leaf node connections." => Leaves;
+        Gauge "gateways_outbound", "Established gateways to other clusters." => GatewaysOutbound;
+        Gauge "gateways_inbound", "Established gateways from servers of other clusters." => GatewaysInbound;
+        Gauge "remote_streams", "Streams of other clusters that this server knows." => RemoteStreams;
+        Gauge "remote_streams_unreachable", "Those whose cluster has no gateway now."
+            => RemoteStreamsUnreachable;
+        Gauge "stream_conflicts", "Streams that share a name or a subject with another cluster's."
+            => StreamConflicts;
         Gauge "link_interest", "Subscriptions that peers have announced." => LinkInterest;
         Counter "link_messages_in", "Messages received from other servers." => LinkMessagesIn;
         Counter "link_messages_out", "Messages queued for other servers." => LinkMessagesOut;

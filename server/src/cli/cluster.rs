@@ -1,4 +1,4 @@
-//! `ringbolt-server cluster`: starts, shows and stops a cluster on this host, for development and tests.
+//! `ringbolt-server cluster`: starts, shows and stops clusters on this host, for development and tests.
 //!
 //! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
 
@@ -28,7 +28,8 @@ pub fn command() -> Command {
         .value_parser(value_parser!(PathBuf))
         .global(true)
         .help("Directory for the logs and addresses of the nodes");
-    let nodes = Arg::new("nodes").value_name("NODES").default_value("3").help("Number of nodes");
+    let nodes =
+        Arg::new("nodes").value_name("NODES").default_value("3").help("Number of nodes in each cluster");
     let port = Arg::new("port")
         .long("port")
         .value_name("PORT")
@@ -38,12 +39,17 @@ pub fn command() -> Command {
         .about("Start the nodes that are not running, and wait until all are connected")
         .arg(nodes.value_parser(value_parser!(u16).range(1..=i64::from(NODES_MAX))))
         .arg(port.value_parser(value_parser!(u16).range(..=i64::from(u16::MAX - NODES_MAX))))
+        .arg(
+            arg!(--clusters <N> "Number of clusters, which gateways connect")
+                .default_value("1")
+                .value_parser(value_parser!(u16).range(1..=i64::from(NODES_MAX))),
+        )
         .arg(arg!(--streams "Enable replicated streams, with a store in each node's directory"))
         .arg(
             Arg::new("flags").value_name("FLAG").num_args(0..).last(true).help("Server flags for every node"),
         );
     Command::new("cluster")
-        .about("Start, show or stop a cluster on this host")
+        .about("Start, show or stop one or several clusters on this host")
         .subcommand_required(true)
         .arg(directory)
         .subcommand(start)
@@ -77,15 +83,27 @@ struct Plan {
     #[serde(default)]
     streams: bool,
     flags: Vec<String>,
+    /// The number of clusters, if there are several.
+    #[serde(default)]
+    clusters: Option<u16>,
+}
+
+impl Plan {
+    /// The cluster of the node with this index.
+    fn cluster_of(&self, index: u16) -> String {
+        self.clusters.map_or("local".to_owned(), |_| format!("cluster{}", index / self.nodes + 1))
+    }
 }
 
 /// While any node runs, omitted arguments keep their earlier values, so a revived node is like the others.
 fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
-    let [nodes, port] = ["nodes", "port"].map(|key| *matches.get_one::<u16>(key).expect("it has a default"));
+    let number = |key| *matches.get_one::<u16>(key).expect("it has a default");
+    let (nodes, port, clusters) =
+        (number("nodes"), number("port"), Some(number("clusters")).filter(|&count| count > 1));
     let flags = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
     let streams = matches.get_flag("streams");
     if !Node::all(directory).any(|node| node.is_running()) {
-        return Ok(Plan { nodes, port, streams, flags });
+        return Ok(Plan { nodes, port, streams, flags, clusters });
     }
     let earlier =
         std::fs::read(directory.join("plan")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -94,7 +112,12 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
         return Err("the running nodes have no streams: run `cluster stop` first".to_owned());
     }
     let is_given = |key| matches.value_source(key) == Some(ValueSource::CommandLine);
+    let has_other_size = earlier.clusters.is_some() && is_given("nodes") && nodes != earlier.nodes;
+    if has_other_size || is_given("clusters") && clusters.is_some() != earlier.clusters.is_some() {
+        return Err("the running nodes are grouped differently: run `cluster stop` first".to_owned());
+    }
     Ok(Plan {
+        clusters: if is_given("clusters") { clusters } else { earlier.clusters },
         nodes: if is_given("nodes") { nodes } else { earlier.nodes },
         port: if is_given("port") { port } else { earlier.port },
         streams: earlier.streams,
@@ -104,19 +127,43 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
 
 fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> Result<(), String> {
     let plan = plan(directory, matches)?;
-    let (count, port) = (plan.nodes, plan.port);
+    let (count, port) = (plan.nodes * plan.clusters.unwrap_or(1), plan.port);
+    if count > NODES_MAX {
+        return Err(format!("all clusters together may have {NODES_MAX} nodes"));
+    }
     if plan.streams && count < 2 {
         return Err("--streams needs at least 2 nodes".to_owned());
     }
-    let running = || Node::all(directory).filter_map(|node| node.ports()).collect::<Vec<Value>>();
+    let running = || {
+        let nodes = (0..).zip(Node::all(directory));
+        nodes.filter_map(|(index, node)| Some((plan.cluster_of(index), node.ports()?))).collect::<Vec<_>>()
+    };
     for (index, node) in (0..count).zip(Node::all(directory)).filter(|(_, node)| !node.is_running()) {
-        let routes: Vec<String> = running().iter().map(|ports| text(&ports["cluster"])).collect();
-        let mut command = node
-            .command(if port == 0 { 0 } else { port + index }, &routes.join(","))
-            .map_err(named(&node.folder))?;
+        let (cluster, others) = (plan.cluster_of(index), running());
+        let listeners = |name: &str, key: &str| {
+            let nodes = others.iter().filter(|(other, _)| other == name);
+            nodes.map(|(_, ports)| text(&ports[key])).collect::<Vec<_>>().join(",")
+        };
+        let mut command =
+            node.command(if port == 0 { 0 } else { port + index }, &cluster).map_err(named(&node.folder))?;
+        if plan.clusters.is_none() || plan.nodes > 1 {
+            command.args(["--cluster", "127.0.0.1:0", "--cluster-routes", &listeners(&cluster, "cluster")]);
+        }
+        if plan.clusters.is_some() {
+            command.args(["--gateway", &node.address("gateway")]);
+            // The remaining clusters are discovered.
+            if let Some((name, _)) = others.iter().find(|(other, _)| *other != cluster) {
+                command.args([
+                    "--gateway-remote-name",
+                    name,
+                    "--gateway-remote-urls",
+                    &listeners(name, "gateway"),
+                ]);
+            }
+        }
         if plan.streams {
             command.arg("--streams-directory").arg(node.folder.join("store"));
-            command.args(["--cluster-expected-nodes", &count.to_string()]);
+            command.args(["--cluster-expected-nodes", &plan.nodes.to_string()]);
         }
         command.args(&plan.flags);
         children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
@@ -131,16 +178,19 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
     }
     let (all, file) = (running(), directory.join("plan"));
     replace(&file, &serde_json::json!(plan).to_string()).map_err(named(&file))?;
-    let is_connected = |ports: &Value| {
-        let page = page(ports, "/varz");
-        let pool = page["cluster"]["pool_size"].as_u64().unwrap_or(0);
-        page["remotes"] == all.len() - 1
-            && page["routes"].as_u64() >= Some((pool + 1) * (all.len() as u64 - 1))
-            && (!plan.streams || can_place_replicas(ports, all.len()))
-    };
-    wait_until(|| all.iter().all(is_connected))
+    wait_until(|| all.iter().all(|node| is_connected(node, &all, &plan)))
         .then_some(())
         .ok_or_else(|| format!("the nodes did not connect: see the logs in {}", directory.display()))
+}
+
+/// Whether a node has all its routes and gateways. Each node is given with its cluster.
+fn is_connected((cluster, ports): &(String, Value), all: &[(String, Value)], plan: &Plan) -> bool {
+    let (varz, peers) = (page(ports, "/varz"), all.iter().filter(|(other, _)| other == cluster).count() - 1);
+    let (pool, gateways) = (varz["cluster"]["pool_size"].as_u64().unwrap_or(0), page(ports, "/gatewayz"));
+    varz["remotes"] == peers
+        && varz["routes"].as_u64() >= Some((pool + 1) * peers as u64)
+        && all.iter().all(|(other, _)| other == cluster || gateways["outbound_gateways"][other].is_object())
+        && (!plan.streams || plan.nodes == 1 || can_place_replicas(ports, peers + 1))
 }
 
 fn can_place_replicas(ports: &Value, count: usize) -> bool {
@@ -166,10 +216,13 @@ fn stop(nodes: &[Node]) -> Result<String, String> {
 }
 
 fn status(nodes: &[Node]) -> String {
-    let line = |[name, pid, nats, native, admin, peers, clients]: [String; 7]| {
-        format!("{name:<7} {pid:<8} {nats:<16} {native:<16} {admin:<16} {peers:<6} {clients}\n")
+    let has_gateways = nodes.iter().filter_map(Node::ports).any(|ports| ports["gateway"].is_string());
+    let line = |[name, pid, nats, native, admin, peers, clients, cluster]: [String; 8]| {
+        let last = if has_gateways { format!("{clients:<8} {cluster}") } else { clients };
+        format!("{name:<7} {pid:<8} {nats:<16} {native:<16} {admin:<16} {peers:<6} {last}\n")
     };
-    let mut table = line(["node", "pid", "nats", "native", "admin", "peers", "clients"].map(str::to_owned));
+    let mut table =
+        line(["node", "pid", "nats", "native", "admin", "peers", "clients", "cluster"].map(str::to_owned));
     for node in nodes {
         table += &node.ports().map_or(format!("{:<7} stopped\n", node.name), |ports| {
             let [pid, nats, native, admin] = ["pid", "nats", "native", "admin"].map(|key| text(&ports[key]));
@@ -182,6 +235,7 @@ fn status(nodes: &[Node]) -> String {
                 admin,
                 text(&page["remotes"]),
                 text(&page["connections"]),
+                text(&page["gateway"]["name"]),
             ])
         });
     }
@@ -224,7 +278,7 @@ impl Node {
         format!("127.0.0.1:{}", last_port().unwrap_or(0))
     }
 
-    fn command(&self, port: u16, routes: &str) -> std::io::Result<process::Command> {
+    fn command(&self, port: u16, cluster: &str) -> std::io::Result<process::Command> {
         std::fs::create_dir_all(&self.folder)?;
         let lock = File::create(self.folder.join("lock"))?;
         lock.try_lock()?;
@@ -232,21 +286,12 @@ impl Node {
         let log = File::create(self.folder.join("log"))?;
         let mut command = process::Command::new(std::env::current_exe()?);
         command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
-        command.args([
-            "--name",
-            &self.name,
-            "--nats",
-            &format!("127.0.0.1:{port}"),
-            "--cluster-routes",
-            routes,
-        ]);
-        command
-            .args(["--cluster", "127.0.0.1:0", "--admin", &self.address("admin"), "--ports-file"])
-            .arg(self.folder.join("ports"));
+        command.args(["--name", &self.name, "--nats", &format!("127.0.0.1:{port}")]);
+        command.args(["--admin", &self.address("admin"), "--ports-file"]).arg(self.folder.join("ports"));
         // These are variables so that flags can override them.
         let native = self.address("native");
         let defaults =
-            [("NATIVE", &*native), ("CLUSTER_NAME", "local"), ("SHARDS", "1"), ("WAIT", "efficient")];
+            [("NATIVE", &*native), ("CLUSTER_NAME", cluster), ("SHARDS", "1"), ("WAIT", "efficient")];
         command.envs(defaults.map(|(key, value)| (format!("RINGBOLT_{key}"), value)));
         Ok(command)
     }

@@ -78,6 +78,7 @@ pub(super) fn secured(
             Listener::WebSocket => sources.websocket_tls.as_deref(),
             Listener::Cluster => sources.sections(Section::ClusterTls).next(),
             Listener::Leaf => sources.sections(Section::LeafTls).next(),
+            Listener::Gateway => sources.sections(Section::GatewayTls).next(),
             _ => None,
         };
         let own = own.unwrap_or(sources);
@@ -85,10 +86,10 @@ pub(super) fn secured(
     })
 }
 
-/// Checks that a reload keeps the link listeners, and reads the files of leaf remotes.
+/// Checks that a reload keeps the link listeners, and reads the files of leaf remotes and gateways.
 fn check_links(config: &Config, listening: &Config) -> Result<(), ConfigError> {
     let error = |key: &str, message: String| ConfigError { key: key.to_owned(), message };
-    for listener in [Listener::Cluster, Listener::Leaf] {
+    for listener in Listener::OF_LINKS {
         if config.address_of(listener).is_some() != listening.address_of(listener).is_some() {
             return Err(error(
                 listener.key(),
@@ -99,8 +100,16 @@ fn check_links(config: &Config, listening: &Config) -> Result<(), ConfigError> {
     if config.links.is_enabled && !listening.links.is_enabled {
         return Err(error("leafnodes", "adding the first remote requires a restart".to_owned()));
     }
-    for remote in &config.links.remotes {
-        let key = format!("leaf remote {}", remote.urls[0].url.endpoint);
+    if config.links.gateway.is_some()
+        && config.links.settings.cluster_name != listening.links.settings.cluster_name
+    {
+        return Err(error("cluster_name", "renaming a cluster with gateways requires a restart".to_owned()));
+    }
+    let leaf_remotes = config.links.remotes.iter().map(|remote| ("leaf remote", remote));
+    for (kind, remote) in
+        leaf_remotes.chain(config.links.remote_gateways.iter().map(|remote| ("gateway", remote)))
+    {
+        let key = format!("{kind} {}", remote.urls[0].url.endpoint);
         if let Some(source) = &remote.key {
             source.load().map_err(|message| error(&key, message))?;
         }
@@ -111,7 +120,7 @@ fn check_links(config: &Config, listening: &Config) -> Result<(), ConfigError> {
     config.check_links()
 }
 
-/// Masks the secrets of routes and leaf nodes in the command line, which every user of the host can read.
+/// Masks the secrets of links in the command line, which every user of the host can read.
 pub(super) fn hide_link_secrets(sources: &Sources) {
     let values = SETTINGS
         .iter()

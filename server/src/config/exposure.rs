@@ -22,6 +22,7 @@ impl Config {
             Listener::Admin => self.admin,
             Listener::Cluster => self.links.cluster,
             Listener::Leaf => self.links.leaf,
+            Listener::Gateway => self.links.gateway,
         }
     }
 
@@ -46,6 +47,7 @@ impl Config {
                 (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
                 _ if self.security.open => return None,
                 (_, Listener::Cluster) => "set cluster_user and cluster_password, use TLS, or set open = yes",
+                (_, Listener::Gateway) => "set gateway_user and gateway_password, use TLS, or set open = yes",
                 (_, Listener::Leaf) => "set leaf_user and leaf_password or access_file, or set open = yes",
                 _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or set open = yes",
             };
@@ -75,6 +77,7 @@ impl Config {
             Listener::Admin => self.security.admin.exist(),
             Listener::Cluster => self.links.routes_need_login(),
             Listener::Leaf => self.leaves_need_login(),
+            Listener::Gateway => self.links.gateways_need_login(),
         };
         match tls {
             Some(tls) if asks || tls.clients != ClientCertificates::Unasked => None,

@@ -68,8 +68,9 @@ impl Config {
         if !is_implicit || !self.trust.operators.is_empty() {
             return;
         }
-        if self.leaf_accounts().any(|name| name == SYSTEM_ACCOUNT) {
-            // The system users of the peer monitor this server through the link.
+        if self.leaf_accounts().any(|name| name == SYSTEM_ACCOUNT) || self.links.gateway.is_some() {
+            // The system users of the peer monitor this server through the link. A nats-server beyond a
+            // gateway learns from its events that this server does not vote on streams.
             self.access.system_account = self.access.add_account(SYSTEM_ACCOUNT);
         } else if self.links.cluster.is_some() {
             // JetStream requests cross a route to nats-server in this account.

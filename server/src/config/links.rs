@@ -1,11 +1,11 @@
-//! The checked settings of routes and leaf nodes.
+//! The checked settings of routes, gateways and leaf nodes.
 
 use super::link_url::LinkUrl;
 use super::text;
 use super::tls::TlsSettings;
 use nkeys::KeyPair;
 use ringbolt_shard::auth::User;
-use ringbolt_shard::cluster::{Endpoint, LinkSettings};
+use ringbolt_shard::cluster::{Endpoint, LinkSettings, Liveness};
 use std::fmt;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
@@ -18,10 +18,14 @@ pub struct Links {
     pub is_enabled: bool,
     pub cluster: Option<SocketAddr>,
     pub leaf: Option<SocketAddr>,
+    pub gateway: Option<SocketAddr>,
     /// The core's part. `Config::resolved_links` adds the accounts, and the I/O layer the bound addresses.
     pub settings: LinkSettings,
     pub routes: Option<DialOptions>,
     pub discovery: Discovery,
+    /// For discovered clusters, and for the configured ones in their order.
+    pub gateways: Option<DialOptions>,
+    pub remote_gateways: Vec<DialOptions>,
     /// In the order of `settings.leaf_remotes`.
     pub remotes: Vec<DialOptions>,
     /// The users that exist only for leaf nodes, with the names of their accounts.
@@ -65,6 +69,29 @@ pub struct DialOptions {
     pub asks_no_masking: bool,
 }
 
+impl DialOptions {
+    /// The options of a route or a gateway, without URLs.
+    pub(super) fn between_servers(
+        tls: Option<TlsSettings>,
+        default_tls: fn() -> TlsSettings,
+        is_insecure: bool,
+        liveness: &Liveness,
+    ) -> DialOptions {
+        let timeout = Duration::from_nanos(liveness.handshake_nanos);
+        DialOptions {
+            urls: Vec::new(),
+            requires_tls: tls.is_some(),
+            tls: tls.unwrap_or_else(default_tls),
+            is_insecure,
+            connect_timeout: timeout,
+            hello_timeout: timeout,
+            key: None,
+            proxy: None,
+            asks_no_masking: false,
+        }
+    }
+}
+
 /// The source of the key that signs a hub's nonce.
 #[derive(Clone)]
 pub enum LeafKey {
@@ -83,6 +110,14 @@ impl Links {
         self.settings.routes.as_ref().is_some_and(|routes| !routes.access.users().is_empty())
     }
 
+    pub(super) fn gateways_need_login(&self) -> bool {
+        self.settings.gateways.as_ref().is_some_and(|gateways| !gateways.access.users().is_empty())
+    }
+
+    pub(super) fn all_dials(&self) -> impl Iterator<Item = &DialOptions> {
+        self.routes.iter().chain(&self.remotes).chain(&self.gateways).chain(&self.remote_gateways)
+    }
+
     pub(super) fn has_secrets(&self) -> bool {
         let has_login = |link: &LinkUrl| !link.url.user.is_empty() || !link.url.password.is_empty();
         let has_one = |dial: &DialOptions| {
@@ -92,9 +127,10 @@ impl Links {
                 || dial.urls.iter().chain(&dial.proxy).any(has_login)
         };
         self.routes_need_login()
+            || self.gateways_need_login()
             || self.discovery.multicast.is_some()
             || !self.leaf_users.is_empty()
-            || self.routes.iter().chain(&self.remotes).any(has_one)
+            || self.all_dials().any(has_one)
     }
 }
 

@@ -8,17 +8,20 @@ pub enum Listener {
     Admin,
     Cluster,
     Leaf,
+    Gateway,
 }
 
 impl Listener {
-    pub const ALL: [Listener; 6] = [
+    pub const ALL: [Listener; 7] = [
         Listener::Native,
         Listener::Nats,
         Listener::WebSocket,
         Listener::Admin,
         Listener::Cluster,
         Listener::Leaf,
+        Listener::Gateway,
     ];
+    pub const OF_LINKS: [Listener; 3] = [Listener::Cluster, Listener::Leaf, Listener::Gateway];
     pub const OF_CLIENTS: [Listener; 3] = [Listener::Native, Listener::Nats, Listener::WebSocket];
 
     /// The key of the setting that holds the listener's address.
@@ -30,6 +33,7 @@ impl Listener {
             Listener::Admin => "admin",
             Listener::Cluster => "cluster",
             Listener::Leaf => "leaf",
+            Listener::Gateway => "gateway",
         }
     }
 }

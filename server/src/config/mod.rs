@@ -16,6 +16,7 @@ mod parse;
 mod placement;
 mod read;
 mod read_discovery;
+mod read_gateways;
 mod read_keys;
 mod read_links;
 mod read_otlp;

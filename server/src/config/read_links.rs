@@ -6,23 +6,42 @@ use super::parse::{Reader, YES_OR_NO};
 use super::sections::Section;
 use super::settings::SETTINGS;
 use super::{ClientCertificates, Listener, Sources, TlsSettings};
+use ringbolt_protocol::duration::parse_duration;
+use ringbolt_protocol::nats::link::CompressionMode;
 use ringbolt_shard::auth::{Access, Credential, Rule, Rules, Secret, Transports, User};
-use ringbolt_shard::cluster::{Endpoint, LeafListener, LeafRemote, Liveness, RouteSettings, Url};
+use ringbolt_shard::cluster::{
+    Compression, Endpoint, LeafListener, LeafRemote, Liveness, RouteSettings, Url,
+};
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 pub(super) const ROUTE_PORT: u16 = 6222;
 const LEAF_PORT: u16 = 7422;
+pub(super) const WEBSOCKET_COMPRESSION: &str =
+    "compression is not supported on a leaf connection over WebSocket";
 
-fn default_tls() -> TlsSettings {
+pub(super) fn default_tls() -> TlsSettings {
     Reader::new(&Sources::defaults()).tls_settings()
+}
+
+fn add_warnings(links: &mut Links) {
+    if links.all_dials().any(|dial| dial.is_insecure) {
+        links.warnings.push("TLS certificates of dialled servers are not verified".to_owned());
+    }
+    let mut remotes = links.settings.leaf_remotes.iter().zip(&links.remotes);
+    let asks = |remote: &LeafRemote| {
+        !matches!(remote.compression.mode, CompressionMode::Off | CompressionMode::Accept)
+    };
+    if remotes.any(|(remote, dial)| asks(remote) && dial.urls.iter().any(LinkUrl::is_websocket)) {
+        links.warnings.push(WEBSOCKET_COMPRESSION.to_owned());
+    }
 }
 
 impl Reader<'_> {
     pub(super) fn links(&mut self, tls: &BTreeMap<Listener, TlsSettings>, warnings: &[String]) -> Links {
-        let [cluster, leaf] = ["cluster", "leaf"].map(|key| self.optional_address(key));
-        let mut links = Links { cluster, leaf, warnings: warnings.to_vec(), ..Links::default() };
+        let [cluster, leaf, gateway] = Listener::OF_LINKS.map(|which| self.optional_address(which.key()));
+        let mut links = Links { cluster, leaf, gateway, warnings: warnings.to_vec(), ..Links::default() };
         self.check_link_ports(&links);
         links.settings.cluster_name = self.word("cluster_name");
         links.settings.isolates_leaves = self.is_yes("leaf_isolate");
@@ -46,6 +65,7 @@ impl Reader<'_> {
                 "is presented to discovered nodes: give it in plain text".to_owned(),
             );
         }
+        self.gateways(&mut links, tls.get(&Listener::Gateway));
         let mut listener = self.leaf_listener();
         let mut remotes = self.sections(Section::LeafRemote, |own| {
             let tls = own.tls_settings();
@@ -57,10 +77,13 @@ impl Reader<'_> {
         if keys.any(|key| self.text(key) != defaults.value(key).unwrap_or_default()) {
             remotes.push(self.remote(default_tls(), listener.liveness));
         }
-        links.is_enabled = cluster.is_some() || leaf.is_some() || !remotes.is_empty();
+        links.is_enabled = cluster.or(leaf).or(gateway).is_some() || !remotes.is_empty();
         (links.settings.leaf_remotes, links.remotes) = remotes.into_iter().flatten().unzip();
         if links.is_enabled && self.path("capture_directory").is_some() {
-            self.fail("capture_directory", "cannot be combined with routes or leaf nodes".to_owned());
+            self.fail(
+                "capture_directory",
+                "cannot be combined with routes, gateways or leaf nodes".to_owned(),
+            );
         }
         let listed =
             self.sections(Section::LeafUser, |own| (own.leaf_user(true), own.is_yes("leaf_proxy_required")));
@@ -80,9 +103,7 @@ impl Reader<'_> {
         links.settings.leaf_listener = leaf.map(|_| listener);
         links.leaf_users =
             listed.into_iter().map(|own| own.0).chain([self.leaf_user(false)]).flatten().collect();
-        if links.routes.iter().chain(&links.remotes).any(|dial| dial.is_insecure) {
-            links.warnings.push("TLS certificates of dialled servers are not verified".to_owned());
-        }
+        add_warnings(&mut links);
         links
     }
 
@@ -100,9 +121,8 @@ impl Reader<'_> {
     }
 
     fn check_link_ports(&mut self, links: &Links) {
-        for own in
-            [("cluster", links.cluster), ("leaf", links.leaf)].into_iter().filter(|own| own.1.is_some())
-        {
+        let all = [("cluster", links.cluster), ("leaf", links.leaf), ("gateway", links.gateway)];
+        for own in all.into_iter().filter(|own| own.1.is_some()) {
             for key in Listener::ALL.map(Listener::key).into_iter().take_while(|key| *key != own.0) {
                 self.apart(&[
                     (key, self.text(key).to_socket_addrs().ok().and_then(|mut all| all.next())),
@@ -120,7 +140,7 @@ impl Reader<'_> {
                 "takes nats:// URLs, or tls:// if routes have certificates".to_owned(),
             );
         }
-        let (access, login) = self.route_login(&urls, tls);
+        let (access, login) = self.server_login("cluster", &urls, tls);
         let settings = RouteSettings {
             advertise: self.advertised("cluster_advertise"),
             urls: urls.iter().map(|link| link.url.clone()).collect(),
@@ -134,40 +154,38 @@ impl Reader<'_> {
             connect_retries: self.count("cluster_connect_retries", 0, u32::MAX as usize) as u32,
             connect_backoff: self.is_yes("cluster_connect_backoff"),
             no_advertise: self.is_yes("cluster_no_advertise"),
+            compression: self.compression("cluster"),
             liveness: self.liveness("cluster"),
             ..RouteSettings::default()
         };
         if settings.pool_size == 0 && !settings.pinned_accounts.is_empty() {
             self.fail("cluster_accounts", "needs pooling: set a positive pool size".to_owned());
         }
-        let timeout = Duration::from_nanos(settings.liveness.handshake_nanos);
-        let dial = DialOptions {
-            urls,
-            tls: tls.cloned().unwrap_or_else(default_tls),
-            requires_tls: tls.is_some(),
-            is_insecure: self.is_yes("cluster_tls_insecure"),
-            connect_timeout: timeout,
-            hello_timeout: timeout,
-            key: None,
-            proxy: None,
-            asks_no_masking: false,
-        };
-        (settings, dial)
+        let is_insecure = self.is_yes("cluster_tls_insecure");
+        let dial = DialOptions::between_servers(tls.cloned(), default_tls, is_insecure, &settings.liveness);
+        (settings, DialOptions { urls, ..dial })
     }
 
-    /// The users that may open a route, and the credentials that this node presents to discovered peers.
-    fn route_login(&mut self, urls: &[LinkUrl], tls: Option<&TlsSettings>) -> (Access, Url) {
-        let [user, password] = ["cluster_user", "cluster_password"].map(|key| self.text(key));
+    /// The users that may open a route or a gateway, and the credentials that this server presents to
+    /// discovered peers.
+    pub(super) fn server_login(
+        &mut self,
+        prefix: &str,
+        urls: &[LinkUrl],
+        tls: Option<&TlsSettings>,
+    ) -> (Access, Url) {
+        let key = &format!("{prefix}_user");
+        let (user, password) = (self.text(key), self.text(&format!("{prefix}_password")));
         let (mut access, credential) = (Access::default(), Credential::Password(Secret::new(&password)));
         let is_mapped = tls.is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
         access.by_certificate = if is_mapped { Transports::ALL } else { Transports::NONE };
         if !user.is_empty() {
             access.add_user(User::new(&user, credential.clone(), 0));
         } else if is_mapped || !password.is_empty() {
-            self.fail("cluster_user", "is required with a route password or mapped certificates".to_owned());
+            self.fail(key, "is required with a password or mapped certificates".to_owned());
         }
         if !user.is_empty() && password.is_empty() && tls.is_none() {
-            self.fail("cluster_user", "has an empty password, which anyone could use: set one".to_owned());
+            self.fail(key, "has an empty password, which anyone could use: set one".to_owned());
         }
         if credential.is_plain() && !user.is_empty() {
             return (access, Url { user, password, ..Url::default() });
@@ -219,6 +237,7 @@ impl Reader<'_> {
             access: Access::default(),
             account: self.text("leaf_account"),
             min_version,
+            compression: self.compression("leaf"),
             liveness: self.liveness("leaf"),
         }
     }
@@ -250,7 +269,12 @@ impl Reader<'_> {
         }
         let [deny_imports, deny_exports] = ["leaf_remote_deny_imports", "leaf_remote_deny_exports"]
             .map(|key| self.patterns(key).into_iter().map(|rule| rule.pattern).collect());
+        let mut compression = self.compression("leaf_remote");
+        if is_websocket && self.is_default("leaf_remote_compression") {
+            compression.mode = CompressionMode::Off;
+        }
         let remote = LeafRemote {
+            compression,
             urls: dial.urls.iter().map(|link| link.url.clone()).collect(),
             account: self.text("leaf_remote_account"),
             is_hub: self.is_yes("leaf_remote_hub"),
@@ -304,7 +328,24 @@ impl Reader<'_> {
         }
     }
 
-    fn liveness(&mut self, prefix: &str) -> Liveness {
+    fn compression(&mut self, prefix: &str) -> Compression {
+        let mode = self.choice(&format!("{prefix}_compression"), &CompressionMode::NAMES);
+        let key = &format!("{prefix}_compression_thresholds");
+        let time = |text: &String| if text == "0" { Some(0) } else { parse_duration(text) };
+        let thresholds_nanos: Vec<u64> =
+            self.list(key).iter().map(time).collect::<Option<_>>().unwrap_or_default();
+        let mut used = thresholds_nanos.iter().filter(|&&nanos| nanos > 0).peekable();
+        let is_valid = thresholds_nanos.len() <= 4 && used.peek().is_some() && used.is_sorted();
+        if !is_valid {
+            self.fail(
+                key,
+                "takes up to four rising times, of which 0 skips a level: write 10ms,50ms,100ms".to_owned(),
+            );
+        }
+        Compression { mode, thresholds_nanos }
+    }
+
+    pub(super) fn liveness(&mut self, prefix: &str) -> Liveness {
         let stall = format!("{prefix}_send_stall_time_max");
         Liveness {
             handshake_nanos: self.duration(&format!("{prefix}_hello_timeout")),
@@ -314,7 +355,7 @@ impl Reader<'_> {
         }
     }
 
-    fn urls(&mut self, key: &str, default_port: u16) -> Vec<LinkUrl> {
+    pub(super) fn urls(&mut self, key: &str, default_port: u16) -> Vec<LinkUrl> {
         let texts = (1..).zip(self.list(key));
         texts
             .filter_map(|(number, text)| {
@@ -326,7 +367,7 @@ impl Reader<'_> {
     }
 
     /// Port 0 stands for the listener's port.
-    fn advertised(&mut self, key: &str) -> Option<Endpoint> {
+    pub(super) fn advertised(&mut self, key: &str) -> Option<Endpoint> {
         let text = Some(self.text(key)).filter(|text| !text.is_empty())?;
         LinkUrl::parse(&text, 0).map(|link| link.url.endpoint).map_err(|error| self.fail(key, error)).ok()
     }
@@ -348,7 +389,7 @@ impl Reader<'_> {
     }
 
     /// An optional name that is valid in a protocol line.
-    fn word(&mut self, key: &str) -> String {
+    pub(super) fn word(&mut self, key: &str) -> String {
         if self.text(key).contains(char::is_whitespace) {
             self.fail(key, "must not contain spaces".to_owned());
         }

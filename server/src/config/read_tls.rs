@@ -48,12 +48,13 @@ impl Reader<'_> {
                 "needs a server certificate: set tls_cert_file and tls_key_file".to_owned(),
             );
         }
-        let [cluster, leaf] = self.tls_of_links(common.as_ref());
+        let [cluster, leaf, gateway] = self.tls_of_links(common.as_ref());
         let asks = common
             .iter()
             .chain(&own)
             .chain(&cluster)
             .chain(&leaf)
+            .chain(&gateway)
             .any(|tls| tls.clients != ClientCertificates::Unasked);
         let named = ["admin_operators", "admin_readers"].into_iter().find(|key| !self.list(key).is_empty());
         if !asks && named.is_none() && self.path("tls_crl_file").is_some() {
@@ -72,58 +73,81 @@ impl Reader<'_> {
             self.fail(key, "needs tls_admin = required, and tls_ca_file".to_owned());
         }
         let admin = admin.map(|tls| TlsSettings { clients, pinned_keys: Vec::new(), ..tls.speaking(HTTP) });
-        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin, cluster, leaf]);
+        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin, cluster, leaf, gateway]);
         let on = all.filter(|(listener, _)| self.text(listener.key()) != "off");
         on.filter_map(|(listener, tls)| Some((listener, tls?))).collect()
     }
 
-    /// The TLS settings of the route and leaf listeners: their own, or else the common ones.
-    fn tls_of_links(&mut self, common: Option<&TlsSettings>) -> [Option<TlsSettings>; 2] {
-        let [mut cluster, leaf] =
-            [("cluster", Section::ClusterTls), ("leaf", Section::LeafTls)].map(|(key, section)| {
-                let switch = format!("tls_{key}");
-                let is_required = self.choice(&switch, &[("auto", true), ("required", true), ("off", false)]);
-                if self.text(key) == "off" {
-                    return None;
-                }
-                let own = self.sections(section, Reader::tls_of_nats).pop();
-                let is_wanted = own.is_some() || self.text(&switch) == "required";
-                let tls = own.unwrap_or(common.filter(|_| is_required).cloned());
-                if is_wanted && tls.is_none() {
-                    self.fail(&switch, "needs a certificate and its key".to_owned());
-                }
-                tls.map(|tls| TlsSettings {
-                    plain_allowed: false,
-                    crl_file: tls.crl_file.or(self.path("tls_crl_file")),
-                    ..tls
-                })
-            });
-        let checks_hosts = self.is_yes("cluster_tls_known_urls");
-        if let Some(tls) = &mut cluster {
-            tls.first = HandshakeFirst::Always;
-            if tls.clients == ClientCertificates::Unasked {
-                tls.clients = ClientCertificates::Verified;
+    /// The TLS settings of the route, leaf and gateway listeners: their own, or else the common ones.
+    fn tls_of_links(&mut self, common: Option<&TlsSettings>) -> [Option<TlsSettings>; 3] {
+        let sections =
+            [("cluster", Section::ClusterTls), ("leaf", Section::LeafTls), ("gateway", Section::GatewayTls)];
+        let [mut cluster, leaf, mut gateway] = sections.map(|(key, section)| {
+            let switch = format!("tls_{key}");
+            let is_required = self.choice(&switch, &[("auto", true), ("required", true), ("off", false)]);
+            if self.text(key) == "off" {
+                return None;
             }
-            if tls.ca_file.is_none() {
-                let message = "routes use mutual TLS: set the CA file that signs the nodes' certificates";
-                self.fail("cluster", message.to_owned());
+            let own = self.sections(section, Reader::tls_of_nats).pop();
+            let is_wanted = own.is_some() || self.text(&switch) == "required";
+            let tls = own.unwrap_or(common.filter(|_| is_required).cloned());
+            if is_wanted && tls.is_none() {
+                self.fail(&switch, "needs a certificate and its key".to_owned());
             }
-            let routes = ["cluster_routes", "cluster_dns"].map(|key| self.list(key)).concat();
-            let routes = routes.into_iter().filter(|_| checks_hosts);
-            tls.known_hosts =
-                routes.flat_map(|text| LinkUrl::parse(&text, 0)).map(|link| link.url.endpoint.host).collect();
+            tls.map(|tls| TlsSettings {
+                plain_allowed: false,
+                crl_file: tls.crl_file.or(self.path("tls_crl_file")),
+                ..tls
+            })
+        });
+        let routes = ["cluster_routes", "cluster_dns"].map(|key| self.list(key)).concat();
+        self.make_mutual(("cluster", "route", Section::ClusterTls), cluster.as_mut(), common, &routes);
+        let mut gateways =
+            self.sections(Section::GatewayRemote, |own| own.list("gateway_remote_urls")).concat();
+        gateways.extend(self.list("gateway_remote_urls"));
+        self.make_mutual(("gateway", "gateway", Section::GatewayTls), gateway.as_mut(), common, &gateways);
+        [cluster, leaf, gateway]
+    }
+
+    /// The peer of a route or a gateway may use every account, so it needs a certificate that no client has.
+    fn make_mutual(
+        &mut self,
+        (key, link, section): (&str, &str, Section),
+        tls: Option<&mut TlsSettings>,
+        common: Option<&TlsSettings>,
+        urls: &[String],
+    ) {
+        let known_urls = &format!("{key}_tls_known_urls");
+        let checks_hosts = self.is_yes(known_urls);
+        let urls = urls.iter().filter(|_| checks_hosts).flat_map(|text| LinkUrl::parse(text, 0));
+        let known_hosts: Vec<String> = urls.map(|link| link.url.endpoint.host).collect();
+        if checks_hosts && (tls.is_none() || known_hosts.is_empty()) {
+            self.fail(known_urls, format!("needs TLS on {link}s, and a list of {link}s"));
+        }
+        let Some(tls) = tls else { return };
+        (tls.first, tls.known_hosts) = (HandshakeFirst::Always, known_hosts);
+        if tls.clients == ClientCertificates::Unasked {
+            tls.clients = ClientCertificates::Verified;
+        }
+        if tls.ca_file.is_none() {
+            self.fail(
+                key,
+                format!("{link}s use mutual TLS: set the CA file that signs the nodes' certificates"),
+            );
         }
         let clients_ca = common.filter(|tls| tls.clients.are_required()).and_then(|tls| tls.ca_file.as_ref());
-        let is_inherited = cluster.is_some() && self.sections(Section::ClusterTls, |_| ()).is_empty();
-        if is_inherited && clients_ca.is_some() && !checks_hosts && self.text("cluster_user").is_empty() {
-            let message = "any client certificate could open a route: set cluster_user and cluster_password, \
-                           or give routes their own CA in [cluster_tls]";
-            self.fail("cluster", message.to_owned());
+        let is_inherited = self.sections(section, |_| ()).is_empty();
+        if is_inherited
+            && clients_ca.is_some()
+            && !checks_hosts
+            && self.text(&format!("{key}_user")).is_empty()
+        {
+            let message = format!(
+                "any client certificate could open a {link}: set {key}_user and {key}_password, or give \
+                 {link}s their own CA in [{key}_tls]"
+            );
+            self.fail(key, message);
         }
-        if checks_hosts && cluster.as_ref().is_none_or(|tls| tls.known_hosts.is_empty()) {
-            self.fail("cluster_tls_known_urls", "needs TLS on routes, and a list of routes".to_owned());
-        }
-        [cluster, leaf]
     }
 
     /// The `tls_` settings, with or without a certificate.

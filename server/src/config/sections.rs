@@ -8,6 +8,8 @@ pub enum Section {
     LeafTls,
     LeafUser,
     LeafRemote,
+    GatewayTls,
+    GatewayRemote,
 }
 
 /// The `tls_` settings that apply to both ends of a connection.
@@ -24,8 +26,14 @@ const TLS_KEYS: [&str; 9] = [
 ];
 
 impl Section {
-    pub const ALL: [Section; 4] =
-        [Section::ClusterTls, Section::LeafTls, Section::LeafUser, Section::LeafRemote];
+    pub const ALL: [Section; 6] = [
+        Section::ClusterTls,
+        Section::LeafTls,
+        Section::LeafUser,
+        Section::LeafRemote,
+        Section::GatewayTls,
+        Section::GatewayRemote,
+    ];
 
     /// The name of the TOML table.
     pub fn name(self) -> &'static str {
@@ -34,11 +42,13 @@ impl Section {
             Section::LeafTls => "leaf_tls",
             Section::LeafUser => "leaf_users",
             Section::LeafRemote => "leaf_remotes",
+            Section::GatewayTls => "gateway_tls",
+            Section::GatewayRemote => "gateway_remotes",
         }
     }
 
     pub fn is_repeated(self) -> bool {
-        matches!(self, Section::LeafUser | Section::LeafRemote)
+        matches!(self, Section::LeafUser | Section::LeafRemote | Section::GatewayRemote)
     }
 
     /// The key of a setting inside the table, if it is allowed there.
@@ -48,7 +58,8 @@ impl Section {
             key.strip_prefix("tls_").filter(|key| TLS_KEYS.contains(key) || more.contains(key))
         };
         match self {
-            Section::ClusterTls => tls(&["verify", "handshakes_per_second_max"]),
+            Section::GatewayRemote => key.strip_prefix("gateway_remote_").or(tls(&[]).map(|_| key)),
+            Section::ClusterTls | Section::GatewayTls => tls(&["verify", "handshakes_per_second_max"]),
             Section::LeafTls => tls(&["verify", "handshakes_per_second_max", "handshake_first"]),
             Section::LeafUser => key
                 .strip_prefix("leaf_")

@@ -205,6 +205,12 @@ settings! {
             "Further attempts to reach a discovered node. Nodes in `cluster_routes` are retried for ever.";
         cluster_connect_backoff: "yes|no" = "no", Normal Reload Public,
             "Double the delay between attempts to reach a node, from 1 up to 30 seconds.";
+        cluster_compression: "MODE" = "accept", Normal Reload Public,
+            "Compression of routes: `off`, `accept` (if the peer asks), `s2_fast`, `s2_better`, `s2_best`, \
+             `s2_uncompressed`, or `s2_auto` (by the round trip).";
+        cluster_compression_thresholds: "LIST" = "10ms,50ms,100ms", Normal Reload Public,
+            "With `s2_auto`, the longest round trips for no compression, `s2_fast` and `s2_better`. 0 skips \
+             a level.";
         cluster_hello_timeout: "TIME" = "5s", Normal Reload Public,
             "Time allowed for each step of connecting a route.";
         cluster_ping_interval: "TIME" = "5s", Normal Reload Public,
@@ -237,6 +243,44 @@ settings! {
             "Failure domain of this node. Replicas are spread over zones. If unset, it is taken from a tag \
              `az:NAME` or `zone:NAME`.";
     }
+    "Gateways" {
+        gateway: "ADDR|off" = "off", Normal Restart Public,
+            "Listen address for gateways from other clusters, usually on port 7222. It needs `cluster_name`.";
+        gateway_advertise: "ADDR" = "", Normal Reload Public,
+            "HOST:PORT at which other clusters reach this listener, if it is behind NAT.";
+        gateway_user: "TEXT" = "", Normal Reload Public,
+            "User name that gateways must present, and that this server presents if a URL has none.";
+        gateway_password: "TEXT" = "", Normal Reload Secret,
+            "Password of `gateway_user`. With a bcrypt hash, put the plain password in the URLs.";
+        gateway_reject_unknown: "yes|no" = "no", Normal Reload Public,
+            "Neither accept nor dial a cluster that is not configured.";
+        gateway_connect_retries: "N" = "0", Normal Reload Public,
+            "Further attempts to reach a discovered cluster. Configured ones are retried for ever.";
+        gateway_connect_backoff: "yes|no" = "no", Normal Reload Public,
+            "Double the delay between attempts, from 1 up to 30 seconds.";
+        gateway_hello_timeout: "TIME" = "5s", Normal Reload Public,
+            "Time allowed for each step of connecting a gateway.";
+        gateway_ping_interval: "TIME" = "5s", Normal Reload Public,
+            "Interval between pings on a gateway.";
+        gateway_ping_outstanding_max: "N" = "2", Normal Reload Public,
+            "Unanswered pings after which a gateway is closed.";
+        gateway_send_stall_time_max: "TIME" = "", Normal Reload Public,
+            "Overrides `send_stall_time_max` for gateways.";
+        gateway_tls_known_urls: "yes|no" = "no", Normal Reload Public,
+            "Accept a gateway only if the peer's certificate is valid for the host of a configured gateway.";
+        gateway_tls_insecure: "yes|no" = "no", Normal Reload Public,
+            "Do not verify the certificates of dialled clusters. Use it only for tests.";
+        gateway_remote_name: "TEXT" = "", Normal Reload Public,
+            "Name of another cluster to connect to. The others are discovered through it, or are listed in \
+             `[[gateway_remotes]]` tables. An entry with this cluster's own name is skipped.";
+        gateway_remote_urls: "LIST" = "", Normal Reload UrlLogin,
+            "Gateway listeners of that cluster, as `[USER:PASSWORD@]HOST[:PORT]`.";
+        gateway_remote_tls: "yes|no" = "no", Normal Reload Public,
+            "Dial that cluster with the `tls_` keys of its table, not with the listener's. Setting one of \
+             those keys implies it.";
+        gateway_remote_tls_insecure: "yes|no" = "no", Normal Reload Public,
+            "Do not verify the certificates of that cluster. Use it only for tests.";
+    }
     "Leaf node listener" {
         leaf: "ADDR|off" = "off", Normal Restart Public,
             "Listen address for leaf nodes, usually on port 7422. It also enables the path /leafnode on the \
@@ -263,6 +307,11 @@ settings! {
             "Oldest nats-server version that a leaf node may report, such as 2.10.0.";
         leaf_isolate: "yes|no" = "no", Normal Reload Public,
             "Do not pass the subscriptions of one leaf node to another.";
+        leaf_compression: "MODE" = "s2_auto", Normal Reload Public,
+            "Compression of accepted leaf connections, with the modes of `cluster_compression`.";
+        leaf_compression_thresholds: "LIST" = "10ms,50ms,100ms", Normal Reload Public,
+            "With `s2_auto`, the longest round trips for no compression, `s2_fast` and `s2_better`. 0 skips \
+             a level.";
         leaf_hello_timeout: "TIME" = "5s", Normal Reload Public,
             "Time a leaf node has to log in.";
         leaf_ping_interval: "TIME" = "5s", Normal Reload Public,
@@ -317,6 +366,12 @@ settings! {
              streams. If unset, it keeps them.";
         leaf_remote_reconnect: "TIME" = "1s", Normal Reload Public,
             "Delay before the hub is dialled again.";
+        leaf_remote_compression: "MODE" = "s2_auto", Normal Reload Public,
+            "Compression of the connection, with the modes of `cluster_compression`. It does not apply to \
+             WebSocket.";
+        leaf_remote_compression_thresholds: "LIST" = "10ms,50ms,100ms", Normal Reload Public,
+            "With `s2_auto`, the longest round trips for no compression, `s2_fast` and `s2_better`. 0 skips \
+             a level.";
         leaf_remote_dial_timeout: "TIME" = "2s", Normal Reload Public,
             "Time allowed for the TCP connection to one address of the hub.";
         leaf_remote_hello_timeout: "TIME" = "5s", Normal Reload Public,
@@ -392,6 +447,9 @@ settings! {
         tls_cluster: "auto|required|off" = "auto", Normal Restart Public,
             "Mutual TLS on routes, which needs `tls_ca_file`. `auto` requires it if a certificate is \
              configured. A `[cluster_tls]` table gives routes their own certificates.";
+        tls_gateway: "auto|required|off" = "auto", Normal Restart Public,
+            "Mutual TLS on gateways, like `tls_cluster`. A `[gateway_tls]` table gives them their own \
+             certificates.";
         tls_leaf: "auto|required|off" = "auto", Normal Restart Public,
             "TLS on the leaf node listener. `auto` requires it if a certificate is configured. A \
              `[leaf_tls]` table gives the listener its own certificates.";
@@ -633,7 +691,7 @@ settings! {
              lists the listener URLs as JSON.";
         capture_directory: "PATH" = "", Normal Restart Public,
             "Directory where each shard records its input from startup, for use with `replay`. It cannot be \
-             combined with `streams_directory`, routes or leaf nodes.";
+             combined with `streams_directory` or links to other servers.";
         capture_bytes_max: "SIZE" = "1GiB", Normal Restart Public,
             "Maximum size of one shard's capture. At the limit, recording stops and the server keeps \
              running.";

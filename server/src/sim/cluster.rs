@@ -22,6 +22,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 pub const CLIENT_PORT: u16 = 4222;
 pub const ROUTE_PORT: u16 = 6222;
+pub const GATEWAY_PORT: u16 = 7222;
 pub const LEAF_PORT: u16 = 7422;
 
 /// A send completes once the receiver has no more than this unread.
@@ -91,6 +92,11 @@ pub struct Network {
     pub verdict: Verdict,
     /// A host with a disk runs clustered streams.
     pub disks: BTreeMap<Host, Disk>,
+    /// The time that each receive on a link from or to a host takes in addition.
+    pub delays: BTreeMap<Host, u64>,
+    /// The gateways' ends that receive interest, and whether they stop reading.
+    interest_ends: BTreeSet<Socket>,
+    is_interest_stalled: bool,
     operations: BTreeMap<Core, VecDeque<Operation>>,
     random: Random,
     servers: Vec<Server>,
@@ -114,6 +120,9 @@ impl Network {
             verdict: Verdict::Proven,
             random: Random::new(seed),
             disks: BTreeMap::new(),
+            delays: BTreeMap::new(),
+            interest_ends: BTreeSet::new(),
+            is_interest_stalled: false,
             operations: BTreeMap::new(),
             servers: Vec::new(),
             running: BTreeMap::new(),
@@ -166,6 +175,18 @@ impl Network {
     pub fn enable_registry(&mut self, host: Host, zone: &str) {
         let command = ControlCommand::Registry(RegistrySettings { zone: zone.to_owned() });
         self.cores(host).for_each(|core| self.handle(core, Event::Decree(&command)));
+    }
+
+    pub fn forget_cluster(&mut self, host: Host, name: &str) {
+        let core = Core { server: self.running[&host], shard: 0 };
+        self.handle(core, Event::Link(&LinkEvent::ForgetCluster(name.to_owned())));
+    }
+
+    /// Holds back the interest on all gateways, while their messages still flow.
+    pub fn stall_interest(&mut self, is_stalled: bool) {
+        self.is_interest_stalled = is_stalled;
+        self.interest_ends.clone().into_iter().for_each(|socket| self.soon(Step::Receive(socket)));
+        self.settle();
     }
 
     pub fn lame_duck(&mut self, host: Host) {
@@ -280,7 +301,16 @@ impl Network {
     fn soon(&mut self, step: Step) {
         let most = if self.random.below(16) == 0 { 1_000_000 } else { 30_000 };
         let nanos = 1 + self.random.below(most);
-        self.schedule(step, nanos.into());
+        let delay = if let Step::Receive(socket) = step { self.delay_of(socket) } else { 0 };
+        self.schedule(step, u64::from(nanos) + delay);
+    }
+
+    fn delay_of(&self, socket: Socket) -> u64 {
+        let delay = |end: Socket| {
+            let host = self.servers[self.ends[end].owner?.0.server].host;
+            Some(self.delays.get(&host).copied().unwrap_or(0))
+        };
+        delay(socket).zip(delay(socket ^ 1)).map_or(0, |(own, other)| own + other)
     }
 
     fn schedule(&mut self, step: Step, nanos: u64) {
@@ -315,6 +345,7 @@ impl Network {
                     return None;
                 };
                 let socket = self.pair();
+                self.interest_ends.extend((dial.endpoint.port == GATEWAY_PORT).then_some(socket));
                 self.open(socket, core, Some(LinkOpening::Dialled(ticket)), host);
                 self.accept(socket ^ 1, (host, dial.endpoint.port), self.servers[core.server].host);
             }
@@ -330,6 +361,7 @@ impl Network {
                 self.soon(step);
             }
             Step::Send(socket) => self.send(socket)?,
+            Step::Receive(socket) if self.is_interest_stalled && self.interest_ends.contains(&socket) => {}
             Step::Receive(socket) => self.receive(socket)?,
             Step::Verify(socket) => {
                 let (core, id) = self.ends[socket].owner?;
@@ -356,6 +388,7 @@ impl Network {
         let shard = self.random.below(self.servers[server].shards.len() as u32) as ShardId;
         let link = match port {
             ROUTE_PORT => Some(LinkOpening::AcceptedRoute),
+            GATEWAY_PORT => Some(LinkOpening::AcceptedGateway),
             LEAF_PORT => Some(LinkOpening::AcceptedLeaf),
             _ => None,
         };
@@ -477,7 +510,9 @@ impl Network {
         effects.forgotten.iter().for_each(|id| _ = self.sockets.remove(&(core, id.slot)));
         effects.mesh.iter().for_each(|&shard| self.soon(Step::Batch(core, shard)));
         for effect in effects.links {
-            let LinkEffect::Dial(dial) = effect else { unreachable!("simulated remotes have no keys") };
+            let LinkEffect::Dial(dial) = effect else {
+                unreachable!("simulated links have no keys and no compression")
+            };
             match self.reachable(core, &dial) {
                 Some(_) => self.soon(Step::Dial(core, dial.ticket)),
                 None => self.schedule(Step::Dial(core, dial.ticket), DIAL_TIMEOUT_NANOS),

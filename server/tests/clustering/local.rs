@@ -50,3 +50,24 @@ fn failed_start_shows_the_error_of_the_node() {
     let (is_done, output) = Local(Place::with("")).0.run("cluster start --port 0 -- --wait never");
     assert!(!is_done && output.contains("node1 did not start") && output.contains("'never'"), "{output}");
 }
+
+#[test]
+fn several_local_clusters_share_their_streams() {
+    let Local(place) = &Local(Place::with(""));
+    let table = place.must("cluster start 2 --clusters 3 --streams --port 0");
+    assert_eq!(column(&table, 7), ["cluster1", "cluster1", "cluster2", "cluster2", "cluster3", "cluster3"]);
+    send_signal(column(&table, 1)[0].parse().expect("a process id"), "KILL");
+    await_some("the node to stop", || {
+        (column(&place.must("cluster status"), 1)[0] == "stopped").then_some(())
+    });
+    assert!(place.run("cluster start 3").1.contains("grouped differently"));
+    let addresses = column(&place.must("cluster start"), 2);
+    for (node, call, body) in [(3, "CREATE", r#"{"name":"S"}"#), (0, "INFO", ""), (5, "INFO", "")] {
+        let mut client = RawNats::connect(&addresses[node], "{}");
+        client.say(&format!("SUB in.{node} 1\r\n"));
+        await_some("the stream", || {
+            client.say(&format!("PUB $JS.API.STREAM.{call}.S in.{node} {}\r\n{body}\r\n", body.len()));
+            client.settle().contains("\"cluster2\"").then_some(())
+        });
+    }
+}

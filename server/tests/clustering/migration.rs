@@ -1,7 +1,7 @@
-//! A nats-server cluster is replaced by ringbolt node by node, and back, while clients publish and request.
+//! A nats-server cluster or supercluster is replaced by ringbolt node by node, and back, under load.
 //!
-//! A client that reconnects may miss what was in flight. Between all other clients, nothing may be lost,
-//! repeated or reordered, and no client may get an error from a server.
+//! A client that reconnects may miss what was in flight, and so may a gateway whose peer stops. Otherwise
+//! nothing may be lost. Nothing may be repeated or reordered, and no client may get an error from a server.
 
 use super::support::{RINGBOLT, private_host};
 use crate::harness::cluster::{Kind, Node, await_interest};
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-const NODES: usize = 3;
+const NODES: usize = 4;
 const CLIENT_PORT: i32 = 14222;
 
 #[derive(Default)]
@@ -26,6 +26,8 @@ struct Observed {
     /// The pairs of clients with a gap, a repeat or a failed request.
     disturbed: BTreeSet<[usize; 2]>,
     disconnected: BTreeSet<usize>,
+    /// A node is stopping, so requests that cross a gateway may get no answer.
+    may_lose_gateways: bool,
     errors: Vec<String>,
 }
 
@@ -55,26 +57,45 @@ impl Record {
     }
 }
 
-/// A node's successor takes over its address.
-fn host(index: usize) -> String {
-    private_host(101 + index)
+/// The number of clusters. The nodes belong to them in turn.
+#[derive(Clone, Copy)]
+struct Clusters(usize);
+
+impl Clusters {
+    /// A node's successor takes over its address.
+    fn host(self, index: usize) -> String {
+        private_host(141 + 10 * self.0 + index)
+    }
+
+    fn are_together(self, [one, other]: [usize; 2]) -> bool {
+        one % self.0 == other % self.0
+    }
+
+    fn urls(self, cluster: usize, port: u16) -> Vec<String> {
+        let nodes = (0..NODES).filter(|&index| self.are_together([cluster, index]));
+        nodes.map(|index| format!("nats://r:pw@{}:{port}", self.host(index))).collect()
+    }
 }
 
-fn start(kind: Kind, index: usize) -> Option<Node> {
-    let routes: Vec<String> = (0..NODES).map(|index| format!("nats://r:pw@{}:16222", host(index))).collect();
-    let file = format!(
-        "cluster {{ name: m, listen: \"{}:16222\", routes: {routes:?}
-                    authorization {{ user: r, password: pw, timeout: 20 }} }}
-         lame_duck_grace_period: \"100ms\", lame_duck_duration: \"30s\"",
-        host(index)
+fn start(kind: Kind, clusters: Clusters, index: usize) -> Option<Node> {
+    let (host, name, routes) = (clusters.host(index), index % clusters.0, clusters.urls(index, 16222));
+    let login = "authorization { user: r, password: pw, timeout: 20 }";
+    let mut file = format!(
+        "cluster {{ name: m{name}, listen: \"{host}:16222\", routes: {routes:?}, {login} }}
+         lame_duck_grace_period: \"100ms\", lame_duck_duration: \"30s\"\n"
     );
+    if clusters.0 > 1 {
+        let remote = |other| format!("{{ name: m{other}, urls: {:?} }}", clusters.urls(other, 17222));
+        let all = (0..clusters.0).map(remote).collect::<Vec<_>>().join(", ");
+        file += &format!("gateway {{ name: m{name}, listen: \"{host}:17222\", gateways: [{all}], {login} }}");
+    }
     let mut command = kind.command()?;
     command.args((kind == RINGBOLT).then_some("-lame_duck_time=200ms"));
-    Some(Node::start_with(command, (&host(index), CLIENT_PORT), &file))
+    Some(Node::start_with(command, (&host, CLIENT_PORT), &file))
 }
 
 /// The client is given one node, and learns the others from it.
-async fn run_client(own: usize, record: Record) -> Result<(), async_nats::Error> {
+async fn run_client(own: usize, clusters: Clusters, record: Record) -> Result<(), async_nats::Error> {
     let events = record.clone();
     let options = ConnectOptions::new().request_timeout(None).event_callback(move |event| {
         match event {
@@ -84,7 +105,7 @@ async fn run_client(own: usize, record: Record) -> Result<(), async_nats::Error>
         }
         async {}
     });
-    let client = options.connect(format!("{}:{CLIENT_PORT}", host(own))).await?;
+    let client = options.connect(format!("{}:{CLIENT_PORT}", clusters.host(own))).await?;
     let mut inbound = futures_util::stream::select(
         client.subscribe("load").await?,
         client.subscribe(format!("echo.{own}")).await?,
@@ -98,8 +119,12 @@ async fn run_client(own: usize, record: Record) -> Result<(), async_nats::Error>
         }
         let (from, sequence): (usize, u64) = serde_json::from_slice(&message.payload)?;
         let mut record = record.lock();
-        if std::mem::replace(&mut record.latest[from][own], sequence) + 1 != sequence {
+        let before = std::mem::replace(&mut record.latest[from][own], sequence);
+        if before + 1 != sequence {
             record.disturbed.insert([from, own]);
+        }
+        if before >= sequence && record.disconnected.is_disjoint(&[from, own].into()) {
+            record.errors.push(format!("{own} got {sequence} of {from} after {before}"));
         }
     }
     Ok(())
@@ -122,7 +147,8 @@ async fn request(client: Client, own: usize, record: Record) {
         let lost = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
-                if !record.lock().disconnected.is_disjoint(&[own, other].into()) {
+                let seen = record.lock();
+                if seen.may_lose_gateways || !seen.disconnected.is_disjoint(&[own, other].into()) {
                     break;
                 }
             }
@@ -138,22 +164,34 @@ async fn request(client: Client, own: usize, record: Record) {
 }
 
 /// Nodes that dial each other at once may replace their first routes, so this waits for complete pools.
-fn await_mesh(nodes: &[Node]) {
-    await_some("all routes", || {
-        nodes.iter().all(|node| node.page("/routez")["num_routes"] == 4 * (NODES - 1)).then_some(())
-    });
+fn await_mesh(nodes: &[Node], Clusters(count): Clusters) {
+    let is_complete = |node: &Node| {
+        node.page("/routez")["num_routes"] == 4 * (NODES / count - 1)
+            && node.page("/gatewayz")["outbound_gateways"]
+                .as_object()
+                .is_some_and(|all| all.len() == count - 1)
+    };
+    await_some("all links", || nodes.iter().all(is_complete).then_some(()));
     (0..NODES).for_each(|index| await_interest(&nodes[index], &nodes[(index + 1) % NODES], ""));
 }
 
 #[test]
 fn cluster_is_replaced_under_load_and_back() {
-    let Some(mut nodes) = (0..NODES).map(|index| start(Kind::Nats, index)).collect::<Option<Vec<_>>>() else {
-        return;
-    };
-    await_mesh(&nodes);
+    replace_and_back(Clusters(1));
+}
+
+#[test]
+fn supercluster_is_replaced_under_load_and_back() {
+    replace_and_back(Clusters(2));
+}
+
+fn replace_and_back(clusters: Clusters) {
+    let nodes: Option<Vec<Node>> = (0..NODES).map(|index| start(Kind::Nats, clusters, index)).collect();
+    let Some(mut nodes) = nodes else { return };
+    await_mesh(&nodes, clusters);
     let record = Record::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    (0..NODES).for_each(|own| drop(runtime.spawn(run_client(own, record.clone()))));
+    (0..NODES).for_each(|own| drop(runtime.spawn(run_client(own, clusters, record.clone()))));
     let replace = move || {
         record.await_traffic();
         record.lock().disturbed.clear();
@@ -161,11 +199,15 @@ fn cluster_is_replaced_under_load_and_back() {
         for (kind, index) in
             [RINGBOLT, Kind::Nats].into_iter().flat_map(|kind| (0..NODES).map(move |index| (kind, index)))
         {
+            record.lock().may_lose_gateways = clusters.0 > 1;
             nodes[index].signal("USR2");
             assert!(nodes[index].await_exit().success());
             record.await_traffic();
-            nodes[index] = start(kind, index).expect("it started before");
-            await_mesh(&nodes);
+            record.lock().may_lose_gateways = false;
+            record.await_traffic();
+            record.lock().disturbed.retain(|&pair| clusters.are_together(pair));
+            nodes[index] = start(kind, clusters, index).expect("it started before");
+            await_mesh(&nodes, clusters);
             record.await_traffic();
             let mut seen = record.lock();
             let moved = std::mem::take(&mut seen.disconnected);

@@ -1,13 +1,17 @@
-//! Routes and leaf nodes between real processes, ringbolt and nats-server alike.
+//! Routes, gateways and leaf nodes between real processes, ringbolt and nats-server alike.
 
 mod bad_peers;
+mod compression;
 mod credentials;
 mod domains;
+mod gateways;
 mod jetstream;
 mod local;
 mod migration;
 mod monitoring;
+mod namespaces;
 mod partitions;
+mod regions;
 mod registry;
 mod settings;
 mod shared_streams;

@@ -1,45 +1,17 @@
 //! Nodes in network namespaces recover from partitions, one-way cuts and restarts.
-//!
-//! The test runs itself again in new network and mount namespaces, so it leaves the host's network alone.
 
+use super::namespaces::{build_network, command_in, host, run_inside, shell};
 use super::support::RINGBOLT;
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::nats::Nats;
 use crate::harness::server::await_some;
-use std::process::Command;
 use std::time::Duration;
 
-const INSIDE: &str = "RINGBOLT_TEST_IN_NAMESPACE";
 /// The cluster's members, and then its leaf.
 const KINDS: [Kind; 5] = [RINGBOLT, RINGBOLT, Kind::Ringbolt(1), Kind::Nats, RINGBOLT];
 const MEMBERS: usize = 4;
 /// Longer than a ping timeout and the reconnect after it.
 const QUIET: Duration = Duration::from_secs(6);
-
-fn shell(script: &str) -> String {
-    let output = Command::new("sh").args(["-ec", script]).output().expect("a shell");
-    assert!(output.status.success(), "{script}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn host(index: usize) -> String {
-    format!("192.0.2.{}", index + 1)
-}
-
-fn build_network() {
-    assert_eq!(shell("ip -o address"), "", "the network namespace is new");
-    shell("mount -t tmpfs none /run; ip link add hub up type bridge; ip address add 192.0.2.99/24 dev hub");
-    for index in 0..KINDS.len() {
-        shell(&format!(
-            "n=n{index}; ip netns add $n
-             ip link add $n type veth peer name eth0 netns $n; ip link set $n master hub up
-             ip -n $n address add {}/24 dev eth0; ip -n $n link set eth0 up; ip -n $n link set lo up
-             ip netns exec $n nft add table ip t
-             ip netns exec $n nft 'add chain ip t c {{ type filter hook input priority 0; }}'",
-            host(index)
-        ));
-    }
-}
 
 /// Drops all packets in one direction.
 fn cut(from: usize, to: usize) {
@@ -70,9 +42,7 @@ fn start(index: usize) -> Node {
         Kind::Ringbolt(1) => "ringbolt { leaf_ping_interval: \"1s\", io: epoll }",
         _ => "ringbolt { leaf_ping_interval: \"1s\" }",
     };
-    let (server, mut command) = (KINDS[index].command().expect("it is installed"), Command::new("ip"));
-    command.args(["netns", "exec", &format!("n{index}")]).arg(server.get_program()).args(server.get_args());
-    Node::start_with(command, (&host(index), 4222), &file)
+    Node::start_with(command_in(index, KINDS[index]), (&host(index), 4222), &file)
 }
 
 /// The connection ids of each node's routes and leaf connections.
@@ -148,7 +118,7 @@ fn resources(node: &Node) -> usize {
 }
 
 fn run_faults() {
-    build_network();
+    build_network(KINDS.len());
     let mut nodes: Vec<Node> = (0..KINDS.len()).map(start).collect();
     let mut clients: Vec<Nats> = nodes.iter().map(subscribe).collect();
     assert_recovers(&nodes, &mut clients);
@@ -210,19 +180,5 @@ fn run_faults() {
 #[test]
 #[ignore = "takes two minutes; part of the long tier"]
 fn cluster_recovers_from_partitions_cuts_and_restarts() {
-    if std::env::var_os(INSIDE).is_some() {
-        return run_faults();
-    }
-    if Kind::Nats.command().is_none()
-        || ["unshare", "ip", "nft"].into_iter().any(|name| ringbolt_testkit::tool(name).is_none())
-    {
-        return;
-    }
-    if !rustix::process::geteuid().is_root() {
-        return ringbolt_testkit::skip("needs root for network namespaces");
-    }
-    let mut command = Command::new("unshare");
-    command.args(["--net", "--mount"]).arg(std::env::current_exe().expect("the test executable"));
-    command.args(["clustering::partitions::", "--ignored"]).env(INSIDE, "1");
-    assert!(command.status().expect("unshare runs").success());
+    run_inside("clustering::partitions::", run_faults);
 }

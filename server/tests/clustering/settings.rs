@@ -18,6 +18,13 @@ fn every_option_of_nats_server_is_accepted() {
           compression { mode: s2_auto, rtt_thresholds: ["10ms"] }
           ping_interval: "2s", ping_max: 3, write_deadline: "5s", write_timeout: retry
         }
+        gateway {
+          name: c, host: 127.0.0.1, port: 7222, advertise: "a.invalid", reject_unknown_cluster: true
+          authorization { user: u, password: p, timeout: 0.5 }, connect_retries: 3, connect_backoff: true
+          write_deadline: "5s", write_timeout: retry
+          gateways: [{ name: c, url: "nats://a.invalid:7222" }, { name: d, urls: ["nats://u:p@d.invalid"] }]
+        }
+        system_account: A
         leafnodes {
           port: 7422, advertise: "a.invalid:1", no_advertise: true, min_version: "2.10.0", isolate: true
           authorization { timeout: 1, users: [{ user: l, password: p, account: A }] }
@@ -50,6 +57,16 @@ fn mistakes_in_nats_conf_are_named() {
         ("cluster { port: 1, tls { cert_file: a, key_file: b } }", "routes use mutual TLS"),
         ("cluster { port: 1 }\njetstream: true", "need a unique server name"),
         ("server_name: a\ncluster { port: 1 }\njetstream: true", "need a cluster name"),
+        ("cluster { port: 1, compression { mode: auto, rtts: [\"2s\", \"1s\"] } }", "rising times"),
+        ("gateway { port: 1 }", "is required with gateways"),
+        ("gateway { name: a }", "has no port"),
+        ("gateway { name: a, port: 1 }\ncluster { name: b, port: 2 }", "differs from that of the cluster"),
+        ("gateway { name: a, port: 1, compression: on }", "unknown field \"compression\""),
+        ("gateway { name: a, port: 1, authorization { token: t } }", "token is not allowed for gateways"),
+        ("gateway { name: a, port: 1, gateways: [{ name: b }] }", "needs the URL of a server"),
+        ("gateway { name: a, port: 1, gateways: [{ url: b }] }", "needs the name of its cluster"),
+        ("gateway { name: a, port: 1, gateways: [{ name: b, url: b }, { name: b, url: c }] }", "twice"),
+        ("gateway { name: a, port: 1, tls { cert_file: a, key_file: b } }", "gateways use mutual TLS"),
         ("leafnodes { port: 1, min_version: \"2.7\" }", "write 2.8.0 or a later version"),
         ("leafnodes { port: 1, authorization { password: p } }", "needs either a user"),
         ("leafnodes { remotes: [{}] }", "needs the URL of its hub"),
@@ -69,6 +86,9 @@ fn mistakes_in_own_settings_are_named() {
         ("cluster = '0.0.0.0:6222'", "would be open to anyone who can reach it: set cluster_user"),
         ("leaf = '0.0.0.0:7422'", "would be open to anyone who can reach it: set leaf_user"),
         ("cluster = '127.0.0.1:6222'\ntls_cluster = 'required'", "needs a certificate"),
+        ("gateway = '0.0.0.0:7222'\ncluster_name = 'a'", "who can reach it: set gateway_user"),
+        ("[[gateway_remotes]]\nname = 'b'\nurls = 'b'", "is needed to connect to other clusters"),
+        ("leaf_compression = 'zip'", "is not one of off, accept"),
         ("leaf_remote_account = 'A'", "needs the URL of its hub"),
         ("[[leaf_remotes]]\nulrs = 'a'", "leaf_remotes.ulrs: is not a setting"),
         (
@@ -101,7 +121,7 @@ fn flags_of_nats_server_form_a_cluster_and_hide_the_password() {
     assert!(varz["cluster"]["name"] == "flags" && varz["connect_urls"].is_null(), "{varz}");
     let line = std::fs::read_to_string(format!("/proc/{}/cmdline", second.pid())).expect("it runs");
     assert!(!(line + &varz.to_string()).contains("s3cret"));
-    second.await_log("compression is not supported");
+    assert_eq!(second.page("/routez")["routes"][0]["compression"], "s2_fast");
     let ignored = start(&["--ignore", "cluster"]);
     assert!(!ignored.log().contains("route connections"));
 }
@@ -131,4 +151,29 @@ fn printed_toml_configures_routes_and_leaves_with_tls() {
         &Server::start(&["--leaf-remote-urls", &url, "--leaf-remote-ca-file", &ca]),
         "",
     );
+}
+
+#[test]
+fn printed_toml_configures_gateways_with_tls_of_their_own() {
+    let [east, west] = [(); 2].map(|()| Certificates::new());
+    let tls = |certificates: &Certificates| {
+        let [own, key, ca] = ["server", "server-key", "ca"].map(|name| certificates.path(name));
+        format!("cert_file = '{own}'\nkey_file = '{key}'\nca_file = '{ca}'")
+    };
+    let hosts = [141, 142].map(super::support::private_host);
+    // Each cluster has its own CA, and is dialled with a certificate of that CA.
+    let [one, other] = [(0, &east, &west), (1, &west, &east)].map(|(index, own, remote)| {
+        let place = Place::with(&format!(
+            "name = 'n{index}'\ncluster_name = 'c{index}'\ngateway = '{}:17222'\n[gateway_tls]\n{}\n\
+             [[gateway_remotes]]\nname = 'c{}'\nurls = 'tls://{}:17222'\ntls_insecure = true\ntls_{}",
+            hosts[index],
+            tls(own),
+            1 - index,
+            hosts[1 - index],
+            tls(remote).replace('\n', "\ntls_"),
+        ));
+        place.write("printed", &place.must("print-config --config conf"));
+        Server::start(&["--config", &place.0.path().join("printed").to_string_lossy()])
+    });
+    assert_connected(&one, &other, "");
 }

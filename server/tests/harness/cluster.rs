@@ -79,6 +79,10 @@ impl Node {
         self.await_log("Listening for leafnode connections on ")
     }
 
+    pub fn gateway_address(&self) -> String {
+        self.await_log("Listening for gateways connections on ")
+    }
+
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.folder.path().join("log")).unwrap_or_default()).into()
     }
@@ -119,6 +123,15 @@ impl Node {
 pub fn cluster_block(seeds: &[&Node], options: &str) -> String {
     let routes: Vec<String> = seeds.iter().map(|seed| format!("nats://{}", seed.route_address())).collect();
     format!("cluster {{ name: test, listen: \"127.0.0.1:-1\", routes: {routes:?}\n{options} }}\n")
+}
+
+/// A `gateway` block with a free port, and with one node of each of the `remotes`. `options` go inside it.
+pub fn gateway_block(name: &str, remotes: &[(&str, &Node)], options: &str) -> String {
+    let remote = |(name, node): &(&str, &Node)| {
+        format!("{{ name: {name}, url: \"nats://{}\" }}", node.gateway_address())
+    };
+    let remotes = remotes.iter().map(remote).collect::<Vec<_>>().join(", ");
+    format!("gateway {{ name: {name}, listen: \"127.0.0.1:-1\", gateways: [{remotes}]\n{options} }}\n")
 }
 
 /// Starts a cluster whose nodes find each other through the first, and waits for the full mesh. A route pool

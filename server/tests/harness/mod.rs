@@ -8,5 +8,6 @@ pub mod http;
 pub mod native;
 pub mod nats;
 pub mod raw_nats;
+pub mod relay;
 pub mod server;
 pub mod websocket;

@@ -1,14 +1,18 @@
-//! Random transcripts of clients on two linked servers. Each pairing of ringbolt and nats-server must give
-//! the results of two nats-servers.
+//! Random transcripts of clients on linked servers. Each pairing of ringbolt and nats-server must give the
+//! results of nats-server alone.
 //!
 //! After each step, clients exchange markers. A marker follows its sender's messages and interest over the
-//! link, so the results do not depend on timing.
+//! link, so the results do not depend on timing. A gateway carries interest apart, so probes follow that.
 
+mod gateways;
 mod options;
 
-use crate::harness::cluster::{Kind, Node, await_interest, cluster};
+use crate::harness::cluster::{Kind, Node, await_interest, cluster, unique};
 use crate::harness::dice::Dice;
+use crate::harness::nats::Nats;
 use crate::harness::raw_nats::{RawNats, Received};
+use crate::harness::server::PATIENCE;
+use std::time::Instant;
 
 const STEPS: usize = 40;
 const SUBJECTS: [&str; 7] = ["t.a", "t.b", "t.a.x", "t.news.x", "t.ask", "t.help", "t.é"];
@@ -30,6 +34,10 @@ enum Topology {
     Route,
     RouteWithImports,
     Leaf,
+    /// One server in each cluster, so the publisher's server has the first choice in a queue group.
+    Gateways,
+    /// Any other arrangement with gateways.
+    Supercluster,
 }
 
 struct Client {
@@ -46,6 +54,10 @@ struct Player {
     clients: Vec<Client>,
     /// What the current step has caused.
     results: Vec<String>,
+    /// The node of the client that has taken this step.
+    acting: usize,
+    /// With gateways, a client of each node.
+    probes: Vec<Nats>,
     _nodes: Vec<Node>,
 }
 
@@ -54,6 +66,7 @@ impl Player {
         let nodes = match topology {
             Topology::Route => cluster(&kinds, "")?,
             Topology::RouteWithImports => cluster(&kinds, ACCOUNTS)?,
+            Topology::Gateways | Topology::Supercluster => unreachable!("those have more nodes"),
             Topology::Leaf => {
                 let hub = Node::hub(kinds[0], "")?;
                 vec![Node::leaf(kinds[1], &hub, "")?, hub]
@@ -65,7 +78,7 @@ impl Player {
     /// For a leaf link, the leaf node comes first.
     fn on(nodes: Vec<Node>, topology: Topology) -> Player {
         let connect = |number: usize| {
-            let (node, account, headers) = (number % 2, ["A", "B", "A"][number / 2], number != 5);
+            let (node, account, headers) = (number % nodes.len(), ["A", "B", "A"][number / 2], number != 5);
             let options = serde_json::json!({
                 "user": account, "pass": account, "verbose": false, "pedantic": false,
                 "headers": headers, "no_responders": headers,
@@ -76,10 +89,39 @@ impl Player {
             Client { connection, node, account, sids: Vec::new(), reply: None }
         };
         let clients = (0..6).map(connect).collect();
-        for (from, user) in [(0, "A"), (0, "B"), (1, "A"), (1, "B")] {
-            await_interest(&nodes[from], &nodes[1 - from], user);
+        for (from, to) in nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to))) {
+            ["A", "B"]
+                .into_iter()
+                .filter(|_| from.name != to.name)
+                .for_each(|user| await_interest(from, to, user));
         }
-        Player { topology, clients, results: Vec::new(), _nodes: nodes }
+        let has_gateways = matches!(topology, Topology::Gateways | Topology::Supercluster);
+        let probes = nodes.iter().filter(|_| has_gateways).map(|node| Nats::connect(node, "A")).collect();
+        Player { topology, clients, results: Vec::new(), acting: 0, probes, _nodes: nodes }
+    }
+
+    /// Waits until each server has a new subscription of every other, and thus all earlier changes.
+    fn probe_interest(&mut self) {
+        if self.probes.is_empty() {
+            return;
+        }
+        self.clients.iter_mut().for_each(|client| assert!(!client.connection.settle().contains("MSG")));
+        let (count, deadline) = (self.probes.len(), Instant::now() + PATIENCE);
+        for to in 0..count {
+            let (subject, mut missing) = (format!("probe.{}", unique()), (0..count).collect::<Vec<_>>());
+            self.probes[to].subscribe(&subject);
+            while !missing.is_empty() {
+                assert!(Instant::now() < deadline, "{missing:?} do not reach {to}");
+                let heard = self.probes[to].drain();
+                missing.retain(|from| {
+                    !heard.iter().any(|own| own.subject == subject && own.payload == [*from as u8])
+                });
+                for &from in &missing {
+                    self.probes[from].publish_bytes(&subject, "", &[], &[from as u8]);
+                }
+            }
+            self.probes[to].say(&format!("UNSUB {subject}\r\n"));
+        }
     }
 
     /// Returns each step with its sorted results.
@@ -89,9 +131,11 @@ impl Player {
             let number = dice.below(6) as usize;
             let text = operation(&mut self.clients[number], (number, step), &mut dice);
             self.clients[number].connection.say(&text);
+            self.acting = self.clients[number].node;
             self.exchange_markers(number..number + 1);
             // A delivery may have ended a subscription of any client.
             self.exchange_markers(0..6);
+            self.probe_interest();
             self.results.sort();
             steps.push((
                 format!("{number}: {:.80}", text.escape_debug().to_string()),
@@ -103,6 +147,7 @@ impl Player {
             client.reply = None;
         }
         self.exchange_markers(0..6);
+        self.probe_interest();
         steps
     }
 
@@ -120,6 +165,9 @@ impl Player {
                             // Over a leaf link, members on the publisher's server come first.
                             Some((group, _)) if self.topology == Topology::Leaf => {
                                 format!("{group} on {}", client.node)
+                            }
+                            Some((group, _)) if self.topology == Topology::Gateways => {
+                                format!("{group} at home: {}", client.node == self.acting)
                             }
                             Some((group, _)) => group.to_owned(),
                             None => {

@@ -1,8 +1,10 @@
 //! Encodes operations for a peer. Each field must be empty or satisfy [`super::is_word`].
 
-use super::{Connect, Framing, Head, Info, Interest};
+use super::{Connect, Framing, GatewayCommand, Head, Info, InfoExtension, Interest};
 use crate::decimal;
 use crate::nats::encode::CRLF;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 
 /// The largest weight that has no more digits than parsers accept.
 const WEIGHT_MAX: u32 = 999_999_999;
@@ -70,6 +72,31 @@ pub fn interest(out: &mut Vec<u8>, framing: Framing, interest: &Interest<'_>) {
 
 pub fn info(out: &mut Vec<u8>, info: &Info) {
     json_line(out, b"INFO ", info);
+}
+
+pub fn extended_info(out: &mut Vec<u8>, info: &Info, extension: &InfoExtension) {
+    #[derive(serde::Serialize)]
+    struct Extended<'a> {
+        #[serde(flatten)]
+        info: &'a Info,
+        #[serde(flatten)]
+        extension: &'a InfoExtension,
+    }
+    json_line(out, b"INFO ", &Extended { info, extension });
+}
+
+/// Appends the commands that must precede an account's first interest on a gateway of this cluster. Without
+/// them, nats-server ignores interest outside queue groups.
+pub fn interest_only_mode(out: &mut Vec<u8>, cluster: &str, account: &str) {
+    let info = Info { gateway: cluster.to_owned(), ..Info::default() };
+    for command in [GatewayCommand::BeginInterest, GatewayCommand::EndInterest] {
+        let extension = InfoExtension {
+            gateway_cmd: command as u8,
+            gateway_cmd_payload: BASE64_STANDARD.encode(account),
+            ..InfoExtension::default()
+        };
+        extended_info(out, &info, &extension);
+    }
 }
 
 pub fn connect(out: &mut Vec<u8>, connect: &Connect) {

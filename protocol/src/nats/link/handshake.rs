@@ -81,6 +81,38 @@ sparse_json! {
 }
 
 sparse_json! {
+    /// The fields of an `INFO` that concern gateways and compression. They share one object with [`Info`].
+    #[derive(Debug)]
+    InfoExtension {
+        /// The sender's gateway listener, and those of the whole cluster that `gateway` names.
+        gateway_url: String,
+        gateway_urls: Vec<String>,
+        /// The sender knows the reply prefix `_GR_.`, and sends messages only where there is interest.
+        gateway_nrp: bool,
+        gateway_iom: bool,
+        /// A [`GatewayCommand`] or 0, and its argument in base64.
+        gateway_cmd: u8,
+        gateway_cmd_payload: String,
+        /// The name of a [`super::CompressionMode`].
+        compression: String,
+        /// A ringbolt server has announced all streams of its cluster on this gateway.
+        streams_listed: bool,
+        /// An operator has asked a ringbolt cluster to forget the streams of the cluster in `gateway`.
+        forget_streams: bool,
+    }
+}
+
+/// The meaning of an `INFO` that does not describe its sender.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GatewayCommand {
+    /// It describes another cluster.
+    Gossip = 1,
+    /// The receiver is to send an account's messages only where there is interest. These two come in a pair.
+    BeginInterest = 2,
+    EndInterest = 3,
+}
+
+sparse_json! {
     #[derive(Debug)]
     SubjectPermission {
         allow: Option<Vec<String>>,

@@ -160,7 +160,7 @@ impl Bus {
             // Only this server can reach the members on its leaf nodes. The sender has confirmed the message.
             let header_options = &HeaderOptions { confirm: None, message_id: None, ..read };
             let message = &Message { subject, publication: &Publication { header_options, ..publication } };
-            let mut leaves = match_set.peers.of(Some(name)).iter().filter(|peer| !peer.link.is_route());
+            let mut leaves = match_set.peers.of(Some(name)).iter().filter(|peer| peer.link.is_leaf());
             let is_kept = is_from_route
                 && leaves.any(|leaf| self.sinks.keep_in_transit(std::slice::from_ref(leaf), message, turn));
             return if is_kept { OfferAnswer::Taken } else { OfferAnswer::Unwanted };

@@ -15,7 +15,7 @@ pub mod fan_out;
 mod fan_out_queue;
 mod imports;
 mod large_fan_out;
-mod links;
+pub mod links;
 pub mod mappings;
 pub mod mesh_input;
 mod mesh_runs;
@@ -315,6 +315,9 @@ impl Bus {
         counters.set(Counter::Connections, self.client_count() as u64);
         if self.sinks.links.is_enabled {
             self.sinks.links.refresh_gauges(counters);
+            if self.sinks.own == 0 {
+                self.sinks.links.refresh_remote_gauges(counters);
+            }
         }
         counters.set(Counter::Subscriptions, delivery.subscriptions.len() as u64);
         counters.set(Counter::InternedSubjects, self.interned_subjects);

@@ -98,8 +98,10 @@ impl Bus {
                 let hop =
                     Hop { trace_destination, ..Hop::first(publication.account, &subject, publication.reply) };
                 let mut hops = self.next_hops(&hop, turn);
-                // In a cluster, the requester's server applies service imports.
-                hops.retain(|hop| !hop.is_request || !publication.source().is_route());
+                // In a cluster or a supercluster, the requester's server applies service imports.
+                hops.retain(|hop| {
+                    !hop.is_request || publication.source().link.is_none_or(|link| link.is_leaf())
+                });
                 taken |= self.publish_across_accounts(hops, publication, trace, turn);
             }
             if !taken && !is_only && publication.header_options.dead_letter_if_unroutable {

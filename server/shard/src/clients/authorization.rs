@@ -291,9 +291,10 @@ impl Sender {
         }
         self.update_delivery_checks(permissions.as_ref(), bus);
         self.principal.rights = permissions.map(|permissions| {
-            let name = bus.stream_hooks.as_ref().map(|hooks| &hooks.domain).filter(|name| !name.is_empty());
-            let is_leaf = bus.sinks.links.connections.contains(&self.id);
-            PermissionCache::new(permissions, name.map(|name| Domain::new(name, is_leaf)))
+            let (name, links) =
+                (bus.stream_hooks.as_ref().map_or("", |hooks| &hooks.domain), &bus.sinks.links);
+            let is_leaf = links.connections.contains(&self.id);
+            PermissionCache::new(permissions, Domain::new(name, is_leaf, links.settings.gateways.is_some()))
         });
         self.weigh(bus);
     }

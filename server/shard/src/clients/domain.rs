@@ -2,6 +2,9 @@
 //!
 //! A client needs the right to both subjects. A leaf node needs only the right to the subject on the wire,
 //! but a rule that denies the local subject applies to it too.
+//!
+//! With gateways, the name of each cluster works like a domain. That cluster does not know the client, so the
+//! client's own server applies the rules that deny the local subject.
 
 use crate::auth::Permissions;
 
@@ -11,42 +14,48 @@ const BUCKETS: [&str; 2] = ["$KV.", "$OBJ."];
 
 #[derive(Debug)]
 pub struct Domain {
-    /// `$JS.DOMAIN.API.`
-    prefix: Box<str>,
+    /// `$JS.DOMAIN.API.`, if the server has a domain.
+    prefix: Option<Box<str>>,
     is_for_leaf: bool,
+    has_gateways: bool,
 }
 
 impl Domain {
-    pub fn new(name: &str, is_for_leaf: bool) -> Box<Domain> {
-        Box::new(Domain { prefix: format!("$JS.{name}.API.").into(), is_for_leaf })
+    /// Returns `None` if no subject stands for another.
+    pub fn new(name: &str, is_for_leaf: bool, has_gateways: bool) -> Option<Box<Domain>> {
+        let prefix = (!name.is_empty()).then(|| format!("$JS.{name}.API.").into());
+        (prefix.is_some() || has_gateways).then(|| Box::new(Domain { prefix, is_for_leaf, has_gateways }))
     }
 
     pub fn may_publish(&self, permissions: &Permissions, subject: &str) -> bool {
         let is_permitted = |other: String| permissions.may_publish(&other);
-        if self.is_for_leaf {
-            let is_denied =
-                permissions.denies_publish(self.local_subject(subject).as_deref().unwrap_or(subject));
-            !is_denied
-                && (permissions.may_publish(subject)
-                    || self.domain_subject(subject).is_some_and(is_permitted))
+        let local = self.local_subject(subject);
+        if permissions.denies_publish(local.as_deref().unwrap_or(subject)) {
+            false
+        } else if self.is_for_leaf {
+            permissions.may_publish(subject) || self.domain_subject(subject).is_some_and(is_permitted)
         } else {
-            permissions.may_publish(subject) && self.local_subject(subject).is_none_or(is_permitted)
+            let is_own = self.prefix.as_deref().is_some_and(|prefix| subject.starts_with(prefix));
+            permissions.may_publish(subject) && local.filter(|_| is_own).is_none_or(is_permitted)
         }
     }
 
-    /// What a subject of the domain stands for.
+    /// What a subject of the domain, or of a cluster, stands for.
     pub fn local_subject(&self, subject: &str) -> Option<String> {
-        let rest = subject.strip_prefix(&*self.prefix)?;
+        let rest = match self.has_gateways {
+            true => subject.strip_prefix("$JS.")?.split_once('.')?.1.strip_prefix("API.")?,
+            false => subject.strip_prefix(self.prefix.as_deref()?)?,
+        };
         Some(if is_of_bucket(rest) { rest.to_owned() } else { format!("{API}{rest}") })
     }
 
     fn domain_subject(&self, local: &str) -> Option<String> {
         let rest = if is_of_bucket(local) { local } else { local.strip_prefix(API)? };
-        Some(format!("{}{rest}", self.prefix))
+        Some(format!("{}{rest}", self.prefix.as_ref()?))
     }
 
     pub fn bytes(&self) -> usize {
-        size_of::<Domain>() + self.prefix.len()
+        size_of::<Domain>() + self.prefix.as_ref().map_or(0, |prefix| prefix.len())
     }
 }
 

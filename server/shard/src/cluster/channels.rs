@@ -112,6 +112,7 @@ impl Channels {
                     gossip: Gossip::Never,
                     remote: None,
                     channel: Some(id),
+                    cluster: None,
                 });
             }
         }

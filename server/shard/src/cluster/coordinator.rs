@@ -35,7 +35,7 @@ struct Member {
 struct Registration {
     /// Set if this server dialled.
     ticket: Option<u64>,
-    /// The server id of a route's peer, or the identity of a leaf link.
+    /// The server id of a route's peer, or the identity of another link.
     name: String,
     is_route: bool,
 }
@@ -49,7 +49,8 @@ pub struct Coordinator {
     nodes: Nodes,
     dialler: Dialler,
     members: BTreeMap<String, Member>,
-    accepted_leaves: BTreeMap<String, LinkId>,
+    /// The accepted leaf links and gateways, by identity.
+    accepted: BTreeMap<String, LinkId>,
     links: BTreeMap<LinkId, Registration>,
     random: Random,
     now: Nanos,
@@ -71,7 +72,7 @@ impl Coordinator {
             nodes: Nodes::default(),
             dialler: Dialler::default(),
             members: BTreeMap::new(),
-            accepted_leaves: BTreeMap::new(),
+            accepted: BTreeMap::new(),
             links: BTreeMap::new(),
             random: Random::new(seed),
             now: Nanos(0),
@@ -111,7 +112,7 @@ impl Coordinator {
         match report {
             Report::Dialled { link, ticket, peer } => self.place_dialled(link, ticket, peer),
             Report::Accepted { link, place, peer } => self.place_accepted(link, place, peer),
-            Report::Leaf { link, ticket, identity } => self.register_leaf(link, ticket, identity),
+            Report::Registered { link, ticket, identity } => self.register(link, ticket, identity),
             Report::Closed { ticket: Some(ticket), is_fatal, .. } => self.fail(ticket, is_fatal),
             Report::Closed { link, is_fatal, .. } => self.unregister(link, is_fatal),
             Report::DialFailed { ticket, error } => {
@@ -136,6 +137,14 @@ impl Coordinator {
             Report::HubUrls { ticket, urls } => {
                 if let Some(target) = self.dialler.targets.get_mut(&ticket) {
                     target.learn_hub_urls(urls, &mut self.random);
+                    self.collect_clusters();
+                }
+            }
+            // A reload may have overtaken the report.
+            Report::Cluster { name, urls } => {
+                if self.settings.gateways.as_ref().is_some_and(|gateways| gateways.allows(&name)) {
+                    self.dialler.discover_cluster(&name, urls, now, &mut self.random);
+                    self.dial();
                 }
             }
         }
@@ -307,18 +316,21 @@ impl Coordinator {
         self.orders.push((link.shard, Order::Gossip(link.connection, peers, String::new())));
     }
 
-    fn register_leaf(&mut self, link: LinkId, ticket: Option<u64>, identity: String) {
+    fn register(&mut self, link: LinkId, ticket: Option<u64>, identity: String) {
         match ticket.map(|ticket| self.dialler.targets.get_mut(&ticket)) {
             Some(None) => return self.close(link, Dismissal::Removed),
-            Some(Some(target)) => target.failures = 0,
+            Some(Some(target)) => target.succeed(self.now),
             None => {
-                if let Some(stale) = self.accepted_leaves.insert(identity.clone(), link) {
+                if let Some(stale) = self.accepted.insert(identity.clone(), link) {
                     self.links.remove(&stale);
                     self.close(stale, Dismissal::Duplicate);
                 }
             }
         }
         self.links.insert(link, Registration { ticket, name: identity, is_route: false });
+        if ticket.is_some() {
+            self.collect_clusters();
+        }
     }
 
     fn unregister(&mut self, link: LinkId, is_fatal: bool) {
@@ -333,12 +345,13 @@ impl Coordinator {
                 }
                 self.postpone_routes_to(&name);
             }
-            Some(Registration { ticket: None, name, .. }) => _ = self.accepted_leaves.remove(&name),
+            Some(Registration { ticket: None, name, .. }) => _ = self.accepted.remove(&name),
             Some(Registration { ticket: Some(ticket), .. }) => {
                 if let Some(target) = self.dialler.targets.get_mut(&ticket) {
                     target.is_busy = false;
                     target.postpone(self.now, is_fatal, &self.settings, &mut self.random);
                 }
+                self.collect_clusters();
             }
         }
     }
@@ -353,9 +366,8 @@ impl Coordinator {
         let Some(target) = self.dialler.targets.get_mut(&ticket) else { return };
         (target.is_busy, target.failures) = (false, target.failures.saturating_add(1));
         target.postpone(self.now, is_fatal, &self.settings, &mut self.random);
-        let retries = self.settings.routes.as_ref().map_or(0, |routes| routes.connect_retries);
         let is_member = target.peer.as_ref().is_some_and(|peer| self.members.contains_key(peer));
-        if target.is_discovered() && target.failures > retries && !is_member {
+        if target.is_exhausted(&self.settings) && !is_member {
             self.dialler.targets.remove(&ticket);
         }
     }
@@ -363,7 +375,11 @@ impl Coordinator {
     fn log_failure(&mut self, ticket: u64, error: &str) {
         let Some(Target { kind, url, failures, .. }) = self.dialler.targets.get(&ticket) else { return };
         if failures.is_multiple_of(FAILURES_PER_LINE) {
-            let how = if matches!(kind, Kind::Leaf(_)) { "as leafnode to remote server" } else { "to route" };
+            let how = match kind {
+                Kind::Leaf(_) => "as leafnode to remote server".to_owned(),
+                Kind::Gateway { cluster, .. } => format!("to gateway {} at", quoted(cluster.as_bytes())),
+                Kind::Route(_) | Kind::Discovered(..) => "to route".to_owned(),
+            };
             let line =
                 format!("Error trying to connect {how} {} (attempt {}): {error}", url.endpoint, failures + 1);
             self.orders.push((COORDINATOR, Order::Log(line)));
@@ -385,9 +401,22 @@ impl Coordinator {
             websocket: all(|urls| &urls.websocket),
             leaves: all(|urls| &urls.leaves),
             native: all(|urls| &urls.native),
+            gateways: all(|urls| &urls.gateways),
         };
         if urls != self.view.urls {
             self.view.urls = urls;
+            self.publish_view();
+        }
+    }
+
+    fn collect_clusters(&mut self) {
+        let dialled = self.links.values().filter_map(|link| self.dialler.targets.get(&link.ticket?));
+        let mut clusters: Vec<_> = dialled
+            .filter_map(|target| Some((target.cluster()?.to_owned(), target.hub_urls.clone())))
+            .collect();
+        clusters.sort();
+        if clusters != self.view.clusters {
+            self.view.clusters = clusters;
             self.publish_view();
         }
     }

@@ -2,6 +2,7 @@
 
 use super::settings::{Endpoint, LinkSettings};
 use crate::base::ids::ConnectionId;
+use ringbolt_protocol::nats::link::CompressionLevel;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,6 +17,8 @@ pub enum LinkEvent {
     Discovered(Endpoint),
     /// Answers [`LinkEffect::Sign`]. Either `jwt` or `nkey` is set.
     Signed { connection: ConnectionId, jwt: String, nkey: String, signature: String },
+    /// An operator says that this cluster will not return. All nodes forget its streams.
+    ForgetCluster(String),
 }
 
 /// How a link's connection came about.
@@ -25,6 +28,7 @@ pub enum LinkOpening {
     AcceptedLeaf,
     /// The result of the [`Dial`] with this ticket.
     Dialled(u64),
+    AcceptedGateway,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,6 +37,11 @@ pub enum LinkEffect {
     Dial(Dial),
     /// Sign a nonce with the credentials of the leaf remote at this index.
     Sign { connection: ConnectionId, remote: usize, nonce: String },
+    /// Send `plain`, and from then on compress in both directions, starting with `compressed`. The outbox is
+    /// empty, and the peer waits.
+    Compress { connection: ConnectionId, level: CompressionLevel, plain: Vec<u8>, compressed: Vec<u8> },
+    /// Changes the level of a compressed link.
+    SetCompression(ConnectionId, CompressionLevel),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,4 +58,6 @@ pub enum DialTarget {
     Route,
     /// An index into [`LinkSettings::leaf_remotes`].
     Leaf(usize),
+    /// An index into [`super::GatewaySettings::remotes`], unless the cluster was discovered.
+    Gateway(Option<usize>),
 }

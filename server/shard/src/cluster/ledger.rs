@@ -51,13 +51,13 @@ pub enum Holder {
 }
 
 impl Holder {
-    /// Whether this interest also counts in the accounts that it imports streams from. A route's peer
-    /// announces that itself.
+    /// Whether this interest also counts in the accounts that it imports streams from. The peer of a route
+    /// or a gateway announces that itself.
     pub fn follows_imports(&self) -> bool {
         match self {
             Holder::Clients(_) | Holder::Stream(_) => true,
             Holder::Server | Holder::Import => false,
-            Holder::Peer(link, _) | Holder::Requester(link, _) => !link.is_route(),
+            Holder::Peer(link, _) | Holder::Requester(link, _) => link.is_leaf(),
         }
     }
 
@@ -70,7 +70,12 @@ impl Holder {
             Holder::Stream(_) if to.shares_streams => return None,
             Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
             Holder::Import if topic.group.is_some() && to.streams_group.is_none() => return None,
-            Holder::Import => return (!to.is_route()).then_some(""),
+            Holder::Import => return to.is_leaf().then_some(""),
+            Holder::Requester(..) if to.is_gateway() => return None,
+            // A message crosses one gateway, and then at most one route.
+            Holder::Peer(from, _) if to.is_gateway() => {
+                return matches!(from.role, Role::Route | Role::Hub).then_some("");
+            }
             Holder::Peer(from, origin) | Holder::Requester(from, origin) => (from, origin.as_deref()),
         };
         let detects_loops = topic.pattern.starts_with(LOOP_PREFIX);
@@ -80,10 +85,10 @@ impl Holder {
             return (from.role == Role::Hub).then(|| origin.filter(|_| names_origin).unwrap_or_default());
         }
         // Two servers that are each other's hub form a loop.
-        let is_mutual = detects_loops && !from.is_route() && from.role != to.role;
-        let is_imported = !from.is_route() && from.place != to.place;
+        let is_mutual = detects_loops && from.is_leaf() && from.role != to.role;
+        let is_imported = from.is_leaf() && from.place != to.place;
         let is_echo = !is_mutual && (from.has_same_end(to) || origin == Some(&to.origin) && !is_imported);
-        let is_hidden = to.is_isolated && (!from.is_route() || origin.is_some());
+        let is_hidden = to.is_isolated && (from.is_leaf() || origin.is_some());
         // Each server of a spoke cluster has its own link to the hub.
         let is_passed_on = to.role == Role::Hub || from.role == Role::Hub;
         (!is_echo && (detects_loops || is_passed_on && !is_hidden)).then_some("")

@@ -1,6 +1,8 @@
 //! An established link as every shard knows it, and the rules for what may cross it.
 
 use super::filter::Filter;
+use super::gateway::GatewayState;
+use super::remote_streams::stays_in_cluster;
 use super::reports::Role;
 use crate::base::ids::{AccountId, PublisherId, ShardId};
 use crate::base::reserved;
@@ -13,7 +15,7 @@ use std::fmt;
 /// The prefix of queue names that servers use among themselves. Clients' groups of such a name stay local.
 pub const RESERVED_GROUPS: &str = "$RB.";
 
-/// On routes, streams appear as this queue group, so that one server stores each message.
+/// On routes and gateways, streams appear as this queue group, so that one server stores each message.
 pub const STREAMS_GROUP: &str = "$RB.streams";
 
 /// Interest in this group tells the consumers of other nodes to wait. It receives no messages.
@@ -30,6 +32,9 @@ pub const REGISTRY_GROUP: &str = "$RB.registry";
 /// Followed by a gateway's prefix, this group marks the reply subject of a request that had the prefix. It
 /// exists only within a server, whose links announce it as plain interest.
 pub const REPLY_GROUP: &str = "$RB.reply.";
+
+/// Followed by the name of a cluster, this group tells other nodes of its streams. It receives no messages.
+pub const REMOTE_GROUP: &str = "$RB.remote.";
 
 /// The prefix of a [`CapacityName`].
 const CAPACITY_GROUP: &str = "$RB.capacity.";
@@ -84,6 +89,9 @@ pub enum Place {
     Pooled(u16),
     Pinned(String),
     Leaf(AccountId),
+    /// A gateway announces all accounts, or none.
+    Inbound,
+    Outbound,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -96,7 +104,7 @@ pub struct Link {
     pub framing: Framing,
     pub server_id: String,
     pub server_name: String,
-    /// The cluster and account at the other end of a leaf link. Empty for a route.
+    /// The cluster and account at the other end of a leaf link. Empty for other links.
     pub origin: String,
     pub remote_account: String,
     pub is_ringbolt: bool,
@@ -108,7 +116,7 @@ pub struct Link {
     pub streams_group: Option<String>,
     /// A leaf link announces this subject, and peers pass it on. If it comes back, the links form a loop.
     pub loop_subject: String,
-    /// The peer is a member of the cluster, or a server that this one chose to dial.
+    /// The peer is a member of the cluster or the supercluster, or a server that this one chose to dial.
     pub is_trusted: bool,
     /// Its remote has [`super::LeafRemote::migrate_nanos`].
     pub migrates_streams: bool,
@@ -124,6 +132,7 @@ pub struct Link {
     pub is_up: Cell<bool>,
     /// The outbox is so full that stream consumers wait.
     pub is_congested: Cell<bool>,
+    pub gateway: GatewayState,
 }
 
 impl PartialEq for Link {
@@ -135,14 +144,68 @@ impl PartialEq for Link {
 impl Eq for Link {}
 
 impl Link {
+    /// A link without limits and permissions, whose peer has no name and no optional abilities.
+    pub fn trusted(id: LinkId, number: u64, role: Role, place: Place, framing: Framing) -> Link {
+        Link {
+            id,
+            number,
+            role,
+            place,
+            framing,
+            server_id: String::new(),
+            server_name: String::new(),
+            origin: String::new(),
+            remote_account: String::new(),
+            is_ringbolt: false,
+            shares_work: false,
+            shares_streams: false,
+            streams_group: None,
+            loop_subject: String::new(),
+            is_trusted: true,
+            migrates_streams: false,
+            is_isolated: false,
+            needs_domain: false,
+            takes_headers: false,
+            takes_origins: false,
+            takes_traces: false,
+            payload_bytes_max: usize::MAX,
+            outgoing: Filter::default(),
+            incoming: Filter::default(),
+            is_up: Cell::new(true),
+            is_congested: Cell::new(false),
+            gateway: GatewayState::default(),
+        }
+    }
+
     #[inline]
     pub fn is_route(&self) -> bool {
         self.role == Role::Route
     }
 
     #[inline]
+    pub fn is_leaf(&self) -> bool {
+        self.role.is_leaf()
+    }
+
+    #[inline]
+    pub fn is_gateway(&self) -> bool {
+        self.role.is_gateway()
+    }
+
+    /// Whether the peer is told of other clusters. One route of a pool is enough.
+    pub fn spreads_clusters(&self) -> bool {
+        self.gateway.is_in_supercluster
+            && matches!(self.place, Place::Inbound | Place::Only | Place::Pooled(0))
+    }
+
+    /// Whether both ends are nodes that tell each other of other clusters' streams.
+    pub fn shares_remote_streams(&self) -> bool {
+        self.shares_streams && self.gateway.is_in_supercluster
+    }
+
+    #[inline]
     pub fn may_send(&self, subject: &str) -> bool {
-        !(subject.starts_with('$') && self.excludes(subject, self.role == Role::Hub || self.is_route()))
+        !(subject.starts_with('$') && self.excludes(subject, self.role != Role::Spoke))
             && self.outgoing.allows(subject)
     }
 
@@ -161,6 +224,8 @@ impl Link {
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
         (self.shares_streams || group != Some(SLOW_GROUP))
             && (self.shares_work || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
+            && (self.shares_remote_streams() || !group.is_some_and(|name| name.starts_with(REMOTE_GROUP)))
+            && !(self.is_gateway() && group == Some(STREAMS_GROUP) && stays_in_cluster(pattern))
             && !self.excludes(pattern, true)
             && self.incoming.allows_interest(pattern, group.map(permitted_group), self.role)
     }

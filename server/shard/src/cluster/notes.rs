@@ -40,6 +40,12 @@ pub enum Note {
     },
     /// Clustered streams are ready for clients, or have had their time.
     StreamsStarted,
+    /// This node has the current list of its cluster's streams.
+    StreamsKnown,
+    /// The peer of an outbound gateway has announced all streams of its cluster.
+    StreamsListed(LinkId),
+    ForgetCluster(String),
+    RoundTrip(LinkId, u64),
     Report(Box<Report>),
     Order(Box<Order>),
     /// For the shard that reports a message trace. This note is also sent by a server without links.
@@ -82,13 +88,14 @@ pub enum Gossip {
     Always = 2,
 }
 
-/// Where clients and leaf nodes connect.
+/// Where clients, leaf nodes and other clusters connect.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Urls {
     pub clients: Vec<String>,
     pub websocket: Vec<String>,
     pub leaves: Vec<String>,
     pub native: Vec<String>,
+    pub gateways: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -114,6 +121,8 @@ pub struct View {
     pub name: ClusterName,
     /// Of all peers that are not leaving.
     pub urls: Urls,
+    /// The clusters with an outbound gateway, and the addresses that they announce.
+    pub clusters: Vec<(String, Vec<Endpoint>)>,
 }
 
 /// The peers with clustered streams.
@@ -148,8 +157,8 @@ pub enum Report {
         place: Place,
         peer: Peer,
     },
-    /// `identity` is equal for accepted links that duplicate each other.
-    Leaf {
+    /// A leaf link or a gateway is up. `identity` is equal for accepted links that duplicate each other.
+    Registered {
         link: LinkId,
         ticket: Option<u64>,
         identity: String,
@@ -168,8 +177,14 @@ pub enum Report {
     Updated(Peer),
     /// A peer has announced a third server.
     Discovered(Peer),
+    /// A hub or a gateway's peer has announced the listeners of its cluster.
     HubUrls {
         ticket: u64,
+        urls: Vec<Endpoint>,
+    },
+    /// A peer has announced another cluster, or has dialled from one.
+    Cluster {
+        name: String,
         urls: Vec<Endpoint>,
     },
 }
@@ -191,6 +206,8 @@ pub enum Order {
         number: u32,
         serial: u64,
     },
+    /// From the shard that an operator has asked, to all shards and on to the other nodes.
+    ForgetCluster(String),
     Log(String),
 }
 
@@ -202,6 +219,8 @@ pub struct Attempt {
     pub gossip: Gossip,
     pub remote: Option<LeafRemote>,
     pub channel: Option<ChannelId>,
+    /// The cluster that a gateway must lead to.
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use crate::auth::Rules;
 use crate::monitoring::connections::ConnectionReport;
+use ringbolt_protocol::nats::link::CompressionMode;
 use serde::{Deserialize, Serialize};
 
 /// This server's role on a link.
@@ -10,6 +11,22 @@ pub enum Role {
     Route,
     Hub,
     Spoke,
+    /// A gateway that this server has dialled. It sends messages, and receives interest.
+    Outbound,
+    /// A gateway that this server has accepted. It receives messages, and sends interest.
+    Inbound,
+}
+
+impl Role {
+    #[inline]
+    pub fn is_leaf(self) -> bool {
+        matches!(self, Role::Hub | Role::Spoke)
+    }
+
+    #[inline]
+    pub fn is_gateway(self) -> bool {
+        matches!(self, Role::Outbound | Role::Inbound)
+    }
 }
 
 /// An established link.
@@ -24,6 +41,8 @@ pub struct LinkReport {
     /// This server dialled an address from its settings.
     pub is_configured: bool,
     pub is_isolated: bool,
+    /// The mode in which this server sends.
+    pub compression: CompressionMode,
     /// The permissions that the peer announced.
     pub import: Rules,
     pub export: Rules,
@@ -47,4 +66,13 @@ pub struct ClusterStatus {
     /// The expected number of nodes, or else every configured route, is connected. Set only with an operator.
     #[doc(hidden)]
     pub is_whole: bool,
+    /// The other clusters that this server sends to, with their gateway listeners.
+    #[doc(hidden)]
+    pub gateways: Vec<(String, Vec<String>)>,
+    /// The gateway listeners of the other servers in this cluster.
+    #[doc(hidden)]
+    pub gateway_urls: Vec<String>,
+    /// The other clusters that are known to have streams, with their number.
+    #[doc(hidden)]
+    pub remote_streams: Vec<(String, usize)>,
 }

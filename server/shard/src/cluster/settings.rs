@@ -1,6 +1,7 @@
-//! The settings of routes and leaf nodes. The defaults are those of nats-server.
+//! The settings of routes, gateways and leaf nodes. The defaults are those of nats-server.
 
 use crate::auth::{Access, Rules};
+use ringbolt_protocol::nats::link::CompressionMode;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -11,6 +12,7 @@ pub struct LinkSettings {
     /// If empty, servers with routes agree on a generated name.
     pub cluster_name: String,
     pub routes: Option<RouteSettings>,
+    pub gateways: Option<GatewaySettings>,
     pub leaf_listener: Option<LeafListener>,
     pub leaf_remotes: Vec<LeafRemote>,
     /// The interest of one leaf node is not passed to another.
@@ -97,6 +99,14 @@ impl Default for Liveness {
     }
 }
 
+/// How a route or a leaf link is compressed.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Compression {
+    pub mode: CompressionMode,
+    /// The longest round trip of each level, for [`CompressionMode::Auto`].
+    pub thresholds_nanos: Vec<u64>,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RouteSettings {
     /// The listener, with the port that it was bound to.
@@ -127,6 +137,7 @@ pub struct RouteSettings {
     pub connect_urls: Vec<String>,
     pub websocket_urls: Vec<String>,
     pub native_urls: Vec<String>,
+    pub compression: Compression,
     pub liveness: Liveness,
 }
 
@@ -149,9 +160,48 @@ impl Default for RouteSettings {
             connect_urls: Vec::new(),
             websocket_urls: Vec::new(),
             native_urls: Vec::new(),
+            compression: Compression::default(),
             liveness: Liveness::default(),
         }
     }
+}
+
+/// The gateways of a server. Its cluster must have a configured name.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct GatewaySettings {
+    /// Where other clusters reach this server.
+    pub advertise: Endpoint,
+    /// The other clusters, which are dialled for ever.
+    pub remotes: Vec<RemoteGateway>,
+    /// The credentials for discovered clusters and for URLs without any. Its endpoint is unused.
+    pub login: Url,
+    /// Who may open a gateway. Without users, anyone may.
+    pub access: Access,
+    /// Clusters outside `remotes` are neither accepted nor dialled.
+    pub rejects_unknown: bool,
+    /// Further rounds of attempts to reach a discovered cluster.
+    pub connect_retries: u32,
+    /// The delay between rounds doubles, up to 30 seconds.
+    pub connect_backoff: bool,
+    pub liveness: Liveness,
+}
+
+impl GatewaySettings {
+    pub(crate) fn position(&self, cluster: &str) -> Option<usize> {
+        self.remotes.iter().position(|remote| remote.name == cluster)
+    }
+
+    pub(crate) fn allows(&self, cluster: &str) -> bool {
+        !self.rejects_unknown || self.position(cluster).is_some()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct RemoteGateway {
+    /// The name of the cluster.
+    pub name: String,
+    /// Alternatives, of which one is connected at a time.
+    pub urls: Vec<Url>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -170,6 +220,7 @@ pub struct LeafListener {
     /// All leaf nodes, or those of these users, must connect through such a proxy.
     pub requires_proxy: bool,
     pub proxied_users: Vec<String>,
+    pub compression: Compression,
     pub liveness: Liveness,
 }
 
@@ -195,6 +246,7 @@ pub struct LeafRemote {
     pub reconnect_nanos: u64,
     /// After this long without the link, other nodes should lead the account's streams.
     pub migrate_nanos: Option<u64>,
+    pub compression: Compression,
     pub liveness: Liveness,
 }
 
@@ -214,6 +266,7 @@ impl Default for LeafRemote {
             requests_isolation: false,
             reconnect_nanos: SECOND,
             migrate_nanos: None,
+            compression: Compression::default(),
             liveness: Liveness::default(),
         }
     }

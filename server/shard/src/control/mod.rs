@@ -7,6 +7,7 @@ use crate::auth::account_policy::AccountPolicy;
 use crate::auth::{AccountLink, Denial, Grant, Permissions};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::cluster::RemotePattern;
 use crate::monitoring::connections::ConnectionReport;
 use crate::monitoring::traces::Span;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub enum ControlCommand {
     ClusterName(String),
     /// Sets which shards have interactive clients, with a bit for each.
     InteractiveShards(u128),
+    /// The streams of other clusters that the server knew when it stopped. Links are configured first.
+    RemoteStreams(Vec<RemotePattern>),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -84,8 +87,10 @@ pub enum ControlEvent {
     Request(Box<Request>),
     /// Answered by [`ControlCommand::Lease`].
     Want(LeaseRequest),
-    /// Clustered streams need this account, which no login has loaded here.
+    /// Clustered streams or gateways need this account, which no login has loaded here.
     StreamAccount(Box<str>),
+    /// The server begins or ceases to remember a pattern of another cluster's streams.
+    RemoteStream(Box<RemotePattern>, bool),
     /// For the audit log and the system account.
     Happened(Box<ConnectionReport>, ConnectionEvent),
     /// Claims or releases a seat.

@@ -26,22 +26,21 @@ pub struct Frames<'a> {
 }
 
 impl Delivery {
-    /// Queues messages, and returns the outbox's size if it took them. A filling outbox throttles publishers
-    /// and a full one closes the link, whatever the policy for clients is.
+    /// Queues messages, and returns the outbox's size if it took them. The `policy` of a filling outbox does
+    /// not depend on that for clients.
     #[inline]
     pub fn write_frames(
         &mut self,
         frames: &Frames<'_>,
         message: &Message<'_>,
+        policy: impl FnOnce() -> SlowConsumerPolicy,
         turn: &mut Turn<'_>,
     ) -> Option<usize> {
         let (id, publication) = (frames.connection, message.publication);
         let (lane, written) =
             (publication.lane(), frames.line.len() + publication.payload.bytes().len() + CRLF.len());
         let queued = self.receivers.get(id).filter(|receiver| receiver.open)?.outbox.queued_bytes() + written;
-        if queued > self.outbox_room
-            && !self.admit_over_limit(id.slot, Some(SlowConsumerPolicy::Hold), message, turn)
-        {
+        if queued > self.outbox_room && !self.admit_over_limit(id.slot, Some(policy()), message, turn) {
             return None;
         }
         let (receiver, pool) = (self.receivers.at(id.slot)?, &mut self.pool);

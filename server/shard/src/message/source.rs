@@ -2,6 +2,7 @@
 
 use crate::base::reserved::SERVICE_REPLIES;
 use crate::cluster::Role;
+use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::Link;
 use crate::router::PeerInterest;
 use ringbolt_protocol::nats::link::words;
@@ -17,10 +18,13 @@ pub struct Source<'a> {
     pub origin: &'a [u8],
     /// The queue groups for which the link's peer chose this server.
     pub queues: &'a [u8],
-    /// The message came through a stream import. It crosses routes only in the exporting account.
+    /// The message came through a stream import. It crosses routes and gateways only in the exporting
+    /// account.
     pub is_imported: bool,
     /// A mapping has changed the subject, so the peer could not choose the queue groups.
     pub serves_all_groups: bool,
+    /// The prefix that the reply subject had on a gateway. It gets that back on a route.
+    pub reply_prefix: Option<&'a ReplyPrefix>,
     pub importers: Option<&'a ImportingGroups>,
 }
 
@@ -41,6 +45,7 @@ impl Source<'_> {
         queues: b"",
         is_imported: false,
         serves_all_groups: false,
+        reply_prefix: None,
         importers: None,
     };
 
@@ -77,21 +82,23 @@ impl Source<'_> {
         self.importers?.get(group)
     }
 
-    /// Whether the message may go to a peer. It crosses at most one route per cluster and never turns back.
+    /// Whether the message may go to a peer. It crosses at most one route per cluster and one gateway, which
+    /// comes first. It never turns back.
     #[inline]
     pub fn reaches(&self, peer: &PeerInterest, subject: &str) -> bool {
         let to = &*peer.link;
         let goes_on = |from: &Link| match (from.role, to.role) {
             (Role::Route | Role::Spoke, Role::Route) => false,
+            (Role::Route | Role::Spoke | Role::Inbound, Role::Outbound | Role::Inbound) => false,
             (Role::Route, Role::Spoke) if !subject.starts_with(SERVICE_REPLIES) => false,
             // An import may lead back to the same leaf cluster, in another account.
-            _ if self.is_imported && from.place != to.place && !from.is_route() => !from.has_same_end(to),
+            _ if self.is_imported && from.place != to.place && from.is_leaf() => !from.has_same_end(to),
             _ => {
                 !from.has_same_end(to) && peer.origin.as_ref().is_none_or(|own| own.as_bytes() != self.origin)
             }
         };
         to.is_up.get()
-            && !(self.is_imported && to.is_route())
+            && (!self.is_imported || to.is_leaf())
             && self.link.is_none_or(goes_on)
             && to.may_send(subject)
             // A leaf node's interest may be wider than its permissions.

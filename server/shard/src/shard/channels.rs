@@ -28,12 +28,17 @@ impl Shard {
 impl ShardState {
     pub(super) fn continue_start(&mut self, turn: &mut Turn<'_>) {
         let links = &mut self.bus.sinks.links;
-        let waits =
-            self.coordinator.is_some() && links.channels.node.is_some() && !links.have_streams_started;
+        let waits = self.coordinator.is_some() && !links.knows_all_streams;
         let Some(bridge) = self.streams.as_ref().filter(|_| waits) else { return };
-        links.start_ticks += 1;
-        if links.start_ticks > START_TICKS_MAX || bridge.streams.cluster_gauges().metadata_current > 0 {
+        links.start_ticks = links.start_ticks.saturating_add(1);
+        let is_clustered = links.channels.node.is_some();
+        let is_current = !is_clustered || bridge.streams.cluster_gauges().metadata_current > 0;
+        if is_clustered && !links.have_streams_started && (is_current || links.start_ticks > START_TICKS_MAX)
+        {
             self.bus.tell_all_shards(Note::StreamsStarted, turn);
+        }
+        if is_current {
+            self.bus.tell_all_shards(Note::StreamsKnown, turn);
         }
     }
 

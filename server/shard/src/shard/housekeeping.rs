@@ -56,7 +56,7 @@ impl ShardState {
         self.tick_links(turn);
         self.bus.tick_registry(turn);
         if let Some(bridge) = &mut self.streams {
-            bridge.report_orphans(&self.clients, &mut self.bus, turn);
+            bridge.report_problems(&self.clients, &mut self.bus, turn);
         }
         let due = self.slots_due(elapsed);
         let clients = self.clients.around(self.scanned, due).filter(|client| !client.is_link());

@@ -12,15 +12,18 @@ use crate::clients::link::LinkClient;
 use crate::clients::sender::{Sender, Stage};
 use crate::cluster::coordinator::{COORDINATOR, Coordinator};
 use crate::cluster::filter::Filter;
+use crate::cluster::gateway::{NameHash, ReplyPrefix};
 use crate::cluster::link::Place;
 use crate::cluster::notes::{Attempt, ClusterName, Dismissal, Gossip, Note, Order, Peer, Report, View};
-use crate::cluster::{ClusterStatus, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings};
+use crate::cluster::{
+    ClusterStatus, DialTarget, Endpoint, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings,
+};
 use crate::delivery::receiver::Receiver;
 use crate::event::turn::{Turn, UNBOUNDED};
 use crate::event::{Dialect, Opening};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{Incident, Severity};
-use ringbolt_protocol::nats::link::is_word;
+use ringbolt_protocol::nats::link::{CompressionMode, is_word};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -43,7 +46,8 @@ impl Shard {
     pub fn cluster_status(&self) -> ClusterStatus {
         let links = &self.state.bus.sinks.links;
         let up = links.directory.values().filter(|link| link.is_up.get());
-        let (routes, leaves): (Vec<_>, Vec<_>) = up.partition(|link| link.is_route());
+        let routes: Vec<_> = up.clone().filter(|link| link.is_route()).collect();
+        let texts = |urls: &[Endpoint]| urls.iter().map(Endpoint::to_string).collect();
         let peer_ids: BTreeSet<String> = routes.iter().map(|link| link.server_id.clone()).collect();
         let expected = links.settings.routes.as_ref().map_or(0, |routes| routes.expected_nodes);
         ClusterStatus {
@@ -56,7 +60,14 @@ impl Shard {
             peers: peer_ids.len(),
             peer_ids,
             routes: routes.len(),
-            leaves: leaves.len(),
+            leaves: up.filter(|link| link.is_leaf()).count(),
+            gateways: links.view.clusters.iter().map(|(name, urls)| (name.clone(), texts(urls))).collect(),
+            gateway_urls: links.view.urls.gateways.clone(),
+            remote_streams: links
+                .remote_streams
+                .counts()
+                .map(|(name, count)| (name.to_owned(), count))
+                .collect(),
             connect_urls: links.connect_urls(false, links.is_leaving),
             websocket_urls: links.connect_urls(true, links.is_leaving),
         }
@@ -70,7 +81,7 @@ impl ShardState {
         match &port.link.place {
             Place::Leaf(_) => {}
             Place::Pinned(account) => connection.account = account.into(),
-            Place::Only | Place::Pooled(_) => connection.account.clear(),
+            Place::Only | Place::Pooled(_) | Place::Inbound | Place::Outbound => connection.account.clear(),
         }
         (connection.subscriptions, connection.round_trip_nanos) =
             (port.interest.len(), client.round_trip_nanos);
@@ -85,7 +96,8 @@ impl ShardState {
             connection,
             role: port.link.role,
             server_id: port.link.server_id.clone(),
-            cluster: client.info.cluster.clone(),
+            cluster: (if client.is_gateway { &client.info.gateway } else { &client.info.cluster }).clone(),
+            compression: client.compression.map_or(CompressionMode::Off, CompressionMode::Level),
             is_dialled: client.attempt.is_some(),
             is_configured: client.attempt.as_ref().is_some_and(|attempt| !attempt.dial.is_discovered),
             is_isolated: port.link.is_isolated,
@@ -115,6 +127,9 @@ impl ShardState {
                 let (id, endpoint) = (endpoint.to_string(), Some(endpoint.clone()));
                 let peer = Peer { id, endpoint, gossip: Gossip::Always, ..Peer::default() };
                 self.bus.tell_coordinator(Report::Discovered(peer), turn);
+            }
+            LinkEvent::ForgetCluster(name) => {
+                self.bus.tell_all_shards(Note::Order(Box::new(Order::ForgetCluster(name.clone()))), turn);
             }
             LinkEvent::Signed { connection, jwt, nkey, signature } => {
                 self.with_link(*connection, |link, bus| {
@@ -148,6 +163,10 @@ impl ShardState {
         };
         sinks.links.view.name = ClusterName { text: text.clone(), is_generated };
         (sinks.links.is_enabled, sinks.links.server_name) = (true, identity.server_name.clone());
+        sinks.links.reply_prefix = sinks.links.settings.gateways.as_ref().map(|_| ReplyPrefix {
+            cluster: NameHash::of(&sinks.links.settings.cluster_name),
+            server: NameHash::of(&identity.server_id),
+        });
         accounts.imports.name_server(&identity.server_id);
         if sinks.own == COORDINATOR {
             let (view, seed) = (sinks.links.view.clone(), turn.random.number());
@@ -175,17 +194,20 @@ impl ShardState {
             LinkOpening::Dialled(ticket) => {
                 Some(bus.sinks.links.attempts.remove(&ticket).expect("a dial is answered once"))
             }
-            LinkOpening::AcceptedRoute | LinkOpening::AcceptedLeaf => None,
+            LinkOpening::AcceptedRoute | LinkOpening::AcceptedGateway | LinkOpening::AcceptedLeaf => None,
         };
         let mut sender = Sender::new(id, number, Stage::AwaitingHello, opening, turn.now);
         sender.is_route =
-            attempt.as_ref().map_or(how == LinkOpening::AcceptedRoute, |attempt| attempt.remote.is_none());
+            attempt.as_ref().map_or(how != LinkOpening::AcceptedLeaf, |attempt| attempt.remote.is_none());
+        let is_gateway =
+            attempt.as_ref().map_or(how == LinkOpening::AcceptedGateway, |attempt| attempt.cluster.is_some());
         // Clients and leaf nodes must not be able to keep a server out of its cluster.
         let is_full = how == LinkOpening::AcceptedLeaf
             && bus.sinks.delivery.receivers.len() >= bus.limits().connections_max;
         bus.sinks.delivery.receivers.insert(Receiver::new(id, Dialect::Nats));
         bus.sinks.links.connections.insert(id);
         let mut link = Box::new(LinkClient::new(sender, attempt, opening.nonce));
+        link.is_gateway = is_gateway;
         bus.sinks.memory.add(MemoryKind::Connections, link.own_bytes());
         link.begin(bus, turn);
         if is_full || bus.draining {
@@ -251,6 +273,10 @@ impl ShardState {
                 self.bus.sinks.links.channels.retry_now(node);
                 self.close_earlier_channels((&server_id, number), serial, turn);
             }
+            Order::ForgetCluster(name) => {
+                self.for_each_link(|link, bus| link.ask_to_forget(&name, bus, turn));
+                self.bus.apply_note(Note::ForgetCluster(name), turn);
+            }
             Order::Log(words) => {
                 turn.effects.incidents.push(Incident { connection: None, severity: Severity::Error, words });
             }
@@ -265,9 +291,14 @@ impl ShardState {
             match LinkClient::find_account(&remote.account, &self.bus)
                 .and(index.ok_or("a reload is under way".into()))
             {
-                Ok(index) => attempt.dial.target = crate::cluster::DialTarget::Leaf(index),
+                Ok(index) => attempt.dial.target = DialTarget::Leaf(index),
                 Err(error) => return self.bus.tell_coordinator(Report::DialFailed { ticket, error }, turn),
             }
+        }
+        if let Some((cluster, gateways)) =
+            attempt.cluster.as_ref().zip(self.bus.sinks.links.settings.gateways.as_ref())
+        {
+            attempt.dial.target = DialTarget::Gateway(gateways.position(cluster));
         }
         if self.drain.finishing.is_none() {
             turn.counters.add(Counter::LinkDials, 1);
@@ -277,8 +308,12 @@ impl ShardState {
     }
 
     fn change_view(&mut self, view: View, turn: &mut Turn<'_>) {
-        let View { name, urls } = std::mem::replace(&mut self.bus.sinks.links.view, view.clone());
+        let View { name, urls, clusters } = std::mem::replace(&mut self.bus.sinks.links.view, view.clone());
+        if view.clusters.iter().any(|cluster| !clusters.contains(cluster)) {
+            self.for_each_link(|link, bus| link.gossip_clusters(bus, turn));
+        }
         self.for_each_link(|link, bus| match link.sender.is_route {
+            true if link.is_gateway && urls.gateways != view.urls.gateways => link.send_update(bus, turn),
             true if name != view.name => link.send_update(bus, turn),
             // The peer knows this cluster by its old name.
             false if name.text != view.name.text => link.dismiss(Dismissal::Removed, bus, turn),
@@ -331,7 +366,7 @@ impl ShardState {
     #[inline(never)]
     pub(super) fn hand_over_and_finish(&mut self, turn: &mut Turn<'_>) {
         let (links, delivery) = (&self.bus.sinks.links, &self.bus.sinks.delivery);
-        if links.directory.values().any(|link| link.is_ringbolt) {
+        if links.directory.values().any(|link| link.is_ringbolt && !link.is_gateway()) {
             turn.charge(delivery.subscriptions.len());
             let members = delivery.subscriptions.iter().filter(|(_, own)| own.ack_group().is_some());
             let ids = members.filter_map(|(_, own)| delivery.receivers.id_at(own.details.slot));

@@ -6,6 +6,7 @@ use super::group_members::REPORTS_PER_TURN;
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
 use super::orphans::Orphans;
+use super::other_clusters::{ConflictSearch, Responder};
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::budget::steps::{steps_of, steps_of_text};
@@ -41,6 +42,7 @@ pub struct Bridge {
     unfinished: Option<(MeshBatch, usize)>,
     watch_due: Nanos,
     orphans: Orphans,
+    conflicts: ConflictSearch,
     has_finished: bool,
 }
 
@@ -54,6 +56,7 @@ impl Bridge {
             unfinished: None,
             watch_due: Nanos(0),
             orphans: Orphans::default(),
+            conflicts: ConflictSearch::default(),
             has_finished: false,
         }
     }
@@ -102,9 +105,13 @@ impl Bridge {
                 .map(|account| account.name.clone())
                 .unwrap_or_default();
             let of_domain = (!domain.is_empty()).then(|| format!("$JS.{domain}.API.>"));
+            let of_cluster =
+                bus.sinks.links.api_prefix().filter(|_| bus.sinks.links.settings.cluster_name != domain);
+            let of_cluster = of_cluster.map(|prefix| format!("{prefix}>"));
             let requests = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$JS.SNAPSHOT.*.>"]
                 .into_iter()
                 .chain(of_domain.as_deref())
+                .chain(of_cluster.as_deref())
                 .map(|pattern| (pattern, StreamTarget::Api));
             for (pattern, target) in requests
                 .chain(self.streams.patterns(&name).map(|(pattern, id)| (pattern, StreamTarget::Stream(id))))
@@ -233,7 +240,11 @@ impl Bridge {
         self.state.finished_shards + 1 == shards
     }
 
-    pub fn report_orphans(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
+    /// Looks for streams that an operator should know of.
+    pub fn report_problems(&mut self, clients: &Clients, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if bus.sinks.own == 0 && bus.sinks.links.reply_prefix.is_some() {
+            self.conflicts.advance(&self.streams, bus, turn);
+        }
         if bus.sinks.own == 0 && self.orphans.due <= turn.now {
             let (has_resolver, now) = (bus.accounts.access().delegation == Delegation::Operator, turn.now);
             let host = &mut ShardHost { state: &mut self.state, clients, bus, steps_reported: 0, turn };
@@ -399,6 +410,15 @@ impl Dispatcher<'_, '_> {
         }
         let incoming = Incoming { account, asker, subject: &subject, reply, headers: &headers, payload };
         if target == StreamTarget::Api {
+            if !self.host.bus.sinks.links.remote_streams.is_empty() {
+                match self.host.pass_to_other_cluster((&incoming, published), publication, self.streams) {
+                    Responder::ThisCluster => {}
+                    Responder::OtherCluster => return,
+                    Responder::Refusal(why) => {
+                        return self.call(|streams, host, clock| streams.refuse(incoming, why, host, clock));
+                    }
+                }
+            }
             if subject.starts_with("$JS.API.") {
                 self.host.audit(&incoming);
             } else if subject.starts_with(GROUP_ACKS) {

@@ -13,7 +13,8 @@ use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, PUBLISHER, REASON,
 use ringbolt_streams::{Host, Incident, Incoming, without_headers};
 use serde_json::{Value, json};
 
-pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
+pub use crate::cluster::remote_streams::DEAD_LETTERS_STREAM;
+
 /// The administrator-only subject under `$JS.API` that republishes and deletes the dead letter `{"seq":N}`.
 pub const REPLAY_DEAD_LETTER: &str = "LETTER.REPLAY";
 

@@ -12,6 +12,7 @@ use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::clients::{Client, Clients};
 use crate::cluster::link::{ChannelId, SLOW_GROUP};
+use crate::cluster::remote_streams::pattern_of_stream;
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
@@ -566,6 +567,11 @@ impl Host for ShardHost<'_, '_> {
 
     fn load_account(&mut self, account: &str) {
         self.turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
+    }
+
+    fn has_remote_stream(&self, account: &str, stream: &str) -> bool {
+        let links = &self.bus.sinks.links;
+        links.locate(links.remote_streams.of_pattern(account, &pattern_of_stream(stream))).is_some()
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {

@@ -56,7 +56,7 @@ impl ShardHost<'_, '_> {
         }
         let found = &self.state.match_set;
         let has_subscriber = !found.plain.is_empty() || !found.groups.is_empty() || !found.remote.is_empty();
-        if has_subscriber || found.peers.all().iter().any(|peer| !peer.link.is_route()) {
+        if has_subscriber || found.peers.all().iter().any(|peer| peer.link.is_leaf()) {
             return;
         }
         let asker = Asker {

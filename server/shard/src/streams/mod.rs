@@ -21,6 +21,7 @@ mod inbox;
 mod internal_client;
 mod operators;
 mod orphans;
+mod other_clusters;
 mod outcomes;
 mod output;
 mod probes;

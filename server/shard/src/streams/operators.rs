@@ -21,7 +21,7 @@ impl ShardHost<'_, '_> {
         let (block, payload) = publication.parts();
         if headers::find(block, REQUEST_INFO).is_some() {
             // Another account asks. nats-server sends each client's request both here and in its own account.
-            return links.directory.get(&publisher).is_some_and(|link| link.is_route() && !link.is_ringbolt);
+            return links.directory.get(&publisher).is_some_and(|link| !link.is_leaf() && !link.is_ringbolt);
         }
         let (asker, subject_bytes) = ((publisher.connection, account), subject.as_bytes());
         let is_purge = subject.strip_prefix(PURGE).is_some_and(|account| !account.contains('.'));

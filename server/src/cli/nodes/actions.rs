@@ -39,6 +39,9 @@ pub fn command() -> Command {
                 "Recover this stream instead of the metadata",
                 arg!(--"accept-data-loss" "Confirm that acknowledged writes may be lost"),
             ),
+            Command::new("forget")
+                .about("Free the stream names and subjects of another cluster that is gone for good")
+                .arg(Arg::new("remote").value_name("CLUSTER").required(true).help("Name of that cluster")),
         ])
 }
 
@@ -68,6 +71,8 @@ pub fn reason(body: String) -> String {
 fn query(matches: &ArgMatches) -> String {
     let given = |key| Some((key, matches.try_get_one::<String>(key).ok()??));
     let pairs = ["account", "stream", "preferred", "peer"].into_iter().filter_map(given);
+    // `cluster` is also the id of a server flag.
+    let pairs = pairs.chain(given("remote").map(|(_, name)| ("cluster", name)));
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 

@@ -1,10 +1,12 @@
-//! `cluster { … }` and `leafnodes { … }`.
+//! `cluster { … }`, `gateway { … }` and `leafnodes { … }`.
 
 use super::context::{Context, asks_for_nothing, join, origin};
 use super::language::{Entry, Surroundings, Value};
 use super::{authorization, tls};
 use crate::config::Section;
+use crate::config::read_links::WEBSOCKET_COMPRESSION;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringbolt_protocol::nats::link::CompressionMode;
 use ringbolt_shard::auth::Rule;
 
 /// How a value becomes the text of a setting.
@@ -43,6 +45,25 @@ const ROUTE_TLS: &Options = &[
     ("insecure", "cluster_tls_insecure", Form::Switch),
     ("verify_cert_and_check_known_urls", "cluster_tls_known_urls", Form::Switch),
 ];
+const GATEWAY: &Options = &[
+    ("advertise", "gateway_advertise", Form::Text),
+    ("connect_retries", "gateway_connect_retries", Form::Count),
+    ("connect_backoff", "gateway_connect_backoff", Form::Switch),
+    ("reject_unknown reject_unknown_cluster", "gateway_reject_unknown", Form::Switch),
+    ("write_deadline", "gateway_send_stall_time_max", Form::Time),
+];
+const GATEWAY_LOGIN: &Options = &[
+    ("user username", "gateway_user", Form::Text),
+    ("pass password", "gateway_password", Form::Text),
+    ("timeout", "gateway_hello_timeout", Form::Time),
+];
+const GATEWAY_TLS: &Options = &[
+    ("insecure", "gateway_tls_insecure", Form::Switch),
+    ("verify_cert_and_check_known_urls", "gateway_tls_known_urls", Form::Switch),
+];
+const REMOTE_GATEWAY: &Options =
+    &[("name", "gateway_remote_name", Form::Text), ("url urls", "gateway_remote_urls", Form::Urls)];
+const REMOTE_GATEWAY_TLS: &Options = &[("insecure", "gateway_remote_tls_insecure", Form::Switch)];
 const LEAF_LISTENER: &Options = &[
     ("advertise leafnode_advertise", "leaf_advertise", Form::Text),
     ("no_advertise", "leaf_no_advertise", Form::Switch),
@@ -80,6 +101,15 @@ const REMOTE: &Options = &[
 ];
 const REMOTE_TLS: &Options = &[("insecure", "leaf_remote_tls_insecure", Form::Switch)];
 
+/// The settings of a mode and of its thresholds, and the mode that `on` selects.
+type CompressionKeys = [&'static str; 3];
+
+const CLUSTER_COMPRESSION: CompressionKeys =
+    ["cluster_compression", "cluster_compression_thresholds", "s2_fast"];
+const LEAF_COMPRESSION: CompressionKeys = ["leaf_compression", "leaf_compression_thresholds", "s2_auto"];
+const REMOTE_COMPRESSION: CompressionKeys =
+    ["leaf_remote_compression", "leaf_remote_compression_thresholds", "s2_auto"];
+
 pub(super) fn cluster(section: &Entry, context: &mut Context<'_>) {
     let mut permissions = None;
     for entry in listener(section, ["cluster", "cluster_send_stall_time_max"], context) {
@@ -96,6 +126,7 @@ pub(super) fn cluster(section: &Entry, context: &mut Context<'_>) {
                 }
             }
             "permissions" => permissions = Some(entry),
+            "compression" => compression(CLUSTER_COMPRESSION, entry, context),
             "tls" => {
                 let settings = tls::apart(&without(ROUTE_TLS, entry, context), context);
                 context.sections.push((Section::ClusterTls, settings));
@@ -105,6 +136,56 @@ pub(super) fn cluster(section: &Entry, context: &mut Context<'_>) {
     }
     if let Some(entry) = permissions {
         route_permissions(entry, context);
+    }
+}
+
+/// Call this after [`cluster`], whose name must be the same.
+pub(super) fn gateway(section: &Entry, context: &mut Context<'_>) {
+    let entries = listener(section, ["gateway", "gateway_send_stall_time_max"], context);
+    for &entry in &entries {
+        match entry.key.to_ascii_lowercase().as_str() {
+            "name" => gateway_name(entry, context),
+            "authorization" => {
+                for entry in context.block(&entry.node) {
+                    match entry.key.to_ascii_lowercase().as_str() {
+                        "users" | "token" | "auth_callout" | "permissions" | "default_permissions" => {
+                            context.refuse(&entry.node, "is not allowed for gateways: set user and password");
+                        }
+                        _ => option(GATEWAY_LOGIN, entry, context),
+                    }
+                }
+            }
+            "tls" => {
+                let settings = tls::apart(&without(GATEWAY_TLS, entry, context), context);
+                context.sections.push((Section::GatewayTls, settings));
+            }
+            "gateways" => sections(Section::GatewayRemote, entry, context, |entries, context| {
+                entries.iter().for_each(|entry| remote_gateway(entry, context));
+            }),
+            _ => option(GATEWAY, entry, context),
+        }
+    }
+    if entries.iter().any(|entry| entry.key.eq_ignore_ascii_case("name")) && !context.says("gateway") {
+        context.refuse(&section.node, "has no port: set one, or -1 for any free port");
+    }
+}
+
+fn gateway_name(entry: &Entry, context: &mut Context<'_>) {
+    let Some(name) = context.text(&entry.node).filter(|name| !name.is_empty()) else { return };
+    let of_cluster =
+        context.settings.iter().rfind(|(key, ..)| *key == "cluster_name").map(|(_, name, _)| name);
+    if of_cluster.is_some_and(|other| !other.is_empty() && *other != name) {
+        return context.refuse(&entry.node, "of the gateway differs from that of the cluster: use one name");
+    }
+    context.set("cluster_name", name, entry);
+}
+
+fn remote_gateway(entry: &Entry, context: &mut Context<'_>) {
+    if entry.key.eq_ignore_ascii_case("tls") {
+        context.set("gateway_remote_tls", "yes".to_owned(), entry);
+        tls::of_remote(&without(REMOTE_GATEWAY_TLS, entry, context), context);
+    } else {
+        option(REMOTE_GATEWAY, entry, context);
     }
 }
 
@@ -130,6 +211,7 @@ pub(super) fn leaf_nodes(section: &Entry, surroundings: &dyn Surroundings, conte
                 let settings = tls::apart(entry, context);
                 context.sections.push((Section::LeafTls, settings));
             }
+            "compression" => compression(LEAF_COMPRESSION, entry, context),
             "remotes" => sections(Section::LeafRemote, entry, context, |entries, context| {
                 inherited.iter().for_each(|entry| option(ALL_REMOTES, entry, context));
                 entries.iter().for_each(|entry| remote(entry, surroundings, context));
@@ -149,7 +231,7 @@ pub(super) fn default_domains(section: &Entry, context: &mut Context<'_>) {
     set_list("leaf_default_domains", &pairs, section, context);
 }
 
-/// Reads the options that both blocks share, and returns the others.
+/// Reads the options that all three blocks share, and returns the others.
 fn listener<'e>(
     section: &'e Entry,
     [address, stall]: [&'static str; 2],
@@ -166,7 +248,6 @@ fn listener<'e>(
             "listen" => context.address(node, &mut host, &mut port),
             "host" | "net" => host = context.text(node),
             "port" => port = Some(context.number(node)),
-            "compression" => compression(entry, context),
             "write_timeout" => match context.text(node).as_deref() {
                 None | Some("default" | "close") => {}
                 // This overrides `write_deadline`, in whichever order they appear.
@@ -244,8 +325,11 @@ fn remote(entry: &Entry, surroundings: &dyn Surroundings, context: &mut Context<
             context.set("leaf_remote_tls", "yes".to_owned(), entry);
             tls::of_remote(&without(REMOTE_TLS, entry, context), context);
         }
-        "compression" | "ws_compress" | "ws_compression" | "websocket_compress" | "websocket_compression" => {
-            compression(entry, context);
+        "compression" => compression(REMOTE_COMPRESSION, entry, context),
+        "ws_compress" | "ws_compression" | "websocket_compress" | "websocket_compression" => {
+            if context.flag(&entry.node) {
+                context.link_warnings.push(format!("{}: {WEBSOCKET_COMPRESSION}", entry.place));
+            }
         }
         "jetstream_cluster_migrate" | "js_cluster_migrate" => migrate(entry, context),
         "proxy" => proxy(entry, context),
@@ -281,32 +365,42 @@ fn proxy(section: &Entry, context: &mut Context<'_>) {
     context.set("leaf_remote_proxy", url.unwrap_or_default().replacen("://", &login, 1), section);
 }
 
-/// Peers negotiate compression, so a link works without it. Asking for it gives a warning.
-fn compression(entry: &Entry, context: &mut Context<'_>) {
-    let is_wanted = match &entry.node.value {
+/// A mode, a boolean, or `{ mode: MODE, rtt_thresholds: [TIME] }`.
+fn compression(keys @ [key, thresholds, on]: CompressionKeys, entry: &Entry, context: &mut Context<'_>) {
+    let text = match &entry.node.value {
         Value::Block(entries) => {
             for entry in entries {
-                match entry.key.to_ascii_lowercase().as_str() {
-                    "mode" => compression(entry, context),
-                    "rtt_thresholds" | "thresholds" | "rtts" | "rtt" => {}
+                match (entry.key.to_ascii_lowercase().as_str(), &entry.node.value) {
+                    ("mode", _) => compression(keys, entry, context),
+                    ("rtt_thresholds" | "thresholds" | "rtts" | "rtt", Value::List(nodes)) => {
+                        let times: Vec<String> =
+                            nodes.iter().map(|node| format!("{}ns", context.seconds(node))).collect();
+                        if !times.is_empty() {
+                            set_list(thresholds, &times, entry, context);
+                        }
+                    }
+                    ("rtt_thresholds" | "thresholds" | "rtts" | "rtt", _) => {
+                        context.refuse(&entry.node, "takes a list of times: [10ms, 50ms, 100ms]");
+                    }
                     _ => context.unknown(entry),
                 }
             }
-            false
+            return;
         }
-        Value::Text(mode) => match mode.to_ascii_lowercase().trim_start_matches("s2_") {
-            "off" | "disabled" | "false" | "accept" | "not supported" | "uncompressed" => false,
-            "on" | "enabled" | "true" | "auto" | "fast" | "better" | "best" => true,
-            _ => {
-                return context
-                    .refuse(&entry.node, "takes off, accept, s2_auto, s2_fast, s2_better or s2_best");
-            }
-        },
-        _ => context.flag(&entry.node),
+        Value::Text(mode) => mode.to_ascii_lowercase(),
+        _ => context.flag(&entry.node).to_string(),
     };
-    if is_wanted {
-        let warning = "compression is not supported: the links of this server are uncompressed";
-        context.link_warnings.push(format!("{}: {warning}", entry.place));
+    let mode = match text.as_str() {
+        "on" | "enabled" | "true" => on,
+        "disabled" | "false" | "not supported" => "off",
+        other => other,
+    };
+    match CompressionMode::NAMES
+        .iter()
+        .find(|(name, _)| [*name, name.trim_start_matches("s2_")].contains(&mode))
+    {
+        Some((name, _)) => context.set(key, (*name).to_owned(), entry),
+        None => context.refuse(&entry.node, "takes off, accept, s2_auto, s2_fast, s2_better or s2_best"),
     }
 }
 

@@ -38,6 +38,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("tls_watch", "off"),
     ("tls_cluster", "off"),
     ("tls_leaf", "off"),
+    ("tls_gateway", "off"),
     ("trusted_addresses", "*"),
     ("subscriptions_max", "4294967295"),
 ];

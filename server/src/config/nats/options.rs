@@ -31,7 +31,7 @@ pub struct NatsOptions {
 }
 
 /// Sections that ringbolt does not support yet.
-const SECTIONS_NOT_SUPPORTED: &[&str] = &["gateway", "mqtt", "resolver_tls", "ocsp", "ocsp_cache"];
+const SECTIONS_NOT_SUPPORTED: &[&str] = &["mqtt", "resolver_tls", "ocsp", "ocsp_cache"];
 /// Keys that have no effect that a client of ringbolt can see, and the type of their values.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
@@ -123,6 +123,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                     let message = "the file has no settings".to_owned();
                     context.warnings.push(ConfigError { key: path.display().to_string(), message });
                 }
+                let mut gateway = None;
                 for entry in &entries {
                     let named = |text: Option<String>| text.map(|name| (name, entry.place.clone()));
                     match entry.key.to_ascii_lowercase().as_str() {
@@ -134,11 +135,13 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
                             context.unknown(entry);
                         }
                         "cluster" => links::cluster(entry, &mut context),
+                        "gateway" => gateway = Some(entry),
                         "proxies" => links::trusted_proxies(entry, &mut context),
                         "leaf" | "leafnodes" => links::leaf_nodes(entry, surroundings, &mut context),
                         _ => context.entry(entry, &mut listening, &mut access),
                     }
                 }
+                gateway.into_iter().for_each(|section| links::gateway(section, &mut context));
             }
             Err(fault) => context.wrong(&fault.place, fault.message),
         }

@@ -2,6 +2,7 @@
 
 use super::account_purge;
 use super::cpu_usage::CpuUsage;
+use super::nats::status as link_status;
 use super::query::Query;
 use super::shard_queries::{await_reply, send_request};
 use super::state::{AdminState, JSON, Response, TEXT};
@@ -21,7 +22,8 @@ const STEP_DOWN: &str = "/cluster/step-down";
 const REMOVE: &str = "/cluster/remove";
 const BALANCE: &str = "/cluster/balance";
 const RECOVER: &str = "/cluster/recover";
-pub(super) const OPERATIONS: [&str; 4] = [STEP_DOWN, REMOVE, BALANCE, RECOVER];
+const FORGET: &str = "/cluster/forget";
+pub(super) const OPERATIONS: [&str; 5] = [STEP_DOWN, REMOVE, BALANCE, RECOVER, FORGET];
 
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -83,9 +85,29 @@ pub(super) async fn streams(state: &AdminState) -> Result<Value, Response> {
 
 /// Runs one of [`OPERATIONS`] on the metadata or on a stream.
 pub(super) async fn operate(state: &AdminState, path: &str, query: &Query<'_>) -> Result<Value, Response> {
+    if path == FORGET {
+        return forget(state, query).await;
+    }
     let (subject, body) = request_of(path, query).map_err(|problem| (400, TEXT, problem + "\n"))?;
     let account = query.text("account").unwrap_or(GLOBAL_ACCOUNT.into());
     ask(state, &account, &subject, body.to_string().into()).await
+}
+
+/// Has this cluster forget the streams of another, so that their names and subjects are free.
+async fn forget(state: &AdminState, query: &Query<'_>) -> Result<Value, Response> {
+    let name = query.text("cluster").filter(|_| form_urlencoded::parse(query.0.as_bytes()).count() == 1);
+    let name = name.ok_or((400, TEXT, format!("{FORGET} takes one parameter, 'cluster'\n")))?;
+    let (status, quoted) = (link_status(state).await, name.escape_debug());
+    let refusal = |description: String| Ok(json!({ "error": { "code": 409, "description": description } }));
+    if status.gateways.iter().any(|(other, _)| *other == name) {
+        return refusal(format!("cluster '{quoted}' is connected, so its streams exist"));
+    }
+    let known = status.remote_streams.iter().find(|(other, _)| *other == name);
+    let Some(((_, streams), shards)) = known.zip(state.query_sender.as_ref()) else {
+        return refusal(format!("this server knows of no streams in a cluster '{quoted}'"));
+    };
+    shards.query(0, ShardQuery::Link(LinkEvent::ForgetCluster(name.to_string())));
+    Ok(json!({ "success": true, "streams": streams }))
 }
 
 /// Unknown parameters are errors, because a misspelt `stream` would apply the operation to the whole cluster.

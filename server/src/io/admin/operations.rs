@@ -3,7 +3,6 @@
 use super::nats::{links, open};
 use super::shard_queries::await_reply;
 use super::state::{AdminState, JSON, Response, TEXT};
-use ringbolt_shard::cluster::Role;
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ConnectionId};
 use rustix::process::{Signal, getpid, kill_process};
@@ -38,7 +37,7 @@ pub(super) async fn command_connection(
     number: u64,
     command: fn(ConnectionId) -> ControlCommand,
 ) -> Result<(), Response> {
-    let leaves = links(state, false).await?.into_iter().filter(|link| link.role != Role::Route);
+    let leaves = links(state, false).await?.into_iter().filter(|link| link.role.is_leaf());
     let found = open(state)
         .await?
         .into_iter()

@@ -42,6 +42,8 @@ const OPTIONS: [(&str, &str); 19] = [
     ("raft", "raft"),
     ("include_unused", "unused"),
 ];
+const GATEWAY_OPTIONS: [(&str, &str); 3] =
+    [("name", "gw_name"), ("accounts", "accs"), ("account_name", "acc_name")];
 
 /// Serves requests one at a time, and optionally publishes the `STATSZ` heartbeat.
 pub fn serve_requests(
@@ -227,12 +229,14 @@ impl SystemRequest<'_> {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.extend_pairs(fixed);
         query.extend_pairs(
-            (self.options["subscriptions_detail"] == true && name == "connz").then_some(("subs", "detail")),
+            (self.options["subscriptions_detail"] == true && ["connz", "gatewayz"].contains(&name))
+                .then_some(("subs", "detail")),
         );
         let state =
             self.options["state"].as_u64().and_then(|state| ["open", "closed", "all"].get(state as usize));
         query.extend_pairs(state.map(|state| ("state", state)));
-        for (option, key) in OPTIONS {
+        let of_gateways = GATEWAY_OPTIONS.into_iter().filter(|_| name == "gatewayz");
+        for (option, key) in OPTIONS.into_iter().chain(of_gateways) {
             match &self.options[option] {
                 Value::Null => &mut query,
                 Value::String(text) => query.append_pair(key, text),
@@ -301,7 +305,7 @@ async fn statistics(state: &AdminState) -> Value {
             "received": { "msgs": traffic.messages_in, "bytes": traffic.bytes_in },
         })
     });
-    all["routes"] = routes.collect();
+    (all["routes"], all["gateways"]) = (routes.collect(), nats::gatewayz::statistics(&links));
     omit_empty(&mut all);
     if let Some(jetstream) = nats::jsz::statsz(state).await {
         all["jetstream"] = jetstream;

@@ -6,6 +6,7 @@ use crate::audit::Event;
 use crate::auth::{Input, VerifiedLogin};
 use crate::io::os::clock::unix_nanos;
 use ringbolt_shard::auth::Login;
+use ringbolt_shard::cluster::RemotePattern;
 use ringbolt_shard::control::shared_rate_limiter::{LeaseRequest, SharedRateLimiter};
 use ringbolt_shard::control::{
     ConnectionEvent, ControlCommand, ControlEvent, Request, Service, SystemMessage,
@@ -104,6 +105,14 @@ pub enum SpanMessage {
     Flush(Sender<()>),
 }
 
+/// A message for the thread that saves the streams of other clusters.
+pub enum RemoteStreamChange {
+    /// The server remembers this pattern, or no longer does.
+    Pattern(Box<RemotePattern>, bool),
+    /// The sender is dropped once the earlier changes are saved.
+    Flush(Sender<()>),
+}
+
 pub struct ControlChannels {
     shards: Vec<QueueSender<ControlCommand>>,
     wake: Box<dyn Fn(ShardId) + Send + Sync>,
@@ -112,6 +121,7 @@ pub struct ControlChannels {
     monitors: [QueueSender<Box<Request>>; 2],
     pub events: QueueSender<EventMessage>,
     pub spans: QueueSender<SpanMessage>,
+    pub remote_streams: QueueSender<RemoteStreamChange>,
     pub spans_exported: AtomicU64,
     pub spans_lost: AtomicU64,
     rate_limiter: Mutex<SharedRateLimiter>,
@@ -137,6 +147,7 @@ pub struct ControlReceivers {
     pub monitors: [QueueReceiver<Box<Request>>; 2],
     pub events: QueueReceiver<EventMessage>,
     pub spans: QueueReceiver<SpanMessage>,
+    pub remote_streams: QueueReceiver<RemoteStreamChange>,
 }
 
 /// One shard's end of the channels.
@@ -155,6 +166,7 @@ pub fn connect(
 ) -> (Arc<ControlChannels>, Vec<ControlEndpoint>, ControlReceivers) {
     let (shards, commands): (Vec<_>, Vec<_>) = (0..shards).map(|_| queue()).unzip();
     let (auth, system, own, events, spans) = (queue(), queue(), queue(), queue(), queue());
+    let remote_streams = queue();
     let (rate_limiter, is_audited, refuses_unaudited, is_unwritable, audit_lost, events_lost, counts) =
         Default::default();
     let control = Arc::new(ControlChannels {
@@ -164,6 +176,7 @@ pub fn connect(
         monitors: [system.0, own.0],
         events: events.0,
         spans: spans.0,
+        remote_streams: remote_streams.0,
         spans_exported: AtomicU64::new(0),
         spans_lost: AtomicU64::new(0),
         rate_limiter,
@@ -189,7 +202,13 @@ pub fn connect(
     (
         control,
         ends,
-        ControlReceivers { auth: auth.1, monitors: [system.1, own.1], events: events.1, spans: spans.1 },
+        ControlReceivers {
+            auth: auth.1,
+            monitors: [system.1, own.1],
+            events: events.1,
+            spans: spans.1,
+            remote_streams: remote_streams.1,
+        },
     )
 }
 
@@ -329,6 +348,9 @@ impl ControlEndpoint {
             }
             ControlEvent::StreamAccount(key) => {
                 control.auth.put((Input::StreamAccount(key.into()), None));
+            }
+            ControlEvent::RemoteStream(pattern, is_remembered) => {
+                control.remote_streams.put(RemoteStreamChange::Pattern(pattern, is_remembered));
             }
             ControlEvent::Seat { id, seat, is_login } => {
                 let at = PublisherId { shard: self.own, connection: id };

@@ -5,19 +5,25 @@ mod audit_file;
 mod auth_thread;
 mod events;
 mod fetch;
+mod remote_streams;
 mod resolver_directory;
 mod span_export;
 
 use super::admin::{self, AdminState};
-use super::channels::control::{ControlChannels, ControlReceivers, EventMessage, SpanMessage};
+use super::channels::control::{
+    ControlChannels, ControlReceivers, EventMessage, RemoteStreamChange, SpanMessage,
+};
 use super::error::{RunError, failed};
 use crate::audit::Event;
 use crate::auth::trust::Resolver;
 use crate::auth::{AuthService, Input, ServerKeys, Settings, Store};
 use crate::config::{Config, Listener};
 use audit_file::AuditFile;
+use remote_streams::RemoteStreamsFile;
 use resolver_directory::ResolverDirectory;
+use ringbolt_shard::ShardId;
 use ringbolt_shard::auth::Access;
+use ringbolt_shard::control::ControlCommand;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -59,7 +65,7 @@ pub fn open(
         });
         thread.map(drop).map_err(|error| failed(&format!("cannot start the {name} thread"), &error))
     };
-    let (ControlReceivers { auth, monitors: [system, own], events, spans }, shards) =
+    let (ControlReceivers { auth, monitors: [system, own], events, spans, remote_streams }, shards) =
         (receivers, control.shards());
     spawn(
         "authority",
@@ -78,6 +84,14 @@ pub fn open(
     }
     if config.trust.sync_interval_nanos().is_some() {
         spawn("peers", Box::new(|_, state| admin::report_peers(state)))?;
+    }
+    if let Some(streams) = state.info.streams.as_ref().filter(|_| config.links.gateway.is_some()) {
+        let file = RemoteStreamsFile::open(&streams.directory, streams.keys.clone());
+        for shard in 0..shards as ShardId {
+            control
+                .send_command(shard, ControlCommand::RemoteStreams(file.patterns.iter().cloned().collect()));
+        }
+        spawn("remote streams", Box::new(move |_, _| file.keep_current(&remote_streams)))?;
     }
     apply_settings(control, config, &config.access);
     Ok(ControlPlane(Arc::clone(control)))
@@ -115,6 +129,7 @@ impl Drop for ControlPlane {
     fn drop(&mut self) {
         let (done, wait) = mpsc::channel();
         self.0.spans.put(SpanMessage::Flush(done.clone()));
+        self.0.remote_streams.put(RemoteStreamChange::Flush(done.clone()));
         self.0.events.put(EventMessage::Stop(done));
         let _dropped = wait.recv_timeout(STOP_TIME_MAX);
     }

@@ -28,10 +28,10 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
     if let Some(path) = &config.ports_file {
         let [native, nats, websocket, admin] =
             [bound.native, bound.nats, bound.websocket, bound.admin].map(quoted);
-        let [cluster, leaf] = [bound.cluster, bound.leaf].map(quoted);
+        let [cluster, leaf, gateway] = [bound.cluster, bound.leaf, bound.gateway].map(quoted);
         let text = format!(
             "{{\"native\": {native}, \"nats\": {nats}, \"websocket\": {websocket}, \"admin\": {admin}, \
-             \"cluster\": {cluster}, \"leaf\": {leaf}, \"pid\": {pid}}}\n"
+             \"cluster\": {cluster}, \"leaf\": {leaf}, \"gateway\": {gateway}, \"pid\": {pid}}}\n"
         );
         written(path, write_whole(path, &text))?;
     }
@@ -113,7 +113,7 @@ pub fn withdraw(config: &Config) {
 }
 
 fn link_lines(config: &Config, bound: &Bound) {
-    for (kind, address) in [("route", bound.cluster), ("leafnode", bound.leaf)] {
+    for (kind, address) in [("route", bound.cluster), ("leafnode", bound.leaf), ("gateways", bound.gateway)] {
         if let Some(address) = address {
             tracing::info!("Listening for {kind} connections on {address}");
         }
@@ -166,7 +166,9 @@ fn nats_lines(config: &Config, bound: &Bound, identity: &ServerIdentity) {
 
 fn scheme(config: &Config, listener: Listener) -> &'static str {
     let (plain, secured) = match listener {
-        Listener::Native | Listener::Nats | Listener::Cluster | Listener::Leaf => ("nats", "tls"),
+        Listener::Native | Listener::Nats | Listener::Cluster | Listener::Leaf | Listener::Gateway => {
+            ("nats", "tls")
+        }
         Listener::WebSocket => ("ws", "wss"),
         Listener::Admin => ("http", "https"),
     };

@@ -1,4 +1,4 @@
-//! Moves bytes through the TLS and WebSocket layers of connections.
+//! Moves bytes through the TLS, WebSocket and compression layers of connections.
 
 use super::ShardLoop;
 use super::state::client_log::is_traced;

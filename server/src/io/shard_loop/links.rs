@@ -1,15 +1,21 @@
-//! Routes and leaf connections: passes the core's dials to the dialler, and attaches the sockets it returns.
+//! Links to other servers: passes the core's dials to the dialler, attaches the sockets it returns, and adds
+//! compression.
 
 use super::ShardLoop;
 use super::state::link_io::FIRST_ADOPTION;
+use super::state::send_queues::SendClass;
 use crate::config::LeafSigner;
 use crate::io::platform::{Platform, Ring};
+use crate::io::transport::compression::Compressed;
 use crate::io::transport::connection::ConnectionKind;
 use crate::io::transport::dial::{DialResult, Dialled};
+use crate::io::transport::layer::{Layer, Placeholder};
+use crate::io::transport::layer_stack::stacked;
 use crate::io::transport::listeners::LinkListener;
 use crate::io::workers::dialler::Dialler;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringbolt_protocol::nats::link::CompressionLevel;
 use ringbolt_ring::AcceptOutcome;
 use ringbolt_shard::cluster::{LinkEffect, LinkEvent, LinkOpening};
 use ringbolt_shard::{ConnectionId, Dialect, Event, Nanos};
@@ -43,9 +49,42 @@ impl<P: Platform> ShardLoop<P> {
                     dialler.dial(self.shard.id(), dial, &self.links.settings);
                 }
                 LinkEffect::Sign { connection, nonce, .. } => self.sign(now, connection, &nonce)?,
+                LinkEffect::Compress { connection, level, plain, compressed } => {
+                    self.compress(connection, level, [&plain, &compressed]);
+                }
+                LinkEffect::SetCompression(connection, level) => {
+                    self.layers.get(connection).into_iter().for_each(|own| own.layer.set_compression(level));
+                }
             }
         }
         Ok(())
+    }
+
+    /// Sends `plain`, puts the compression inside the connection's TLS, and sends `compressed`.
+    fn compress(&mut self, id: ConnectionId, level: CompressionLevel, [plain, compressed]: [&[u8]; 2]) {
+        let Some(connection) = self.connections.get(id).filter(|connection| connection.is_open()) else {
+            return;
+        };
+        let mut inner = Box::new(Compressed::new(level));
+        if let Some(layered) = self.layers.get(id) {
+            if !plain.is_empty() {
+                layered.layer.pack(&[plain], &mut layered.packed);
+            }
+            if layered.admitted {
+                inner.admit();
+            }
+            layered.layer = stacked(std::mem::replace(&mut layered.layer, Box::new(Placeholder)), inner);
+        } else {
+            self.layers.insert(id, inner, None);
+            let layered = self.layers.get(id).expect("the layer was just inserted");
+            (connection.layered, layered.follows_plain_send) = (true, connection.sending);
+            layered.packed.extend_from_slice(plain);
+        }
+        if let Some(layered) = self.layers.get(id).filter(|_| !compressed.is_empty()) {
+            layered.layer.pack(&[compressed], &mut layered.packed);
+        }
+        self.note_admission(id);
+        self.sends.enqueue(SendClass::Small, id);
     }
 
     fn sign(&mut self, now: Nanos, connection: ConnectionId, nonce: &str) -> io::Result<()> {

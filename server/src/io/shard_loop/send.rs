@@ -97,7 +97,8 @@ impl<P: Platform> ShardLoop<P> {
         error: Option<io::Error>,
         mut chunks: Vec<Chunk>,
     ) -> io::Result<()> {
-        let layered = self.connections.at(slot).is_some_and(|connection| connection.layered);
+        let with_layer = self.connections.at(slot).filter(|connection| connection.layered).map(|own| own.id);
+        let layered = with_layer.is_some_and(|id| !self.ends_plain_send(id));
         if layered {
             self.layers.take_back(&mut chunks);
         }
@@ -124,6 +125,16 @@ impl<P: Platform> ShardLoop<P> {
             self.handle(now, Event::Sent(id))?;
         }
         self.advance_close(now, slot)
+    }
+
+    /// Whether the completed send began before a link was compressed. The layer's output waits for it.
+    fn ends_plain_send(&mut self, id: ConnectionId) -> bool {
+        let was_plain =
+            self.layers.get(id).is_some_and(|layered| std::mem::take(&mut layered.follows_plain_send));
+        if was_plain {
+            self.sends.enqueue(SendClass::Small, id);
+        }
+        was_plain
     }
 
     /// Returns whether the connection stays open to process its earlier input. Sends fail when a client

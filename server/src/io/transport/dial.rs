@@ -7,7 +7,7 @@ use super::layer_stack::stacked;
 use super::sockets;
 use super::tls::{Connector, DialledTls, TlsAcceptors};
 use super::websocket::dialled::DialledWebSocket;
-use crate::config::{DialOptions, HandshakeFirst, LeafKey, LeafSigner, LinkUrl, Links};
+use crate::config::{DialOptions, HandshakeFirst, LeafKey, LeafSigner, LinkUrl, Links, Listener};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringbolt_shard::cluster::{Dial, DialTarget, Endpoint, Url};
@@ -38,10 +38,11 @@ pub struct Dialled {
 }
 
 pub fn connect(dial: &Dial, links: &Links, acceptors: &TlsAcceptors) -> DialResult {
-    let is_route = dial.target == DialTarget::Route;
-    let options = match dial.target {
-        DialTarget::Route => links.routes.as_ref(),
-        DialTarget::Leaf(index) => links.remotes.get(index),
+    let (options, listener) = match dial.target {
+        DialTarget::Route => (links.routes.as_ref(), Listener::Cluster),
+        DialTarget::Leaf(index) => (links.remotes.get(index), Listener::Leaf),
+        DialTarget::Gateway(Some(index)) => (links.remote_gateways.get(index), Listener::Gateway),
+        DialTarget::Gateway(None) => (links.gateways.as_ref(), Listener::Gateway),
     };
     let options = options.ok_or("a reload has removed it")?;
     let signer = options.key.as_ref().map(LeafKey::load).transpose()?;
@@ -54,17 +55,17 @@ pub fn connect(dial: &Dial, links: &Links, acceptors: &TlsAcceptors) -> DialResu
     }
     let (mut received, mut layer, mut uses_tls) =
         (Unpacked::default(), None::<Box<dyn Layer>>, options.requires_tls);
-    if !is_route && websocket.is_none() && options.tls.first == HandshakeFirst::Never {
+    if listener == Listener::Leaf && websocket.is_none() && options.tls.first == HandshakeFirst::Never {
         received.plain = socket.read_past(b"\n", "INFO")?;
         uses_tls = negotiate_tls(&received.plain, uses_tls)?;
     }
     if uses_tls {
         let connector = Connector::load(options).map_err(|error| error.to_string())?;
-        let mut tls = DialledTls::new(
-            connector,
-            certificate_hosts(dial, options),
-            is_route.then(|| acceptors.clone()),
-        )?;
+        let has_own_tls = listener == Listener::Leaf
+            || listener == Listener::Gateway
+                && links.gateways.as_ref().is_some_and(|all| all.tls != options.tls);
+        let follows = (!has_own_tls).then(|| (acceptors.clone(), listener));
+        let mut tls = DialledTls::new(connector, certificate_hosts(dial, options), follows)?;
         let timeout = Duration::from_nanos(options.tls.timeout_nanos);
         socket.open(&mut tls, &mut received, timeout, "the TLS handshake")?;
         layer = Some(Box::new(tls));

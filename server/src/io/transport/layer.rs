@@ -1,6 +1,7 @@
 //! Layers, such as TLS and WebSocket, transform bytes between the transport and the core. A layer sees only
 //! bytes and time, and the core sees only plaintext. `shard_loop/layered.rs` drives them.
 
+use ringbolt_protocol::nats::link::CompressionLevel;
 use ringbolt_shard::{CloseReason, Dialect, Nanos, Tls, TlsInfo};
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -42,6 +43,9 @@ pub trait Layer: Debug + Send {
 
     /// Called when the core has admitted the client.
     fn admit(&mut self) {}
+
+    /// Changes the level of a compressed link.
+    fn set_compression(&mut self, _level: CompressionLevel) {}
 
     /// Whether a TLS reload has made the peer's certificate, or the lack of one, unacceptable.
     fn is_revoked(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Combines two layers, such as WebSocket inside TLS.
 
 use super::layer::{Layer, LayerFactory, Next, Unpacked};
+use ringbolt_protocol::nats::link::CompressionLevel;
 use ringbolt_shard::{CloseReason, Nanos, Tls};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -96,6 +97,10 @@ impl Layer for Stacked {
     fn admit(&mut self) {
         self.outer.admit();
         self.inner.admit();
+    }
+
+    fn set_compression(&mut self, level: CompressionLevel) {
+        self.inner.set_compression(level);
     }
 
     fn is_revoked(&self) -> bool {

@@ -26,7 +26,7 @@ pub struct ShardListeners {
     pub sockets: Vec<OwnedFd>,
 }
 
-/// A listener for routes or leaf nodes.
+/// A listener for routes, gateways or leaf nodes.
 #[derive(Clone)]
 pub struct LinkListener {
     pub spec: ListenerSpec,
@@ -44,12 +44,18 @@ pub struct Bound {
     pub admin: Option<SocketAddr>,
     pub cluster: Option<SocketAddr>,
     pub leaf: Option<SocketAddr>,
+    pub gateway: Option<SocketAddr>,
 }
 
 impl Bound {
     /// Completes the link settings with the addresses that this server announces.
     pub fn links(&self, config: &Config) -> Links {
-        let mut links = Links { cluster: self.cluster, leaf: self.leaf, ..config.resolved_links() };
+        let mut links = Links {
+            cluster: self.cluster,
+            leaf: self.leaf,
+            gateway: self.gateway,
+            ..config.resolved_links()
+        };
         let advertised =
             |text: Option<&String>| Some(crate::config::LinkUrl::parse(text?, 0).ok()?.url.endpoint);
         let urls = |text, bound: Option<SocketAddr>| {
@@ -67,9 +73,11 @@ impl Bound {
             routes.websocket_urls =
                 urls(config.websocket.as_ref().and_then(|own| own.advertise.as_ref()), self.websocket);
         }
-        if let Some((listener, bound)) = links.settings.leaf_listener.as_mut().zip(self.leaf) {
-            let own = Some(listener.advertise.clone()).filter(|own| !own.host.is_empty());
-            listener.advertise = announced(own, bound).swap_remove(0);
+        let leaf = links.settings.leaf_listener.as_mut().map(|own| &mut own.advertise).zip(self.leaf);
+        let gateway = links.settings.gateways.as_mut().map(|own| &mut own.advertise).zip(self.gateway);
+        for (advertise, bound) in leaf.into_iter().chain(gateway) {
+            let own = Some(advertise.clone()).filter(|own| !own.host.is_empty());
+            *advertise = announced(own, bound).swap_remove(0);
         }
         links
     }
@@ -121,9 +129,12 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
         let kind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
         add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true }, sockets);
     }
-    let kinds =
-        [(Listener::Cluster, LinkOpening::AcceptedRoute), (Listener::Leaf, LinkOpening::AcceptedLeaf)];
-    let [cluster, leaf] = kinds.map(|(which, opening)| {
+    let kinds = [
+        (Listener::Cluster, LinkOpening::AcceptedRoute),
+        (Listener::Leaf, LinkOpening::AcceptedLeaf),
+        (Listener::Gateway, LinkOpening::AcceptedGateway),
+    ];
+    let [cluster, leaf, gateway] = kinds.map(|(which, opening)| {
         let Some(address) = config.address_of(which) else { return Ok(None) };
         let (sockets, bound) = sockets::bind_shared(address, shards)
             .map_err(|error| failed(&format!("listening on {address}"), &error))?;
@@ -135,7 +146,10 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
         }
         Ok(Some(bound))
     });
-    Ok((all, Bound { native, nats, websocket, admin: None, cluster: cluster?, leaf: leaf? }))
+    Ok((
+        all,
+        Bound { native, nats, websocket, admin: None, cluster: cluster?, leaf: leaf?, gateway: gateway? },
+    ))
 }
 
 fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerSpec {

@@ -1,11 +1,12 @@
 //! Connections: byte streams, listeners, per-address limits, and the TLS and WebSocket layers.
 
 mod byte_stream;
+pub mod compression;
 pub mod connection;
 pub mod connection_limiter;
 pub mod dial;
 pub mod layer;
-mod layer_stack;
+pub mod layer_stack;
 pub mod listeners;
 pub mod shm;
 pub mod sockets;

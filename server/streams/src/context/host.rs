@@ -292,6 +292,12 @@ pub trait Host {
     /// have to load on this node.
     fn load_account(&mut self, _account: &str) {}
 
+    /// Whether another cluster has a stream of this name, which [`Host::request`] reaches if it is connected.
+    #[doc(hidden)]
+    fn has_remote_stream(&self, _account: &str, _stream: &str) -> bool {
+        false
+    }
+
     /// Reports a problem that an administrator should know about.
     fn report(&mut self, incident: Incident, text: std::fmt::Arguments<'_>);
 

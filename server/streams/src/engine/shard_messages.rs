@@ -86,6 +86,9 @@ impl Engine {
             Ok(fetched) => {
                 stream.copies.on_fetched(ticket, fetched, &stream.machine.config, &mut stream.log, turn);
             }
+            Err(error) if error.err_code == NO_STREAM.err_code => {
+                stream.copies.on_absent_origin(ticket, &stream.machine.birth.account, turn);
+            }
             Err(error) => stream.copies.failed(ticket, error, turn.clock.now),
         });
     }

@@ -63,6 +63,7 @@ pub const LISTENERS: &[Listener] = &[
         leaf(with_info(websocket(secured(to), "/leafnode", "")?)?, to)
     }),
     Listener { by_default: "*", ..listener("route", ["route", "cluster", "cluster", "route"], route) },
+    Listener { by_default: "*", ..listener("gateway", ["gateway"; 4], gateway) },
     Listener { by_default: "admin-token", ..listener("admin", ["admin", "admin", "", ""], admin) },
 ];
 
@@ -131,6 +132,13 @@ fn leaf((mut stream, info): (Stream, Value), to: &Attempt<'_>) -> Outcome {
 fn route(to: &Attempt<'_>) -> Outcome {
     let (mut stream, info) = with_info(secured(to))?;
     let options = json!({ "verbose": false, "name": format!("route{}", unique()), "cluster": "test" });
+    connect(&mut stream, &info, options, to, "PING\r\n")?;
+    await_line(&mut stream, "PONG").map(|_| String::new())
+}
+
+fn gateway(to: &Attempt<'_>) -> Outcome {
+    let (mut stream, info) = with_info(secured(to))?;
+    let options = json!({ "verbose": false, "name": format!("gateway{}", unique()), "gateway": "other" });
     connect(&mut stream, &info, options, to, "PING\r\n")?;
     await_line(&mut stream, "PONG").map(|_| String::new())
 }

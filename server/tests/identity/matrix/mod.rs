@@ -18,10 +18,14 @@ use serde_json::{Value, json};
 use setups::Setup;
 
 /// The blocks with a listener, and the options that they always have.
-const BLOCKS: [(&str, &str); 3] =
-    [("websocket", ""), ("leafnodes", "compression: off"), ("cluster", "name: test, compression: off")];
+const BLOCKS: [(&str, &str); 4] = [
+    ("websocket", ""),
+    ("leafnodes", "compression: off"),
+    ("cluster", "name: test, compression: off"),
+    ("gateway", "name: test"),
+];
 const FLAGS: &str = "--native-unix socket --websocket-demo yes --trusted-addresses * --hello-timeout 30s \
-                     --leaf-hello-timeout 30s --cluster-hello-timeout 30s";
+                     --leaf-hello-timeout 30s --cluster-hello-timeout 30s --gateway-hello-timeout 30s";
 
 #[test]
 fn users_of_the_top_level_log_in_on_all_listeners() {
@@ -70,10 +74,15 @@ impl<'a> Target<'a> {
         Target::new(server, ports, setup, secrets)
     }
 
-    fn of_nats_server(node: &Node, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
+    fn of_nats_server(
+        [node, with_gateway]: &[Node; 2],
+        setup: &'a Setup,
+        secrets: &'a Secrets,
+    ) -> Target<'a> {
         let ports = json!({
             "nats": node.nats, "websocket": node.websocket,
             "leaf": node.leaf_address(), "cluster": node.route_address(),
+            "gateway": with_gateway.gateway_address(),
         });
         Target::new(node, ports, setup, secrets)
     }
@@ -88,9 +97,14 @@ impl<'a> Target<'a> {
 fn check(setups: &[Setup]) {
     let (secrets, mut faults) = (&Secrets::new(), Vec::new());
     for setup in setups {
-        let (file, host) = (secrets.expand(&nats_conf(setup)), ("127.0.0.1", -1));
-        let peer = ringbolt_testkit::nats_server().map(|command| Node::start_with(command, host, &file));
-        let reference = peer.as_ref().map(|node| Target::of_nats_server(node, setup, secrets));
+        let (file, host) = (secrets.expand(&nats_conf(setup, "")), ("127.0.0.1", -1));
+        // nats-server has both of these listeners only with a system account.
+        let [peer, with_gateway] = ["gateway", "leafnodes"].map(|omitted| {
+            let file = secrets.expand(&nats_conf(setup, omitted));
+            Some(Node::start_with(ringbolt_testkit::nats_server()?, host, &file))
+        });
+        let peer = peer.zip(with_gateway).map(<[Node; 2]>::from);
+        let reference = peer.as_ref().map(|nodes| Target::of_nats_server(nodes, setup, secrets));
         let mut command = nats_mode(2);
         command.args(FLAGS.split(' ')).args(["--native", "127.0.0.1:0", "--ports-file", "ports"]);
         command.args(["--admin-token-file", &secrets.files.path("token")]);
@@ -157,13 +171,13 @@ fn has_tls(block: &str) -> bool {
     verifies(block) || block.contains("<tls>")
 }
 
-fn nats_conf(setup: &Setup) -> String {
-    let blocks = BLOCKS.map(|(name, always)| {
+fn nats_conf(setup: &Setup, omitted: &str) -> String {
+    let blocks = BLOCKS.into_iter().filter(|(name, _)| *name != omitted).map(|(name, always)| {
         let options = setup.block(name);
         let no_tls = if name == "websocket" && !has_tls(options) { "no_tls: true" } else { "" };
         format!("{name} {{ listen: \"127.0.0.1:-1\"\n{always}\n{no_tls}\n{options}\n}}\n")
     });
-    format!("{}\n{}\n{}", setup.block("users"), setup.block("tls"), blocks.concat())
+    format!("{}\n{}\n{}", setup.block("users"), setup.block("tls"), blocks.collect::<String>())
 }
 
 fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> Server {
@@ -177,7 +191,7 @@ fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> 
             command.args([flag, name]);
         }
     }
-    for flag in ["--websocket", "--leaf", "--cluster"] {
+    for flag in ["--websocket", "--leaf", "--cluster", "--gateway"] {
         command.args([flag, "127.0.0.1:0"]);
     }
     command.args(["--admin-token-file", &secrets.files.path("token")]);

@@ -133,13 +133,22 @@ pub const USERS_OF_ONE_LISTENER: &[Setup] = &[
     setup(&[PAM, ("cluster", "authorization { <lee> }")], &[(ALL, "pam"), ("route", "lee")])
         .or_own("cluster_user = 'lee'\ncluster_password = 'other'"),
     setup(&[("cluster", "authorization { user: pam, pass: <hash> }")], &[(ALL, "*"), ("route", "pam")]),
+    setup(&[PAM, ("gateway", "authorization { <lee> }")], &[(ALL, "pam"), ("gateway", "lee")])
+        .or_own("gateway_user = 'lee'\ngateway_password = 'other'"),
+    setup(&[("gateway", "authorization { user: pam, pass: <hash> }")], &[(ALL, "*"), ("gateway", "pam")]),
 ];
 
 pub const CERTIFICATES: &[Setup] = &[
     setup(&[PAM, ("tls", "<tls>"), ("websocket", "<tls>"), ("leafnodes", "<tls>")], &[(ALL, "pam")]),
     setup(
-        &[("tls", "<verify>"), ("websocket", "<verify>"), ("leafnodes", "<verify>"), ("cluster", "<verify>")],
-        &[("tcp ws leaf ws-leaf route", "certified"), ("local", "*")],
+        &[
+            ("tls", "<verify>"),
+            ("websocket", "<verify>"),
+            ("leafnodes", "<verify>"),
+            ("cluster", "<verify>"),
+            ("gateway", "<verify>"),
+        ],
+        &[("tcp ws leaf ws-leaf route gateway", "certified"), ("local", "*")],
     ),
     setup(&[PAM, ("leafnodes", "<verify>")], &[(CLIENTS, "pam"), ("leaf", "stranger+pam")]),
     setup(&[WITH_SITE, ("tls", "<map>")], &[("tcp", "site stranger+nkey"), ("ws leaf ws-leaf", "pam nkey")]),
@@ -159,7 +168,7 @@ pub const CERTIFICATES: &[Setup] = &[
     )
     .or_own(
         "tls_cert_file = <own>\ntls_key_file = <own>\ntls_ca_file = <ca>\ntls_verify = 'map'\n\
-         tls_cluster = 'off'",
+         tls_cluster = 'off'\ntls_gateway = 'off'",
     ),
     setup(
         &[WITH_SITE, ("websocket", "<verify>"), ("leafnodes", "<map>")],
@@ -184,8 +193,12 @@ pub const CERTIFICATES: &[Setup] = &[
         &[("leaf", "site site+nkey-unsigned"), (CLIENTS, "pam nkey")],
     ),
     setup(
-        &[PAM, ("cluster", "<map>\nauthorization { user: site }")],
-        &[(ALL, "pam"), ("route", "site site+nkey-unsigned")],
+        &[
+            PAM,
+            ("cluster", "<map>\nauthorization { user: site }"),
+            ("gateway", "<map>\nauthorization { user: site }"),
+        ],
+        &[(ALL, "pam"), ("route gateway", "site site+nkey-unsigned")],
     ),
     // nats-server does not map certificates to a single user, and admits any certificate that sends its name.
     setup(

@@ -231,7 +231,10 @@ impl World {
                     let at = PublisherId { shard: shard as ShardId, connection: id };
                     self.consult(Input::Seat { at, seat, is_login });
                 }
-                ControlEvent::Happened(..) | ControlEvent::Span(_) | ControlEvent::StreamAccount(_) => {}
+                ControlEvent::Happened(..)
+                | ControlEvent::Span(_)
+                | ControlEvent::StreamAccount(_)
+                | ControlEvent::RemoteStream(..) => {}
             },
             5 => match self.proofs[shard].pop_front()? {
                 (_, Verification::Login(login)) => {

@@ -1,7 +1,7 @@
 //! Random topologies, clients and faults. At all times no message is duplicated or reordered. Once the faults
 //! end, links and interest converge, and each message reaches every subscription and one member per group.
 
-use super::world::{MILLISECOND, SECOND, World, hub, leaf, member, publish, routes};
+use super::world::{MILLISECOND, SECOND, World, gateways, hub, leaf, member, publish, routes, with_gateways};
 use ringbolt_protocol::subject::matches;
 use ringbolt_server::sim::cluster::{Host, Socket};
 use ringbolt_shard::cluster::{LinkSettings, Liveness, Role};
@@ -26,6 +26,8 @@ struct Run {
     world: World,
     /// By host: the settings, and the hosts of its cluster.
     servers: Vec<(LinkSettings, std::ops::Range<Host>)>,
+    /// If set, a cluster without a hub joins these, of which one host each is given.
+    supercluster: Option<Vec<(&'static str, Host)>>,
     clients: Vec<(Socket, Host)>,
     /// By subscription id.
     subscriptions: Vec<Subscription>,
@@ -39,11 +41,17 @@ struct Run {
 impl Run {
     fn new(world: World) -> Run {
         let (servers, clients, subscriptions, published, delivered, latest) = Default::default();
-        Run { world, servers, clients, subscriptions, published, delivered, latest }
+        Run { world, servers, supercluster: None, clients, subscriptions, published, delivered, latest }
     }
 
     /// Adds a cluster in which each server knows an earlier one, or all.
-    fn add_cluster(&mut self, size: usize, name: &str, pool_sizes: &[u16], hubs: &[Host]) -> Vec<Host> {
+    fn add_cluster(
+        &mut self,
+        size: usize,
+        name: &'static str,
+        pool_sizes: &[u16],
+        hubs: &[Host],
+    ) -> Vec<Host> {
         let hosts = self.servers.len() as Host..(self.servers.len() + size) as Host;
         let all: Vec<Host> = hosts.clone().collect();
         for (place, &host) in all.iter().enumerate() {
@@ -60,11 +68,16 @@ impl Run {
             if !hubs.is_empty() {
                 settings = leaf(settings, self.world.pick(hubs));
                 settings.leaf_remotes[0].liveness = LIVENESS;
+            } else if let Some(earlier) = &self.supercluster {
+                let seed = (!earlier.is_empty()).then(|| self.world.pick(earlier));
+                settings = with_gateways(settings, (host, name), seed.as_slice());
+                gateways(&mut settings).liveness = LIVENESS;
             }
             settings.leaf_listener.iter_mut().for_each(|listener| listener.liveness = LIVENESS);
             self.world.start(host, &settings);
             self.servers.push((settings, hosts.clone()));
         }
+        self.supercluster.iter_mut().filter(|_| hubs.is_empty()).for_each(|own| own.push((name, all[0])));
         all
     }
 
@@ -81,7 +94,11 @@ impl Run {
             self.servers[usize::from(host)].0.routes.as_ref().map_or(0, |routes| routes.pool_size)
         };
         let leaves = self.servers.iter().map(|(settings, _)| 2 * settings.leaf_remotes.len()).sum::<usize>();
-        self.hosts().zip(&self.servers).all(|(host, (_, cluster))| {
+        let clusters = self.supercluster.as_ref().map_or(0, Vec::len);
+        let outbound = |settings: &LinkSettings| settings.gateways.as_ref().map_or(0, |_| clusters - 1);
+        let inbound =
+            self.hosts().flat_map(|host| self.world.links(host)).filter(|link| link.role == Role::Inbound);
+        self.hosts().zip(&self.servers).all(|(host, (settings, cluster))| {
             let sizes = cluster
                 .clone()
                 .filter(|&other| other != host)
@@ -91,7 +108,9 @@ impl Run {
             let status = self.world.status(host);
             (status.peers, status.routes) == (cluster.len() - 1, routes.into())
                 && status.name == self.world.status(cluster.start).name
-        }) && self.hosts().map(|host| self.world.status(host).leaves).sum::<usize>() == leaves
+                && status.gateways.len() == outbound(settings)
+        }) && inbound.count() == self.servers.iter().map(|(settings, _)| outbound(settings)).sum::<usize>()
+            && self.hosts().map(|host| self.world.status(host).leaves).sum::<usize>() == leaves
     }
 
     fn converge(&mut self) {
@@ -218,7 +237,9 @@ impl Run {
     }
 
     /// Each server knows exactly the interest of the others.
-    fn check_interest(&self) {
+    fn check_interest(&mut self) {
+        // A request that has crossed a gateway stands in for the interest in its reply for two seconds.
+        self.world.run(if self.supercluster.is_some() { 3 * SECOND } else { 0 });
         let host_of =
             |client| self.clients.iter().find(|(socket, _)| *socket == client).map(|(_, host)| *host);
         for host in self.hosts() {
@@ -229,7 +250,9 @@ impl Run {
             let known = self.world.links(host).into_iter().flat_map(|link| link.interest);
             let known = known.map(|(_, pattern, group)| (pattern, group.unwrap_or_default()));
             assert_eq!(
-                known.filter(|(pattern, _)| !pattern.starts_with("$LDS.")).collect::<BTreeSet<_>>(),
+                known
+                    .filter(|(pattern, _)| !pattern.starts_with("$LDS.") && pattern != "_GR_.>")
+                    .collect::<BTreeSet<_>>(),
                 expected,
                 "n{host}"
             );
@@ -280,6 +303,22 @@ fn trees_of_leaf_nodes_converge_after_partitions_and_restarts() {
         for name in ["x", "y", "z"] {
             let (size, parent) = (run.world.pick(&[1, 1, 2]), run.world.below(hubs.len()));
             hubs.push(run.add_cluster(size, name, &[0, 2], &hubs[parent]));
+        }
+        run.run(6);
+    }
+}
+
+#[test]
+fn superclusters_with_leaf_nodes_converge_after_partitions_and_restarts() {
+    for mut run in World::each(9).map(Run::new) {
+        run.supercluster = Some(Vec::new());
+        for (name, edge) in [("a", "x"), ("b", "y"), ("c", "z")] {
+            let [size, leaves] = [3, 2].map(|bound| run.world.below(bound));
+            let hubs = run.add_cluster(1 + size, name, &[0, 2], &[]);
+            if leaves > 0 {
+                let size = run.world.pick(&[1, 1, 2]);
+                run.add_cluster(size, edge, &[0, 2], &hubs);
+            }
         }
         run.run(6);
     }

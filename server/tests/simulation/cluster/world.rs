@@ -1,10 +1,14 @@
 //! Settings and clients for simulated servers.
 
-use ringbolt_server::sim::cluster::{CLIENT_PORT, Host, LEAF_PORT, Network, ROUTE_PORT, Socket, address};
+use ringbolt_server::sim::cluster::{
+    CLIENT_PORT, GATEWAY_PORT, Host, LEAF_PORT, Network, ROUTE_PORT, Socket, address,
+};
 use ringbolt_server::sim::nats_client::{Heard, NatsClient};
 use ringbolt_server::sim::{small_limits, some_pieces, some_room, some_steps};
 use ringbolt_shard::auth::{Access, Credential, Rule, Rules, Secret, User};
-use ringbolt_shard::cluster::{Endpoint, LeafListener, LeafRemote, LinkSettings, RouteSettings, Url};
+use ringbolt_shard::cluster::{
+    Endpoint, GatewaySettings, LeafListener, LeafRemote, LinkSettings, RemoteGateway, RouteSettings, Url,
+};
 use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
@@ -37,6 +41,28 @@ pub fn member(host: Host, cluster: &str, seeds: &[Host]) -> LinkSettings {
 pub fn leaf(mut settings: LinkSettings, of: Host) -> LinkSettings {
     settings.leaf_remotes.push(LeafRemote { urls: vec![url(of, LEAF_PORT)], ..LeafRemote::default() });
     settings
+}
+
+/// Gives a server of the cluster `name` gateways to one host of each of the `remotes`.
+pub fn with_gateways(
+    settings: LinkSettings,
+    (host, name): (Host, &str),
+    remotes: &[(&str, Host)],
+) -> LinkSettings {
+    let remote = |&(name, host): &(&str, Host)| RemoteGateway {
+        name: name.to_owned(),
+        urls: vec![url(host, GATEWAY_PORT)],
+    };
+    let gateways = GatewaySettings {
+        advertise: url(host, GATEWAY_PORT).endpoint,
+        remotes: remotes.iter().map(remote).collect(),
+        ..GatewaySettings::default()
+    };
+    LinkSettings { cluster_name: name.to_owned(), gateways: Some(gateways), ..settings }
+}
+
+pub fn gateways(settings: &mut LinkSettings) -> &mut GatewaySettings {
+    settings.gateways.as_mut().expect("a server with gateways")
 }
 
 pub fn routes(settings: &mut LinkSettings) -> &mut RouteSettings {

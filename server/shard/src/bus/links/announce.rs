@@ -4,7 +4,9 @@ use crate::base::ids::{AccountId, ShardId, StreamTarget};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP, steps_of_rules, steps_of_text};
 use crate::bus::Bus;
+use crate::bus::links::state::Links;
 use crate::bus::sinks::Sinks;
+use crate::cluster::Role;
 use crate::cluster::ledger::{Entry, Holder, Share, Topic};
 use crate::cluster::link::{LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP};
 use crate::delivery::Delivery;
@@ -86,7 +88,7 @@ impl Bus {
         if self.registry.settings.is_some() && is_needed && is_carried {
             for pattern in PATTERNS {
                 let topic = Topic::new(account, pattern, Some(REGISTRY_GROUP));
-                write(delivery, (link, ""), (links.name_of(account), &topic), 1, turn);
+                write(delivery, (link, ""), (links, &topic), 1, turn);
             }
         }
     }
@@ -160,6 +162,7 @@ impl Bus {
 
 impl Sinks {
     /// Plain interest is announced when it begins and ends, and a queue group whenever its weight changes.
+    /// Gateways carry no weights.
     fn change_share(
         &mut self,
         topic: &Topic,
@@ -179,6 +182,9 @@ impl Sinks {
             edit(share);
             (before, share.own + share.imported)
         });
+        if before == 0 && after > 0 && links.reply_prefix.is_some() && is_announced_to_gateways(holder) {
+            links.recent.add(topic.account, &topic.pattern, turn.now);
+        }
         if before == after || topic.group.is_none() && before > 0 && after > 0 {
             return;
         }
@@ -189,8 +195,9 @@ impl Sinks {
             let Some(origin) = holder.origin_on(link, topic) else { continue };
             turn.charge(summed / MEMBERS_PER_STEP);
             let others = entry.map_or(0, |entry| entry.weight(topic, (link, origin), Some(holder)));
-            if topic.group.is_some() || others == 0 {
-                write(delivery, (link, origin), (links.name_of(topic.account), topic), others + after, turn);
+            let is_weighted = topic.group.is_some() && !link.is_gateway();
+            if is_weighted || others == 0 && (before == 0 || after == 0) {
+                write(delivery, (link, origin), (links, topic), others + after, turn);
             }
         }
     }
@@ -203,21 +210,23 @@ impl Sinks {
         turn.charge((1 + origins.len()) * entry.shares.len() / MEMBERS_PER_STEP);
         for origin in origins {
             let weight = entry.weight(topic, (link, origin), None);
-            write(
-                &mut self.delivery,
-                (link, origin),
-                (self.links.name_of(topic.account), topic),
-                weight,
-                turn,
-            );
+            write(&mut self.delivery, (link, origin), (&self.links, topic), weight, turn);
         }
+    }
+}
+
+fn is_announced_to_gateways(holder: &Holder) -> bool {
+    match holder {
+        Holder::Clients(_) | Holder::Stream(StreamTarget::Inbox(_)) | Holder::Server => true,
+        Holder::Peer(link, _) => matches!(link.role, Role::Route | Role::Hub),
+        Holder::Stream(_) | Holder::Import | Holder::Requester(..) => false,
     }
 }
 
 fn write(
     delivery: &mut Delivery,
     (link, origin): (&Link, &str),
-    (account, topic): (&str, &Topic),
+    (links, topic): (&Links, &Topic),
     weight: u64,
     turn: &mut Turn<'_>,
 ) {
@@ -229,7 +238,15 @@ fn write(
         && (queue.is_empty() || is_word(queue))
         && pattern.len() + queue.len() <= LINE_BYTES_MAX / 2;
     if fits && link.may_announce(&topic.pattern, topic.group.as_deref()) {
-        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+        let (account, mut weight) = (links.name_of(topic.account), u32::try_from(weight).unwrap_or(u32::MAX));
+        if link.is_gateway() {
+            weight = weight.min(1);
+            if link.gateway.accounts.borrow_mut().insert(topic.account) {
+                let switch =
+                    |out: &mut Vec<u8>| encode::interest_only_mode(out, &links.view.name.text, account);
+                delivery.write_ahead(link.id.connection, switch, turn);
+            }
+        }
         let interest =
             Interest { origin: origin.as_bytes(), account: account.as_bytes(), pattern, queue, weight };
         delivery.write_ahead(link.id.connection, |out| encode::interest(out, link.framing, &interest), turn);

@@ -166,7 +166,8 @@ impl FanOut<'_> {
     }
 
     /// Chooses a peer by weight, or `None` for this server with its `members`. Members in the cluster come
-    /// first, then those behind this server's leaf links, then those behind the leaf links of others.
+    /// first, then those behind this server's leaf links, then those behind the leaf links of others, and
+    /// last those of the nearest other cluster.
     pub(super) fn draw<'p>(
         &self,
         members: u32,
@@ -174,8 +175,11 @@ impl FanOut<'_> {
         key: Option<&[u8]>,
         turn: &mut Turn<'_>,
     ) -> Option<&'p Link> {
-        let distance =
-            |peer: &PeerInterest| if peer.link.is_route() { 2 * u8::from(peer.origin.is_some()) } else { 1 };
+        let distance = |peer: &PeerInterest| match peer.link.role {
+            Role::Route => 2 * u64::from(peer.origin.is_some()),
+            Role::Hub | Role::Spoke => 1,
+            Role::Outbound | Role::Inbound => 3 + peer.link.gateway.round_trip_nanos.get(),
+        };
         let nearest = if members > 0 { 0 } else { able.iter().map(|peer| distance(peer)).min()? };
         let peers =
             able.iter().filter(|peer| distance(peer) == nearest).map(|peer| (Some(&*peer.link), peer.weight));

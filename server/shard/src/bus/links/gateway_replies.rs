@@ -1,8 +1,9 @@
-//! Returns replies to requesters beyond a gateway of a nats-server supercluster.
+//! Returns replies to requesters beyond a gateway.
 //!
 //! Such a request can overtake the interest in its reply, so its reply subject has a prefix that names the
 //! requester's server. The link removes the prefix and stands in for the missing interest. Any shard, server
-//! or stream can then answer as usual, and the reply regains the prefix when it enters that link.
+//! or stream can then answer as usual, and the reply regains the prefix when it enters that link. Within a
+//! supercluster it takes this server's own gateway to the requester's cluster instead.
 
 use super::choice::Chosen;
 use super::peer_interest::ENTRY_BYTES;
@@ -13,14 +14,14 @@ use crate::budget::memory_accounting::may_have;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
+use crate::cluster::gateway::{REPLY_NANOS, ReplyPrefix};
 use crate::cluster::link::{Link, REPLY_GROUP};
 use crate::event::turn::Turn;
 use crate::message::Message;
-use crate::router::{MatchSet, Router};
+use crate::router::{MatchSet, PeerInterest, Router};
 use ringbolt_protocol::subject::{Pattern, is_literal};
+use std::rc::Rc;
 
-/// As in nats-server, the announced interest is taken to have arrived after this time.
-const REPLY_NANOS: u64 = 2_000_000_000;
 /// Limit on the expected replies of a link. The oldest ends first, since it needs its prefix least.
 const REPLIES_MAX: usize = 4096;
 
@@ -30,7 +31,7 @@ impl Bus {
         &mut self,
         link: &Link,
         (account, origin): (AccountId, &[u8]),
-        (prefix, reply): (&str, &[u8]),
+        (prefix, reply): (ReplyPrefix, &[u8]),
         turn: &mut Turn<'_>,
     ) {
         turn.charge(MEMBER_STEPS + 2 * link.outgoing.steps() + steps_of_text(reply.len()));
@@ -40,14 +41,14 @@ impl Bus {
             && !subject.starts_with(LOOP_PREFIX)
             && link.may_send(subject)
             && (link.is_trusted || link.outgoing.allows_strictly(subject, None));
-        let name = if link.is_route() { links.name_of(account) } else { "" };
+        let name = if link.is_leaf() { "" } else { links.name_of(account) };
         let start = format!("{name} {subject} {REPLY_GROUP}");
         let is_expected =
             self.peer_interest_after(id, &start).is_some_and(|(key, _)| key.starts_with(&start));
         if !is_allowed || is_expected {
             return;
         }
-        let (port, key) = (&links.ports[&id], format!("{start}{prefix} {origin}"));
+        let (port, key) = (&links.ports[&id], format!("{start}{} {origin}", prefix.text()));
         let more = ENTRY_BYTES + 4 * key.len() + Router::bytes_of(pattern);
         if port.gateway_replies.len() >= REPLIES_MAX || !self.has_memory_for_reply(id, more) {
             self.end_oldest_gateway_reply(id, turn);
@@ -109,22 +110,39 @@ impl FanOut<'_> {
             || !match_set.remote.is_empty()
             || !match_set.groups.is_empty()
             || !match_set.streams().is_empty();
+        let mut served: Vec<Rc<Link>> = Vec::new();
         for peer in peers.iter().filter(|peer| source.reaches(peer, message.subject)) {
-            let Some(prefix) = peer.group.as_deref().and_then(|name| name.strip_prefix(REPLY_GROUP)) else {
-                continue;
-            };
+            let Some((prefix, link)) = self.way_back(peer) else { continue };
             turn.charge(peers.len() + steps_of_text(message.subject.len()));
-            let link = &*peer.link;
             // The requester's server republishes a prefixed reply, so other recipients would get it twice.
-            let is_shared = has_local_recipients || peers.iter().any(|other| !other.link.has_same_end(link));
-            if is_shared && chosen.iter().any(|(other, _)| other.has_same_end(link)) {
+            let is_other =
+                |other: &PeerInterest| prefix_of(other).is_none() && !other.link.has_same_end(&link);
+            let is_shared = has_local_recipients || peers.iter().any(is_other);
+            if served.contains(&link)
+                || is_shared && chosen.iter().any(|(other, _)| other.has_same_end(&link))
+            {
                 continue;
             }
-            chosen.retain(|(other, _)| !other.has_same_end(link));
+            chosen.retain(|(other, _)| !other.has_same_end(&link));
             let subject = &format!("{prefix}{}", message.subject);
             turn.charge(steps_of(message.publication.size(subject).copied_bytes(&self.sinks.limits)));
-            taken |= local.send(self, (link, b""), &Message { subject, ..*message }, turn);
+            taken |= local.send(self, (&link, b""), &Message { subject, ..*message }, turn);
+            served.push(link);
         }
         taken
     }
+
+    /// The prefix of an expected reply, and the link that leads to its requester.
+    fn way_back<'p>(&self, peer: &'p PeerInterest) -> Option<(&'p str, Rc<Link>)> {
+        let prefix = prefix_of(peer)?;
+        let link = match peer.link.gateway.is_in_supercluster {
+            true => self.sinks.links.outbound_with(ReplyPrefix::parse(prefix.as_bytes())?.cluster)?,
+            false => &peer.link,
+        };
+        Some((prefix, Rc::clone(link)))
+    }
+}
+
+fn prefix_of(peer: &PeerInterest) -> Option<&str> {
+    peer.group.as_deref()?.strip_prefix(REPLY_GROUP)
 }

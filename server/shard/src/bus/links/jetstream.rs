@@ -19,7 +19,8 @@ impl Bus {
         let links = &self.sinks.links;
         let account =
             self.accounts.access().system_account.map(AccountId).or(links.numbers.get("$SYS").copied());
-        account.filter(|_| links.settings.routes.is_some() && self.stream_hooks.is_none())
+        let has_peers = links.settings.routes.is_some() || links.settings.gateways.is_some();
+        account.filter(|_| has_peers && self.stream_hooks.is_none())
     }
 
     /// Where a client's message goes in place of its subject: to the account's default domain, or to the
@@ -52,7 +53,7 @@ impl Bus {
             .peers
             .all()
             .iter()
-            .find(|peer| peer.link.is_route() && !peer.link.is_ringbolt)?;
+            .find(|peer| !peer.link.is_leaf() && !peer.link.is_ringbolt)?;
         self.accounts.imports.api_request(Hop::first(account, subject, reply))
     }
 

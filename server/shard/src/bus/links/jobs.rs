@@ -128,10 +128,13 @@ impl Bus {
             Job::Account { account, is_new } => {
                 let first: Box<str> = format!("{} ", links.name_of(account)).into();
                 let links = &mut self.sinks.links;
-                let routes = links.ports.iter().filter(|(_, port)| is_new && port.link.is_route());
+                let peers = links.ports.iter().filter(|(_, port)| is_new && !port.link.is_leaf());
                 turn.charge(links.ports.len());
-                links.jobs.extend(routes.map(|(&id, _)| Job::Adopt(id, account, first.clone())));
+                links.jobs.extend(peers.map(|(&id, _)| Job::Adopt(id, account, first.clone())));
                 self.update_server_interest(account, turn);
+                if is_new {
+                    self.announce_remote_streams(account, turn);
+                }
                 let ports = self.sinks.links.ports.values().filter(|port| is_new && port.link.is_route());
                 for link in ports.map(|port| Rc::clone(&port.link)).collect::<Vec<_>>() {
                     self.announce_registry(&link, account, turn);

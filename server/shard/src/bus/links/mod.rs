@@ -11,5 +11,6 @@ mod notes;
 pub mod offers;
 pub mod outbound;
 mod peer_interest;
+pub mod remote_streams;
 mod slow_readers;
 pub mod state;

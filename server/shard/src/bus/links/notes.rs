@@ -5,6 +5,7 @@ use crate::base::ids::{AccountId, ConnectionId, ShardId};
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
 use crate::bus::sinks::Sinks;
+use crate::cluster::Role;
 use crate::cluster::coordinator::COORDINATOR;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, Place, SLOW_GROUP};
@@ -54,19 +55,34 @@ impl Bus {
         match note {
             Note::Up(link) => {
                 delivery.link_publishers.insert(link.id);
-                links.directory.insert(link.id, Rc::from(link));
+                let link: Rc<Link> = Rc::from(link);
+                if link.role == Role::Outbound {
+                    links.outbound_gateways.push(Rc::clone(&link));
+                }
+                links.directory.insert(link.id, link);
             }
             Note::Interest { link, account, key, weight } => {
                 self.apply_peer_interest(link, account, &key, weight, turn);
             }
             Note::Congested(link, is_congested) => links.directory[&link].is_congested.set(is_congested),
-            Note::Down(link) => links.directory[&link].is_up.set(false),
+            Note::Down(link) => {
+                links.directory[&link].is_up.set(false);
+                links.outbound_gateways.retain(|other| other.id != link);
+            }
+            Note::RoundTrip(link, nanos) => links.directory[&link].gateway.round_trip_nanos.set(nanos),
             Note::Gone(link) => {
                 delivery.link_publishers.remove(&link);
                 links.directory.remove(&link);
             }
             Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
             Note::StreamsStarted => links.have_streams_started = true,
+            Note::StreamsKnown => links.knows_all_streams = true,
+            Note::StreamsListed(link) => {
+                let link = Rc::clone(&links.directory[&link]);
+                link.gateway.has_listed_streams.set(true);
+                self.forget_remote_streams(&link.gateway.cluster, turn);
+            }
+            Note::ForgetCluster(name) => self.forget_remote_streams(&name, turn),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
@@ -91,7 +107,9 @@ impl Bus {
         links.ports.insert(id.connection, Port::new(Rc::clone(&link)));
         links.by_place.entry(link.place.clone()).or_default().push(Rc::clone(&link));
         *links.count_of(&link) += 1;
-        self.announce_all(&link);
+        if link.role != Role::Outbound {
+            self.announce_all(&link);
+        }
         link
     }
 

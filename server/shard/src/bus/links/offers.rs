@@ -52,6 +52,7 @@ impl FanOut<'_> {
             let is_direct = !peer.link.is_route() || peer.origin.is_none();
             let is_passed_on = peer.link.shares_work && cause.is_none();
             peer.link.is_ringbolt
+                && !peer.link.is_gateway()
                 && (is_direct || is_passed_on)
                 && Source::LOCAL.reaches(peer, message.subject)
         };

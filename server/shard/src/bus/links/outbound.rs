@@ -6,11 +6,14 @@ use crate::budget::steps::steps_of;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
 use crate::bus::tracing::recording::{DISABLED, Rewritten};
+use crate::cluster::Role;
+use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::Note;
 use crate::delivery::run::Run;
 use crate::delivery::write_link::Frames;
 use crate::event::turn::Turn;
+use crate::limits::SlowConsumerPolicy;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
 use crate::message::retained::Cause;
@@ -127,7 +130,12 @@ impl FanOut<'_> {
         let (mut line, bytes) =
             (std::mem::take(&mut self.sinks.links.line), message.publication.payload.bytes().len());
         line.clear();
-        encode::message_line(&mut line, link.framing, &Head { queues, ..self.head(link, message) }, bytes);
+        let head = &Head { queues, ..self.head(link, message) };
+        if head.reply.is_empty() || !link.gateway.is_in_supercluster {
+            encode::message_line(&mut line, link.framing, head, bytes);
+        } else {
+            self.line_in_supercluster(&mut line, link, (head, message), turn);
+        }
         // An ack group turns an expired message into a dead letter, so it must arrive.
         let deadline = message.publication.header_options.deadline.filter(|_| queues.is_empty());
         let frames = Frames {
@@ -142,6 +150,31 @@ impl FanOut<'_> {
         let taken = fits && self.send_frames(link.id.shard, &frames, message, turn);
         self.sinks.links.line = line;
         taken
+    }
+
+    /// Writes the line of a request, whose reply subject gets a prefix if its interest may be unknown there.
+    #[inline(never)]
+    fn line_in_supercluster(
+        &self,
+        line: &mut Vec<u8>,
+        link: &Link,
+        (head, Message { publication, .. }): (&Head<'_>, &Message<'_>),
+        turn: &Turn<'_>,
+    ) {
+        let links = &self.sinks.links;
+        // The interest in a consumer's acknowledgements is as old as its stream.
+        let is_new = || {
+            !head.reply.starts_with(b"$JS.")
+                && !ReplyPrefix::starts(head.reply)
+                && links.recent.may_match(publication.account, head.reply, turn.now)
+        };
+        let prefix = match link.role {
+            Role::Outbound => links.reply_prefix.filter(|_| is_new()),
+            _ => publication.source().reply_prefix.copied(),
+        };
+        let prefixed = prefix.map(|prefix| prefix.before(head.reply));
+        let head = &Head { reply: prefixed.as_deref().unwrap_or(head.reply), ..*head };
+        encode::message_line(line, link.framing, head, publication.payload.bytes().len());
     }
 
     #[inline(always)]
@@ -174,7 +207,11 @@ impl FanOut<'_> {
                 continue;
             }
             let bytes_max = link.payload_bytes_max.min(2 * self.sinks.limits.outbox_segment_bytes);
-            if run.needs_headers(common.publication) || run.bytes_to(common.subject) > bytes_max {
+            let may_need_prefix = link.gateway.is_in_supercluster && common.publication.reply.is_some();
+            if run.needs_headers(common.publication)
+                || run.bytes_to(common.subject) > bytes_max
+                || may_need_prefix
+            {
                 run.each(common.publication, |publication| {
                     self.send_on(link, b"", &Message { publication, ..*common }, turn);
                 });
@@ -247,7 +284,12 @@ impl Sinks {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let queued = self.delivery.write_frames(frames, message, turn);
+        // A slow site must not slow this one down.
+        let policy = || match self.links.ports.get(&frames.connection) {
+            Some(port) if port.link.is_gateway() => SlowConsumerPolicy::Disconnect,
+            _ => SlowConsumerPolicy::Hold,
+        };
+        let queued = self.delivery.write_frames(frames, message, policy, turn);
         match queued {
             None => turn.count_drops(Counter::DropsLink, frames.messages, message),
             Some(bytes) if bytes > self.congestion_bytes() => self.report_congestion(frames.connection, turn),
@@ -265,11 +307,15 @@ impl Sinks {
         }
     }
 
-    /// Sends a reply to one connection, if that is a link.
+    /// Sends a reply to one connection, if that is a link. An inbound gateway is answered on the outbound
+    /// one.
     #[cold]
     pub fn reply_on_link(&mut self, id: LinkId, queues: &[u8], message: &Message<'_>, turn: &mut Turn<'_>) {
-        let is_permitted = |link: &&Rc<Link>| link.may_send(message.subject);
-        if let Some(link) = self.links.directory.get(&id).filter(is_permitted).cloned() {
+        let link = self.links.directory.get(&id).and_then(|link| match link.role {
+            Role::Inbound => self.links.outbound_with(link.gateway.hash),
+            _ => Some(link),
+        });
+        if let Some(link) = link.filter(|link| link.may_send(message.subject)).cloned() {
             FanOut { sinks: self, subject_hash: 0, hops: 0, foreign: false }
                 .send_on(&link, queues, message, turn);
         }

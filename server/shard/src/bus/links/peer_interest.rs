@@ -1,5 +1,6 @@
 //! Takes the interest that a peer announces into the routers of all shards.
 
+use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::may_have;
 use crate::bus::Bus;
@@ -7,10 +8,11 @@ use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{
-    CapacityName, Link, LinkId, Place, REGISTRY_GROUP, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP,
-    is_streams_group, permitted_group,
+    CapacityName, Link, LinkId, Place, REGISTRY_GROUP, REMOTE_GROUP, REPLY_GROUP, RESERVED_GROUPS,
+    SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
 };
 use crate::cluster::notes::Note;
+use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::queue_groups::options::durable_name;
 use crate::router::{PeerInterest, Router, WIDTH_MAX};
@@ -58,6 +60,7 @@ impl Bus {
             Place::Leaf(_) => ("", &*link.origin),
             Place::Pinned(account) => (&**account, text(interest.origin)?),
             Place::Only | Place::Pooled(_) => (text(interest.account)?, text(interest.origin)?),
+            Place::Inbound | Place::Outbound => (text(interest.account)?, ""),
         };
         let account = if let Place::Leaf(account) = link.place {
             Some(account)
@@ -81,6 +84,9 @@ impl Bus {
                 return Err("maximum subscriptions exceeded");
             }
         }
+        if account.is_none() && interest.weight > 0 {
+            self.load_for_gateways(link, (name, queue), turn);
+        }
         self.set_peer_interest(id, &key, (interest.weight, account), turn);
         // An older peer ends the interest of all origins at once.
         while interest.weight == 0
@@ -92,6 +98,23 @@ impl Bus {
         }
         self.pause_on_interest_backlog(id, turn);
         Ok(())
+    }
+
+    /// Has an operator's account loaded although no client uses it here. This server passes its messages from
+    /// other clusters on to routes, and remembers its streams in other clusters.
+    #[cold]
+    fn load_for_gateways(&self, link: &Link, (account, queue): (&str, &str), turn: &mut Turn<'_>) {
+        let is_needed = match link.role {
+            Role::Route => {
+                let start = format!("{account} ");
+                let known = self.peer_interest_after(link.id.connection, &start);
+                link.gateway.is_in_supercluster && !known.is_some_and(|(key, _)| key.starts_with(&start))
+            }
+            _ => queue == STREAMS_GROUP && link.role == Role::Outbound && self.stream_hooks.is_some(),
+        };
+        if is_needed && self.accounts.access().delegation == Delegation::Operator {
+            turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
+        }
     }
 
     fn groups_of(&self, leaf: ConnectionId, pattern: Pattern<'_>, turn: &mut Turn<'_>) -> usize {
@@ -153,6 +176,12 @@ impl Bus {
         if let Some(name) = group.and_then(CapacityName::parse) {
             return self.apply_peer_capacity(link, (account, pattern), name, weight, turn);
         }
+        if let Some(cluster) = group.and_then(|name| name.strip_prefix(REMOTE_GROUP)) {
+            return self.apply_remembered_stream(&link, (account, pattern, cluster), weight > 0, turn);
+        }
+        if link.role == Role::Outbound && group == Some(STREAMS_GROUP) {
+            self.apply_gateway_stream(&link, (account, pattern), weight > 0, turn);
+        }
         let is_reply = group.is_some_and(|name| name.starts_with(REPLY_GROUP));
         let holder = if is_reply { Holder::Requester } else { Holder::Peer };
         let holder = holder(Rc::clone(&link), origin.clone());
@@ -179,6 +208,7 @@ fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
         && !is_streams_group(queue)
         && queue != SLOW_GROUP
         && queue != REGISTRY_GROUP
+        && !(link.shares_remote_streams() && queue.starts_with(REMOTE_GROUP))
         && !(link.shares_work && CapacityName::parse(queue).is_some())
         || (is_durable || queue == SLOW_GROUP) && !link.shares_streams
 }

@@ -1,11 +1,13 @@
 //! A shard's state about links: all links of the server, its own in more detail, and background work.
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
-use crate::cluster::LinkSettings;
 use crate::cluster::channels::Channels;
+use crate::cluster::gateway::{NameHash, RecentInterest, ReplyPrefix};
 use crate::cluster::ledger::{Holder, Ledger, Topic};
 use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
+use crate::cluster::remote_streams::RemoteStreams;
+use crate::cluster::{LinkSettings, Role};
 use crate::message::retained::TaskId;
 use crate::metrics::{Counter, Counters};
 use ringbolt_protocol::nats::link::{is_word, pool_index};
@@ -22,6 +24,8 @@ pub struct Links {
     pub cut_off: BTreeMap<String, crate::base::ids::Nanos>,
     /// The links of all shards.
     pub directory: BTreeMap<LinkId, Rc<Link>>,
+    /// The outbound gateways among them that are up.
+    pub outbound_gateways: Vec<Rc<Link>>,
     /// This shard's connections to servers in any state, and those that were established.
     pub connections: BTreeSet<ConnectionId>,
     pub ports: BTreeMap<ConnectionId, Port>,
@@ -29,6 +33,14 @@ pub struct Links {
     pub by_place: BTreeMap<Place, Vec<Rc<Link>>>,
     routes: u64,
     leaves: u64,
+    outbound: u64,
+    inbound: u64,
+    /// The prefix that leads to this server, if it has gateways.
+    pub reply_prefix: Option<ReplyPrefix>,
+    pub recent: RecentInterest,
+    pub remote_streams: RemoteStreams,
+    /// This server has streams, and knows all those of its cluster.
+    pub knows_all_streams: bool,
     /// This shard's dials that have no result yet.
     pub attempts: BTreeMap<u64, Attempt>,
     pub channels: Channels,
@@ -111,7 +123,7 @@ pub enum Job {
         after: Topic,
         is_new: bool,
     },
-    /// Applies the interest that a route announced before the account existed.
+    /// Applies the interest that a route or a gateway announced before the account existed.
     Adopt(ConnectionId, AccountId, Box<str>),
     /// Reports when a congested outbox has drained.
     Watch(Rc<Link>),
@@ -136,7 +148,29 @@ impl Links {
                 pinned.map_or_else(|| Place::Pooled(pool_index(name, routes.pool_size)), Place::Pinned),
             ]
         });
-        routes.into_iter().flatten().chain([Place::Leaf(account)])
+        let gateways = (self.reply_prefix.is_some() && is_word(name.as_bytes())).then_some(Place::Inbound);
+        routes.into_iter().flatten().chain(gateways).chain([Place::Leaf(account)])
+    }
+
+    /// The gateway on which this server sends to a cluster.
+    pub fn outbound_to(&self, cluster: &str) -> Option<&Rc<Link>> {
+        self.outbound_gateways.iter().find(|link| link.gateway.cluster == cluster)
+    }
+
+    pub fn outbound_with(&self, cluster: NameHash) -> Option<&Rc<Link>> {
+        self.outbound_gateways.iter().find(|link| link.gateway.hash == cluster)
+    }
+
+    /// A route that carries an account to a server with gateways.
+    pub fn route_to(&self, server: NameHash, account: AccountId) -> Option<&Rc<Link>> {
+        let leads_there = |link: &&Rc<Link>| {
+            link.is_route()
+                && link.is_up.get()
+                && link.gateway.is_in_supercluster
+                && link.gateway.hash == server
+        };
+        let mut routes = self.directory.values().filter(leads_there);
+        routes.find(|link| self.places_of(account).any(|place| place == link.place))
     }
 
     /// Whether this server is configured as a leaf node in an account.
@@ -169,13 +203,15 @@ impl Links {
 
     /// Approximate memory use outside the routers.
     pub fn bytes(&self) -> usize {
-        self.ledger.bytes() + self.interest_bytes
+        self.ledger.bytes() + self.interest_bytes + self.remote_streams.bytes()
     }
 
     #[inline(never)]
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         counters.set(Counter::Routes, self.routes);
         counters.set(Counter::Leaves, self.leaves);
+        counters.set(Counter::GatewaysOutbound, self.outbound);
+        counters.set(Counter::GatewaysInbound, self.inbound);
         counters.set(Counter::ClusterStarted, self.have_streams_started.into());
         let channels = self.channels.all.values().filter(|channel| channel.connection.is_some());
         counters.set(Counter::ClusterChannels, channels.count() as u64);
@@ -184,7 +220,12 @@ impl Links {
 
     /// The count of this shard's links of that kind.
     pub fn count_of(&mut self, link: &Link) -> &mut u64 {
-        if link.is_route() { &mut self.routes } else { &mut self.leaves }
+        match link.role {
+            Role::Route => &mut self.routes,
+            Role::Hub | Role::Spoke => &mut self.leaves,
+            Role::Outbound => &mut self.outbound,
+            Role::Inbound => &mut self.inbound,
+        }
     }
 
     pub fn check(&self) {

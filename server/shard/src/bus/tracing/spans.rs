@@ -27,6 +27,7 @@ impl Bus {
             shard: self.sinks.own,
             source: match publication.source().link {
                 Some(link) if link.is_route() => "route",
+                Some(link) if link.is_gateway() => "gateway",
                 Some(_) => "leaf",
                 None => "client",
             },

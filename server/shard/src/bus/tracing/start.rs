@@ -78,7 +78,7 @@ impl Bus {
         if let Some(asked) = asked {
             let subject = String::from_utf8_lossy(asked);
             let is_permitted = is_trace_destination(asked)
-                && link.is_none_or(|link| link.is_route() || link.may_receive(&subject));
+                && link.is_none_or(|link| !link.is_leaf() || link.may_receive(&subject));
             return if is_permitted { Decision::Traced(subject.into()) } else { Decision::Disabled };
         }
         match self.trace_sampling(publication.account) {

@@ -7,6 +7,7 @@ use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::links::outbound::Relay;
+use crate::cluster::Role;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, Routing};
@@ -32,7 +33,11 @@ const TURNS_MAX: i64 = 8;
 
 /// The number by which nats-server names the kind of a connection. Clients are 0.
 pub fn link_kind(link: &Link) -> u8 {
-    if link.is_route() { 1 } else { 4 }
+    match link.role {
+        Role::Route => 1,
+        Role::Outbound | Role::Inbound => 2,
+        Role::Hub | Role::Spoke => 4,
+    }
 }
 
 struct Traced<'a> {
@@ -152,7 +157,7 @@ impl Deliverable for Traced<'_> {
             json!({
                 "type": "eg", "kind": link_kind(link), "cid": link.number, "hop": hop,
                 "name": shortened(&link.server_name),
-                "acc": self.account.as_ref().filter(|_| !link.is_route()), "error": error,
+                "acc": self.account.as_ref().filter(|_| link.is_leaf()), "error": error,
             })
         });
         error.is_none()

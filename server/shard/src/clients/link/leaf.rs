@@ -7,6 +7,7 @@ use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
+use crate::cluster::gateway::{GATEWAY_REPLY_PATTERN, GatewayState};
 use crate::cluster::ledger::{Holder, Share, Topic};
 use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
 use crate::cluster::notes::Report;
@@ -15,11 +16,16 @@ use crate::event::Transport;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{Severity, quoted};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
-use ringbolt_protocol::nats::link::{Connect, Framing, Info, Interest, encode};
+use ringbolt_protocol::nats::link::{
+    CompressionMode, Connect, Framing, Info, InfoExtension, Interest, encode,
+};
 use std::cell::Cell;
 
 /// Limit on the subjects that a leaf node asks not to receive, since each message is checked against them.
 const DENIED_MAX: usize = 1024;
+
+const TWO_HUB_CLUSTERS: &str = "The servers of this cluster are leaf nodes of two clusters that have \
+    gateways, so messages arrive twice: give them all the URLs of one cluster";
 
 impl LinkClient {
     pub(super) fn remote(&self) -> Option<&LeafRemote> {
@@ -100,7 +106,13 @@ impl LinkClient {
         Ok(())
     }
 
-    pub(super) fn on_hub_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+    pub(super) fn on_hub_info(
+        &mut self,
+        info: Info,
+        extension: &InfoExtension,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
         let Some((ticket, remote)) = self.ticket().zip(self.remote().cloned()) else { return Ok(()) };
         let is_websocket = self.sender.transport == Transport::WebSocket;
         let urls = if is_websocket { &info.ws_connect_urls } else { &info.leafnode_urls };
@@ -120,17 +132,14 @@ impl LinkClient {
             }
             Phase::Info => {
                 self.sender.account = LinkClient::find_account(&remote.account, bus)?;
-                self.info = info;
-                self.enter(Phase::Signature, turn.now);
-                if remote.signs {
-                    let index =
-                        bus.sinks.links.settings.leaf_remotes.iter().position(|other| *other == remote);
-                    let (remote, nonce) = (index.ok_or("the remote was removed")?, self.info.nonce.clone());
-                    turn.effects.links.push(LinkEffect::Sign { connection: self.sender.id, remote, nonce });
-                } else {
-                    self.send_leaf_login(["", "", ""], bus, turn);
+                (self.info, self.peer_compression) = (info, CompressionMode::of_peer(&extension.compression));
+                if !self.compresses_only_if_far(bus) {
+                    return self.agree_with_hub(bus, turn);
                 }
+                self.enter(Phase::RoundTrip, turn.now);
+                self.ping(bus, turn);
             }
+            Phase::Compression => return self.sign_leaf_login(bus, turn),
             Phase::Confirmation if info.connect_info => {
                 self.sender.account = LinkClient::find_account(&remote.account, bus)?;
                 // nats-server applies `deny_imports` in both directions.
@@ -142,6 +151,28 @@ impl LinkClient {
                 self.establish_leaf((remote.is_hub, remote.is_isolated), (outgoing, incoming), bus, turn);
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Compression begins before the login.
+    pub(super) fn agree_with_hub(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        if self.begin_compression(&self.own_info(bus), bus, turn) {
+            Ok(())
+        } else {
+            self.sign_leaf_login(bus, turn)
+        }
+    }
+
+    fn sign_leaf_login(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        self.enter(Phase::Signature, turn.now);
+        match self.remote().filter(|remote| remote.signs) {
+            Some(remote) => {
+                let index = bus.sinks.links.settings.leaf_remotes.iter().position(|other| other == remote);
+                let (remote, nonce) = (index.ok_or("the remote was removed")?, self.info.nonce.clone());
+                turn.effects.links.push(LinkEffect::Sign { connection: self.sender.id, remote, nonce });
+            }
+            None => self.send_leaf_login(["", "", ""], bus, turn),
         }
         Ok(())
     }
@@ -224,15 +255,21 @@ impl LinkClient {
             incoming,
             is_up: Cell::new(true),
             is_congested: Cell::new(false),
+            gateway: GatewayState::default(),
         };
         let name = if info.server_name.is_empty() { &info.server_id } else { &info.server_name };
         let user = self.user.as_ref().map(|user| &*user.name).or(self.sender.user_name(bus));
         let identity = format!("{:?}", (user, name, &info.cluster, account, &info.remote_account));
-        bus.tell_coordinator(Report::Leaf { link: link.id, ticket: self.ticket(), identity }, turn);
+        bus.tell_coordinator(Report::Registered { link: link.id, ticket: self.ticket(), identity }, turn);
         (self.has_reported, self.account) = (true, Some(account));
         let interest = Interest { pattern: link.loop_subject.as_bytes(), weight: 1, ..Interest::default() };
         let mut line = Vec::new();
         encode::interest(&mut line, Framing::Leaf, &interest);
+        if is_hub && bus.sinks.links.reply_prefix.is_some() {
+            // A nats-server in this cluster passes prefixed reply subjects to the leaf node's cluster.
+            let replies = Interest { pattern: GATEWAY_REPLY_PATTERN.as_bytes(), ..interest };
+            encode::interest(&mut line, Framing::Leaf, &replies);
+        }
         self.establish(link, bus, turn);
         // The subject may come back on any shard, so it waits until all know the link.
         bus.reply_in_order(self.sender.id, line.into(), true, turn);
@@ -249,18 +286,42 @@ impl LinkClient {
         }
         let is_from_elsewhere = |share: &Share| {
             let Holder::Peer(from, origin) = &share.holder else { return false };
-            from.is_up.get() && !from.has_same_end(link) && origin.as_deref() != Some(&link.origin)
+            from.is_up.get()
+                && !from.is_gateway()
+                && !from.has_same_end(link)
+                && origin.as_deref() != Some(&link.origin)
         };
         let entry = links.ledger.get(&Topic::new(self.sender.account, subject, None));
         !link.is_trusted && entry.is_some_and(|entry| entry.shares.iter().any(is_from_elsewhere))
     }
 
-    pub(super) fn detect_loop(&mut self, interest: &Interest<'_>, bus: &Bus, turn: &mut Turn<'_>) -> Outcome {
-        self.is_fatal = !self.sender.is_route
+    /// Whether a hub passes on the subject of another server in this cluster. It does so only if it has heard
+    /// of it over a gateway, where interest names no origin.
+    fn shows_second_hub_cluster(&self, subject: &str, bus: &Bus, turn: &mut Turn<'_>) -> bool {
+        let links = &bus.sinks.links;
+        turn.charge(links.directory.len());
+        let mut routes = links.directory.values().filter(|link| link.is_route() && link.is_up.get());
+        self.link.as_ref().is_some_and(|link| link.role == Role::Spoke)
+            && routes.any(|route| subject[LOOP_PREFIX.len()..].starts_with(&route.server_id))
+    }
+
+    pub(super) fn detect_loop(
+        &mut self,
+        interest: &Interest<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
+        let begins = !self.sender.is_route
             && interest.weight > 0
-            && interest.pattern.starts_with(LOOP_PREFIX.as_bytes())
-            && str::from_utf8(interest.pattern).is_ok_and(|subject| self.closes_loop(subject, bus, turn));
+            && interest.pattern.starts_with(LOOP_PREFIX.as_bytes());
+        let Some(subject) = begins.then(|| str::from_utf8(interest.pattern).ok()).flatten() else {
+            return Ok(());
+        };
+        self.is_fatal = self.closes_loop(subject, bus, turn);
         if !self.is_fatal {
+            if self.shows_second_hub_cluster(subject, bus, turn) {
+                self.complain(|| TWO_HUB_CLUSTERS.to_owned(), bus, turn);
+            }
             return Ok(());
         }
         let account = quoted(bus.sinks.links.name_of(self.sender.account).as_bytes());

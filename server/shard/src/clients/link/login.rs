@@ -1,4 +1,4 @@
-//! Authenticates the peer of an accepted link. Routes and leaf nodes each have their own users.
+//! Authenticates the peer of an accepted link. Routes, gateways and leaf nodes each have their own users.
 
 use super::{Fault, LinkClient, Outcome, Phase};
 use crate::auth::{
@@ -18,7 +18,9 @@ use std::rc::Rc;
 
 impl LinkClient {
     fn access<'s>(&self, settings: &'s LinkSettings) -> Option<&'s Access> {
-        if self.sender.is_route {
+        if self.is_gateway {
+            Some(&settings.gateways.as_ref()?.access)
+        } else if self.sender.is_route {
             Some(&settings.routes.as_ref()?.access)
         } else {
             Some(&settings.leaf_listener.as_ref()?.access)
@@ -26,10 +28,11 @@ impl LinkClient {
     }
 
     pub(super) fn log_in(&mut self, mut connect: Connect, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
-        let port = if self.sender.is_route { "route" } else { "leaf node" };
-        if !connect.lang.is_empty() || !connect.gateway.is_empty() {
+        let port = self.by_kind(["route", "gateway", "leaf node"]);
+        if !connect.lang.is_empty() || connect.gateway.is_empty() == self.is_gateway {
             return Err(format!("attempted to connect to {port} port").into());
         }
+        connect.stream_channel.take_if(|_| self.is_gateway);
         if self.needs_proxy_check(&connect, bus) {
             self.connect = connect;
             return self.try_next_proxy_key(bus, turn);
@@ -129,10 +132,14 @@ impl LinkClient {
             result.as_ref().map_or_else(|denial| &*denial.why, |_| "invalid grant")
         );
         if self.sender.is_route && result.is_ok() {
-            // A route is no client of an account, so it causes no connection events.
+            // A route or a gateway is no client of an account, so it causes no connection events.
             self.sender.principal.pending_auth = None;
             self.sender.admit(bus);
-            return self.on_route_login(bus, turn);
+            return if self.is_gateway {
+                self.on_gateway_login(bus, turn)
+            } else {
+                self.on_route_login(bus, turn)
+            };
         }
         self.sender.finish_auth(result, bus, turn).map_err(|reason| Fault { reason, text })?;
         self.on_leaf_login(bus, turn)

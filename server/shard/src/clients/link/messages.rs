@@ -1,6 +1,6 @@
 //! Publishes the messages that arrive on a link.
 
-use super::gateway_prefix::{hides_denied_subject, split_gateway_reply, without_prefixes};
+use super::gateway_prefix::{hides_denied_subject, without_prefixes};
 use super::{ADDED_HEADER_BYTES, LinkClient};
 use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::AccountId;
@@ -8,6 +8,7 @@ use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
 use crate::clients::jobs::denied_result;
+use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, REGISTRY_GROUP, RESERVED_GROUPS};
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
@@ -28,8 +29,19 @@ pub(super) struct Arrival<'a> {
     pub head: &'a Head<'a>,
     pub payload: &'a [u8],
     pub backing: Option<&'a Bytes>,
-    /// See [`Source::serves_all_groups`].
-    pub serves_all_groups: bool,
+    pub sender: Sender,
+    /// See [`Source::reply_prefix`].
+    pub reply_prefix: Option<&'a ReplyPrefix>,
+}
+
+/// Who has chosen the queue groups and the other servers that receive a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Peer,
+    /// The peer has sent it to this server only. See [`Source::serves_all_groups`].
+    WithoutChoice,
+    /// Nobody has, so it is published as if by a client of this server.
+    ThisServer,
 }
 
 impl LinkClient {
@@ -46,14 +58,10 @@ impl LinkClient {
     ) -> usize {
         self.count(1, payload.len(), turn);
         let link = &*self.link.clone().expect("the link is established");
-        let arrival = Arrival { link, head, payload, backing, serves_all_groups: false };
-        if let Some((prefix, reply)) = split_gateway_reply(head.reply) {
-            self.publish_from_gateway(
-                Arrival { head: &Head { reply, ..*head }, ..arrival },
-                prefix,
-                bus,
-                turn,
-            );
+        let arrival = Arrival { link, head, payload, backing, sender: Sender::Peer, reply_prefix: None };
+        if (ReplyPrefix::starts(head.reply) || ReplyPrefix::starts(head.subject))
+            && self.publish_prefixed(arrival, bus, turn)
+        {
             return 0;
         }
         let Some((account, subject)) = self.admit(arrival, bus, turn) else { return 0 };
@@ -86,15 +94,21 @@ impl LinkClient {
     #[inline(always)]
     pub(super) fn publish(
         &mut self,
-        Arrival { link, head, payload, backing, serves_all_groups }: Arrival<'_>,
+        Arrival { link, head, payload, backing, sender, reply_prefix }: Arrival<'_>,
         (account, subject): (AccountId, SubjectId),
         (frame, rest): (&[u8], &[u8]),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> usize {
         let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
-        let source =
-            &Source { link: Some(link), origin, queues: head.queues, serves_all_groups, ..Source::LOCAL };
+        let source = &Source {
+            link: Some(link).filter(|_| sender != Sender::ThisServer),
+            origin,
+            queues: head.queues,
+            serves_all_groups: sender == Sender::WithoutChoice,
+            reply_prefix,
+            ..Source::LOCAL
+        };
         let reply = Some(head.reply).filter(|reply| !reply.is_empty());
         let publication = &Publication {
             publisher: link.id,
@@ -155,7 +169,7 @@ impl LinkClient {
             self.complain(line, bus, turn);
             return false;
         }
-        if hides_denied_subject(link, head.subject, turn) {
+        if hides_denied_subject((link, &self.sender), head.subject, turn) {
             self.sender.deny_publish("Subject", head.subject, bus, turn);
             return false;
         }
@@ -182,7 +196,7 @@ impl LinkClient {
         let links = &bus.sinks.links;
         let name = if let Place::Pinned(name) = &link.place { name.as_bytes() } else { head.account };
         let is_last = |account| swar::same(links.name_of(account).as_bytes(), name);
-        if link.is_route() && !self.account.is_some_and(is_last) {
+        if !link.is_leaf() && !self.account.is_some_and(is_last) {
             self.account = links.numbers.get(str::from_utf8(name).ok()?).copied();
         }
         let account = self.account.filter(|_| !bus.draining)?;
@@ -303,6 +317,7 @@ fn publish_unusual(
     let copy = is_private.then(|| bus.with_origin(publication, true, turn));
     let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
     if link.is_ringbolt
+        && !link.is_gateway()
         && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
         && (bus.receive_registry_frame(link, head.queues, whole, turn)
             || bus.receive_private_result(publication, turn)

@@ -1,10 +1,13 @@
 //! The input side of a connection to another server.
 
 mod channel;
+mod compression;
+mod gateway;
 mod gateway_prefix;
 mod leaf;
 mod login;
 mod messages;
+mod prefixed_messages;
 mod proxy;
 mod receive;
 mod rewriting;
@@ -20,13 +23,15 @@ use crate::bus::Bus;
 use crate::cluster::frame_reader::FrameReader;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::{Attempt, Dismissal, Report};
-use crate::cluster::{LinkSettings, Liveness};
+use crate::cluster::{Endpoint, LinkSettings, Liveness, Role};
 use crate::delivery::receiver::Receiver;
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{Incident, Severity, SlowConsumerCause, quoted};
 use crate::router::subjects::SubjectId;
-use ringbolt_protocol::nats::link::{self, Connect, Framing, Info, Limits};
+use ringbolt_protocol::nats::link::{
+    self, CompressionLevel, CompressionMode, Connect, Framing, Info, InfoExtension, Limits,
+};
 use ringbolt_protocol::nats::{COMPATIBLE_VERSION, encode};
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,12 +54,18 @@ enum Phase {
     Proxy,
     Verdict,
     Info,
+    /// The `PONG` that tells a leaf node whether its hub is far enough for compression.
+    RoundTrip,
+    /// The peer's first compressed `INFO`.
+    Compression,
     Signature,
-    /// The proof that the peer accepted the login: `PONG` on a route, and a second `INFO` from a hub.
+    /// The proof that the peer accepted the login: a second `INFO` from a hub, and otherwise `PONG`.
     Confirmation,
     /// The coordinator's decision on a route.
     Place,
     Established,
+    /// An established gateway that receives no messages.
+    Outbound,
     /// The phases of an accepted channel, and the last of a dialled one.
     ChannelPing,
     Receiving,
@@ -90,6 +101,11 @@ pub struct LinkClient {
     /// The configured user that the peer logged in as.
     pub user: Option<User>,
     pub round_trip_nanos: u64,
+    /// A gateway has a route's framing and login, so [`Sender::is_route`] is set too.
+    pub is_gateway: bool,
+    /// The level at which this side sends, if the link is compressed, and the mode that the peer asks for.
+    pub compression: Option<CompressionLevel>,
+    peer_compression: CompressionMode,
     /// The key of the proxy that signed the login. In [`Phase::Proxy`], it is the one being tried.
     proxy_key: Option<String>,
     phase: Phase,
@@ -99,8 +115,13 @@ pub struct LinkClient {
     frame_reader: FrameReader,
     /// The coordinator knows this link.
     has_reported: bool,
-    /// The peer of this route is part of a supercluster.
-    has_gateways: bool,
+    /// The gateway listener of a route's peer, or those of a gateway's cluster.
+    gateway_urls: Vec<Endpoint>,
+    established_at: Nanos,
+    /// The peer of this inbound gateway waits to hear that all streams were announced.
+    owes_stream_list: bool,
+    /// A leaf node has measured the round trip before its login.
+    was_pinged: bool,
     /// The link ended with an error that an early reconnect would repeat.
     is_fatal: bool,
     /// The account and subject of the last message. On a route, the account is valid if it has this name.
@@ -126,7 +147,13 @@ impl LinkClient {
             nonce,
             frame_reader: FrameReader::default(),
             has_reported: false,
-            has_gateways: false,
+            is_gateway: false,
+            compression: None,
+            peer_compression: CompressionMode::Off,
+            gateway_urls: Vec::new(),
+            established_at: Nanos(0),
+            owes_stream_list: false,
+            was_pinged: false,
             is_fatal: false,
             account: None,
             last_subject: SubjectId::NONE,
@@ -142,16 +169,24 @@ impl LinkClient {
     }
 
     fn kind(&self) -> &'static str {
-        if self.sender.is_route { "Route" } else { "Leafnode" }
+        self.by_kind(["Route", "Gateway", "Leafnode"])
+    }
+
+    fn by_kind<T>(&self, [route, gateway, leaf]: [T; 3]) -> T {
+        match (self.is_gateway, self.sender.is_route) {
+            (true, _) => gateway,
+            (false, true) => route,
+            (false, false) => leaf,
+        }
     }
 
     /// The connection's name in the log.
     pub fn who(&self) -> String {
-        let Sender { peer, number, is_route, .. } = self.sender;
+        let Sender { peer, number, .. } = self.sender;
         let name = Some(&self.info.server_name).filter(|name| !name.is_empty());
         let parts = [
             peer.map(|peer| peer.to_string()),
-            Some(format!("{}:{number}", if is_route { "rid" } else { "lid" })),
+            Some(format!("{}:{number}", self.by_kind(["rid", "gid", "lid"]))),
             name.map(|name| quoted(name.as_bytes())),
         ];
         parts.into_iter().flatten().collect::<Vec<String>>().join(" - ")
@@ -167,15 +202,22 @@ impl LinkClient {
             self.sender.admit(bus);
             return self.secured(bus, turn);
         }
+        if self.is_gateway {
+            return self.send_gateway_info(bus, turn);
+        }
+        self.send_info(&self.first_info(bus), bus, turn);
+    }
+
+    fn first_info(&self, bus: &Bus) -> Info {
         let info = if self.sender.is_route { self.route_info(bus) } else { self.hub_info(bus) };
-        self.send_info(&Info { nonce: self.nonce(), ..info }, bus, turn);
+        Info { nonce: self.nonce(), ..info }
     }
 
     /// Continues a handshake that waited for TLS.
     pub fn secured(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.phase == Phase::Tls && !self.sender.awaits_tls() {
             self.enter(Phase::Info, turn.now);
-            if self.sender.is_route {
+            if self.sender.is_route && !self.is_gateway {
                 self.send_route_login(bus, turn);
             }
         }
@@ -189,7 +231,7 @@ impl LinkClient {
         format!("{:032x}", self.nonce)
     }
 
-    /// The fields that routes and hubs have in common.
+    /// The fields that all links have in common.
     fn own_info(&self, bus: &Bus) -> Info {
         Info {
             server_id: bus.identity.server_id.clone(),
@@ -207,9 +249,24 @@ impl LinkClient {
         }
     }
 
+    fn own_extension(&self, bus: &Bus) -> InfoExtension {
+        let gateways = bus.sinks.links.settings.gateways.as_ref().filter(|_| self.sender.is_route);
+        InfoExtension {
+            gateway_url: gateways.map(|gateways| gateways.advertise.to_string()).unwrap_or_default(),
+            compression: self.offered_compression(bus).name().to_owned(),
+            ..InfoExtension::default()
+        }
+    }
+
+    /// Describes this server on a route or a leaf link.
     fn send_info(&self, info: &Info, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.send_extended_info(info, &self.own_extension(bus), bus, turn);
+    }
+
+    fn send_extended_info(&self, info: &Info, extension: &InfoExtension, bus: &mut Bus, turn: &mut Turn<'_>) {
         turn.charge(INFO_STEPS);
-        bus.sinks.delivery.write_ahead(self.sender.id, |out| link::encode::info(out, info), turn);
+        let write = |out: &mut Vec<u8>| link::encode::extended_info(out, info, extension);
+        bus.sinks.delivery.write_ahead(self.sender.id, write, turn);
     }
 
     fn send_connect(&self, connect: Connect, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -221,18 +278,30 @@ impl LinkClient {
 
     /// Tells the peer of a new cluster name, new URLs or lame duck mode.
     pub fn send_update(&self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.link.is_some() && self.sender.is_route {
-            self.send_info(&self.route_info(bus), bus, turn);
-        } else if self.link.is_some() && self.attempt.is_none() {
-            self.send_info(&self.hub_info(bus), bus, turn);
+        match self.link.as_ref().map(|link| link.role) {
+            Some(Role::Route) => self.send_info(&self.route_info(bus), bus, turn),
+            Some(Role::Inbound) => self.send_gateway_info(bus, turn),
+            Some(Role::Hub | Role::Spoke) if self.attempt.is_none() => {
+                self.send_info(&self.hub_info(bus), bus, turn);
+            }
+            _ => {}
         }
     }
 
     fn establish(&mut self, link: Link, bus: &mut Bus, turn: &mut Turn<'_>) {
-        (self.phase, self.framing) = (Phase::Established, link.framing);
+        self.phase = if link.role == Role::Outbound { Phase::Outbound } else { Phase::Established };
+        (self.framing, self.established_at) = (link.framing, turn.now);
         self.link = Some(bus.link_up(link, turn));
         self.change_limits(bus);
-        let line = || format!("{} connection created", self.kind());
+        let line = || match self
+            .link
+            .as_ref()
+            .map(|link| (link.role, quoted(link.gateway.cluster.as_bytes())))
+        {
+            Some((Role::Outbound, cluster)) => format!("Outbound gateway connection to {cluster} created"),
+            Some((Role::Inbound, cluster)) => format!("Inbound gateway connection from {cluster} created"),
+            _ => format!("{} connection created", self.kind()),
+        };
         bus.incidents.report(self.sender.id, Severity::Notice, true, line, turn);
         self.ping(bus, turn);
     }
@@ -249,6 +318,7 @@ impl LinkClient {
     pub fn change_settings(&mut self, before: &LinkSettings, bus: &mut Bus, turn: &mut Turn<'_>) {
         let now = &*bus.sinks.links.settings;
         let is_same = match (&before.routes, &now.routes) {
+            _ if self.is_gateway => self.is_gateway_allowed(now),
             _ if !self.sender.is_route => {
                 before.isolates_leaves == now.isolates_leaves && before.default_domains == now.default_domains
             }
@@ -258,13 +328,20 @@ impl LinkClient {
             }
             _ => false,
         };
-        if !is_same || before.cluster_name != now.cluster_name || !self.is_login_valid(before, bus) {
-            self.dismiss(Dismissal::Removed, bus, turn);
-        } else if before.routes.as_ref().map(|routes| (&routes.connect_urls, routes.no_advertise))
-            != now.routes.as_ref().map(|routes| (&routes.connect_urls, routes.no_advertise))
-        {
+        let is_same =
+            is_same && before.cluster_name == now.cluster_name && self.keeps_compression(before, bus);
+        if !is_same || !self.is_login_valid(before, bus) {
+            return self.dismiss(Dismissal::Removed, bus, turn);
+        }
+        let advertised = |settings: &LinkSettings| {
+            let clients =
+                settings.routes.as_ref().map(|routes| (routes.connect_urls.clone(), routes.no_advertise));
+            (clients, settings.gateways.as_ref().map(|gateways| gateways.advertise.clone()))
+        };
+        if advertised(before) != advertised(now) {
             self.send_update(bus, turn);
         }
+        self.adapt_compression(bus, turn);
     }
 
     pub fn ping(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -275,6 +352,7 @@ impl LinkClient {
     fn liveness(&self, settings: &LinkSettings) -> Liveness {
         let liveness = match self.remote() {
             Some(remote) => Some(remote.liveness),
+            None if self.is_gateway => settings.gateways.as_ref().map(|gateways| gateways.liveness),
             None if self.sender.is_route => settings.routes.as_ref().map(|routes| routes.liveness),
             None => settings.leaf_listener.as_ref().map(|listener| listener.liveness),
         };
@@ -284,6 +362,7 @@ impl LinkClient {
     /// Enforces the timeouts. Pings are sent whatever the traffic, and any input answers them.
     pub fn tick(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.expire_gateway_replies(self.sender.id, turn.now);
+        self.complete_stream_list(bus, turn);
         let (liveness, id) = (self.liveness(&bus.sinks.links.settings), self.sender.id);
         let Some(receiver) = bus.sinks.delivery.receivers.get(id).filter(|receiver| receiver.open) else {
             return;
@@ -295,7 +374,7 @@ impl LinkClient {
             bus.sinks.delivery.disconnect(id, SlowConsumerCause::Stalled { time_max, pending_bytes }, turn);
         } else if matches!(self.phase, Phase::Sending | Phase::Receiving) {
             self.tick_channel(bus, turn);
-        } else if self.phase != Phase::Established {
+        } else if self.link.is_none() {
             // The I/O layer enforces the timeout of TLS.
             let is_timed =
                 !self.sender.awaits_tls() && (is_read || matches!(self.phase, Phase::Proxy | Phase::Verdict));
@@ -309,6 +388,7 @@ impl LinkClient {
             }
             self.sender.pings_outstanding += u8::from(is_read);
             self.ping(bus, turn);
+            self.gossip_clusters(bus, turn);
         }
     }
 
@@ -318,10 +398,15 @@ impl LinkClient {
             Phase::ChannelPing | Phase::Sending | Phase::Receiving => "a heartbeat",
             Phase::Connect => "CONNECT",
             Phase::Info => "INFO (does only one side use TLS?)",
+            Phase::RoundTrip => "PONG",
+            Phase::Compression => "a compressed INFO",
             Phase::Confirmation => "the answer to CONNECT",
-            Phase::Proxy | Phase::Verdict | Phase::Signature | Phase::Place | Phase::Established => {
-                "this server"
-            }
+            Phase::Proxy
+            | Phase::Verdict
+            | Phase::Signature
+            | Phase::Place
+            | Phase::Established
+            | Phase::Outbound => "this server",
         }
     }
 
@@ -346,8 +431,9 @@ impl LinkClient {
 
     pub fn dismiss(&mut self, why: Dismissal, bus: &mut Bus, turn: &mut Turn<'_>) {
         let text = match why {
-            Dismissal::Duplicate if self.sender.is_route => "Duplicate Route",
-            Dismissal::Duplicate => "Duplicate Remote LeafNode Connection",
+            Dismissal::Duplicate => {
+                self.by_kind(["Duplicate Route", "Duplicate Gateway", "Duplicate Remote LeafNode Connection"])
+            }
             Dismissal::Removed => "The settings of this connection have changed",
         };
         if self.link.is_some() && bus.sinks.delivery.is_open(self.sender.id) {

@@ -1,15 +1,17 @@
 //! Splits a peer's input into operations, and passes each to the phase that expects it.
 
-use super::route::names_gateway;
 use super::{Fault, LinkClient, Outcome, Phase};
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::rate_limit::{Load, Metered};
+use crate::cluster::Role;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{bare, quoted};
 use bytes::Bytes;
-use ringbolt_protocol::nats::link::{Connect, Info, Interest, Op, Parsed, is_word, parse};
+use ringbolt_protocol::nats::link::{
+    CompressionMode, Connect, Info, InfoExtension, Interest, Op, Parsed, is_word, parse,
+};
 use ringbolt_protocol::nats::{ParseError, encode};
 use std::borrow::Cow;
 
@@ -149,6 +151,9 @@ impl LinkClient {
                 text: "the first operation was not CONNECT".into(),
             },
             Phase::Established => "CONNECT was repeated".into(),
+            Phase::Outbound => {
+                "the peer sent a message or CONNECT on the gateway that it had accepted".into()
+            }
             _ => format!("unexpected operation while waiting for {}", self.awaited()).into(),
         }
     }
@@ -173,7 +178,8 @@ impl LinkClient {
                 turn.charge(CONNECT_STEPS);
                 let connect: Connect =
                     serde_json::from_slice(json).map_err(|_| "CONNECT is not valid JSON")?;
-                check_names(&connect.cluster, [&connect.name, &connect.server_id, &connect.remote_account])?;
+                let Connect { name, server_id, remote_account, gateway, .. } = &connect;
+                check_names(&connect.cluster, [name, server_id, remote_account, gateway])?;
                 self.log_in(connect, bus, turn)?;
             }
             (Op::Error(text), _) => {
@@ -185,39 +191,60 @@ impl LinkClient {
                     text: format!("the peer reports: {text}"),
                 });
             }
+            (Op::Info(json), Phase::Connect) if self.may_agree_before_login(bus) => {
+                self.peer_compression = CompressionMode::of_peer(&read_info(json, turn)?.1.compression);
+                if !self.begin_compression(&self.first_info(bus), bus, turn) {
+                    return Err(self.unexpected());
+                }
+            }
+            (Op::Ping, Phase::Connect) if self.may_agree_before_login(bus) && !self.was_pinged => {
+                self.was_pinged = true;
+                bus.sinks.delivery.write_ahead(
+                    self.sender.id,
+                    |out| out.extend_from_slice(encode::PONG),
+                    turn,
+                );
+            }
             (_, Phase::Connect | Phase::Tls | Phase::Proxy | Phase::Verdict | Phase::Place) => {
                 return Err(self.unexpected());
             }
             (Op::Info(json), _) => {
-                turn.charge(CONNECT_STEPS);
-                let info: Info = serde_json::from_slice(json).map_err(|_| "INFO is not valid JSON")?;
-                check_names(&info.cluster, [&info.server_name, &info.server_id, &info.remote_account])?;
-                return if self.sender.is_route {
-                    self.has_gateways |= self.phase == Phase::Info && names_gateway(json);
-                    self.on_route_info(info, bus, turn)
-                } else {
-                    self.on_hub_info(info, bus, turn)
-                };
+                let (info, extension) = read_info(json, turn)?;
+                let handle = self.by_kind([Self::on_route_info, Self::on_gateway_info, Self::on_hub_info]);
+                return handle(self, info, &extension, bus, turn);
             }
             (Op::Ping, phase) if phase != Phase::Sending => {
                 self.phase = if phase == Phase::ChannelPing { Phase::Receiving } else { phase };
                 bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
             }
-            (Op::Pong, phase) => {
-                self.round_trip_nanos = turn.now.since(self.sender.pinged_at).max(1);
-                if phase == Phase::Confirmation && self.sender.is_route {
-                    match self.dialled_channel() {
-                        Some(id) => self.begin_sending(id, bus, turn),
-                        None => self.claim_place(None, bus, turn),
-                    }
-                }
-            }
+            (Op::Pong, _) => self.on_pong(bus, turn)?,
             (Op::Ignored, _) => {}
             (Op::Message(head, payload), Phase::Established) => {
                 self.message(&head, (payload, backing), (b"", b""), bus, turn);
             }
-            (Op::Interest(interest), Phase::Established) => self.interest(&interest, bus, turn)?,
+            (Op::Interest(interest), Phase::Established | Phase::Outbound) => {
+                self.interest(&interest, bus, turn)?;
+            }
             _ => return Err(self.unexpected()),
+        }
+        Ok(())
+    }
+
+    fn on_pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
+        self.round_trip_nanos = turn.now.since(self.sender.pinged_at).max(1);
+        match (self.phase, self.dialled_channel()) {
+            (Phase::RoundTrip, _) => return self.agree_with_hub(bus, turn),
+            (Phase::Confirmation, Some(id)) => self.begin_sending(id, bus, turn),
+            (Phase::Confirmation, _) if self.is_gateway => self.establish_gateway(bus, turn),
+            (Phase::Confirmation, _) if self.sender.is_route => {
+                if !self.begin_compression(&self.route_info(bus), bus, turn) {
+                    self.claim_place(None, bus, turn);
+                }
+            }
+            _ => {
+                self.share_round_trip(bus, turn);
+                self.adapt_compression(bus, turn);
+            }
         }
         Ok(())
     }
@@ -225,6 +252,9 @@ impl LinkClient {
     fn interest(&mut self, interest: &Interest<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
         self.detect_loop(interest, bus, turn)?;
         let link = self.link.as_ref().expect("the link is established");
+        if link.role == Role::Inbound {
+            return Err("the peer sent interest on the gateway that it had dialled".into());
+        }
         if let Err(why) =
             bus.receive_interest(link, interest, self.sender.principal.subscriptions_max(usize::MAX), turn)
         {
@@ -244,8 +274,16 @@ fn buffered(is_kept: bool) -> Outcome {
     is_kept.then_some(()).ok_or_else(fault)
 }
 
+fn read_info(json: &[u8], turn: &mut Turn<'_>) -> Result<(Info, InfoExtension), Fault> {
+    turn.charge(CONNECT_STEPS + steps_of_text(json.len()));
+    let both = serde_json::from_slice(json).and_then(|info| Ok((info, serde_json::from_slice(json)?)));
+    let (info, extension): (Info, InfoExtension) = both.map_err(|_| "INFO is not valid JSON")?;
+    check_names(&info.cluster, [&info.server_name, &info.server_id, &info.remote_account, &info.gateway])?;
+    Ok((info, extension))
+}
+
 /// A cluster name becomes an argument of frames.
-fn check_names(cluster: &str, others: [&str; 3]) -> Outcome {
+fn check_names(cluster: &str, others: [&str; 4]) -> Outcome {
     if !cluster.is_empty() && !is_word(cluster.as_bytes()) {
         return Err("cluster name cannot contain spaces".into());
     }

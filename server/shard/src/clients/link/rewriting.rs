@@ -1,8 +1,7 @@
-//! Messages that change as they arrive on a link: a mapping replaces the subject, or the reply subject loses
-//! the prefix of a gateway.
+//! Messages whose subject changes as they arrive on a link.
 
 use super::LinkClient;
-use super::messages::Arrival;
+use super::messages::{Arrival, Sender};
 use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
@@ -11,33 +10,10 @@ use crate::cluster::link::{Link, RESERVED_GROUPS};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::quoted;
-use ringbolt_protocol::nats::link::{Head, split_delivery_reply, words};
+use ringbolt_protocol::nats::link::{Head, words};
 
 impl LinkClient {
-    /// Handles a message whose reply subject had this prefix.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn publish_from_gateway(
-        &mut self,
-        arrival: Arrival<'_>,
-        prefix: &str,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) {
-        let Arrival { link, head, .. } = arrival;
-        let Some((account, _)) = self.admit(arrival, bus, turn) else { return };
-        // A server with gateways drops a prefixed reply that comes over a route.
-        if !self.has_gateways {
-            let reply = split_delivery_reply(head.reply).map_or(head.reply, |(ack, _)| ack);
-            let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
-            bus.expect_gateway_reply(link, (account, origin), (prefix, reply), turn);
-        }
-        if !self.publish_mapped(arrival, account, bus, turn) {
-            self.publish_rewritten(arrival, account, bus, turn);
-        }
-    }
-
-    /// Handles an admitted message if a mapping matches it. A route's peer has applied the mappings itself.
+    /// Handles an admitted message if a mapping matches it. Only a leaf link's peer has other mappings.
     #[cold]
     #[inline(never)]
     pub(super) fn publish_mapped(
@@ -48,7 +24,7 @@ impl LinkClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         let Arrival { link, head, .. } = arrival;
-        if link.is_route() {
+        if !link.is_leaf() {
             return false;
         }
         bus.with_mapping(account, head.subject, turn, |mapped, bus, turn| {
@@ -68,13 +44,16 @@ impl LinkClient {
             }
             let serves_all_groups =
                 is_changed && words(head.queues).all(|name| name.starts_with(RESERVED_GROUPS.as_bytes()));
-            let head = &Head { subject, ..*head };
-            self.publish_rewritten(Arrival { head, serves_all_groups, ..arrival }, account, bus, turn);
+            let (head, sender) = (
+                &Head { subject, ..*head },
+                if serves_all_groups { Sender::WithoutChoice } else { Sender::Peer },
+            );
+            self.publish_rewritten(Arrival { head, sender, ..arrival }, account, bus, turn);
         })
     }
 
     #[inline(never)]
-    fn publish_rewritten(
+    pub(super) fn publish_rewritten(
         &mut self,
         arrival: Arrival<'_>,
         account: AccountId,

@@ -3,26 +3,28 @@
 //! The side that accepts sends `INFO` at once. The side that dials sends `CONNECT` and `PING`. When it has
 //! both answers, it chooses a free place in the pool and names it in its own `INFO`.
 
+use super::gateway::endpoints;
 use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
+use crate::cluster::gateway::{GatewayState, NameHash};
 use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
 use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
 use crate::cluster::{Endpoint, Role, RouteSettings};
 use crate::event::Transport;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{Severity, quoted};
-use ringbolt_protocol::nats::link::{Connect, Framing, Info};
+use ringbolt_protocol::nats::link::{CompressionMode, Connect, Framing, Info, InfoExtension};
 use ringbolt_streams::NodeId;
-use serde::Deserialize;
-use std::cell::Cell;
 
 /// Limits on what one peer announces.
 const POOL_SIZE_MAX: i32 = 1024;
 const URLS_MAX: usize = 64;
 
 const GATEWAYS: &str = "The peer has gateways, and passes no message of a route to them. Messages and \
-    replies of this node do not reach the other clusters: connect it as a leaf node instead";
+    replies of this node do not reach the other clusters: give it the same gateways";
+const NO_GATEWAYS: &str = "The peer has no gateways, so the messages and replies of its clients do not reach \
+    the other clusters: give it the same gateways as this server";
 
 impl LinkClient {
     /// `jetstream` stays unset, or nats-server would count this server in its Raft group.
@@ -76,11 +78,21 @@ impl LinkClient {
         self.connect.stream_channel.map_or(Ok(()), |login| self.accept_channel(login, bus, turn))
     }
 
-    pub(super) fn on_route_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
-        if self.phase != Phase::Info {
-            return self.on_later_info(info, bus, turn);
+    pub(super) fn on_route_info(
+        &mut self,
+        info: Info,
+        extension: &InfoExtension,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
+        if self.phase == Phase::Compression {
+            self.claim_place(None, bus, turn);
+            return Ok(());
         }
-        if info.client_id != 0 || info.server_id.is_empty() {
+        if self.phase != Phase::Info {
+            return self.on_later_info(info, extension, bus, turn);
+        }
+        if info.client_id != 0 || info.server_id.is_empty() || !info.gateway.is_empty() {
             return Err("the peer's port is not a route port".into());
         }
         let is_self = info.server_id == bus.identity.server_id;
@@ -99,26 +111,41 @@ impl LinkClient {
         }
         agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
         self.info = info;
+        self.gateway_urls = endpoints(std::slice::from_ref(&extension.gateway_url));
+        if self.compression.is_none() {
+            self.peer_compression = CompressionMode::of_peer(&extension.compression);
+        }
         if self.attempt.is_some() {
             self.enter(Phase::Confirmation, turn.now);
-        } else {
+        } else if !self.begin_compression(&self.first_info(bus), bus, turn) {
             let routes = bus.sinks.links.settings.routes.as_ref().ok_or("this server has no routes")?;
             self.claim_place(Some(requested_place(&self.info, routes)?), bus, turn);
         }
         Ok(())
     }
 
-    fn on_later_info(&mut self, info: Info, bus: &mut Bus, turn: &mut Turn<'_>) -> Outcome {
-        let Some(link) = self.link.as_ref().filter(|_| info.gateway.is_empty()) else { return Ok(()) };
+    fn on_later_info(
+        &mut self,
+        info: Info,
+        extension: &InfoExtension,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
+        let Some(link) = self.link.as_ref() else { return Ok(()) };
+        if !info.gateway.is_empty() {
+            LinkClient::on_route_gossip(&info, extension, bus, turn);
+            return Ok(());
+        }
         agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
         if info.server_id != self.info.server_id {
-            bus.tell_coordinator(Report::Discovered(peer_of(&info)), turn);
+            bus.tell_coordinator(Report::Discovered(peer_of(&info, &[])), turn);
         } else if info.route_acc_add_reqid.is_empty() {
             if info.export != self.info.export {
                 // The peer has ignored the interest that it was not allowed to serve.
                 bus.announce_all(link);
             }
-            bus.tell_coordinator(Report::Updated(peer_of(&info)), turn);
+            self.gateway_urls = endpoints(std::slice::from_ref(&extension.gateway_url));
+            bus.tell_coordinator(Report::Updated(peer_of(&info, &self.gateway_urls)), turn);
             self.info = info;
         } else {
             return Err("an account cannot move to a pinned route without a reconnect".into());
@@ -128,7 +155,7 @@ impl LinkClient {
 
     /// Asks the coordinator for a place, and stops reading until it has answered.
     pub(super) fn claim_place(&mut self, place: Option<Place>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let (link, mut peer) = (self.id(bus), peer_of(&self.info));
+        let (link, mut peer) = (self.id(bus), peer_of(&self.info, &self.gateway_urls));
         // A listener on one address is reached there, whichever address the peer dials from.
         let bound = self.info.host.parse().ok().filter(|own: &core::net::IpAddr| !own.is_unspecified());
         let seen = self.sender.peer.map(|address| address.ip().to_canonical());
@@ -154,46 +181,41 @@ impl LinkClient {
             match &place {
                 Place::Pooled(index) => info.route_pool_idx = (*index).into(),
                 Place::Pinned(account) => info.route_account.clone_from(account),
-                Place::Only | Place::Leaf(_) => {}
+                Place::Only | Place::Leaf(_) | Place::Inbound | Place::Outbound => {}
             }
             self.send_info(&info, bus, turn);
         }
+        let framing = Framing::Route {
+            is_pinned: matches!(place, Place::Pinned(_)),
+            unsubscribes_by_origin: self.info.lnocu,
+        };
+        let (has_gateways, peer_has_gateways) = (settings.gateways.is_some(), !self.gateway_urls.is_empty());
         let link = Link {
-            id: self.id(bus),
-            role: Role::Route,
-            framing: Framing::Route {
-                is_pinned: matches!(place, Place::Pinned(_)),
-                unsubscribes_by_origin: self.info.lnocu,
-            },
-            place,
             server_id: self.info.server_id.clone(),
             server_name: self.info.server_name.clone(),
-            origin: String::new(),
-            remote_account: String::new(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
             shares_work: shares_work(&self.info.ringbolt),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             streams_group: Some(STREAMS_GROUP.to_owned()),
-            loop_subject: String::new(),
-            is_trusted: true,
-            migrates_streams: false,
-            is_isolated: false,
-            needs_domain: false,
             takes_headers: self.info.headers,
             takes_origins: self.info.lnoc,
             takes_traces: self.info.proto >= PROTOCOL_VERSION,
-            number: self.sender.number,
-            payload_bytes_max: usize::MAX,
             outgoing: Filter(routes.export.clone()),
             incoming: Filter(routes.import.clone()),
-            is_up: Cell::new(true),
-            is_congested: Cell::new(false),
+            gateway: GatewayState {
+                is_in_supercluster: has_gateways && peer_has_gateways,
+                hash: NameHash::of(&self.info.server_id),
+                ..GatewayState::default()
+            },
+            ..Link::trusted(self.id(bus), self.sender.number, Role::Route, place, framing)
         };
         let is_first = matches!(link.place, Place::Only | Place::Pooled(0));
         self.establish(link, bus, turn);
-        if self.has_gateways && is_first {
-            bus.incidents.report(self.sender.id, Severity::Warning, true, || GATEWAYS.to_owned(), turn);
+        if has_gateways != peer_has_gateways && is_first {
+            let line = || (if has_gateways { NO_GATEWAYS } else { GATEWAYS }).to_owned();
+            bus.incidents.report(self.sender.id, Severity::Warning, true, line, turn);
         }
+        self.gossip_clusters(bus, turn);
         // The name may have changed during the handshake, and nats-server heeds `ldm` only in a later `INFO`.
         if bus.sinks.links.is_leaving || bus.sinks.links.view.name.text != self.info.cluster {
             self.send_update(bus, turn);
@@ -216,24 +238,15 @@ impl LinkClient {
             gossip_mode: peer.gossip as u8,
             ..Info::default()
         };
-        self.send_info(&info, bus, turn);
+        self.send_extended_info(&info, &InfoExtension::default(), bus, turn);
     }
-}
-
-/// Whether the JSON of a route's `INFO` has the address of a gateway listener.
-pub(super) fn names_gateway(info: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    struct Gateway {
-        gateway_url: String,
-    }
-    serde_json::from_slice(info).is_ok_and(|info: Gateway| !info.gateway_url.is_empty())
 }
 
 fn route_url(endpoint: &Endpoint) -> String {
     format!("nats-route://{endpoint}/")
 }
 
-fn peer_of(info: &Info) -> Peer {
+fn peer_of(info: &Info, gateway_urls: &[Endpoint]) -> Peer {
     let valid = |urls: &[String]| {
         urls.iter().filter(|url| Endpoint::parse(url).is_some()).take(URLS_MAX).cloned().collect()
     };
@@ -256,6 +269,7 @@ fn peer_of(info: &Info) -> Peer {
             websocket: valid(&info.ws_connect_urls),
             leaves: valid(&info.leafnode_urls),
             native: valid(&info.native_connect_urls),
+            gateways: gateway_urls.iter().map(Endpoint::to_string).collect(),
         },
     }
 }

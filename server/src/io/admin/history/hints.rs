@@ -108,6 +108,14 @@ pub const RULES: &[Rule] = &[
         check: replication,
     },
     Rule {
+        id: "remote_streams",
+        severity: Severity::Warning,
+        kind: Kind::Fault,
+        advice: "See the gateways with `ringbolt top nodes`, and the streams in the log.",
+        runbook: "docs/guides/regions.md#when-a-region-is-unreachable",
+        check: remote_streams,
+    },
+    Rule {
         id: "stuck_queue",
         severity: Severity::Warning,
         kind: Kind::Fault,
@@ -290,6 +298,14 @@ fn replication(facts: &Facts<'_>) -> Option<String> {
     let nodes = [(Counter::ClusterNodesDown, "down"), (Counter::ClusterNodesUnhealthy, "unhealthy")];
     list("Nodes", nodes.map(|(gauge, name)| (facts.history.sustained(gauge), name)))
         .or_else(|| list("Streams", [(facts.lasting(Counter::ClusterUnderReplicated), "under-replicated")]))
+}
+
+fn remote_streams(facts: &Facts<'_>) -> Option<String> {
+    let streams = [
+        (Counter::RemoteStreamsUnreachable, "in an unreachable cluster"),
+        (Counter::StreamConflicts, "in conflict with another cluster's"),
+    ];
+    list("Streams", streams.map(|(gauge, name)| (facts.history.sustained(gauge), name)))
 }
 
 fn memory_pressure(facts: &Facts<'_>) -> Option<String> {

@@ -9,7 +9,6 @@ use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::{query_shard, unresponsive};
 use crate::io::admin::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
-use ringbolt_shard::cluster::Role;
 use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::Traffic;
 use serde::Serialize;
@@ -161,7 +160,7 @@ async fn totals(state: &AdminState) -> Result<BTreeMap<String, Totals>, Response
         own.subscriptions += report.subscriptions as u64;
         own.past.traffic.add(&report.traffic);
     }
-    for link in links(state, false).await?.into_iter().filter(|link| link.role != Role::Route) {
+    for link in links(state, false).await?.into_iter().filter(|link| link.role.is_leaf()) {
         totals.entry(link.connection.account.into()).or_default().leaves += 1;
     }
     Ok(totals)

@@ -1,4 +1,4 @@
-//! `/routez`, `/leafz`, and a `/gatewayz` that is always empty.
+//! `/routez` and `/leafz`.
 
 use super::connections::PATTERNS_MAX;
 use super::layout::render;
@@ -65,15 +65,10 @@ pub(super) async fn routes(state: &AdminState, query: &Query<'_>) -> Result<Resp
     Ok(render(&Page { server_id: &state.info.server_id, server_name, now: time::rfc3339(now), rest }))
 }
 
-pub(super) fn gateways(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
-    query.boolean("accs")?;
-    Ok(page(state, json!({ "outbound_gateways": {}, "inbound_gateways": {} })))
-}
-
 pub(super) async fn leaf_nodes(state: &AdminState, query: &Query<'_>) -> Result<Response, Response> {
     let (mut all, account) = (links(state, query.boolean("subs")?).await?, query.text("acc"));
     all.retain(|link| {
-        link.role != Role::Route && account.as_ref().is_none_or(|name| link.connection.account == **name)
+        link.role.is_leaf() && account.as_ref().is_none_or(|name| link.connection.account == **name)
     });
     let leaf = |link: &LinkReport| {
         describe(
@@ -115,8 +110,12 @@ pub async fn status(state: &AdminState) -> ClusterStatus {
     query_shard(state, 0, |answer| ShardQuery::Cluster { answer }).await.unwrap_or_default()
 }
 
-/// Adds the fields that routes and leaf connections share.
-fn describe(LinkReport { connection, interest, .. }: &LinkReport, details: bool, mut fields: Value) -> Value {
+/// Adds the fields that all links share.
+pub(super) fn describe(
+    LinkReport { connection, interest, compression, .. }: &LinkReport,
+    details: bool,
+    mut fields: Value,
+) -> Value {
     let traffic = &connection.traffic;
     let subscription = |(account, subject, group): &(String, String, Option<String>)| {
         let mut detail =
@@ -133,7 +132,7 @@ fn describe(LinkReport { connection, interest, .. }: &LinkReport, details: bool,
         "in_bytes": traffic.bytes_in, "out_bytes": traffic.bytes_out,
         "subscriptions": connection.subscriptions,
         list: interest.iter().map(subscription).collect::<Vec<_>>(),
-        "compression": "off", "tls_version": connection.secured.as_ref().map(|tls| &tls.version),
+        "compression": compression.name(), "tls_version": connection.secured.as_ref().map(|tls| &tls.version),
     });
     shared.as_object().into_iter().flatten().for_each(|(key, value)| fields[key] = value.clone());
     omit_empty(&mut fields);
@@ -146,27 +145,35 @@ fn rules(rules: &Rules) -> Option<Value> {
         .then(|| json!({ "allow": rules.allow.as_deref().map(patterns), "deny": patterns(&rules.deny) }))
 }
 
+/// The fields of a listener in `/varz`, whose address has these keys.
+pub(super) fn listener(
+    state: &AdminState,
+    which: Listener,
+    [host, port]: [&str; 2],
+    address: SocketAddr,
+    liveness: &Liveness,
+) -> Value {
+    let config = state.acceptors().tls_config(which);
+    let tls = config.as_ref().map(|config| &config.settings);
+    json!({
+        host: address.ip(), port: address.port(), "auth_timeout": liveness.handshake_nanos as f64 / 1e9,
+        "tls_timeout": tls.map(|tls| tls.timeout_nanos as f64 / 1e9), "tls_required": tls.map(|_| true),
+        "tls_verify": tls.map(|tls| tls.clients.are_required()),
+    })
+}
+
 /// The `cluster` and `leaf` sections of `/varz`.
 pub(super) fn settings(state: &AdminState, status: &ClusterStatus) -> [Value; 2] {
     let links = state.links().unwrap_or_default();
     let urls = |urls: &[Url]| urls.iter().map(|url| url.endpoint.to_string()).collect::<Vec<_>>();
-    let listener = |which, [host, port]: [&str; 2], address: SocketAddr, liveness: &Liveness| {
-        let config = state.acceptors().tls_config(which);
-        let tls = config.as_ref().map(|config| &config.settings);
-        json!({
-            host: address.ip(), port: address.port(), "auth_timeout": liveness.handshake_nanos as f64 / 1e9,
-            "tls_timeout": tls.map(|tls| tls.timeout_nanos as f64 / 1e9), "tls_required": tls.map(|_| true),
-            "tls_verify": tls.map(|tls| tls.clients.are_required()),
-        })
-    };
     let [mut cluster, mut leaf] = [json!({ "name": state.control().cluster_name() }), json!({})];
     if let Some((routes, address)) = links.settings.routes.as_ref().zip(links.cluster) {
-        cluster = listener(Listener::Cluster, ["addr", "cluster_port"], address, &routes.liveness);
+        cluster = listener(state, Listener::Cluster, ["addr", "cluster_port"], address, &routes.liveness);
         (cluster["name"], cluster["urls"]) = (json!(status.name), json!(urls(&routes.urls)));
         cluster["pool_size"] = if routes.pool_size > 0 { json!(routes.pool_size) } else { json!(-1) };
     }
     if let Some((own, address)) = links.settings.leaf_listener.as_ref().zip(links.leaf) {
-        leaf = listener(Listener::Leaf, ["host", "port"], address, &own.liveness);
+        leaf = listener(state, Listener::Leaf, ["host", "port"], address, &own.liveness);
     }
     let remotes = links.settings.leaf_remotes.iter().map(|remote| {
         let account = if remote.account.is_empty() { GLOBAL_ACCOUNT } else { &remote.account };

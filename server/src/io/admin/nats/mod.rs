@@ -5,6 +5,7 @@ mod accounts;
 mod clustering;
 pub(super) mod connections;
 mod connz;
+pub(super) mod gatewayz;
 pub(super) mod jsz;
 mod jsz_accounts;
 mod layout;
@@ -36,7 +37,7 @@ pub(super) async fn page(state: &AdminState, path: &str, query: &Query<'_>) -> O
         "/accountz" => accounts::page(state, query).await,
         "/accstatz" => accounts::traffic(state, query).await,
         "/routez" => clustering::routes(state, query).await,
-        "/gatewayz" => clustering::gateways(state, query),
+        "/gatewayz" => gatewayz::page(state, query).await,
         "/leafz" => clustering::leaf_nodes(state, query).await,
         "/jsz" => jsz::page(state, query).await,
         "/healthz" => return health(state, query),

@@ -181,7 +181,7 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value, status: ClusterS
         max_payload: settings.payload_bytes_max,
         max_pending: settings.outbox_bytes_max,
         cluster,
-        gateway: json!({}),
+        gateway: super::gatewayz::settings(state, &status),
         leaf,
         mqtt: json!({}),
         websocket: &info.websocket,

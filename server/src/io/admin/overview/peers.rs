@@ -16,7 +16,7 @@ pub const NODES: Layout = Layout {
     name: "nodes",
     title: "Nodes",
     sort: "name",
-    note: "Traffic and backlog are those of this server's links to each node.",
+    note: "Traffic and backlog are those of this server's links to each node, or to each other cluster.",
     empty: "This server is not linked to another.",
     columns: &[
         Column("name", "Node", Text),
@@ -59,10 +59,12 @@ pub async fn nodes(state: &AdminState, table: &mut Table) -> Result<(), Response
         let role = match link.role {
             Role::Route => "route",
             Role::Spoke => "hub",
-            _ => "leaf",
+            Role::Hub => "leaf",
+            Role::Outbound | Role::Inbound => "gateway",
         };
         let own = &link.connection;
-        let row = rows.entry((own.name.to_string(), role)).or_insert(json!({
+        let name = if link.role.is_gateway() { link.cluster.clone() } else { own.name.to_string() };
+        let row = rows.entry((name, role)).or_insert(json!({
             "state": "ok", "role": role, "address": own.peer.map(|peer| peer.ip()),
             "rtt_seconds": (own.round_trip_nanos > 0).then_some(own.round_trip_nanos as f64 / 1e9),
         }));
@@ -72,6 +74,14 @@ pub async fn nodes(state: &AdminState, table: &mut Table) -> Result<(), Response
             ("pending_bytes", own.pending_bytes as u64),
         ] {
             row[key] = (row[key].as_u64().unwrap_or(0) + more).into();
+        }
+    }
+    let (links, known) = (state.links().unwrap_or_default(), nats::status(state).await);
+    let configured = links.settings.gateways.iter().flat_map(|own| &own.remotes).map(|remote| &remote.name);
+    for name in configured.chain(known.remote_streams.iter().map(|(name, _)| name)) {
+        if known.gateways.iter().all(|(connected, _)| connected != name) {
+            rows.entry((name.clone(), "gateway")).or_insert(json!({ "role": "gateway" }))["state"] =
+                json!("unreachable");
         }
     }
     let status = if state.is_clustered() { cluster::status(state).await? } else { Value::Null };

@@ -56,6 +56,8 @@ pub struct Layered {
     pub taken_offset: u32,
     /// The core expects a completion for the segments taken.
     pub has_core_bytes: bool,
+    /// The send in flight began before the connection had a layer.
+    pub follows_plain_send: bool,
     /// The deadline of a send that carries only the layer's own bytes. The core times the other sends.
     pub send_deadline: Option<Nanos>,
     /// How long the shard has stalled since the connection opened. The layer's clock excludes this time.
@@ -213,6 +215,7 @@ impl Layers {
             taken: VecDeque::new(),
             taken_offset: 0,
             has_core_bytes: false,
+            follows_plain_send: false,
             send_deadline: None,
             stalled_millis: 0,
             reason: CloseReason::Client,

@@ -1,4 +1,4 @@
-//! What the I/O layer keeps for a shard's routes and leaf connections.
+//! What the I/O layer keeps for a shard's links to other servers.
 
 use crate::config::{LeafSigner, Links};
 use crate::io::transport::dial::Dialled;

@@ -14,8 +14,8 @@ use std::io::{BufRead, IoSlice, Write};
 pub struct DialledTls {
     connection: ClientConnection,
     fingerprint: Option<Fingerprint>,
-    /// For a route: a reload of the route listener's pins or CRL also applies to this peer.
-    acceptors: Option<TlsAcceptors>,
+    /// For a route or a gateway: a reload of the listener's pins or CRL also applies to this peer.
+    acceptors: Option<(TlsAcceptors, Listener)>,
 }
 
 impl DialledTls {
@@ -23,7 +23,7 @@ impl DialledTls {
     pub fn new(
         connector: Connector,
         hosts: Vec<String>,
-        acceptors: Option<TlsAcceptors>,
+        acceptors: Option<(TlsAcceptors, Listener)>,
     ) -> Result<DialledTls, String> {
         let mut connection = connector.connect(hosts).map_err(|error| error.to_string())?;
         connection.set_buffer_limit(None);
@@ -122,7 +122,8 @@ impl Layer for DialledTls {
     }
 
     fn is_revoked(&self) -> bool {
-        let config = self.acceptors.as_ref().and_then(|acceptors| acceptors.tls_config(Listener::Cluster));
+        let config =
+            self.acceptors.as_ref().and_then(|(acceptors, listener)| acceptors.tls_config(*listener));
         config.is_some_and(|config| config.rejection(self.fingerprint.as_ref()).is_some())
     }
 }

@@ -1,11 +1,11 @@
 //! Mirrors and sources. A stream requests a batch from its origin, logs it, and requests the next once it
 //! is applied. An origin without new messages replies when it has some.
-//! External origins and source consumers deliver through a [`Session`] instead.
+//! External origins, those in other clusters and source consumers deliver through a [`Session`] instead.
 
 use super::remote::{Session, Target};
 use crate::base::budget::Budget;
 use crate::base::codes;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Error, NO_STREAM, Result};
 use crate::base::filter::Filter;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::json::without_empty;
@@ -341,6 +341,17 @@ impl Copies {
         }
     }
 
+    /// Records that this cluster does not have a copier's origin. If another does, a session takes over.
+    pub fn on_absent_origin(&mut self, ticket: u64, account: &str, turn: &mut Turn<'_>) {
+        let Some(copier) = self.copiers.iter_mut().find(|copier| copier.ticket == ticket) else { return };
+        if turn.host.has_remote_stream(account, &copier.source.name) {
+            copier.session.get_or_insert_default();
+            self.has_sessions = true;
+        } else {
+            copier.fail(NO_STREAM, turn.clock.now);
+        }
+    }
+
     /// Proposes the messages in the reply to a fetch.
     pub fn on_fetched(
         &mut self,
@@ -417,7 +428,7 @@ impl Copies {
             && let Some(mut incoming) = self.incoming.pop_front()
         {
             let gathered = if machine.is_deleted {
-                Poll::Ready(Err(crate::base::error::NO_STREAM))
+                Poll::Ready(Err(NO_STREAM))
             } else {
                 machine.messages.take_miss();
                 incoming.gather(machine, releases, &mut turn.budget)

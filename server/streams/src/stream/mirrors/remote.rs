@@ -1,4 +1,4 @@
-//! Copies from another account, domain or server with nats-server's protocol: a push consumer on the origin,
+//! Copies from another account, domain or cluster with nats-server's protocol: a push consumer on the origin,
 //! which is created or reset whenever a delivery is missing. Flow control replies acknowledge stored copies.
 
 use crate::base::codes;

@@ -1,0 +1,144 @@
+//! Passes requests for the streams of other clusters to their gateways, and finds streams that exist twice.
+//!
+//! Messages need none of this: a stream's subjects are a queue group, which prefers the publisher's cluster.
+
+use super::host::ShardHost;
+use crate::base::ids::Nanos;
+use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
+use crate::bus::Bus;
+use crate::bus::links::remote_streams::Location;
+use crate::cluster::link::STREAMS_GROUP;
+use crate::cluster::remote_streams::{
+    API_PATTERN, RemotePattern, is_per_cluster, pattern_of_stream, stream_in,
+};
+use crate::event::turn::Turn;
+use crate::message::{Message, Publication};
+use crate::monitoring::incidents::{Incident, Severity, quoted};
+use ringbolt_protocol::subject::overlap;
+use ringbolt_streams::{Incoming, Refusal, Streams, Unresolved};
+use std::collections::BTreeSet;
+
+/// The comparisons that the search for conflicts makes per tick, and the pause between two searches.
+const COMPARISONS_PER_TICK: usize = 2048;
+const SEARCH_NANOS: u64 = 1_000_000_000;
+/// Limit on the conflicts that are logged and counted.
+const CONFLICTS_MAX: usize = 256;
+
+/// Who answers a request.
+pub enum Responder {
+    ThisCluster,
+    OtherCluster,
+    Refusal(Refusal),
+}
+
+impl ShardHost<'_, '_> {
+    /// Sends a request to the cluster that has its stream, unless that is this one. A request that was
+    /// `published` under this cluster's name stays here.
+    #[inline(never)]
+    pub fn pass_to_other_cluster(
+        &mut self,
+        (request, published): (&Incoming<'_>, &str),
+        publication: &Publication<'_>,
+        streams: &Streams,
+    ) -> Responder {
+        let Incoming { account, subject, payload, .. } = *request;
+        self.turn.charge(MEMBER_STEPS);
+        let is_addressed = published != subject
+            && self.bus.sinks.links.api_prefix().is_some_and(|prefix| published.starts_with(&prefix));
+        let Some(unresolved) = streams.unresolved(account, subject, payload).filter(|_| !is_addressed) else {
+            return Responder::ThisCluster;
+        };
+        self.turn.charge(steps_of_text(payload.len().min(64 << 10)));
+        let links = &self.bus.sinks.links;
+        let table = &links.remote_streams;
+        let by_name = |name: &str| links.locate(table.of_pattern(account, &pattern_of_stream(name)));
+        let mut by_subjects = |subjects: &[String]| {
+            let known = table.of_account(account).inspect(|_| self.turn.charge(subjects.len()));
+            links.locate(known.filter(|(key, _)| {
+                key.is_subject() && subjects.iter().any(|subject| overlap(subject, &key.pattern))
+            }))
+        };
+        let location = match &unresolved {
+            Unresolved::Stream(name) => by_name(name),
+            Unresolved::Subject(subject) => by_subjects(std::slice::from_ref(subject)),
+            Unresolved::Change { new_stream, cluster, subjects } => {
+                let placed =
+                    table.of_pattern(account, API_PATTERN).filter(|(key, _)| key.cluster == *cluster);
+                let location = new_stream.and_then(|name| by_name(name).or_else(|| links.locate(placed)));
+                if location.is_none() && by_subjects(subjects).is_some() {
+                    return Responder::Refusal(Refusal::SubjectsOverlap);
+                }
+                location
+            }
+        };
+        let sender = links.directory.get(&publication.publisher);
+        match location {
+            None => Responder::ThisCluster,
+            Some(Location::Unreachable(cluster)) => Responder::Refusal(Refusal::Unreachable(cluster)),
+            // The sender's cluster has lost the stream, and this server will hear of that soon.
+            Some(Location::Gateway(link))
+                if sender.is_some_and(|from| from.gateway.cluster == link.gateway.cluster) =>
+            {
+                Responder::ThisCluster
+            }
+            Some(Location::Gateway(link)) => {
+                let message = &Message { subject, publication };
+                self.bus.sinks.reply_on_link(link.id, STREAMS_GROUP.as_bytes(), message, self.turn);
+                Responder::OtherCluster
+            }
+        }
+    }
+}
+
+/// Searches for local streams whose name or subjects another cluster has too. Each cluster then uses its own.
+#[derive(Debug, Default)]
+pub struct ConflictSearch {
+    cursor: RemotePattern,
+    due: Nanos,
+    /// The accounts and names of the local streams that the last search found, and the current one so far.
+    known: BTreeSet<(String, String)>,
+    found: BTreeSet<(String, String)>,
+}
+
+impl ConflictSearch {
+    pub fn advance(&mut self, streams: &Streams, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let table = &mut bus.sinks.links.remote_streams;
+        let mut comparisons = 0;
+        while self.due <= turn.now && comparisons < COMPARISONS_PER_TICK {
+            let Some((key, sources)) = table.after(&self.cursor) else {
+                self.known = std::mem::take(&mut self.found);
+                table.conflicts = self.known.len() as u64;
+                self.cursor = RemotePattern::default();
+                self.due = Nanos(turn.now.0 + SEARCH_NANOS);
+                break;
+            };
+            comparisons += 1;
+            let local = match stream_in(&key.pattern) {
+                _ if sources.gateway.is_none() || key.pattern == API_PATTERN => None,
+                Some(name) => streams.find(&key.account, name).map(|_| name),
+                None => streams.overlapping(&key.account, &key.pattern, &mut comparisons),
+            };
+            if let Some(name) = local.filter(|name| !is_per_cluster(name)) {
+                self.report(key, name, turn);
+            }
+            self.cursor.clone_from(key);
+        }
+        turn.charge(comparisons);
+    }
+
+    fn report(&mut self, remote: &RemotePattern, name: &str, turn: &mut Turn<'_>) {
+        let stream = (remote.account.clone(), name.to_owned());
+        if self.found.len() < CONFLICTS_MAX
+            && self.found.insert(stream.clone())
+            && !self.known.contains(&stream)
+        {
+            let [name, account, cluster] =
+                [name, &remote.account, &remote.cluster].map(|text| quoted(text.as_bytes()));
+            let words = format!(
+                "Streams: cluster {cluster} has a stream with the name or a subject of stream {name} of \
+                 account {account}. Each cluster uses its own: delete one, or change its subjects"
+            );
+            turn.effects.incidents.push(Incident { connection: None, severity: Severity::Warning, words });
+        }
+    }
+}

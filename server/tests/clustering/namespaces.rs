@@ -1,0 +1,62 @@
+//! Runs a test again in new network and mount namespaces, so that it leaves the host's network alone.
+
+use crate::harness::cluster::Kind;
+use std::process::Command;
+
+const INSIDE: &str = "RINGBOLT_TEST_IN_NAMESPACE";
+/// The test's own address on the bridge.
+pub const BRIDGE: &str = "192.0.2.99";
+
+pub fn shell(script: &str) -> String {
+    let output = Command::new("sh").args(["-ec", script]).output().expect("a shell");
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+pub fn host(index: usize) -> String {
+    format!("192.0.2.{}", index + 1)
+}
+
+/// Creates the namespaces `n0`, `n1` and so on. Each has an input filter, the chain `ip t c`.
+pub fn build_network(hosts: usize) {
+    assert_eq!(shell("ip -o address"), "", "the network namespace is new");
+    shell(&format!(
+        "mount -t tmpfs none /run; ip link add hub up type bridge; ip address add {BRIDGE}/24 dev hub"
+    ));
+    for index in 0..hosts {
+        shell(&format!(
+            "n=n{index}; ip netns add $n
+             ip link add $n type veth peer name eth0 netns $n; ip link set $n master hub up
+             ip -n $n address add {}/24 dev eth0; ip -n $n link set eth0 up; ip -n $n link set lo up
+             ip netns exec $n nft add table ip t
+             ip netns exec $n nft 'add chain ip t c {{ type filter hook input priority 0; }}'",
+            host(index)
+        ));
+    }
+}
+
+/// The command of a server in a namespace.
+pub fn command_in(index: usize, kind: Kind) -> Command {
+    let (server, mut command) = (kind.command().expect("it is installed"), Command::new("ip"));
+    command.args(["netns", "exec", &format!("n{index}")]).arg(server.get_program()).args(server.get_args());
+    command
+}
+
+/// `name` selects the calling test, which must be ignored by default.
+pub fn run_inside(name: &str, test: fn()) {
+    if std::env::var_os(INSIDE).is_some() {
+        return test();
+    }
+    if Kind::Nats.command().is_none()
+        || ["unshare", "ip", "nft"].into_iter().any(|name| ringbolt_testkit::tool(name).is_none())
+    {
+        return;
+    }
+    if !rustix::process::geteuid().is_root() {
+        return ringbolt_testkit::skip("needs root for network namespaces");
+    }
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount"]).arg(std::env::current_exe().expect("the test executable"));
+    command.args([name, "--ignored"]).env(INSIDE, "1");
+    assert!(command.status().expect("unshare runs").success());
+}

@@ -1,0 +1,221 @@
+//! Streams across gateways. Each cluster has its own metadata, and clients name a stream wherever it is.
+
+use super::world::{SECOND, World, accounts, denying, hub, member, publish, with_gateways};
+use ringbolt_server::sim::cluster::Host;
+use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
+use ringbolt_shard::cluster::LinkSettings;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_streams::AccountLimits;
+use serde_json::{Value, json};
+
+const EAST: [Host; 3] = [0, 1, 2];
+const WEST: [Host; 3] = [3, 4, 5];
+/// A cluster of one server without streams.
+const PLAIN: Host = 6;
+
+fn node(host: Host) -> LinkSettings {
+    let (name, own, other) = if host < 3 { ("east", EAST, ("west", 3)) } else { ("west", WEST, ("east", 0)) };
+    with_gateways(member(host, name, &own), (host, name), &[other])
+}
+
+impl World {
+    fn start_regions(&mut self) {
+        (0..2).for_each(|account| self.access.allow_streams(account, Some(AccountLimits::NONE)));
+        (self.events_per_check, self.shards_max) = (256, 2);
+        for host in 0..6 {
+            self.disks.entry(host).or_default();
+            self.start(host, &node(host));
+        }
+        self.start(PLAIN, &with_gateways(hub(PLAIN), (PLAIN, "plain"), &[("east", 0)]));
+        self.await_regions();
+    }
+
+    fn await_regions(&mut self) {
+        self.until("all nodes and gateways", |world| {
+            (0..=PLAIN).all(|host| world.status(host).gateways.len() == 2)
+                && (0..6).all(|host| {
+                    [Counter::ClusterMetadataCurrent, Counter::ClusterNodes].map(|own| world.count(host, own))
+                        == [1, 3]
+                        && world.status(host).routes == 8
+                })
+        });
+        self.run(2 * SECOND);
+    }
+
+    fn separate(&mut self) {
+        for (one, other) in EAST.into_iter().flat_map(|one| [3, 4, 5, PLAIN].map(|other| (one, other))) {
+            self.cut(one, other);
+            self.cut(other, one);
+        }
+        self.until("the gateways to close", |world| {
+            WEST.iter().all(|&host| world.status(host).gateways.len() == 1)
+        });
+        self.until("the gateways to close", |world| {
+            EAST.iter().all(|&host| world.status(host).gateways.is_empty())
+        });
+    }
+
+    /// The answer to an API call on a new connection to one of `hosts`, which may be an error.
+    #[track_caller]
+    fn api(&mut self, hosts: &[Host], call: &str, body: &Value) -> Value {
+        let subject = if call.starts_with('$') { call.to_owned() } else { format!("$JS.API.{call}") };
+        let (host, inbox) = (self.pick(hosts), format!("inbox.{}", self.now.0));
+        let request = publish(&format!("{subject} {inbox}"), "", &body.to_string());
+        let client = self.client(host, "", &format!("SUB {inbox} 1\r\n{request}"));
+        let answer = self.exactly(1, client).remove(0).body;
+        self.close(client);
+        serde_json::from_str(&answer).expect("JSON")
+    }
+
+    #[track_caller]
+    fn add_stream(&mut self, hosts: &[Host], config: &Value) -> Value {
+        self.api(hosts, &format!("STREAM.CREATE.{}", config["name"].as_str().expect("a name")), config)
+    }
+
+    #[track_caller]
+    fn describe(&mut self, hosts: &[Host], name: &str) -> Value {
+        self.api(hosts, &format!("STREAM.INFO.{name}"), &json!({}))
+    }
+}
+
+fn orders() -> Value {
+    json!({ "name": "ORDERS", "subjects": ["orders.*"], "num_replicas": 3 })
+}
+
+fn error_of(answer: &Value) -> u64 {
+    answer["error"]["err_code"].as_u64().unwrap_or(0)
+}
+
+#[test]
+fn every_server_uses_a_stream_by_its_name() {
+    for mut world in World::each(2) {
+        world.start_regions();
+        assert_eq!(world.add_stream(&EAST, &orders())["cluster"]["name"], "east");
+        // The interest in each reply is still on its way.
+        world.stall_interest(true);
+        for host in 0..=PLAIN {
+            assert_eq!(world.call((host, ""), "orders.new", "")["seq"], host + 1);
+        }
+        assert_eq!(world.describe(&WEST, "ORDERS")["state"]["messages"], 7);
+        world.stall_interest(false);
+        assert_eq!(
+            world.add_stream(&WEST, &orders())["cluster"]["name"],
+            "east",
+            "creating it again finds it"
+        );
+        assert_eq!(
+            world.api(&WEST, "STREAM.NAMES", &json!({ "subject": "orders.new" }))["streams"],
+            json!(["ORDERS"])
+        );
+        assert_eq!(
+            error_of(&world.add_stream(&WEST, &json!({ "name": "TWIN", "subjects": ["orders.>"] }))),
+            10065
+        );
+        let consumer =
+            json!({ "stream_name": "ORDERS", "config": { "durable_name": "C", "ack_policy": "explicit" } });
+        assert_eq!(world.api(&WEST, "CONSUMER.CREATE.ORDERS.C", &consumer)["num_pending"], 7);
+        for host in 0..=PLAIN {
+            let pull = publish(&format!("$JS.API.CONSUMER.MSG.NEXT.ORDERS.C in.{host}"), "", "1");
+            let client = world.client(host, "", &format!("SUB in.{host} 1\r\n{pull}"));
+            let delivery = world.exactly(1, client).remove(0);
+            assert_eq!(delivery.subject, "orders.new");
+            world.say(client, &publish(&format!("{} in.{host}", delivery.reply), "", "+ACK"));
+            assert_eq!(world.exactly(1, client)[0].headers, "");
+        }
+        assert_eq!(world.api(&[PLAIN], "CONSUMER.INFO.ORDERS.C", &json!({}))["ack_floor"]["stream_seq"], 7);
+        let placed = json!({ "name": "PLACED", "placement": { "cluster": "west" } });
+        assert_eq!(world.add_stream(&EAST, &placed)["cluster"]["name"], "west");
+        assert_eq!(world.api(&EAST, "$JS.west.API.STREAM.NAMES", &json!({}))["streams"], json!(["PLACED"]));
+        assert_eq!(world.api(&WEST, "STREAM.DELETE.ORDERS", &json!({}))["success"], true);
+        assert_eq!(error_of(&world.describe(&WEST, "ORDERS")), 10059);
+        assert_eq!(world.add_stream(&WEST, &orders())["cluster"]["name"], "west");
+    }
+}
+
+#[test]
+fn the_streams_of_an_unreachable_cluster_are_unavailable_and_mirrors_resume() {
+    for mut world in World::each(2) {
+        world.start_regions();
+        world.add_stream(&EAST, &orders());
+        world.add_stream(&EAST, &json!({ "name": "GONE" }));
+        world
+            .add_stream(&WEST, &json!({ "name": "COPY", "mirror": { "name": "ORDERS" }, "num_replicas": 3 }));
+        world.add_stream(&WEST, &json!({ "name": "ALL", "sources": [{ "name": "ORDERS" }] }));
+        let add_and_await = |world: &mut World, total: u64| {
+            world.client(1, "", &publish("orders.new", "", "").repeat(50));
+            for name in ["COPY", "ALL"] {
+                world.until(name, |world| world.describe(&WEST, name)["state"]["messages"] == total);
+            }
+        };
+        add_and_await(&mut world, 50);
+        world.separate();
+        // This node has no file, and hears of the streams from the others.
+        world.kill(5);
+        world.start(5, &node(5));
+        world.run(5 * SECOND);
+        for host in WEST {
+            assert_eq!(error_of(&world.describe(&[host], "ORDERS")), 10008);
+            assert_eq!(error_of(&world.add_stream(&[host], &orders())), 10008);
+            assert_eq!(
+                error_of(&world.add_stream(&[host], &json!({ "name": "T", "subjects": ["orders.a"] }))),
+                10065
+            );
+            assert_eq!(world.count(host, Counter::RemoteStreamsUnreachable), 2);
+        }
+        world.client(0, "", &publish("orders.new", "", "").repeat(50));
+        assert_eq!(world.api(&EAST, "STREAM.DELETE.GONE", &json!({}))["success"], true);
+        for (hosts, name) in [(EAST, "east"), (WEST, "west")] {
+            let config = json!({ "name": name, "num_replicas": 3 });
+            assert_eq!(world.add_stream(&hosts, &config)["cluster"]["name"], name);
+            assert_eq!(world.call((hosts[1], ""), name, "")["seq"], 1);
+        }
+        world.heal();
+        world.await_regions();
+        add_and_await(&mut world, 150);
+        for host in WEST {
+            assert_eq!(error_of(&world.describe(&[host], "GONE")), 10059);
+            assert_eq!(
+                [Counter::RemoteStreams, Counter::StreamConflicts].map(|own| world.count(host, own)),
+                [2, 0]
+            );
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_cluster_frees_its_names_and_a_conflict_is_reported() {
+    for mut world in World::each(2) {
+        world.start_regions();
+        world.add_stream(&EAST, &orders());
+        world.separate();
+        world.forget_cluster(4, "east");
+        world.run(SECOND);
+        assert_eq!(WEST.map(|host| world.count(host, Counter::RemoteStreams)), [0; 3]);
+        assert_eq!(world.add_stream(&WEST, &orders())["cluster"]["name"], "west");
+        world.heal();
+        world.await_regions();
+        assert!((0..6).all(|host| world.count(host, Counter::StreamConflicts) == 1));
+        assert_eq!(world.logged("Each cluster uses its own"), 6);
+        for hosts in [EAST, WEST] {
+            assert_eq!(world.call((hosts[0], ""), "orders.new", "")["seq"], 1);
+        }
+        assert_eq!(world.api(&EAST, "$JS.west.API.STREAM.DELETE.ORDERS", &json!({}))["success"], true);
+        assert_eq!(world.call((WEST[2], ""), "orders.new", "")["seq"], 2);
+    }
+}
+
+#[test]
+fn a_denied_request_stays_denied_under_the_name_of_a_cluster() {
+    let mut world = World::new(1);
+    world.access = accounts(&["A"]);
+    let permissions = Permissions { publish: denying("$JS.API.STREAM.DELETE.>"), ..Permissions::default() };
+    let user = User::new("limited", Credential::Password(Secret::new("p")), 1);
+    world.access.add_user(User { permissions: Some(permissions), ..user });
+    world.start_regions();
+    world.call((0, "A"), "$JS.API.STREAM.CREATE.ORDERS", &orders().to_string());
+    for host in [0, 3, PLAIN] {
+        let client = world.client(host, "limited", &publish("$JS.east.API.STREAM.DELETE.ORDERS in", "", ""));
+        assert!(world.text(client).contains("Permissions Violation"));
+        world.call((host, "limited"), "$JS.east.API.STREAM.INFO.ORDERS", "");
+    }
+}
