@@ -141,3 +141,16 @@ fn a_stranger_cannot_make_the_hub_decompress_much() {
         hub.await_log(line);
     }
 }
+
+#[test]
+fn a_compressed_route_may_lead_to_the_node_itself() {
+    let hosts = [171, 172].map(super::support::private_host);
+    let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));
+    let nodes = hosts.each_ref().map(|host| {
+        let cluster = format!("name: c, listen: \"{host}:16222\", routes: {routes:?}, compression: s2_fast");
+        Node::start(RINGBOLT, &format!("cluster {{ {cluster} }}\njetstream {{ store_dir: store }}"))
+            .expect("ringbolt")
+    });
+    nodes[0].await_metric("ringbolt_cluster_nodes", |count| count == 2.0);
+    assert!(!nodes[0].log().contains("duplicate name"));
+}

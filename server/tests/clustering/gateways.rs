@@ -270,3 +270,19 @@ fn a_node_passes_on_the_messages_of_an_account_that_it_has_no_client_in() {
         subscriber.ask("").contains("MSG a").then_some(())
     });
 }
+
+#[test]
+fn a_leaf_node_reaches_the_streams_of_all_clusters_through_one_domain() {
+    let streams = "jetstream { store_dir: store, domain: hub }\n";
+    let far = site(RINGBOLT, "far", &[], ["", streams]).expect("ringbolt");
+    let hub =
+        Node::hub(RINGBOLT, &(gateway_block("near", &[("far", &far)], "") + streams)).expect("ringbolt");
+    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    Nats::connect(&far, "").api("STREAM.CREATE.S", r#"{"name":"S"}"#);
+    assert_connected(&leaf, &far, "");
+    let mut client = Nats::connect(&leaf, "");
+    assert_eq!(client.request("S", "").json()["seq"], 1);
+    let info = client.request("$JS.hub.API.STREAM.INFO.S", "").json();
+    assert_eq!(info["state"]["messages"], 1, "{info}");
+    assert!(client.request("$JS.far.API.STREAM.INFO.S", "").headers.contains("503"));
+}

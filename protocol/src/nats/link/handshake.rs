@@ -95,7 +95,8 @@ sparse_json! {
         gateway_cmd_payload: String,
         /// The name of a [`super::CompressionMode`].
         compression: String,
-        /// A ringbolt server has announced all streams of its cluster on this gateway.
+        /// A ringbolt server has streams, and has announced all those of its cluster on this gateway.
+        has_streams: bool,
         streams_listed: bool,
         /// An operator has asked a ringbolt cluster to forget the streams of the cluster in `gateway`.
         forget_streams: bool,

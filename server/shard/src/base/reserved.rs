@@ -22,6 +22,19 @@ pub const SERVICE_REPLIES: &str = "_R_.";
 /// The prefix of the subjects by which leaf nodes detect loops.
 pub const LOOP_PREFIX: &str = "$LDS.";
 
+/// The name and the rest of `$JS.NAME.API.REST`.
+pub fn split_api_prefix(subject: &str) -> Option<(&str, &str)> {
+    let (name, rest) = subject.strip_prefix("$JS.")?.split_once('.')?;
+    Some((name, rest.strip_prefix("API.")?))
+}
+
+/// Whether the streams of some server would take a message for a request.
+pub fn is_stream_request(subject: &str) -> bool {
+    let Some(rest) = subject.strip_prefix("$JS.") else { return false };
+    ["API.", "ACK.", "FC.", "SNAPSHOT."].iter().any(|kind| rest.starts_with(kind))
+        || split_api_prefix(subject).is_some()
+}
+
 /// Whether publishing to a subject is refused, or the server may listen there.
 #[inline]
 pub fn is_special(subject: &[u8]) -> bool {

@@ -7,6 +7,7 @@
 //! client's own server applies the rules that deny the local subject.
 
 use crate::auth::Permissions;
+use crate::base::reserved::split_api_prefix;
 
 const API: &str = "$JS.API.";
 /// These follow the domain's prefix whole, while an API request loses its own prefix.
@@ -43,7 +44,7 @@ impl Domain {
     /// What a subject of the domain, or of a cluster, stands for.
     pub fn local_subject(&self, subject: &str) -> Option<String> {
         let rest = match self.has_gateways {
-            true => subject.strip_prefix("$JS.")?.split_once('.')?.1.strip_prefix("API.")?,
+            true => split_api_prefix(subject)?.1,
             false => subject.strip_prefix(self.prefix.as_deref()?)?,
         };
         Some(if is_of_bucket(rest) { rest.to_owned() } else { format!("{API}{rest}") })

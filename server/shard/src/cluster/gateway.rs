@@ -81,7 +81,12 @@ pub struct GatewayState {
     pub hash: NameHash,
     /// Queue groups go to the outbound gateway with the shortest round trip.
     pub round_trip_nanos: Cell<u64>,
-    /// The peer of an outbound gateway has announced all streams of its cluster.
+    /// The peer of an outbound gateway has streams itself. Any other passes on what its routes announce.
+    pub has_streams: bool,
+    /// When the interest of its cluster's streams last changed, until the link's shard has acted on that.
+    #[serde(skip)]
+    pub streams_changed_at: Cell<Option<Nanos>>,
+    /// It has announced all streams of its cluster.
     pub has_listed_streams: Cell<bool>,
     /// The accounts that an inbound gateway has switched to interest-only mode. Only its shard keeps them.
     #[serde(skip)]

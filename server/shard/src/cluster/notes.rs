@@ -44,6 +44,8 @@ pub enum Note {
     StreamsKnown,
     /// The peer of an outbound gateway has announced all streams of its cluster.
     StreamsListed(LinkId),
+    /// A peer without streams has announced the same ones for a while.
+    StreamsSettled(LinkId),
     ForgetCluster(String),
     RoundTrip(LinkId, u64),
     Report(Box<Report>),

@@ -58,7 +58,7 @@ impl RemotePattern {
     pub fn is_kept(pattern: &str) -> bool {
         let is_request =
             |rest: &str| rest.starts_with("FC.") || rest.starts_with("SNAPSHOT.") || rest.ends_with(".API.>");
-        !pattern.strip_prefix("$JS.").is_some_and(is_request)
+        stream_in(pattern).is_some() || !pattern.strip_prefix("$JS.").is_some_and(is_request)
     }
 
     /// Whether a stream stores the messages that match the pattern.
@@ -154,6 +154,25 @@ impl RemoteStreams {
     pub fn of_account(&self, account: &str) -> impl Iterator<Item = (&RemotePattern, &Sources)> {
         let rest = self.entries.range(RemotePattern::first(account, "")..);
         rest.take_while(move |(key, _)| key.account == account)
+    }
+
+    /// The entries that agree with a pattern up to the first wildcard of either, and so may overlap it.
+    pub fn near<'a>(
+        &'a self,
+        account: &'a str,
+        pattern: &str,
+    ) -> impl Iterator<Item = (&'a RemotePattern, &'a Sources)> {
+        let (mut starts, mut stem) = (Vec::new(), String::new());
+        let mut tokens = pattern.split('.').peekable();
+        while let Some(token) = tokens.next().filter(|token| !matches!(*token, "*" | ">")) {
+            starts.extend([format!("{stem}*"), format!("{stem}>")]);
+            stem += token;
+            stem.extend(tokens.peek().map(|_| '.'));
+        }
+        starts.into_iter().chain([stem]).flat_map(move |start| {
+            let rest = self.entries.range(RemotePattern::first(account, &start)..);
+            rest.take_while(move |(key, _)| key.account == account && key.pattern.starts_with(&start))
+        })
     }
 
     /// The entries of one pattern, in the order of their clusters' names.

@@ -23,6 +23,8 @@ pub struct Source<'a> {
     pub is_imported: bool,
     /// A mapping has changed the subject, so the peer could not choose the queue groups.
     pub serves_all_groups: bool,
+    /// A prefixed reply has reached the server of its requester, which publishes it again.
+    pub is_returned: bool,
     /// The prefix that the reply subject had on a gateway. It gets that back on a route.
     pub reply_prefix: Option<&'a ReplyPrefix>,
     pub importers: Option<&'a ImportingGroups>,
@@ -45,6 +47,7 @@ impl Source<'_> {
         queues: b"",
         is_imported: false,
         serves_all_groups: false,
+        is_returned: false,
         reply_prefix: None,
         importers: None,
     };

@@ -151,7 +151,8 @@ impl ShardState {
 
     fn enable_links(&mut self, turn: &mut Turn<'_>) {
         assert_eq!(self.opened, 0, "links are enabled before the first connection");
-        let Bus { identity, accounts, sinks, .. } = &mut self.bus;
+        let Bus { identity, accounts, sinks, stream_hooks, .. } = &mut self.bus;
+        sinks.links.domain = stream_hooks.as_ref().map(|hooks| hooks.domain.clone()).unwrap_or_default();
         let (settings, is_unnamed) = (&sinks.links.settings, sinks.links.settings.cluster_name.is_empty());
         let is_generated = is_unnamed && settings.routes.is_some();
         // A lone leaf node is a cluster too, so that a hub cluster never returns its interest to it.

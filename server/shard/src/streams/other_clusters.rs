@@ -45,7 +45,9 @@ impl ShardHost<'_, '_> {
         self.turn.charge(MEMBER_STEPS);
         let is_addressed = published != subject
             && self.bus.sinks.links.api_prefix().is_some_and(|prefix| published.starts_with(&prefix));
-        let Some(unresolved) = streams.unresolved(account, subject, payload).filter(|_| !is_addressed) else {
+        let concerns_others =
+            |what: &Unresolved<'_>| !is_addressed || matches!(what, Unresolved::Change { .. });
+        let Some(unresolved) = streams.unresolved(account, subject, payload).filter(concerns_others) else {
             return Responder::ThisCluster;
         };
         self.turn.charge(steps_of_text(payload.len().min(64 << 10)));
@@ -53,10 +55,10 @@ impl ShardHost<'_, '_> {
         let table = &links.remote_streams;
         let by_name = |name: &str| links.locate(table.of_pattern(account, &pattern_of_stream(name)));
         let mut by_subjects = |subjects: &[String]| {
-            let known = table.of_account(account).inspect(|_| self.turn.charge(subjects.len()));
-            links.locate(known.filter(|(key, _)| {
-                key.is_subject() && subjects.iter().any(|subject| overlap(subject, &key.pattern))
-            }))
+            subjects.iter().find_map(|subject| {
+                let near = table.near(account, subject).inspect(|_| self.turn.charge(1));
+                links.locate(near.filter(|(key, _)| key.is_subject() && overlap(subject, &key.pattern)))
+            })
         };
         let location = match &unresolved {
             Unresolved::Stream(name) => by_name(name),
@@ -64,7 +66,13 @@ impl ShardHost<'_, '_> {
             Unresolved::Change { new_stream, cluster, subjects } => {
                 let placed =
                     table.of_pattern(account, API_PATTERN).filter(|(key, _)| key.cluster == *cluster);
-                let location = new_stream.and_then(|name| by_name(name).or_else(|| links.locate(placed)));
+                let (named, placed) = (new_stream.and_then(by_name), links.locate(placed));
+                if is_addressed && matches!(named, Some(Location::Gateway(_))) {
+                    return Responder::Refusal(Refusal::NameInUse);
+                } else if new_stream.is_none() && placed.is_some() {
+                    return Responder::Refusal(Refusal::Move);
+                }
+                let location = named.or(placed);
                 if location.is_none() && by_subjects(subjects).is_some() {
                     return Responder::Refusal(Refusal::SubjectsOverlap);
                 }

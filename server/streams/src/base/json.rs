@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Limits the size of a request, because parsing cannot be interrupted.
-const REQUEST_BYTES_MAX: usize = 256 << 10;
+pub const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// The cost in budget steps of parsing or writing this many bytes of JSON.
 pub fn steps(bytes: usize) -> usize {

@@ -19,7 +19,7 @@ pub const SEQUENCE_MAX: u64 = 1 << 62;
 /// The metadata key that marks a stream whose restore is unfinished.
 pub const RESTORING_KEY: &str = "_ringbolt.restoring";
 /// Limits the subjects of a stream, because the overlap check compares every pair.
-const SUBJECTS_MAX: usize = 256;
+pub const SUBJECTS_MAX: usize = 256;
 const SUBJECTS_BYTES_MAX: usize = 16 << 10;
 const SOURCES_MAX: usize = 256;
 const AGE_MIN: i64 = SECOND as i64 / 10;

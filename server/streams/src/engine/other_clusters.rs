@@ -6,8 +6,10 @@ use crate::api::subjects::{self, RequestKind, Verb};
 use crate::base::codes;
 use crate::base::error::Error;
 use crate::base::filter::{is_valid, overlap};
+use crate::base::json::REQUEST_BYTES_MAX;
 use crate::base::time::Clock;
 use crate::config::native::NativeBody;
+use crate::config::stream::SUBJECTS_MAX;
 use crate::context::host::{Host, Incoming};
 use crate::context::input::Input;
 use serde_json::Value;
@@ -34,6 +36,9 @@ pub enum Unresolved<'a> {
 pub enum Refusal {
     /// The stream is in this cluster, to which there is no gateway now.
     Unreachable(String),
+    NameInUse,
+    /// An update places a stream in another cluster.
+    Move,
     SubjectsOverlap,
 }
 
@@ -46,7 +51,8 @@ fn placement_and_subjects(name: &str, payload: &[u8]) -> (String, Vec<String>) {
     // A restore has the configuration in a member.
     let config = body.get("config").unwrap_or(&body);
     let listed = config["subjects"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let mut subjects: Vec<String> = listed.filter(|subject| is_valid(subject)).map(str::to_owned).collect();
+    let mut subjects: Vec<String> =
+        listed.take(SUBJECTS_MAX).filter(|subject| is_valid(subject)).map(str::to_owned).collect();
     if subjects.is_empty() && config["mirror"].is_null() && config["sources"][0].is_null() {
         subjects.push(name.to_owned());
     }
@@ -58,6 +64,8 @@ impl Streams {
     #[doc(hidden)]
     pub fn unresolved<'a>(&self, account: &str, subject: &'a str, payload: &[u8]) -> Option<Unresolved<'a>> {
         let target = subjects::read(subject)?;
+        // The catalogue refuses a longer request without reading it.
+        let payload = if payload.len() > REQUEST_BYTES_MAX { b"" } else { payload };
         let known = self.engine.directory.serving(account, target);
         match (target.kind, known) {
             (RequestKind::Call(Verb::Names | Verb::List, _), _) => {
@@ -106,6 +114,8 @@ impl Streams {
                 codes::NO_LEADER,
                 format!("JetStream system temporarily unavailable: cluster {cluster:?} is unreachable"),
             ),
+            Refusal::NameInUse => Error::new(10058, "stream name already in use in another cluster"),
+            Refusal::Move => Error::new(10052, "a stream cannot move to another cluster: mirror it there"),
             Refusal::SubjectsOverlap => Error::new(10065, "subjects overlap with an existing stream"),
         };
         let input = Input::from(request);

@@ -177,7 +177,7 @@ fn a_route_to_a_server_with_gateways_is_logged() {
     let mut world = World::new(1);
     world.start(0, &member(0, "c", &[]));
     let responder = world.client(0, "", "SUB ask 1\r\n");
-    let login = ROUTE_LOGIN.replace("ringbolt", "gateway_url");
+    let login = ROUTE_LOGIN.replace(r#""ringbolt":"1""#, r#""gateway_url":"192.0.2.9:7222""#);
     fake_peer(&mut world, ROUTE_PORT, &format!("{login}RMSG $G ask {PREFIX}inbox 0\r\n\r\n"));
     assert_eq!(world.respond(responder), "inbox");
     assert_eq!((world.messages(responder).len(), world.logged("The peer has gateways")), (0, 1));

@@ -280,3 +280,18 @@ fn a_slow_cluster_slows_no_publisher() {
         assert!(world.links(0).iter().any(|link| link.role == Role::Outbound && !link.interest.is_empty()));
     }
 }
+
+#[test]
+fn a_second_prefix_hides_no_reply_subject_of_a_leaf_node() {
+    let mut world = World::new(1);
+    world.start(0, &site(0, "own", &[("other", 1)]));
+    world.start(1, &site(1, "other", &[]));
+    world.run(SECOND);
+    let subscriber = world.client(1, "", "SUB a 1\r\n");
+    let (peer, prefix) = (fake_peer(&mut world, LEAF_PORT, super::peers::LEAF_LOGIN), "_GR_.aaaaaa.bbbbbb.");
+    for reply in ["$JS.ACK.S.C.1.1.1.1.0@$EVENTS.x", "$SYS.REQ.x"] {
+        world.say(peer, &format!("LMSG a {prefix}{prefix}{reply} 0\r\n\r\n"));
+    }
+    world.say(peer, &format!("LMSG a {prefix}inbox 0\r\n\r\n"));
+    assert_eq!(world.exactly(1, subscriber)[0].reply, "inbox");
+}

@@ -1,7 +1,8 @@
 //! Streams across gateways. Each cluster has its own metadata, and clients name a stream wherever it is.
 
-use super::world::{SECOND, World, accounts, denying, hub, member, publish, with_gateways};
-use ringbolt_server::sim::cluster::Host;
+use super::peers::LEAF_LOGIN;
+use super::world::{SECOND, World, accounts, denying, hub, leaf, member, publish, with_gateways};
+use ringbolt_server::sim::cluster::{Host, LEAF_PORT};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
@@ -126,6 +127,8 @@ fn every_server_uses_a_stream_by_its_name() {
         let placed = json!({ "name": "PLACED", "placement": { "cluster": "west" } });
         assert_eq!(world.add_stream(&EAST, &placed)["cluster"]["name"], "west");
         assert_eq!(world.api(&EAST, "$JS.west.API.STREAM.NAMES", &json!({}))["streams"], json!(["PLACED"]));
+        let moved = json!({ "name": "PLACED", "placement": { "cluster": "east" } });
+        assert_eq!(error_of(&world.api(&EAST, "STREAM.UPDATE.PLACED", &moved)), 10052);
         assert_eq!(world.api(&WEST, "STREAM.DELETE.ORDERS", &json!({}))["success"], true);
         assert_eq!(error_of(&world.describe(&WEST, "ORDERS")), 10059);
         assert_eq!(world.add_stream(&WEST, &orders())["cluster"]["name"], "west");
@@ -218,4 +221,109 @@ fn a_denied_request_stays_denied_under_the_name_of_a_cluster() {
         assert!(world.text(client).contains("Permissions Violation"));
         world.call((host, "limited"), "$JS.east.API.STREAM.INFO.ORDERS", "");
     }
+}
+
+#[test]
+fn no_client_makes_a_server_send_a_request_to_another_cluster() {
+    let mut world = World::new(1);
+    world.start_regions();
+    world.add_stream(&WEST, &orders());
+    let republish = json!({ "src": "r.>", "dest": "$JS.west.API.STREAM.DELETE.>" });
+    world.add_stream(&EAST, &json!({ "name": "R", "subjects": ["r.*"], "republish": republish }));
+    world.call((0, ""), "r.ORDERS", "");
+    // The empty answer to this request has its reply subject as its destination.
+    let delete = "$JS.west.API.STREAM.DELETE.ORDERS";
+    let consumer = json!({ "stream_name": "R", "config": { "durable_name": "C", "ack_policy": "explicit" } });
+    world.api(&EAST, "CONSUMER.CREATE.R.C", &consumer);
+    for host in [0, 3] {
+        let ack = publish(&format!("$JS.ACK.R.C.1.1.1.1.0 {delete}"), "", "+ACK");
+        world.client(host, "", &format!("SUB {delete} 1\r\nUNSUB 1\r\n{ack}"));
+    }
+    world.run(SECOND);
+    assert_eq!(error_of(&world.describe(&WEST, "ORDERS")), 0);
+}
+
+#[test]
+fn a_leaf_node_can_neither_name_a_cluster_nor_pose_as_its_streams() {
+    let mut world = World::new(1);
+    world.start_regions();
+    world.add_stream(&EAST, &orders());
+    world.start(7, &leaf(hub(7), 3));
+    let peer = world.connect(0, LEAF_PORT);
+    let delete = "$JS.east.API.STREAM.DELETE.ORDERS";
+    let frames = format!("LMSG {delete} | $RB.streams 0\r\n\r\nLMSG _GR_.jXch21.Y8ETV2.{delete} 0\r\n\r\n");
+    world.say(peer, &format!("{LEAF_LOGIN}LS+ > $RB.streams 1\r\n{frames}"));
+    world.run(SECOND);
+    world.client(7, "", &publish(&format!("{delete} in"), "", ""));
+    world.run(SECOND);
+    assert_eq!(error_of(&world.describe(&WEST, "ORDERS")), 0);
+    assert_eq!(error_of(&world.add_stream(&WEST, &json!({ "name": "FREE" }))), 0);
+}
+
+#[test]
+fn every_name_and_overlap_is_checked_also_under_the_name_of_a_cluster() {
+    let mut world = World::new(2);
+    world.start_regions();
+    let config = json!({ "name": "API", "subjects": ["a.b.c", "d.*.e", "f.>", "g.*.h.i"] });
+    assert_eq!(error_of(&world.add_stream(&WEST, &config)), 0);
+    world.run(SECOND);
+    let mut create = |name: &str, subject: &str| {
+        let config = json!({ "name": name, "subjects": [subject] });
+        error_of(&world.api(&EAST, &format!("$JS.east.API.STREAM.CREATE.{name}"), &config))
+    };
+    assert_eq!(create("API", "free"), 10058);
+    for subject in ["a.b.c", "a.*.c", "a.>", "d.x.e", "d.x.*", "f.x.y", "g.x.h.i", "*.b.c"] {
+        assert_eq!(create("S", subject), 10065, "{subject}");
+    }
+    for (name, subject) in [("A", "a.b"), ("B", "a.b.cd"), ("C", "d.x.y"), ("D", "f")] {
+        assert_eq!(create(name, subject), 0, "{subject}");
+    }
+}
+
+#[test]
+fn a_peer_without_streams_tells_a_deleted_stream_from_a_lost_route() {
+    for mut world in World::each(2) {
+        world.access.allow_streams(0, Some(AccountLimits::NONE));
+        world.events_per_check = 256;
+        for host in 0..3 {
+            world.disks.entry(host).or_default();
+            world
+                .start(host, &with_gateways(member(host, "east", &EAST), (host, "east"), &[("west", PLAIN)]));
+        }
+        // The stream nodes of the other cluster have no gateways, so the gateway ends on this server.
+        world.start(PLAIN, &with_gateways(member(PLAIN, "west", &WEST), (PLAIN, "west"), &[]));
+        for host in WEST {
+            world.disks.entry(host).or_default();
+            world.start(host, &member(host, "west", &WEST));
+        }
+        world.until("metadata", |world| {
+            (0..6).all(|host| world.count(host, Counter::ClusterMetadataCurrent) == 1)
+        });
+        world.run(3 * SECOND);
+        for name in ["KEPT", "GONE"] {
+            assert_eq!(error_of(&world.add_stream(&WEST, &json!({ "name": name }))), 0);
+        }
+        assert_eq!(world.count(0, Counter::RemoteStreams), 2);
+        world.api(&WEST, "STREAM.DELETE.GONE", &json!({}));
+        world.run(2 * SECOND);
+        WEST.into_iter().for_each(|host| world.kill(host));
+        world.run(3 * SECOND);
+        assert_eq!(["KEPT", "GONE"].map(|name| error_of(&world.describe(&EAST, name))), [10008, 10059]);
+    }
+}
+
+#[test]
+fn clusters_that_share_a_reply_subject_do_not_return_a_reply_to_each_other() {
+    let mut world = World::new(1);
+    world.start_regions();
+    let clients = [0, 3].map(|host| world.client(host, "", &format!("SUB ask.{host} 1\r\n")));
+    for (host, other) in [(0, 3), (3, 0)] {
+        let request = publish(&format!("ask.{other} inbox"), "", "");
+        let requester = world.client(host, "", &format!("SUB inbox 1\r\n{request}"));
+        world.close(requester);
+    }
+    let listener = world.client(0, "", "SUB inbox 1\r\n");
+    world.say(clients[1], &publish("inbox", "", "answer"));
+    world.run(SECOND);
+    assert_eq!(world.messages(listener).len(), 1);
 }

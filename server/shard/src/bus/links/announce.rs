@@ -237,7 +237,8 @@ fn write(
     let fits = is_word(pattern)
         && (queue.is_empty() || is_word(queue))
         && pattern.len() + queue.len() <= LINE_BYTES_MAX / 2;
-    if fits && link.may_announce(&topic.pattern, topic.group.as_deref()) {
+    let stays_in_supercluster = link.is_leaf() && links.names_a_cluster(&topic.pattern);
+    if fits && !stays_in_supercluster && link.may_announce(&topic.pattern, topic.group.as_deref()) {
         let (account, mut weight) = (links.name_of(topic.account), u32::try_from(weight).unwrap_or(u32::MAX));
         if link.is_gateway() {
             weight = weight.min(1);

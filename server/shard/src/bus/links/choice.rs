@@ -2,10 +2,13 @@
 //! must get one frame that names all of its queue groups.
 
 use crate::base::random::Random;
+use crate::base::reserved;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::cluster::Role;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, REPLY_GROUP, SLOW_GROUP, STREAMS_GROUP, is_streams_group};
+use crate::cluster::link::{
+    LINE_BYTES_MAX, Link, REPLY_GROUP, RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group,
+};
 use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
@@ -74,6 +77,13 @@ impl FanOut<'_> {
                 continue;
             };
             turn.charge(MEMBER_STEPS + steps_of_text(source.queues.len()));
+            // A client must not make the server send a request for it, by a reply subject or by republishing.
+            if message.publication.publisher.is_server()
+                && name.starts_with(RESERVED_GROUPS)
+                && reserved::is_stream_request(message.subject)
+            {
+                continue;
+            }
             if name.starts_with(REPLY_GROUP) {
                 is_gateway_reply = true;
                 continue;
@@ -176,11 +186,13 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> Option<&'p Link> {
         let distance = |peer: &PeerInterest| match peer.link.role {
-            Role::Route => 2 * u64::from(peer.origin.is_some()),
-            Role::Hub | Role::Spoke => 1,
-            Role::Outbound | Role::Inbound => 3 + peer.link.gateway.round_trip_nanos.get(),
+            Role::Route => (2 * u64::from(peer.origin.is_some()), None),
+            Role::Hub | Role::Spoke => (1, None),
+            Role::Outbound | Role::Inbound => {
+                (3 + peer.link.gateway.round_trip_nanos.get(), Some(peer.link.id))
+            }
         };
-        let nearest = if members > 0 { 0 } else { able.iter().map(|peer| distance(peer)).min()? };
+        let nearest = if members > 0 { (0, None) } else { able.iter().map(|peer| distance(peer)).min()? };
         let peers =
             able.iter().filter(|peer| distance(peer) == nearest).map(|peer| (Some(&*peer.link), peer.weight));
         let mut servers = peers.chain((members > 0).then_some((None, members)));

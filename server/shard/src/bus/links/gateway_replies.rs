@@ -112,7 +112,9 @@ impl FanOut<'_> {
             || !match_set.streams().is_empty();
         let mut served: Vec<Rc<Link>> = Vec::new();
         for peer in peers.iter().filter(|peer| source.reaches(peer, message.subject)) {
-            let Some((prefix, link)) = self.way_back(peer) else { continue };
+            // Two clusters that expect a reply on one subject would return it to each other for ever.
+            let may_take = |(_, link): &(&str, Rc<Link>)| link.is_leaf() || !source.is_returned;
+            let Some((prefix, link)) = self.way_back(peer).filter(may_take) else { continue };
             turn.charge(peers.len() + steps_of_text(message.subject.len()));
             // The requester's server republishes a prefixed reply, so other recipients would get it twice.
             let is_other =

@@ -80,9 +80,13 @@ impl Bus {
             Note::StreamsListed(link) => {
                 let link = Rc::clone(&links.directory[&link]);
                 link.gateway.has_listed_streams.set(true);
-                self.forget_remote_streams(&link.gateway.cluster, turn);
+                self.forget_remote_streams(&link.gateway.cluster, false, turn);
             }
-            Note::ForgetCluster(name) => self.forget_remote_streams(&name, turn),
+            Note::StreamsSettled(link) => {
+                let link = Rc::clone(&links.directory[&link]);
+                self.forget_remote_streams(&link.gateway.cluster, true, turn);
+            }
+            Note::ForgetCluster(name) => self.forget_remote_streams(&name, false, turn),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);

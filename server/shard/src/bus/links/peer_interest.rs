@@ -210,5 +210,7 @@ fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
         && queue != REGISTRY_GROUP
         && !(link.shares_remote_streams() && queue.starts_with(REMOTE_GROUP))
         && !(link.shares_work && CapacityName::parse(queue).is_some())
+        // A leaf cluster appends its name.
+        || queue == STREAMS_GROUP && link.role == Role::Hub
         || (is_durable || queue == SLOW_GROUP) && !link.shares_streams
 }

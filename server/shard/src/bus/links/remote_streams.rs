@@ -1,13 +1,14 @@
 //! Keeps the table of other clusters' streams, and finds the gateway that leads to one.
 
 use crate::base::ids::AccountId;
+use crate::base::reserved::split_api_prefix;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
 use crate::bus::links::state::Links;
 use crate::cluster::coordinator::COORDINATOR;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, REMOTE_GROUP};
-use crate::cluster::remote_streams::{RemotePattern, Sources};
+use crate::cluster::remote_streams::{API_PATTERN, RemotePattern, Sources};
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::metrics::{Counter, Counters};
@@ -28,16 +29,27 @@ impl Links {
         (self.settings.gateways.is_some() && is_token).then(|| format!("$JS.{name}.API."))
     }
 
-    /// The first of these entries whose cluster is connected, or else the first that may still exist.
+    /// Whether a subject reaches streams by the name of their cluster. Leaf nodes use the domain instead,
+    /// since their own servers do not know that such a subject stands for a local one.
+    pub fn names_a_cluster(&self, subject: &str) -> bool {
+        let is_cluster = |name: &str| name == self.settings.cluster_name || self.outbound_to(name).is_some();
+        self.reply_prefix.is_some()
+            && split_api_prefix(subject).is_some_and(|(name, _)| name != self.domain && is_cluster(name))
+    }
+
+    /// The nearest connected cluster of these entries, which messages choose too, or else the first that may
+    /// still exist.
     pub fn locate<'a>(
         &self,
         entries: impl Iterator<Item = (&'a RemotePattern, &'a Sources)>,
     ) -> Option<Location> {
-        let mut unreachable = None;
+        let (mut nearest, mut unreachable) = (None::<&Rc<Link>>, None);
         for (key, sources) in entries {
             let gateway = sources.gateway.and_then(|id| self.directory.get(&id));
             if let Some(link) = gateway.filter(|link| link.is_up.get()) {
-                return Some(Location::Gateway(Rc::clone(link)));
+                let distance = |link: &&Rc<Link>| (link.gateway.round_trip_nanos.get(), link.id);
+                nearest = nearest.into_iter().chain([link]).min_by_key(distance);
+                continue;
             }
             // Another node's memory is older than a complete list from the cluster itself.
             let is_listed = |link: &Rc<Link>| link.gateway.has_listed_streams.get();
@@ -45,7 +57,7 @@ impl Links {
                 unreachable = unreachable.or(Some(&key.cluster));
             }
         }
-        unreachable.cloned().map(Location::Unreachable)
+        nearest.cloned().map(Location::Gateway).or_else(|| unreachable.cloned().map(Location::Unreachable))
     }
 
     /// Only one shard reports these, since all have the same table.
@@ -74,14 +86,15 @@ impl Bus {
             return;
         }
         let key = self.remote_pattern(account, pattern, &link.gateway.cluster);
+        link.gateway.streams_changed_at.set(Some(turn.now));
         self.edit_remote_stream(&key, turn, |sources| {
             if listens {
                 sources.gateway = Some(link.id);
                 sources.is_remembered = true;
             } else if sources.gateway == Some(link.id) {
-                // The interest of a closed link ends too, but its streams remain.
+                // The streams remain if the link has closed, or perhaps just a route of its peer.
                 sources.gateway = None;
-                sources.is_remembered &= !link.is_up.get();
+                sources.is_remembered &= !(link.is_up.get() && link.gateway.has_streams);
             }
         });
     }
@@ -108,15 +121,18 @@ impl Bus {
         }
     }
 
-    /// Forgets the streams of a cluster that its gateway does not announce now.
-    pub(super) fn forget_remote_streams(&mut self, cluster: &str, turn: &mut Turn<'_>) {
+    /// Forgets the streams of a cluster that its gateway does not announce now. With `needs_api`, that
+    /// applies only in the accounts whose API it announces.
+    pub(super) fn forget_remote_streams(&mut self, cluster: &str, needs_api: bool, turn: &mut Turn<'_>) {
         let links = &self.sinks.links;
-        let current = links.outbound_to(cluster).map(|link| link.id);
-        let of_cluster = links.remote_streams.all().inspect(|_| turn.charge(1));
-        let stale: Vec<RemotePattern> = of_cluster
-            .filter(|(key, sources)| {
-                key.cluster == cluster && (current.is_none() || sources.gateway != current)
-            })
+        let (table, current) = (&links.remote_streams, links.outbound_to(cluster).map(|link| link.id));
+        let is_announced = |sources: &Sources| current.is_some() && sources.gateway == current;
+        let has_api =
+            |account| table.of_pattern(account, API_PATTERN).any(|(_, sources)| is_announced(sources));
+        let all = table.all().inspect(|_| turn.charge(1));
+        let stale: Vec<RemotePattern> = all
+            .filter(|(key, sources)| key.cluster == cluster && !is_announced(sources))
+            .filter(|(key, _)| !needs_api || has_api(&key.account))
             .map(|(key, _)| key.clone())
             .collect();
         for key in stale {

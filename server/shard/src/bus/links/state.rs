@@ -38,6 +38,8 @@ pub struct Links {
     /// The prefix that leads to this server, if it has gateways.
     pub reply_prefix: Option<ReplyPrefix>,
     pub recent: RecentInterest,
+    /// The JetStream domain of this server, or empty.
+    pub domain: String,
     pub remote_streams: RemoteStreams,
     /// This server has streams, and knows all those of its cluster.
     pub knows_all_streams: bool,

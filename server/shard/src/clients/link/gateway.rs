@@ -59,6 +59,7 @@ impl LinkClient {
             gateway_url: own,
             gateway_nrp: true,
             gateway_iom: true,
+            has_streams: bus.stream_hooks.is_some(),
             ..InfoExtension::default()
         };
         (info, extension)
@@ -94,9 +95,13 @@ impl LinkClient {
         turn.charge(links.directory.len());
         if info.gateway.is_empty() {
             return Err("the peer's port is not a gateway port".into());
+        } else if info.gateway == links.settings.cluster_name {
+            return check_cluster(&info.gateway, &links.settings).map_err(Into::into);
         } else if info.gateway != expected {
             let [found, expected] = [&info.gateway, expected].map(|name| quoted(name.as_bytes()));
-            return Err(format!("the peer belongs to cluster {found}, and not to {expected}").into());
+            return Err(
+                format!("the dialled server belongs to cluster {found}, and not to {expected}").into()
+            );
         } else if !(extension.gateway_iom && extension.gateway_nrp) {
             return Err("the peer has no interest-only mode: it needs nats-server 2.9 or later".into());
         } else if info.server_name == links.server_name || links.directory.values().any(|link| is_taken(link))
@@ -105,7 +110,8 @@ impl LinkClient {
             return Err(format!("Remote server has a duplicate name: {name}").into());
         }
         self.info = info;
-        self.gateway_urls = endpoints(&extension.gateway_urls);
+        (self.gateway_urls, self.peer_has_streams) =
+            (endpoints(&extension.gateway_urls), extension.has_streams);
         match &self.attempt {
             Some(attempt) => {
                 let connect = Connect {
@@ -174,6 +180,7 @@ impl LinkClient {
                 is_in_supercluster: true,
                 cluster: info.gateway.clone(),
                 hash: NameHash::of(&info.gateway),
+                has_streams: self.peer_has_streams,
                 round_trip_nanos: Cell::new(self.round_trip_nanos),
                 ..GatewayState::default()
             },
@@ -237,6 +244,15 @@ impl LinkClient {
             self.owes_stream_list = false;
             let extension = InfoExtension { streams_listed: true, ..InfoExtension::default() };
             self.send_extended_info(&Info::default(), &extension, bus, turn);
+        }
+    }
+
+    /// A peer without streams withdraws them also when it loses its routes, but then withdraws the API too.
+    pub(super) fn settle_stream_list(&self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(link) = self.link.as_ref().filter(|link| !link.gateway.has_streams) else { return };
+        if link.gateway.streams_changed_at.get().is_some_and(|at| turn.now.since(at) >= LISTING_NANOS) {
+            link.gateway.streams_changed_at.set(None);
+            bus.tell_all_shards(Note::StreamsSettled(link.id), turn);
         }
     }
 

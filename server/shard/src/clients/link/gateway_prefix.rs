@@ -1,5 +1,6 @@
 //! Finds the subject behind a gateway's prefix, to which the permissions of a leaf node also apply.
 
+use crate::bus::links::state::Links;
 use crate::clients::sender::Sender;
 use crate::cluster::gateway::{PREFIX_BYTES, ReplyPrefix};
 use crate::cluster::link::Link;
@@ -15,6 +16,7 @@ const OLD_HASH_BYTES: usize = 4;
 pub(super) fn hides_denied_subject(
     (link, sender): (&Link, &Sender),
     subject: &[u8],
+    links: &Links,
     turn: &mut Turn<'_>,
 ) -> bool {
     let inner = without_prefixes(subject);
@@ -22,8 +24,9 @@ pub(super) fn hides_denied_subject(
         return false;
     }
     turn.charge(link.incoming.steps());
-    !str::from_utf8(inner)
-        .is_ok_and(|inner| link.may_receive(inner) && !sender.denies_local_subject(inner, turn))
+    !str::from_utf8(inner).is_ok_and(|inner| {
+        link.may_receive(inner) && !sender.denies_local_subject(inner, turn) && !links.names_a_cluster(inner)
+    })
 }
 
 #[inline]

@@ -106,6 +106,7 @@ impl LinkClient {
             origin,
             queues: head.queues,
             serves_all_groups: sender == Sender::WithoutChoice,
+            is_returned: sender == Sender::ThisServer,
             reply_prefix,
             ..Source::LOCAL
         };
@@ -169,7 +170,7 @@ impl LinkClient {
             self.complain(line, bus, turn);
             return false;
         }
-        if hides_denied_subject((link, &self.sender), head.subject, turn) {
+        if hides_denied_subject((link, &self.sender), head.subject, &bus.sinks.links, turn) {
             self.sender.deny_publish("Subject", head.subject, bus, turn);
             return false;
         }
@@ -207,8 +208,11 @@ impl LinkClient {
         }
         turn.charge(link.incoming.steps());
         let text = subjects.text(self.last_subject);
-        if link.may_receive(text) && !(text.starts_with('$') && self.sender.denies_local_subject(text, turn))
-        {
+        let mut is_barred = || {
+            self.sender.denies_local_subject(text, turn)
+                || link.is_leaf() && bus.sinks.links.names_a_cluster(text)
+        };
+        if link.may_receive(text) && !(text.starts_with('$') && is_barred()) {
             return Some((account, self.last_subject));
         }
         if !link.is_trusted {
@@ -271,6 +275,8 @@ fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
         reserved::is_server_only(reply) || reply.starts_with(b"$SYS.REQ.") || task_of(reply).is_some()
     };
     pulls && !is_permitted(link, subject)
+        // One prefix is gone already. The next server would remove another, and trust what it hid.
+        || without_prefixes(head.reply).len() < head.reply.len()
         || head.reply.starts_with(b"$") && is_reserved(head.reply)
         || split_delivery_reply(head.reply)
             .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(link, shown))

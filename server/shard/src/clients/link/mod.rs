@@ -120,6 +120,7 @@ pub struct LinkClient {
     established_at: Nanos,
     /// The peer of this inbound gateway waits to hear that all streams were announced.
     owes_stream_list: bool,
+    peer_has_streams: bool,
     /// A leaf node has measured the round trip before its login.
     was_pinged: bool,
     /// The link ended with an error that an early reconnect would repeat.
@@ -153,6 +154,7 @@ impl LinkClient {
             gateway_urls: Vec::new(),
             established_at: Nanos(0),
             owes_stream_list: false,
+            peer_has_streams: false,
             was_pinged: false,
             is_fatal: false,
             account: None,
@@ -363,6 +365,7 @@ impl LinkClient {
     pub fn tick(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.expire_gateway_replies(self.sender.id, turn.now);
         self.complete_stream_list(bus, turn);
+        self.settle_stream_list(bus, turn);
         let (liveness, id) = (self.liveness(&bus.sinks.links.settings), self.sender.id);
         let Some(receiver) = bus.sinks.delivery.receivers.get(id).filter(|receiver| receiver.open) else {
             return;

@@ -237,7 +237,9 @@ impl LinkClient {
             (Phase::Confirmation, Some(id)) => self.begin_sending(id, bus, turn),
             (Phase::Confirmation, _) if self.is_gateway => self.establish_gateway(bus, turn),
             (Phase::Confirmation, _) if self.sender.is_route => {
-                if !self.begin_compression(&self.route_info(bus), bus, turn) {
+                // The coordinator closes a route that has led back to this server.
+                let is_own = self.info.server_id == bus.identity.server_id;
+                if is_own || !self.begin_compression(&self.route_info(bus), bus, turn) {
                     self.claim_place(None, bus, turn);
                 }
             }

@@ -112,7 +112,7 @@ pub const RULES: &[Rule] = &[
         severity: Severity::Warning,
         kind: Kind::Fault,
         advice: "See the gateways with `ringbolt top nodes`, and the streams in the log.",
-        runbook: "docs/guides/regions.md#when-a-region-is-unreachable",
+        runbook: "docs/guides/regions.md#streams",
         check: remote_streams,
     },
     Rule {

@@ -124,7 +124,8 @@ fn an_idle_leader_with_a_full_disk_repeats_a_failed_transfer() {
         cluster.kill(successor);
         cluster.heal();
         cluster.nodes[leader].disk.capacity = Some(0);
-        cluster.send(leader, "S.last", "", "");
+        // The message is too large for the space that the log has reserved.
+        cluster.send(leader, "S.last", "", &"x".repeat(256 << 10));
         cluster.pass(5 * SECOND);
         assert_ne!(cluster.leader("S"), leader);
     });
