@@ -51,8 +51,11 @@ impl Variant {
             let label = if text.is_empty() { "ringbolt".to_owned() } else { format!("ringbolt {text}") };
             return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, profile: None });
         };
-        let known = Dialect::named(dialect)
-            .ok_or_else(|| format!("'{dialect}' is not a dialect: native, nats, redis, mqtt or raw"))?;
+        let known = Dialect::named(dialect).ok_or_else(|| {
+            format!(
+                "'{dialect}' is not a dialect: native, nats, redis, mqtt, mqtt-qos1, mqtt-sessions or raw"
+            )
+        })?;
         let address = address.parse().map_err(|_| format!("'{address}' is not an address: write IP:PORT"))?;
         let program =
             line.split_whitespace().next().ok_or("the variant needs a server command after its address")?;

@@ -51,7 +51,15 @@ fn check_dialect(workload: &Workload) -> Result<(), String> {
         Dialect::Redis | Dialect::Mqtt if !plain => {
             Err("the Redis and MQTT dialects support only --workload pubsub, fanout or sink".into())
         }
-        Dialect::Redis | Dialect::Mqtt => Ok(()),
+        Dialect::MqttQos1 | Dialect::MqttSessions
+            if !matches!(workload.kind, Kind::PubSub | Kind::FanOut) =>
+        {
+            Err("MQTT with QoS 1 supports only --workload pubsub or fanout".into())
+        }
+        Dialect::MqttSessions if !workload.transport.is_plain() => {
+            Err("--dialect mqtt-sessions does not support TLS".into())
+        }
+        Dialect::Redis | Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => Ok(()),
         Dialect::Raw if matches!(workload.kind, Kind::Queue | Kind::Sink) => {
             Err("--dialect raw does not support --workload queue or sink".into())
         }

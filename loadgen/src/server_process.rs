@@ -34,6 +34,7 @@ pub enum Door {
     Native,
     NativeUnix,
     Nats,
+    Mqtt,
 }
 
 impl Door {
@@ -43,8 +44,11 @@ impl Door {
             (Dialect::Native, false) => Ok(Door::Native),
             (Dialect::Native, true) => Ok(Door::NativeUnix),
             (Dialect::Nats, false) => Ok(Door::Nats),
-            (Dialect::Nats, true) => Err("--unix requires --dialect native".to_owned()),
-            (Dialect::Redis | Dialect::Mqtt | Dialect::Raw, _) => {
+            (Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions, false) => Ok(Door::Mqtt),
+            (Dialect::Nats | Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions, true) => {
+                Err("--unix requires --dialect native".to_owned())
+            }
+            (Dialect::Redis | Dialect::Raw, _) => {
                 Err("--address is required: ringbolt-server does not support this dialect".to_owned())
             }
         }
@@ -99,6 +103,9 @@ impl ServerProcess {
         if door == Door::NativeUnix {
             command.arg("--native-unix").arg(&socket);
         }
+        if door == Door::Mqtt {
+            command.args(["--mqtt", "127.0.0.1:0"]);
+        }
         if transport.websocket {
             command.args(["--websocket", "127.0.0.1:0"]);
         }
@@ -119,6 +126,7 @@ impl ServerProcess {
         let key = match door {
             _ if transport.websocket => "websocket",
             Door::Nats => "nats",
+            Door::Mqtt => "mqtt",
             Door::Native | Door::NativeUnix => "native",
         };
         let tcp = server.await_until(|| read_port(&ports_file, key))?;

@@ -10,9 +10,10 @@ const REDIS: &[u8] = b"*3\r\n$9\r\nsubscribe\r\n$6\r\nrb.0.m\r\n:1\r\n*2\r\n$4\r
     *3\r\n$7\r\nmessage\r\n$6\r\nrb.0.m\r\n$5\r\nhello\r\n\
     *4\r\n$8\r\npmessage\r\n$6\r\nrb.*.m\r\n$6\r\nrb.1.m\r\n$2\r\nhi\r\n";
 
-/// CONNACK, SUBACK, PINGRESP, two messages of `rb/0/m`, one of them with a length of two bytes.
+/// CONNACK, SUBACK, PINGRESP, PUBACK, and messages of `rb/0/m`: one with QoS 1, one with a longer length.
 fn mqtt() -> Vec<u8> {
     let mut stream = b"\x20\x02\0\0\x90\x03\0\x01\0\xd0\0\x30\x0d\0\x06rb/0/mhello".to_vec();
+    stream.extend_from_slice(b"\x40\x02\0\x01\x32\x0c\0\x06rb/0/m\0\x07hi");
     stream.extend_from_slice(b"\x30\x88\x02\0\x06rb/0/m");
     stream.extend_from_slice(&[7; 256]);
     stream

@@ -68,9 +68,12 @@ pub const ACCEPTED: &str = "Ringbolt-Accepted";
 pub const DELIVERED: &str = "Ringbolt-Delivered";
 /// The error text from the group member that failed the message of a dead letter.
 pub const ERROR: &str = "Ringbolt-Error";
+/// Marks the live copy of an MQTT message that persistent sessions get from the store.
+#[doc(hidden)]
+pub const MQTT_STORED: &str = "Ringbolt-Mqtt-Stored";
 
 /// Headers that only the server may set. It removes them from published messages.
-const OWNED: [&str; 11] = [
+const OWNED: [&str; 12] = [
     DELIVERIES,
     REPLY,
     SUBJECT,
@@ -82,6 +85,7 @@ const OWNED: [&str; 11] = [
     GATHERED,
     REQUEST_INFO,
     PUBLISHER,
+    MQTT_STORED,
 ];
 /// Each name in `OWNED` has one of these words before a dash. Both end in `t`, which the search checks first.
 const OWNED_WORDS: [&[u8]; 2] = [b"ringbolt", b"nats-request"];

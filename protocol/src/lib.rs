@@ -20,6 +20,8 @@ pub mod duration;
 pub mod error;
 pub mod headers;
 pub mod limits;
+#[doc(hidden)]
+pub mod mqtt;
 pub mod native;
 pub mod nats;
 pub mod proxy;

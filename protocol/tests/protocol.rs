@@ -4,6 +4,7 @@ mod checks;
 mod document;
 mod encoding;
 mod golden;
+mod mqtt;
 mod nats;
 mod nats_client;
 mod nats_link;

@@ -9,6 +9,7 @@ mod harness;
 mod identity;
 mod manual;
 mod monitoring;
+mod mqtt;
 mod nats_command;
 mod nats_differential;
 mod nats_files;

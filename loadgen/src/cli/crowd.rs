@@ -3,6 +3,7 @@
 use super::run::{resolve, words};
 use super::transport::TransportArgs;
 use crate::crowd::Plan;
+use crate::dialect::Dialect;
 use crate::parse::parse_time;
 use crate::trial::ServerPlan;
 use clap::{Args, value_parser};
@@ -42,6 +43,9 @@ pub struct CrowdArgs {
 impl CrowdArgs {
     pub fn plan(&self) -> Result<Plan, String> {
         let dialect = self.transport.dialect();
+        if dialect == Dialect::MqttSessions {
+            return Err("crowd does not support --dialect mqtt-sessions: use mqtt-qos1".to_owned());
+        }
         Ok(Plan {
             server: ServerPlan {
                 address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,

@@ -8,6 +8,8 @@ use ringbolt_protocol::native::batch::Messages;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Incoming<'a> {
     Message(Message<'a>),
+    /// An MQTT message with QoS 1, and its packet id.
+    Unacknowledged(u16, Message<'a>),
     /// Several messages of the native dialect, for one subscription.
     Batch(u32, Messages<'a>),
     /// The answer to the barrier: everything sent before is in force.
@@ -39,6 +41,8 @@ pub struct Outgoing<'a> {
     pub subject: &'a str,
     pub reply: Option<&'a str>,
     pub correlation_id: u64,
+    /// Counts the connection's messages. MQTT derives packet ids from it.
+    pub sequence: u32,
     pub timestamp_nanos: u64,
     pub payload_bytes: usize,
     pub priority: Priority,

@@ -24,6 +24,12 @@ pub enum Dialect {
     Redis,
     /// MQTT 3.1.1, quality of service 0.
     Mqtt,
+    /// MQTT 3.1.1, quality of service 1, with clean sessions.
+    #[serde(rename = "mqtt-qos1")]
+    MqttQos1,
+    /// MQTT 3.1.1, quality of service 1, with persistent sessions, which are deleted after the run.
+    #[serde(rename = "mqtt-sessions")]
+    MqttSessions,
     /// Length-prefixed frames for the baseline relay (`ringbolt-loadgen limit`).
     Raw,
 }
@@ -39,7 +45,7 @@ impl Dialect {
             Dialect::Native => 7700,
             Dialect::Nats => 4222,
             Dialect::Redis => 6379,
-            Dialect::Mqtt => 1883,
+            Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => 1883,
             Dialect::Raw => 7799,
         }
     }
@@ -49,7 +55,8 @@ impl Dialect {
         match self {
             Dialect::Native => native::greet(out),
             Dialect::Nats => nats::greet(out),
-            Dialect::Mqtt => mqtt::greet(out),
+            Dialect::Mqtt | Dialect::MqttQos1 => mqtt::greet(out),
+            Dialect::MqttSessions => mqtt::start_session(out),
             Dialect::Redis | Dialect::Raw => {}
         }
     }
@@ -66,7 +73,8 @@ impl Dialect {
             Dialect::Native => native::subscribe(subscription, pattern, group, out),
             Dialect::Nats => nats::subscribe(subscription, pattern, group, out),
             Dialect::Redis => redis::subscribe(pattern, out),
-            Dialect::Mqtt => mqtt::subscribe(pattern, out),
+            Dialect::Mqtt => mqtt::subscribe(pattern, 0, out),
+            Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::subscribe(pattern, 1, out),
             Dialect::Raw => {}
         }
     }
@@ -77,7 +85,7 @@ impl Dialect {
             Dialect::Native => native::barrier(out),
             Dialect::Nats => out.extend_from_slice(b"PING\r\n"),
             Dialect::Redis => redis::barrier(out),
-            Dialect::Mqtt => mqtt::barrier(out),
+            Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::barrier(out),
             Dialect::Raw => {}
         }
     }
@@ -86,7 +94,7 @@ impl Dialect {
         match self {
             Dialect::Native => native::pong(out),
             Dialect::Nats => out.extend_from_slice(b"PONG\r\n"),
-            Dialect::Redis | Dialect::Mqtt | Dialect::Raw => {}
+            Dialect::Redis | Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions | Dialect::Raw => {}
         }
     }
 
@@ -97,7 +105,8 @@ impl Dialect {
             Dialect::Native => native::publish_head(message, out),
             Dialect::Nats => nats::publish_head(message, out),
             Dialect::Redis => redis::publish_head(message, out),
-            Dialect::Mqtt => mqtt::publish_head(message, out),
+            Dialect::Mqtt => mqtt::publish_head(message, false, out),
+            Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::publish_head(message, true, out),
             Dialect::Raw => raw::publish_head(message, out),
         }
     }
@@ -115,7 +124,7 @@ impl Dialect {
             Dialect::Native => native::parse(input),
             Dialect::Nats => nats::parse(input),
             Dialect::Redis => redis::parse(input),
-            Dialect::Mqtt => mqtt::parse(input),
+            Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::parse(input),
             Dialect::Raw => raw::parse(input),
         }
     }

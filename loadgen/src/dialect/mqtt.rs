@@ -1,10 +1,13 @@
-//! MQTT 3.1.1 at quality of service 0, the client's side. A subject's dots become the slashes of a topic.
+//! The client's side of MQTT 3.1.1, with QoS 0 or 1. A subject's dots become the slashes of a topic.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 const CONNECT: u8 = 0x10;
 const CONNACK: u8 = 0x20;
 const PUBLISH: u8 = 0x30;
+const QOS_1: u8 = 0x02;
+const PUBACK: u8 = 0x40;
 const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
 const PINGREQ: u8 = 0xc0;
@@ -13,20 +16,50 @@ const CLEAN_SESSION: u8 = 2;
 /// A remaining length takes at most so many bytes (section 2.2.3).
 const LENGTH_BYTES_MAX: usize = 4;
 
+/// The persistent sessions that this process has started and not deleted.
+static SESSIONS: AtomicU32 = AtomicU32::new(0);
+
 pub(super) fn greet(out: &mut Vec<u8>) {
+    // The server makes up a client id.
+    connect("", CLEAN_SESSION, out);
+}
+
+pub(super) fn start_session(out: &mut Vec<u8>) {
+    connect(&client_id(SESSIONS.fetch_add(1, Ordering::Relaxed)), 0, out);
+}
+
+/// For each session that was started, the CONNECT that deletes it.
+pub(crate) fn session_deletions() -> impl Iterator<Item = Vec<u8>> {
+    (0..SESSIONS.swap(0, Ordering::Relaxed)).map(|number| {
+        let mut out = Vec::new();
+        connect(&client_id(number), CLEAN_SESSION, &mut out);
+        out
+    })
+}
+
+fn client_id(number: u32) -> String {
+    format!("loadgen-{}-{number}", std::process::id())
+}
+
+fn connect(client_id: &str, flags: u8, out: &mut Vec<u8>) {
     let mut body = Vec::new();
     put_text(b"MQTT", &mut body);
-    // Level 4 is 3.1.1; no keep-alive; the server makes up a client identifier.
-    body.extend_from_slice(&[4, CLEAN_SESSION, 0, 0]);
-    put_text(b"", &mut body);
+    // Level 4 is 3.1.1, and there is no keep-alive.
+    body.extend_from_slice(&[4, flags, 0, 0]);
+    put_text(client_id.as_bytes(), &mut body);
     put_packet(CONNECT, &body, out);
 }
 
-pub(super) fn subscribe(pattern: &str, out: &mut Vec<u8>) {
+#[inline]
+pub(crate) fn acknowledge(id: u16, out: &mut Vec<u8>) {
+    put_packet(PUBACK, &id.to_be_bytes(), out);
+}
+
+pub(super) fn subscribe(pattern: &str, qos: u8, out: &mut Vec<u8>) {
     let filter = pattern.replace('.', "/").replace('*', "+");
     let mut body = vec![0, 1];
     put_text(filter.as_bytes(), &mut body);
-    body.push(0);
+    body.push(qos);
     put_packet(SUBSCRIBE, &body, out);
 }
 
@@ -36,17 +69,21 @@ pub(super) fn barrier(out: &mut Vec<u8>) {
 }
 
 #[inline]
-pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
-    out.push(PUBLISH);
-    put_length(2 + message.subject.len() + message.payload_bytes, out);
+pub(super) fn publish_head(message: &Outgoing<'_>, has_qos_1: bool, out: &mut Vec<u8>) {
+    out.push(if has_qos_1 { PUBLISH | QOS_1 } else { PUBLISH });
+    put_length(2 + 2 * usize::from(has_qos_1) + message.subject.len() + message.payload_bytes, out);
     out.extend_from_slice(&(message.subject.len() as u16).to_be_bytes());
     out.extend(message.subject.bytes().map(|byte| if byte == b'.' { b'/' } else { byte }));
+    if has_qos_1 {
+        let id = 1 + message.sequence % u32::from(u16::MAX);
+        out.extend_from_slice(&(id as u16).to_be_bytes());
+    }
 }
 
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
-    let known = matches!(kind & 0xf0, CONNACK | PUBLISH | SUBACK | PINGRESP);
+    let known = matches!(kind & 0xf0, CONNACK | PUBLISH | PUBACK | SUBACK | PINGRESP);
     if !known {
         return Err(format!("unexpected MQTT packet type: {kind:#04x}"));
     }
@@ -54,21 +91,27 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let consumed = 1 + length_bytes + length;
     let Some(body) = input.get(1 + length_bytes..consumed) else { return Ok(None) };
     let incoming = match kind & 0xf0 {
-        PUBLISH => message(body)?,
+        PUBLISH => message(body, kind & QOS_1 != 0)?,
         PINGRESP => Incoming::InForce,
         CONNACK if body.get(1) != Some(&0) => Incoming::Closing("the connection was refused"),
+        SUBACK if body.last() == Some(&0x80) => Incoming::Refused("the subscription was refused"),
         _ => Incoming::Other,
     };
     Ok(Some((incoming, consumed)))
 }
 
 #[inline]
-fn message(body: &[u8]) -> Result<Incoming<'_>, String> {
+fn message(body: &[u8], has_qos_1: bool) -> Result<Incoming<'_>, String> {
     let wrong = || "not an MQTT message".to_owned();
     let (length, rest) = body.split_first_chunk::<2>().ok_or_else(wrong)?;
     let (topic, payload) = rest.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(wrong)?;
     let subject = number_of(topic, b'/').ok_or_else(wrong)?;
-    Ok(Incoming::Message(Message { subscription: subject + 1, reply: None, correlation_id: 0, payload }))
+    let message = Message { subscription: subject + 1, reply: None, correlation_id: 0, payload };
+    if !has_qos_1 {
+        return Ok(Incoming::Message(message));
+    }
+    let (id, payload) = payload.split_first_chunk().ok_or_else(wrong)?;
+    Ok(Incoming::Unacknowledged(u16::from_be_bytes(*id), Message { payload, ..message }))
 }
 
 fn put_packet(kind: u8, body: &[u8], out: &mut Vec<u8>) {

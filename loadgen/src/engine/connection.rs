@@ -19,6 +19,8 @@ pub struct Connection {
     pub node: Option<usize>,
     pub stage: Stage,
     pub outbound: Vec<u8>,
+    /// Its single messages so far, wrapping.
+    pub published: u32,
     pub wire: Option<Box<Wire>>,
     pub sending: bool,
     pub receiving: bool,
@@ -35,6 +37,7 @@ impl Connection {
             node,
             stage: Stage::Connecting,
             outbound: Vec::new(),
+            published: 0,
             wire: None,
             sending: false,
             receiving: false,

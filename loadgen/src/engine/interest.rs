@@ -89,6 +89,7 @@ impl Probe {
             subject,
             reply: None,
             correlation_id: 0,
+            sequence: 0,
             timestamp_nanos: 0,
             payload_bytes: payload.len(),
             priority: Priority::Normal,
@@ -125,7 +126,9 @@ impl Probe {
                     self.heard.extend(payload.try_into().map(|node| (round, usize::from_le_bytes(node))));
                 };
                 match incoming {
-                    Incoming::Message(message) => hear(message.subscription, message.payload),
+                    Incoming::Message(message) | Incoming::Unacknowledged(_, message) => {
+                        hear(message.subscription, message.payload)
+                    }
                     Incoming::Batch(round, messages) => messages.payloads().for_each(|one| hear(round, one)),
                     Incoming::InForce => is_confirmed = true,
                     Incoming::Ping => self.dialect.pong(&mut self.out),

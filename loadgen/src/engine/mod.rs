@@ -9,6 +9,7 @@ mod names;
 mod pacer;
 pub mod recorder;
 mod roles;
+mod sessions;
 mod shared;
 mod shm;
 mod state;
@@ -94,7 +95,9 @@ pub fn run(
         reporter.connected();
     }
     let outcome = supervise(&workload, &shared, window, server_pid, reporter);
-    let recorder = connected.and(join(threads, window))?;
+    let (recorder, deleted) = (connected.and(join(threads, window)), sessions::delete(address));
+    let recorder = recorder?;
+    deleted?;
     let mut outcome = outcome?;
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);

@@ -5,7 +5,7 @@ use super::names::Names;
 use super::recorder::{Recorder, Window};
 use super::roles::{Next, Role};
 use super::shared::Shared;
-use crate::dialect::{Dialect, Incoming, Message, Outgoing};
+use crate::dialect::{Dialect, Incoming, Message, Outgoing, mqtt};
 use crate::payload::{Pattern, Stamp};
 use crate::sequence::Spread;
 use crate::workload::{self, Kind, Workload};
@@ -139,11 +139,13 @@ impl State {
             subject: &self.names.subjects[subject as usize],
             reply,
             correlation_id: if asks { u64::from(sequence) + 1 } else { 0 },
+            sequence: connection.published,
             timestamp_nanos: self.unix_epoch_nanos + now,
             payload_bytes,
             priority: self.workload.lane(subject),
             key: self.workload.members.key_of(sequence),
         };
+        connection.published = connection.published.wrapping_add(1);
         self.dialect.publish_head(&outgoing, out);
         let stamp = Stamp { intended, lateness: now.saturating_sub(intended), sequence, publisher };
         stamp.write(subject, payload_bytes, &self.pattern, out);
@@ -298,6 +300,14 @@ impl State {
     fn incoming(&mut self, index: u32, incoming: &Incoming<'_>, now: u64) {
         match incoming {
             Incoming::Message(message) => self.message(index, message, now),
+            Incoming::Unacknowledged(id, message) => {
+                let out = &mut self.connections[index as usize].outbound;
+                let before = out.len();
+                mqtt::acknowledge(*id, out);
+                self.backlog_bytes += out.len() - before;
+                self.mark(index);
+                self.message(index, message, now);
+            }
             Incoming::Batch(subscription, messages) => {
                 for payload in messages.payloads() {
                     let message =
@@ -416,6 +426,7 @@ impl State {
             subject: reply,
             reply: None,
             correlation_id: message.correlation_id,
+            sequence: 0,
             timestamp_nanos: self.unix_epoch_nanos + now,
             payload_bytes: message.payload.len(),
             priority: Priority::Normal,

@@ -59,6 +59,7 @@ impl State {
             subject: &reply,
             reply: None,
             correlation_id: 0,
+            sequence: 0,
             timestamp_nanos: self.unix_epoch_nanos + now,
             payload_bytes: words.len(),
             priority: Priority::Normal,

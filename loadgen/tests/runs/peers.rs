@@ -47,6 +47,19 @@ fn mosquitto_is_driven_by_the_same_load() {
     }
 }
 
+#[test]
+fn ringbolt_is_driven_over_mqtt_with_each_qos() {
+    let store = tempfile::tempdir().expect("a temporary directory");
+    let flags =
+        format!("--server-flags=--streams-directory {} --mqtt-in-flight-max 4", store.path().display());
+    for dialect in ["mqtt", "mqtt-qos1", "mqtt-sessions"] {
+        let load =
+            ["--dialect", dialect, "-p", "2", "-s", "2", "--closed", "--window", "16", "--quiet", &flags];
+        let finished = loadgen(&[&load[..], &["-d", "300ms", "--warm-up", "100ms"], &WHATEVER_RATE].concat());
+        assert_eq!(finished.code, Some(0), "{dialect}\n{}\n{}", finished.stdout, finished.stderr);
+    }
+}
+
 /// Stopped by its pid, whatever happens.
 struct Relay(Child);
 

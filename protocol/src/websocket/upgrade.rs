@@ -15,6 +15,8 @@ pub const HEADERS_MAX: usize = 64;
 /// Appended to the client's key before it is hashed for `Sec-WebSocket-Accept`.
 const KEY_END: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
+/// The subprotocol of MQTT clients.
+const MQTT: &str = "mqtt";
 /// Maximum number of proxy hops read from `X-Forwarded-For`.
 const HOPS_MAX: usize = 16;
 
@@ -65,8 +67,8 @@ pub struct Request<'h> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Upgrade {
     pub subprotocol: Subprotocol,
-    /// The client offered this subprotocol, so the response must name it. Browsers fail if none is selected.
-    names_subprotocol: bool,
+    /// The offered subprotocol that the response names. Browsers fail if none is selected.
+    named: Option<&'static str>,
     /// Neither side masks its frames.
     pub unmasked: bool,
     /// The client is a browser, so messages should be short.
@@ -179,6 +181,11 @@ impl<'h> Request<'h> {
         hops.into_iter().rev().take(HOPS_MAX).map_while(address).collect()
     }
 
+    #[doc(hidden)]
+    pub fn offers_mqtt(&self) -> bool {
+        self.elements("Sec-WebSocket-Protocol").any(|name| name == MQTT)
+    }
+
     /// The value of a cookie.
     pub fn cookie(&self, name: &str) -> Option<&'h str> {
         let lines = self.lines("Cookie").filter_map(|line| std::str::from_utf8(line).ok());
@@ -194,8 +201,8 @@ impl<'h> Request<'h> {
         if self.method != "GET" {
             return Err(Refusal::Method);
         }
-        // nats-server uses these paths for MQTT and leaf nodes. A caller that accepts leaf nodes changes the
-        // path first.
+        // nats-server uses these paths for MQTT and leaf nodes. A caller that accepts them changes the path
+        // first.
         if self.path.ends_with("/mqtt") || self.path.ends_with("/leafnode") {
             return Err(Refusal::Path);
         }
@@ -225,7 +232,7 @@ impl<'h> Request<'h> {
         };
         Ok(Upgrade {
             subprotocol: offered.unwrap_or(by_path),
-            names_subprotocol: offered.is_some(),
+            named: offered.map(Subprotocol::name),
             unmasked: self.value("Nats-No-Masking") == Some("true"),
             browser: self.value("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/")),
             compression: rules.compression
@@ -247,15 +254,21 @@ pub fn accept(key: &str) -> [u8; 28] {
 }
 
 impl Upgrade {
+    /// Makes the response that for an MQTT client.
+    #[doc(hidden)]
+    pub fn choose_mqtt(&mut self, request: &Request<'_>) {
+        self.named = request.offers_mqtt().then_some(MQTT);
+    }
+
     /// Appends the `101 Switching Protocols` response, which completes the handshake.
     pub fn answer(&self, rules: &Rules, out: &mut Vec<u8>) {
         out.extend_from_slice(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n");
         out.extend_from_slice(b"Connection: Upgrade\r\nSec-WebSocket-Accept: ");
         out.extend_from_slice(&self.accept);
         out.extend_from_slice(b"\r\n");
-        if self.names_subprotocol {
+        if let Some(name) = self.named {
             out.extend_from_slice(b"Sec-WebSocket-Protocol: ");
-            out.extend_from_slice(self.subprotocol.name().as_bytes());
+            out.extend_from_slice(name.as_bytes());
             out.extend_from_slice(b"\r\n");
         }
         if self.compression {

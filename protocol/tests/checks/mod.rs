@@ -1,5 +1,6 @@
 //! Properties shared by the tests and the fuzz targets.
 
+pub mod mqtt_decode;
 pub mod native_decode;
 pub mod nats_client;
 pub mod nats_link;

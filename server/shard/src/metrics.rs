@@ -66,6 +66,10 @@ macro_rules! counters {
 counters! {
     "Connections" {
         Gauge "connections", "Open client connections." => Connections;
+        Gauge "mqtt_connections", "Open MQTT connections." => MqttConnections;
+        Counter "mqtt_takeovers", "MQTT connections closed because another one had their client id." => MqttTakeovers;
+        Counter "mqtt_store_failures",
+            "Requests for MQTT sessions or messages that the store refused or did not answer in time." => MqttStoreFailures;
         Gauge "shm_connections", "Connections that have shared memory." => ShmConnections;
         Counter "shm_declined", "Requests for shared memory that the server declined." => ShmDeclined;
         Counter "shm_wakeups",
@@ -170,6 +174,8 @@ counters! {
             DropsMeshFull by "mesh_full": "The queue to another shard was full.",
             DropsNativeLimits by "native_limits":
                 "The message cannot be represented in the subscriber's native protocol.",
+            DropsMqttLimits by "mqtt_limits":
+                "The subject is not valid as an MQTT topic, or the packet exceeds the client's limit.",
             DropsStreamReceivers by "stream_receivers":
                 "A consumer's delivery subject matched more than 256 subscriptions on one shard.",
             DropsNoQueueMember by "no_queue_member":

@@ -64,9 +64,14 @@ impl Event {
         (data["account"], data["method"], data["issuer"]) =
             (json!(client.account), json!(client.method), json!(client.issuer));
         let tls = client.secured.as_ref();
+        let dialect = match client.dialect {
+            _ if client.is_mqtt => "mqtt",
+            Dialect::Nats => "nats",
+            Dialect::Native => "native",
+        };
         data[CONNECTION] = json!({
             "cid": client.number, "port": client.peer.map(|peer| peer.port()), "name": client.name,
-            "dialect": if client.dialect == Dialect::Nats { "nats" } else { "native" },
+            "dialect": dialect,
             "transport": format!("{:?}", client.transport).to_lowercase(),
             "expires": client.expires.map(timestamp::text), "tls": tls.map(|tls| &tls.version),
             "spki_sha256": tls.and_then(|tls| tls.certificates.first()).map(|own| &own.spki_sha256),

@@ -37,6 +37,11 @@ impl CalloutRequest {
     ) -> SystemMessage {
         let (credentials, program) = (&login.credentials, &login.program);
         let own_xkey = if self.xkey.is_empty() { String::new() } else { server.xkey.public_key() };
+        let client_type = match login.transport {
+            _ if login.is_mqtt => "mqtt",
+            Transport::WebSocket => "websocket",
+            _ => "nats",
+        };
         let mut nats = json!({
             "server_id": {
                 "name": server.name, "host": server.host, "id": server.id, "version": COMPATIBLE_VERSION,
@@ -48,7 +53,7 @@ impl CalloutRequest {
                 "user": sentinel.map_or(credentials.name(), |user| &user.sub),
                 "kind": if login.is_leaf { "Leafnode" } else { "Client" },
                 "name_tag": sentinel.map(|user| &user.name), "tags": sentinel.map(|user| &user.nats.tags),
-                "type": if login.transport == Transport::WebSocket { "websocket" } else { "nats" },
+                "type": client_type, "mqtt_id": login.is_mqtt.then_some(&program.name),
                 "nonce": std::str::from_utf8(&login.challenge).ok().filter(|_| !credentials.sig.is_empty()),
             },
             "connect_opts": {

@@ -48,6 +48,9 @@ pub(super) fn secured(
     if listening.websocket.is_some() && config.websocket.is_none() {
         return wrong("websocket", "removing the WebSocket listener requires a restart");
     }
+    if listening.mqtt.address.is_some() != config.mqtt.address.is_some() {
+        return wrong("mqtt", "adding or removing the MQTT listener requires a restart");
+    }
     if config.access.by_certificate != listening.access.by_certificate {
         return wrong("verify_and_map", "changing how clients are identified requires a restart");
     }
@@ -79,6 +82,7 @@ pub(super) fn secured(
             Listener::Cluster => sources.sections(Section::ClusterTls).next(),
             Listener::Leaf => sources.sections(Section::LeafTls).next(),
             Listener::Gateway => sources.sections(Section::GatewayTls).next(),
+            Listener::Mqtt => sources.sections(Section::MqttTls).next(),
             _ => None,
         };
         let own = own.unwrap_or(sources);

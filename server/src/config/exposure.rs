@@ -2,6 +2,7 @@
 
 use super::{ClientCertificates, Config, ConfigError, Listener};
 use ringbolt_shard::Transport;
+use ringbolt_shard::auth::ConnectionType;
 use std::net::SocketAddr;
 
 /// Why a listener that other hosts can reach is unsafe.
@@ -23,6 +24,7 @@ impl Config {
             Listener::Cluster => self.links.cluster,
             Listener::Leaf => self.links.leaf,
             Listener::Gateway => self.links.gateway,
+            Listener::Mqtt => self.mqtt.address,
         }
     }
 
@@ -63,6 +65,7 @@ impl Config {
         !self.tls.is_empty()
             || self.links.has_secrets()
             || self.access.required(Transport::WebSocket)
+            || self.access.required(ConnectionType::MQTT)
             || self.security.audit.is_some()
             || self.security.admin.exist()
             || self.security.otlp.as_ref().is_some_and(|otlp| !otlp.headers.is_empty())
@@ -73,7 +76,12 @@ impl Config {
         let tls = self.tls.get(&listener).filter(|tls| !tls.is_optional());
         let asks = match listener {
             Listener::Native | Listener::Nats => self.access.asks_everyone(Transport::Tcp),
-            Listener::WebSocket => self.access.asks_everyone(Transport::WebSocket),
+            Listener::WebSocket => {
+                self.access.asks_everyone(Transport::WebSocket)
+                    && (self.mqtt.address.is_none()
+                        || self.access.asks_everyone(ConnectionType::MQTT_WEBSOCKET))
+            }
+            Listener::Mqtt => self.access.asks_everyone(ConnectionType::MQTT),
             Listener::Admin => self.security.admin.exist(),
             Listener::Cluster => self.links.routes_need_login(),
             Listener::Leaf => self.leaves_need_login(),

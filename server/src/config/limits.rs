@@ -104,6 +104,7 @@ impl Config {
             ping_interval_nanos: self.ping_interval_nanos,
             websocket_hello_timeout_nanos: self.websocket.as_ref().and_then(|own| own.hello_timeout_nanos),
             websocket_ping_interval_nanos: self.websocket.as_ref().and_then(|own| own.ping_interval_nanos),
+            mqtt: self.mqtt.limits.clone(),
             ping_outstanding_max: self.ping_outstanding_max as u8,
             drain_nanos_max: self.drain_nanos_max,
             lame_duck_grace_nanos: self.lame_duck_grace_nanos,

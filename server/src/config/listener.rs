@@ -9,10 +9,11 @@ pub enum Listener {
     Cluster,
     Leaf,
     Gateway,
+    Mqtt,
 }
 
 impl Listener {
-    pub const ALL: [Listener; 7] = [
+    pub const ALL: [Listener; 8] = [
         Listener::Native,
         Listener::Nats,
         Listener::WebSocket,
@@ -20,9 +21,11 @@ impl Listener {
         Listener::Cluster,
         Listener::Leaf,
         Listener::Gateway,
+        Listener::Mqtt,
     ];
     pub const OF_LINKS: [Listener; 3] = [Listener::Cluster, Listener::Leaf, Listener::Gateway];
-    pub const OF_CLIENTS: [Listener; 3] = [Listener::Native, Listener::Nats, Listener::WebSocket];
+    pub const OF_CLIENTS: [Listener; 4] =
+        [Listener::Native, Listener::Nats, Listener::WebSocket, Listener::Mqtt];
 
     /// The key of the setting that holds the listener's address.
     pub fn key(self) -> &'static str {
@@ -34,6 +37,7 @@ impl Listener {
             Listener::Cluster => "cluster",
             Listener::Leaf => "leaf",
             Listener::Gateway => "gateway",
+            Listener::Mqtt => "mqtt",
         }
     }
 }

@@ -10,6 +10,7 @@ mod link_access;
 mod link_url;
 mod links;
 mod listener;
+mod mqtt;
 pub mod nats;
 mod otlp;
 mod parse;

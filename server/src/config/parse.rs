@@ -413,7 +413,7 @@ pub(super) fn parse_size(text: &str) -> Option<usize> {
     usize::try_from(scaled / 10u128.checked_pow(fraction.len() as u32)?).ok()
 }
 
-fn parse_duration(text: &str) -> Option<u64> {
+pub(super) fn parse_duration(text: &str) -> Option<u64> {
     u64::try_from(humantime::parse_duration(text).ok()?.as_nanos()).ok()
 }
 

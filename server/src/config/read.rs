@@ -34,7 +34,9 @@ impl Config {
     }
 
     fn read(read: &mut Reader<'_>, sources: &Sources, (cores, placement): (Vec<usize>, Placement)) -> Config {
-        let ([native, nats, admin], native_unix, websocket, mut links, tls) = listeners(read, sources);
+        let mqtt = read.mqtt();
+        let ([native, nats, admin], native_unix, websocket, mut links, tls) =
+            listeners(read, sources, mqtt.address);
         let labels = read.labels();
         links.settings.zone.clone_from(&labels.zone);
         let memory_bytes_max = read.memory("memory_bytes_max", 1 << 20, 1 << 44);
@@ -54,6 +56,7 @@ impl Config {
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),
             websocket,
+            mqtt,
             tls,
             security: read.security(),
             admin,
@@ -117,12 +120,12 @@ impl Config {
 type Listeners =
     ([Option<SocketAddr>; 3], Option<PathBuf>, Option<WebSocket>, Links, BTreeMap<Listener, TlsSettings>);
 
-fn listeners(read: &mut Reader<'_>, sources: &Sources) -> Listeners {
+fn listeners(read: &mut Reader<'_>, sources: &Sources, mqtt: Option<SocketAddr>) -> Listeners {
     let tls = read.tls();
     let [native, nats, admin] = ["native", "nats", "admin"].map(|key| read.optional_address(key));
     let native_unix = read.socket_path("native_unix");
     let websocket = read.websocket(native.is_some() || native_unix.is_some(), &tls);
     let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
-    read.reachable([native, nats, by_websocket, admin], native_unix.is_some());
+    read.reachable([native, nats, by_websocket, mqtt, admin], native_unix.is_some());
     ([native, nats, admin], native_unix, websocket, read.links(&tls, &sources.link_warnings), tls)
 }

@@ -76,7 +76,7 @@ impl Reader<'_> {
         for name in self.list(key) {
             match Listener::OF_CLIENTS.into_iter().find(|listener| listener.key() == name) {
                 Some(listener) => listeners.push(listener),
-                None => self.fail(key, format!("'{name}' is not one of native, nats, websocket")),
+                None => self.fail(key, format!("'{name}' is not one of native, nats, websocket, mqtt")),
             }
         }
         listeners

@@ -32,6 +32,8 @@ impl Config {
         self.access.by_certificate = Transports {
             websocket: maps(Listener::WebSocket),
             plain: maps(Listener::Nats) || maps(Listener::Native),
+            mqtt: maps(Listener::Mqtt),
+            mqtt_websocket: maps(Listener::WebSocket),
         };
         self.add_implicit_system_account();
         self.reserve_certificate_users_for_leaves();
@@ -49,12 +51,16 @@ impl Reader<'_> {
             );
         }
         let [cluster, leaf, gateway] = self.tls_of_links(common.as_ref());
+        // Clients offer ALPN names of their own choice, or none.
+        let mqtt = self.tls_of_listener(("mqtt", Section::MqttTls), common.as_ref());
+        let mqtt = mqtt.map(|tls| TlsSettings { first: HandshakeFirst::Always, ..tls });
         let asks = common
             .iter()
             .chain(&own)
             .chain(&cluster)
             .chain(&leaf)
             .chain(&gateway)
+            .chain(&mqtt)
             .any(|tls| tls.clients != ClientCertificates::Unasked);
         let named = ["admin_operators", "admin_readers"].into_iter().find(|key| !self.list(key).is_empty());
         if !asks && named.is_none() && self.path("tls_crl_file").is_some() {
@@ -73,33 +79,41 @@ impl Reader<'_> {
             self.fail(key, "needs tls_admin = required, and tls_ca_file".to_owned());
         }
         let admin = admin.map(|tls| TlsSettings { clients, pinned_keys: Vec::new(), ..tls.speaking(HTTP) });
-        let all = Listener::ALL.into_iter().zip([native, common, websocket, admin, cluster, leaf, gateway]);
+        let all =
+            Listener::ALL.into_iter().zip([native, common, websocket, admin, cluster, leaf, gateway, mqtt]);
         let on = all.filter(|(listener, _)| self.text(listener.key()) != "off");
         on.filter_map(|(listener, tls)| Some((listener, tls?))).collect()
     }
 
-    /// The TLS settings of the route, leaf and gateway listeners: their own, or else the common ones.
+    /// The TLS settings of a listener that may have a section: its own, or else the common ones.
+    fn tls_of_listener(
+        &mut self,
+        (key, section): (&str, Section),
+        common: Option<&TlsSettings>,
+    ) -> Option<TlsSettings> {
+        let switch = format!("tls_{key}");
+        let is_required = self.choice(&switch, &[("auto", true), ("required", true), ("off", false)]);
+        if self.text(key) == "off" {
+            return None;
+        }
+        let own = self.sections(section, Reader::tls_of_nats).pop();
+        let is_wanted = own.is_some() || self.text(&switch) == "required";
+        let tls = own.unwrap_or(common.filter(|_| is_required).cloned());
+        if is_wanted && tls.is_none() {
+            self.fail(&switch, "needs a certificate and its key".to_owned());
+        }
+        tls.map(|tls| TlsSettings {
+            plain_allowed: false,
+            crl_file: tls.crl_file.or(self.path("tls_crl_file")),
+            ..tls
+        })
+    }
+
+    /// The TLS settings of the route, leaf and gateway listeners.
     fn tls_of_links(&mut self, common: Option<&TlsSettings>) -> [Option<TlsSettings>; 3] {
         let sections =
             [("cluster", Section::ClusterTls), ("leaf", Section::LeafTls), ("gateway", Section::GatewayTls)];
-        let [mut cluster, leaf, mut gateway] = sections.map(|(key, section)| {
-            let switch = format!("tls_{key}");
-            let is_required = self.choice(&switch, &[("auto", true), ("required", true), ("off", false)]);
-            if self.text(key) == "off" {
-                return None;
-            }
-            let own = self.sections(section, Reader::tls_of_nats).pop();
-            let is_wanted = own.is_some() || self.text(&switch) == "required";
-            let tls = own.unwrap_or(common.filter(|_| is_required).cloned());
-            if is_wanted && tls.is_none() {
-                self.fail(&switch, "needs a certificate and its key".to_owned());
-            }
-            tls.map(|tls| TlsSettings {
-                plain_allowed: false,
-                crl_file: tls.crl_file.or(self.path("tls_crl_file")),
-                ..tls
-            })
-        });
+        let [mut cluster, leaf, mut gateway] = sections.map(|names| self.tls_of_listener(names, common));
         let routes = ["cluster_routes", "cluster_dns"].map(|key| self.list(key)).concat();
         self.make_mutual(("cluster", "route", Section::ClusterTls), cluster.as_mut(), common, &routes);
         let mut gateways =

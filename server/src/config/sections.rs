@@ -10,6 +10,7 @@ pub enum Section {
     LeafRemote,
     GatewayTls,
     GatewayRemote,
+    MqttTls,
 }
 
 /// The `tls_` settings that apply to both ends of a connection.
@@ -26,13 +27,14 @@ const TLS_KEYS: [&str; 9] = [
 ];
 
 impl Section {
-    pub const ALL: [Section; 6] = [
+    pub const ALL: [Section; 7] = [
         Section::ClusterTls,
         Section::LeafTls,
         Section::LeafUser,
         Section::LeafRemote,
         Section::GatewayTls,
         Section::GatewayRemote,
+        Section::MqttTls,
     ];
 
     /// The name of the TOML table.
@@ -44,6 +46,7 @@ impl Section {
             Section::LeafRemote => "leaf_remotes",
             Section::GatewayTls => "gateway_tls",
             Section::GatewayRemote => "gateway_remotes",
+            Section::MqttTls => "mqtt_tls",
         }
     }
 
@@ -59,7 +62,9 @@ impl Section {
         };
         match self {
             Section::GatewayRemote => key.strip_prefix("gateway_remote_").or(tls(&[]).map(|_| key)),
-            Section::ClusterTls | Section::GatewayTls => tls(&["verify", "handshakes_per_second_max"]),
+            Section::ClusterTls | Section::GatewayTls | Section::MqttTls => {
+                tls(&["verify", "handshakes_per_second_max"])
+            }
             Section::LeafTls => tls(&["verify", "handshakes_per_second_max", "handshake_first"]),
             Section::LeafUser => key
                 .strip_prefix("leaf_")

@@ -407,6 +407,29 @@ settings! {
         websocket_demo: "yes|no" = "no", Normal Restart Public,
             "Serve the browser client at /ringbolt.js and a demo page at /demo on the WebSocket listener.";
     }
+    "MQTT" {
+        mqtt: "ADDR|off" = "off", Common Restart Public,
+            "Listen address for clients of MQTT 3.1.1 and 5. Port 0 picks a free port. It also enables the \
+             path /mqtt on the WebSocket listener.";
+        mqtt_in_flight_max: "COUNT" = "1000", Normal Restart Public,
+            "Maximum unacknowledged QoS 1 and 2 deliveries per client, up to 16000. A version 5 client can \
+             ask for fewer.";
+        mqtt_queued_max: "COUNT" = "10000000", Normal Restart Public,
+            "Maximum stored messages that wait for an offline session or an unused shared subscription. \
+             Beyond that, it is deleted.";
+        mqtt_session_expiry_max: "TIME" = "8760h", Normal Restart Public,
+            "Longest time that a session is kept after its connection has closed. It is also the lifetime \
+             of persistent 3.1.1 sessions.";
+        mqtt_replicas: "COUNT|auto" = "auto", Normal Restart Public,
+            "Replicas of an account's stream `$MQTT` when it is created. `auto` is 3 in a cluster.";
+        mqtt_store_timeout: "TIME" = "30s", Normal Restart Public,
+            "Time that an MQTT client waits for an unavailable stream before it is disconnected.";
+        mqtt_hello_timeout: "TIME" = "", Normal Restart Public,
+            "Overrides `hello_timeout` for MQTT clients.";
+        mqtt_qos2: "yes|no|publish|subscribe" = "yes", Normal Restart Public,
+            "Where QoS 2 is allowed. Otherwise a publish closes the connection, and a subscription is \
+             granted QoS 1.";
+    }
     "TLS" {
         tls_cert_file: "LIST" = "", Common Reload Public,
             "Server certificate chains (PEM). Setting this enables TLS. With several files, the client's \
@@ -442,6 +465,9 @@ settings! {
             "TLS on the native listener when a certificate is configured: `required` or `off`.";
         tls_websocket: "required|off" = "required", Normal Restart Public,
             "TLS on the WebSocket listener when a certificate is configured: `required` or `off`.";
+        tls_mqtt: "auto|required|off" = "auto", Normal Restart Public,
+            "TLS on the MQTT listener. `auto` requires it if a certificate is configured. An `[mqtt_tls]` \
+             table gives the listener its own certificates.";
         tls_admin: "required|off" = "off", Normal Restart Public,
             "TLS on the admin listener: `required` or `off`.";
         tls_cluster: "auto|required|off" = "auto", Normal Restart Public,
@@ -492,7 +518,7 @@ settings! {
              trusted.";
         proxy_protocol: "LIST" = "", Normal Restart Public,
             "Listeners on which trusted proxies must send a PROXY protocol header (v1 or v2): `native`, \
-             `nats`, `websocket`.";
+             `nats`, `websocket`, `mqtt`.";
         trusted_addresses: "LIST" = "127.0.0.0/8,::1", Normal Restart Public,
             "Addresses and networks exempt from `connections_per_second_max` and the `address_*` limits. \
              Also accepts `*` (all) or `none`.";

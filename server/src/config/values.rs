@@ -53,6 +53,7 @@ pub struct Config {
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
+    pub mqtt: super::mqtt::Mqtt,
     pub links: super::links::Links,
     /// The TLS config of each listener that uses TLS.
     pub tls: BTreeMap<Listener, TlsSettings>,

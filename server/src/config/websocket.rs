@@ -46,13 +46,19 @@ impl Reader<'_> {
     /// Checks that the listeners have distinct ports, and that at least one accepts clients.
     pub(super) fn reachable(
         &mut self,
-        [native, nats, websocket, admin]: [Option<SocketAddr>; 4],
+        [native, nats, websocket, mqtt, admin]: [Option<SocketAddr>; 5],
         by_unix: bool,
     ) {
-        self.apart(&[("native", native), ("nats", nats), ("websocket", websocket), ("admin", admin)]);
-        if native.or(nats).or(websocket).is_none() && !by_unix {
+        self.apart(&[
+            ("native", native),
+            ("nats", nats),
+            ("websocket", websocket),
+            ("mqtt", mqtt),
+            ("admin", admin),
+        ]);
+        if native.or(nats).or(websocket).or(mqtt).is_none() && !by_unix {
             let message =
-                "all client listeners are off: give native, nats, native_unix or websocket an address";
+                "all client listeners are off: give native, nats, native_unix, websocket or mqtt an address";
             self.fail("native", message.to_owned());
         }
     }

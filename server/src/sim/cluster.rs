@@ -20,6 +20,7 @@ use ringbolt_streams::{ClusterSettings, Done, Files, Mode, Operation, Recovered,
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 
+pub const MQTT_PORT: u16 = 1883;
 pub const CLIENT_PORT: u16 = 4222;
 pub const ROUTE_PORT: u16 = 6222;
 pub const GATEWAY_PORT: u16 = 7222;
@@ -392,6 +393,9 @@ impl Network {
             LEAF_PORT => Some(LinkOpening::AcceptedLeaf),
             _ => None,
         };
+        if port == MQTT_PORT {
+            self.servers[server].shards[usize::from(shard)].expect_mqtt();
+        }
         self.open(socket, Core { server, shard }, link, from);
     }
 

@@ -5,6 +5,7 @@
 
 pub mod cluster;
 pub mod edge;
+pub mod mqtt_client;
 pub mod nats_client;
 
 mod client;
@@ -60,6 +61,7 @@ pub fn small_limits(shards: usize) -> Limits {
         ping_interval_nanos: 30_000_000_000,
         websocket_hello_timeout_nanos: None,
         websocket_ping_interval_nanos: None,
+        mqtt: Default::default(),
         ping_outstanding_max: 2,
         drain_nanos_max: 10_000_000_000,
         lame_duck_grace_nanos: 1_000_000_000,

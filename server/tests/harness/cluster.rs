@@ -83,6 +83,10 @@ impl Node {
         self.await_log("Listening for gateways connections on ")
     }
 
+    pub fn mqtt_address(&self) -> String {
+        self.await_log("Listening for MQTT clients on ").split_once("://").expect("a URL").1.to_owned()
+    }
+
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.folder.path().join("log")).unwrap_or_default()).into()
     }

@@ -5,6 +5,7 @@
 pub mod cluster;
 pub mod dice;
 pub mod http;
+pub mod mqtt;
 pub mod native;
 pub mod nats;
 pub mod raw_nats;

@@ -118,6 +118,12 @@ impl Server {
         await_some("the reload", || Some(counts()).filter(|now| *now != before))[0] > before[0]
     }
 
+    /// The MQTT address of a server that was started with its own flags.
+    pub fn mqtt(&self) -> String {
+        let file = std::fs::read(self.folder.path().join("ports")).expect("a ports file");
+        serde_json::from_slice::<Value>(&file).expect("JSON")["mqtt"].as_str().expect("an address").to_owned()
+    }
+
     pub fn connect(&self) -> Client {
         Client::connect(&self.native)
     }

@@ -10,6 +10,7 @@ mod hoarding;
 mod interest;
 mod logins;
 mod memory;
+mod mqtt;
 pub mod nats;
 mod readers;
 mod siege;

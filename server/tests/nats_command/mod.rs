@@ -352,7 +352,7 @@ fn what_is_wrong_is_named_with_its_line() {
     let path = file.to_str().expect("UTF-8");
     for (text, told) in [
         ("port: 4222\nmax_paylod: 1", "a.conf:2: unknown field \"max_paylod\""),
-        ("\nmqtt { port: 1 }", "a.conf:2: mqtt is not supported yet: remove it, or start with --ignore mqtt"),
+        ("\nocsp: true", "a.conf:2: ocsp is not supported yet: remove it, or start with --ignore ocsp"),
         ("tls { cert_file: x }", "a.conf:1: tls has a cert_file and no key_file"),
         ("tls { cert_file: x, key_file: y }", "tls: x: No such file"),
         ("tls { verfy: true }", "a.conf:1: unknown field \"verfy\""),

@@ -85,7 +85,6 @@ fn each_part_that_is_not_served_is_named_and_can_be_let_be() {
         ("operator", "operator: \"/a.jwt\"".to_owned()),
         ("resolver", "resolver: URL(http://a/)".to_owned()),
         ("gateway", "gateway { port: 7222 }".to_owned()),
-        ("mqtt", "mqtt { port: 1883 }".to_owned()),
         ("https", "https: 8443".to_owned()),
         ("trusted_keys", "trusted_keys: [OA]".to_owned()),
         ("ocsp", "ocsp: true".to_owned()),

@@ -66,6 +66,15 @@ impl Cluster {
         self.folder.path().join(format!("n{index}")).with_extension(extension)
     }
 
+    /// The address of a running node, if `extra` has an `mqtt` block.
+    pub fn mqtt_address(&self, index: usize) -> String {
+        await_some("the MQTT address", || {
+            let log = std::fs::read_to_string(self.path(index, "log")).ok()?;
+            let start = log.rsplit_once("Server is ready")?.0;
+            Some(start.rsplit_once("MQTT clients on mqtt://")?.1.lines().next()?.to_owned())
+        })
+    }
+
     pub fn node(&self, index: usize) -> &Server {
         self.nodes[index].as_ref().expect("the node runs")
     }

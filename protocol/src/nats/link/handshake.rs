@@ -100,6 +100,8 @@ sparse_json! {
         streams_listed: bool,
         /// An operator has asked a ringbolt cluster to forget the streams of the cluster in `gateway`.
         forget_streams: bool,
+        /// A ringbolt server has an MQTT listener.
+        has_mqtt: bool,
     }
 }
 

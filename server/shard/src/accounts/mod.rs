@@ -4,8 +4,9 @@ pub mod imports;
 mod mappings;
 mod namespace;
 
+use crate::auth::ConnectionType;
 use crate::auth::account_policy::AccountPolicy;
-use crate::auth::{Access, Delegation, Permissions, Transport, User};
+use crate::auth::{Access, Delegation, Permissions, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
@@ -119,7 +120,7 @@ impl Accounts {
     }
 
     /// The permissions of a user, or of an anonymous client.
-    pub fn permissions_of(&self, user: Option<u32>, transport: Transport) -> Option<&Rc<Permissions>> {
+    pub fn permissions_of(&self, user: Option<u32>, transport: ConnectionType) -> Option<&Rc<Permissions>> {
         if !self.admits(user, transport) {
             return Some(&self.nothing);
         }
@@ -127,7 +128,7 @@ impl Accounts {
     }
 
     /// Whether a user, or an anonymous client, may be connected.
-    pub fn admits(&self, user: Option<u32>, transport: Transport) -> bool {
+    pub fn admits(&self, user: Option<u32>, transport: ConnectionType) -> bool {
         user.map_or(!self.access.required(transport), |number| self.access.place_of_user(number).is_some())
     }
 

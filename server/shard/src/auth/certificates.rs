@@ -1,11 +1,16 @@
 //! Maps a client certificate to a user, by the rules of nats-server.
 
 use super::tls::{CertificateNames, Subject};
-use super::{Access, Transport, User};
+use super::{Access, ConnectionType, User};
 
 impl Access {
     /// Matches alternative names first, then the distinguished name in order, then in any order.
-    pub fn user_of_certificate(&self, names: &CertificateNames, transport: Transport) -> Option<&User> {
+    pub fn user_of_certificate(
+        &self,
+        names: &CertificateNames,
+        transport: impl Into<ConnectionType>,
+    ) -> Option<&User> {
+        let transport = transport.into();
         let users = || self.users.iter().filter(|user| user.ways.has(transport));
         let named = |name: &String| users().find(|user| user.name == *name);
         if let Some(user) = names.alternatives.iter().find_map(named) {
@@ -82,6 +87,7 @@ fn parse_subject(text: &str) -> Option<Subject> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auth::Transport;
     use crate::auth::{Credential, Secret};
 
     fn access(users: &[&str]) -> Access {

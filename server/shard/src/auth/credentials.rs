@@ -3,7 +3,7 @@
 use super::grant::{Delegation, Method};
 use super::tls::CertificateNames;
 use super::verification::{UserMatch, Verification};
-use super::{Access, Credential, Secret, Transport, Transports, User};
+use super::{Access, ConnectionType, Credential, Secret, Transports, User};
 use ringbolt_protocol::nats::connect::Credentials;
 
 impl Access {
@@ -12,7 +12,7 @@ impl Access {
         &self,
         shown: &Credentials,
         names: Option<&CertificateNames>,
-        transport: Transport,
+        transport: impl Into<ConnectionType>,
     ) -> Method {
         let is_nkey_user = || {
             names.is_some()
@@ -33,8 +33,9 @@ impl Access {
         shown: &Credentials,
         challenge: &[u8],
         names: Option<&CertificateNames>,
-        transport: Transport,
+        transport: impl Into<ConnectionType>,
     ) -> UserMatch {
+        let transport = transport.into();
         let is_mapped = self.method(shown, names, transport) == Method::Certificate;
         let user = if is_mapped {
             let user = names.and_then(|names| self.user_of_certificate(names, transport));
@@ -65,7 +66,7 @@ impl Access {
         UserMatch::Unproven(user.number, verification)
     }
 
-    fn is_named(&self, user: &User, shown: &Credentials, transport: Transport) -> bool {
+    fn is_named(&self, user: &User, shown: &Credentials, transport: ConnectionType) -> bool {
         match user.credential {
             Credential::Nkey => user.name == shown.nkey,
             _ if !shown.nkey.is_empty() || !user.ways.has(transport) => false,

@@ -36,6 +36,7 @@ pub struct Login {
     pub program: ClientInfo,
     /// The connection is that of a leaf node.
     pub is_leaf: bool,
+    pub is_mqtt: bool,
 }
 
 impl Login {

@@ -14,7 +14,7 @@ mod verification;
 pub use account_links::{AccountLink, LinkKind, Mapping};
 pub use grant::{ClientInfo, Delegation, Denial, Grant, Login, Method};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
-pub use transport::{Dialect, Transport, Transports, source};
+pub use transport::{ConnectionType, Dialect, Transport, Transports, source};
 pub use verification::{UserMatch, Verdict, Verification};
 
 use account_policy::AccountPolicy;
@@ -40,8 +40,12 @@ pub struct Access {
     pub no_auth_user: Option<u32>,
     /// Overrides `no_auth_user` for WebSocket clients.
     pub websocket_no_auth_user: Option<u32>,
-    /// Only WebSocket clients must authenticate.
-    plain_is_open: bool,
+    /// Overrides both for MQTT clients.
+    #[serde(default)]
+    pub mqtt_no_auth_user: Option<u32>,
+    /// The connection types that need no login, because all users are reserved for others.
+    #[serde(default)]
+    open: Transports,
     /// Imports between accounts.
     pub links: Vec<AccountLink>,
     /// The transports on which certificates are mapped to users.
@@ -169,7 +173,8 @@ impl Default for Access {
             no_auth_user: None,
             links: Vec::new(),
             websocket_no_auth_user: None,
-            plain_is_open: false,
+            mqtt_no_auth_user: None,
+            open: Transports::NONE,
             by_certificate: Transports::NONE,
             delegation: Delegation::None,
             system_account: None,
@@ -200,25 +205,28 @@ impl Access {
     }
 
     /// Whether clients on this transport must map to a user.
-    pub fn required(&self, transport: Transport) -> bool {
-        self.delegation != Delegation::None
-            || !self.users.is_empty() && (transport == Transport::WebSocket || !self.plain_is_open)
+    pub fn required(&self, how: impl Into<ConnectionType>) -> bool {
+        self.delegation != Delegation::None || !self.users.is_empty() && !self.open.has(how)
     }
 
     /// The user for clients on this transport that present no credentials.
-    pub fn unnamed(&self, transport: Transport) -> Option<u32> {
-        self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket).or(self.no_auth_user)
+    pub fn unnamed(&self, how: impl Into<ConnectionType>) -> Option<u32> {
+        let ConnectionType { transport, is_mqtt } = how.into();
+        let of_websocket = self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket);
+        self.mqtt_no_auth_user.filter(|_| is_mqtt).or(of_websocket).or(self.no_auth_user)
     }
 
     /// Whether all clients on this transport must present credentials.
-    pub fn asks_everyone(&self, transport: Transport) -> bool {
-        self.required(transport) && self.unnamed(transport).is_none()
+    pub fn asks_everyone(&self, how: impl Into<ConnectionType>) -> bool {
+        let how = how.into();
+        self.required(how) && self.unnamed(how).is_none()
     }
 
     /// Whether connected clients are unaffected if `other` replaces this configuration.
     pub fn has_same_users(&self, other: &Access) -> bool {
-        let unnamed =
-            |access: &Access| (access.no_auth_user, access.websocket_no_auth_user, access.plain_is_open);
+        let unnamed = |access: &Access| {
+            (access.no_auth_user, access.websocket_no_auth_user, access.mqtt_no_auth_user, access.open)
+        };
         self.users == other.users
             && unnamed(self) == unnamed(other)
             && self.delegation == other.delegation
@@ -227,20 +235,27 @@ impl Access {
 
     /// Adds the only WebSocket user, who cannot use other transports.
     pub fn reserve_websocket_for(&mut self, user: User) {
-        self.plain_is_open = self.users.is_empty();
-        self.users.iter_mut().for_each(|other| other.ways.websocket = false);
-        self.add_user(User { ways: Transports { websocket: true, plain: false }, ..user });
+        self.reserve(|how| how.transport == Transport::WebSocket, user);
+    }
+
+    /// Adds the only MQTT user, who cannot use other dialects.
+    #[doc(hidden)]
+    pub fn reserve_mqtt_for(&mut self, user: User) {
+        self.reserve(|how| how.is_mqtt, user);
+    }
+
+    fn reserve(&mut self, is_reserved: impl Fn(ConnectionType) -> bool, user: User) {
+        let open = if self.users.is_empty() { Transports::ALL } else { self.open };
+        self.open = open.filtered(|how| !is_reserved(how));
+        self.users.iter_mut().for_each(|other| other.ways = other.ways.filtered(|how| !is_reserved(how)));
+        self.add_user(User { ways: Transports::ALL.filtered(is_reserved), ..user });
     }
 
     /// Keeps a user from logging in, except where it is the user for clients without credentials.
     #[doc(hidden)]
     pub fn disable_login(&mut self, number: u32) {
-        let [plain, websocket] =
-            [Transport::Tcp, Transport::WebSocket].map(|transport| self.unnamed(transport) == Some(number));
         if let Some(place) = self.place_of_user(number) {
-            let ways = &mut self.users[place].ways;
-            ways.plain &= plain;
-            ways.websocket &= websocket;
+            self.users[place].ways = self.users[place].ways.filtered(|how| self.unnamed(how) == Some(number));
         }
     }
 
@@ -373,7 +388,8 @@ impl Access {
             numbers.insert(user.number, number);
             user.number = number;
         }
-        for unnamed in [&mut self.no_auth_user, &mut self.websocket_no_auth_user] {
+        for unnamed in [&mut self.no_auth_user, &mut self.websocket_no_auth_user, &mut self.mqtt_no_auth_user]
+        {
             *unnamed = unnamed.and_then(|number| numbers.get(&number).copied());
         }
         self.accounts.sort_unstable_by_key(|account| account.number);

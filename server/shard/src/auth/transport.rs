@@ -12,20 +12,59 @@ pub enum Transport {
     WebSocket,
 }
 
-/// A set of transports, as nats-server distinguishes them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+/// How a client connects, which decides the users that it may be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ConnectionType {
+    pub transport: Transport,
+    pub is_mqtt: bool,
+}
+
+impl ConnectionType {
+    pub const MQTT: ConnectionType = ConnectionType { transport: Transport::Tcp, is_mqtt: true };
+    pub const MQTT_WEBSOCKET: ConnectionType =
+        ConnectionType { transport: Transport::WebSocket, is_mqtt: true };
+}
+
+impl From<Transport> for ConnectionType {
+    fn from(transport: Transport) -> ConnectionType {
+        ConnectionType { transport, is_mqtt: false }
+    }
+}
+
+/// A set of connection types, as nats-server distinguishes them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Transports {
     pub websocket: bool,
     /// TCP and Unix sockets.
     pub plain: bool,
+    pub mqtt: bool,
+    pub mqtt_websocket: bool,
 }
 
 impl Transports {
-    pub const ALL: Transports = Transports { websocket: true, plain: true };
-    pub const NONE: Transports = Transports { websocket: false, plain: false };
+    pub const ALL: Transports = Transports { websocket: true, plain: true, mqtt: true, mqtt_websocket: true };
+    pub const NONE: Transports =
+        Transports { websocket: false, plain: false, mqtt: false, mqtt_websocket: false };
 
-    pub fn has(self, transport: Transport) -> bool {
-        if transport == Transport::WebSocket { self.websocket } else { self.plain }
+    pub fn has(self, how: impl Into<ConnectionType>) -> bool {
+        let ConnectionType { transport, is_mqtt } = how.into();
+        match (transport == Transport::WebSocket, is_mqtt) {
+            (true, false) => self.websocket,
+            (false, false) => self.plain,
+            (false, true) => self.mqtt,
+            (true, true) => self.mqtt_websocket,
+        }
+    }
+
+    /// The types of this set that `keeps` accepts.
+    pub(super) fn filtered(self, keeps: impl Fn(ConnectionType) -> bool) -> Transports {
+        Transports {
+            websocket: self.websocket && keeps(Transport::WebSocket.into()),
+            plain: self.plain && keeps(Transport::Tcp.into()),
+            mqtt: self.mqtt && keeps(ConnectionType::MQTT),
+            mqtt_websocket: self.mqtt_websocket && keeps(ConnectionType::MQTT_WEBSOCKET),
+        }
     }
 }
 

@@ -26,6 +26,12 @@ impl Random {
     }
 }
 
+/// FNV-1a with a final mix. Servers of all versions and platforms must agree on it.
+pub fn stable_hash(seed: u64, bytes: &[u8]) -> u64 {
+    let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    Random::new(bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, step)).number()
+}
+
 #[cfg(test)]
 mod tests {
     use super::Random;

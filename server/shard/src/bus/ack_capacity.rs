@@ -6,12 +6,12 @@
 
 use super::Bus;
 use super::fan_out::FanOut;
-use super::links::choice::stable_hash;
 use crate::ack_groups::capacity::{Capacity, Conditions};
 use crate::ack_groups::directory::{Draw, GroupId, Site, SiteId};
 use crate::ack_groups::hand_over::STEPS_AT_ONCE;
 use crate::ack_groups::reviews::Announced;
 use crate::base::ids::{AccountId, ShardId};
+use crate::base::random::stable_hash;
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{CapacityName, Link, RESERVED_GROUPS};

@@ -19,6 +19,7 @@ pub mod links;
 pub mod mappings;
 pub mod mesh_input;
 mod mesh_runs;
+pub mod mqtt;
 mod pending_traces;
 mod publish;
 pub mod rate_limit_buckets;
@@ -48,6 +49,7 @@ use crate::metrics::{Counter, Counters};
 use crate::monitoring::incidents::{self, SlowConsumerCause};
 use crate::monitoring::sampling::SubjectTraffic;
 use fan_out_queue::FanOutQueue;
+use mqtt::state::Mqtt;
 use pending_traces::Reports;
 use rate_limit_buckets::Buckets;
 use registry::state::Registry;
@@ -114,6 +116,7 @@ pub struct Bus {
     /// Set if streams are enabled.
     pub stream_hooks: Option<StreamHooks>,
     pub registry: Registry,
+    pub mqtt: Mqtt,
     traces: Reports,
     /// While a mapped message is published, the subject that it came with.
     pub unmapped: Option<Vec<u8>>,
@@ -127,11 +130,14 @@ impl Bus {
         identity: ServerIdentity,
         seed: HashSeed,
     ) -> Bus {
+        let accounts = Accounts::new(access, identity.reply_key, seed, &limits);
+        let mut sinks = Sinks::new(own, limits, seed);
+        sinks.delivery.unix_epoch_nanos = identity.unix_epoch_nanos;
         Bus {
-            accounts: Accounts::new(access, identity.reply_key, seed, &limits),
+            accounts,
             requests: Requests::new(seed),
             fan_outs: FanOutQueue::default(),
-            sinks: Sinks::new(own, limits, seed),
+            sinks,
             identity,
             draining: false,
             ignores_backpressure: false,
@@ -144,6 +150,7 @@ impl Bus {
             unadmitted_bytes: 0,
             stream_hooks: None,
             registry: Registry::default(),
+            mqtt: Mqtt::default(),
             traces: Reports::default(),
             unmapped: None,
         }
@@ -253,8 +260,11 @@ impl Bus {
         while let Some((sequence, id)) = self.sinks.mesh.interest.release() {
             let receiver = self.sinks.delivery.receivers.get_mut(id);
             let next = receiver.and_then(|own| own.answers.pop_of(sequence));
-            if let Some(answer) = next {
-                self.sinks.delivery.send_reply(id, &answer, turn);
+            match next.as_deref() {
+                // See `Bus::await_shards`.
+                Some([]) => self.mqtt.ready.push_back((id, None)),
+                Some(answer) => self.sinks.delivery.send_reply(id, answer, turn),
+                None => {}
             }
         }
     }
@@ -262,7 +272,7 @@ impl Bus {
     /// Sends all pending replies of a client that is closing.
     pub fn release_replies_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
-        for answer in receiver.answers.take() {
+        for answer in receiver.answers.take().filter(|answer| !answer.is_empty()) {
             self.sinks.delivery.send_reply(id, &answer, turn);
         }
     }
@@ -313,6 +323,7 @@ impl Bus {
     pub fn refresh_gauges(&self, counters: &mut Counters) {
         let (delivery, ack_groups) = (&self.sinks.delivery, &self.sinks.ack_groups);
         counters.set(Counter::Connections, self.client_count() as u64);
+        counters.set(Counter::MqttConnections, self.mqtt.connections);
         if self.sinks.links.is_enabled {
             self.sinks.links.refresh_gauges(counters);
             if self.sinks.own == 0 {

@@ -51,8 +51,9 @@ impl Sender {
         debug_assert!(self.principal.pending_auth.is_none(), "a login is already pending");
         let (access, shown) = (bus.accounts.access(), request.credentials);
         let names = self.secured.as_ref().and_then(|secured| secured.names.as_ref());
-        let method = access.method(shown, names, self.transport);
-        if !access.required(self.transport) {
+        let how = self.connection_type();
+        let method = access.method(shown, names, how);
+        if !access.required(how) {
             self.principal.method = method;
             return Some(Ok(Identity::Anyone));
         }
@@ -68,7 +69,7 @@ impl Sender {
         {
             return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
-        let claim = access.claim(shown, request.challenge, names, self.transport);
+        let claim = access.claim(shown, request.challenge, names, how);
         // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
         let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
             UserMatch::Nobody(why) => return Some(Err(why.into())),
@@ -90,6 +91,7 @@ impl Sender {
                 challenge: request.challenge.to_vec(),
                 program: (request.program)(),
                 is_leaf: false,
+                is_mqtt: self.is_mqtt,
             })),
         };
         turn.effects.verify.push((self.id, verification));

@@ -237,11 +237,11 @@ impl Sender {
         }
         let permissions = if self.principal.grant.is_none() {
             if self.principal.method == Method::Anonymous
-                && !bus.accounts.access().by_certificate.has(self.transport)
+                && !bus.accounts.access().by_certificate.has(self.connection_type())
             {
                 self.update_anonymous_user(bus);
             }
-            bus.accounts.permissions_of(self.principal.user, self.transport)
+            bus.accounts.permissions_of(self.principal.user, self.connection_type())
         } else if self.may_stay(bus) {
             self.principal.permissions()
         } else {
@@ -258,7 +258,7 @@ impl Sender {
     pub fn may_stay(&self, bus: &Bus) -> bool {
         match self.principal.grant {
             Some(_) => bus.accounts.has(self.account),
-            None => bus.accounts.admits(self.principal.user, self.transport),
+            None => bus.accounts.admits(self.principal.user, self.connection_type()),
         }
     }
 
@@ -315,12 +315,12 @@ impl Sender {
     /// Whether the user may use this client's transport.
     pub fn is_transport_allowed(&self, number: u32, bus: &Bus) -> bool {
         let ways = bus.accounts.access().user(number).map(|user| user.ways);
-        ways.is_some_and(|ways| ways.has(self.transport))
+        ways.is_some_and(|ways| ways.has(self.connection_type()))
     }
 
     /// Moves an anonymous client to the new no-auth user, if account and transport allow it.
     fn update_anonymous_user(&mut self, bus: &Bus) {
-        let user = bus.accounts.access().unnamed(self.transport);
+        let user = bus.accounts.access().unnamed(self.connection_type());
         let account = user.map_or(Some(AccountId::GLOBAL), |user| Some(bus.accounts.user(user)?.0));
         let stays =
             account == Some(self.account) && user.is_none_or(|user| self.is_transport_allowed(user, bus));

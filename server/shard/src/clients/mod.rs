@@ -6,6 +6,7 @@ mod authorization;
 mod domain;
 mod jobs;
 pub mod link;
+pub mod mqtt;
 pub mod native;
 pub mod nats;
 mod principal;
@@ -20,6 +21,7 @@ use crate::bus::Bus;
 use crate::event::Dialect;
 use crate::event::turn::Turn;
 use link::LinkClient;
+use mqtt::MqttClient;
 use native::NativeClient;
 use nats::NatsClient;
 use sender::Sender;
@@ -28,6 +30,7 @@ use sender::Sender;
 pub enum Client {
     Native(Box<NativeClient>),
     Nats(Box<NatsClient>),
+    Mqtt(Box<MqttClient>),
     /// Another server.
     Link(Box<LinkClient>),
 }
@@ -37,6 +40,7 @@ impl Client {
         match self {
             Client::Native(client) => &client.sender,
             Client::Nats(client) => &client.sender,
+            Client::Mqtt(client) => &client.sender,
             Client::Link(client) => &client.sender,
         }
     }
@@ -45,6 +49,7 @@ impl Client {
         match self {
             Client::Native(client) => &mut client.sender,
             Client::Nats(client) => &mut client.sender,
+            Client::Mqtt(client) => &mut client.sender,
             Client::Link(client) => &mut client.sender,
         }
     }
@@ -58,6 +63,7 @@ impl Client {
         match self {
             Client::Native(client) => client.own_bytes(),
             Client::Nats(client) => client.own_bytes(),
+            Client::Mqtt(client) => client.own_bytes(),
             Client::Link(client) => client.own_bytes(),
         }
     }
@@ -75,6 +81,7 @@ impl Client {
         match self {
             Client::Native(client) => client.close(reason, reason.native().1, bus, turn),
             Client::Nats(client) => client.close(reason, reason.nats(), bus, turn),
+            Client::Mqtt(client) => client.close(reason, bus, turn),
             Client::Link(client) => client.close(reason, reason.nats(), bus, turn),
         }
     }
@@ -84,6 +91,8 @@ impl Client {
         match self {
             Client::Native(client) => client.change_limits(bus.limits()),
             Client::Nats(client) => client.change_limits(bus, turn),
+            // It reads the limits for each packet.
+            Client::Mqtt(_) => {}
             Client::Link(client) => client.change_limits(bus),
         }
     }
@@ -94,6 +103,7 @@ impl Client {
         match self {
             Client::Native(client) => client.receive(input, bus, turn),
             Client::Nats(client) => client.receive(input, bus, turn),
+            Client::Mqtt(client) => client.receive(input, bus, turn),
             Client::Link(client) => client.receive(input, bus, turn),
         }
     }
@@ -105,6 +115,7 @@ impl Client {
         match self {
             Client::Native(client) => client.ping(bus, turn),
             Client::Nats(client) => client.ping(bus, turn),
+            Client::Mqtt(_) => unreachable!("an MQTT server sends no pings"),
             Client::Link(client) => client.ping(bus, turn),
         }
     }

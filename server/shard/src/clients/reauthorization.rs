@@ -31,6 +31,7 @@ impl Client {
         match self {
             Client::Native(client) => client.finish_auth(auth_result, bus, turn),
             Client::Nats(client) => client.finish_connect(auth_result, bus, turn),
+            Client::Mqtt(client) => client.finish_connect(auth_result, bus, turn),
             Client::Link(client) => client.apply_auth_result(auth_result, bus, turn),
         }
         if has_waited && bus.sinks.delivery.is_open(self.id()) {
@@ -145,8 +146,10 @@ impl Client {
             Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("validated when subscribed");
         let filter = self.sender().filter_of(pattern);
         // A message filtered out for a durable group's member would still count as delivered.
-        let declines =
-            filter.is_some() && subscription.details.group.as_deref().and_then(durable_name).is_some();
+        let declines = filter.is_some()
+            && subscription.details.group.as_deref().is_some_and(|group| {
+                durable_name(group).is_some() || subscription.details.mqtt.is_some_and(|own| own.is_stored)
+            });
         if !declines
             && self.sender().may_subscribe(
                 &subscription.details.pattern,
@@ -162,6 +165,13 @@ impl Client {
         match self {
             Client::Native(client) => {
                 client.refuse_subscription_to(&pattern, group.as_deref(), (0, number), bus, turn);
+            }
+            Client::Mqtt(client) => {
+                client.sender.deny_subscription(pattern.as_bytes(), None, &sid, bus, turn);
+                // The parent level of a filter such as `a/#` is optional.
+                if sid.ends_with(b"0") {
+                    client.revoke_subscription(bus, turn);
+                }
             }
             Client::Link(_) => unreachable!("a link has no subscriptions"),
             Client::Nats(client) => {

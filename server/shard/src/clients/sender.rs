@@ -1,6 +1,7 @@
 //! The input state of a connection, independent of dialect.
 
 use super::principal::Principal;
+use crate::auth::ConnectionType;
 use crate::auth::tls::{Tls, TlsInfo};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind, Ticket};
@@ -50,7 +51,9 @@ pub struct Sender {
     pub id: ConnectionId,
     /// The connection id shown to clients and in monitoring.
     pub number: u64,
+    /// An MQTT client logs in like a NATS client, and has that dialect.
     pub dialect: Dialect,
+    pub is_mqtt: bool,
     /// Changed only by [`Sender::admit`], or while no partial input is buffered.
     pub stage: Stage,
     /// The client is authenticated and has no rate limits, so its operations are not screened.
@@ -104,6 +107,7 @@ impl Sender {
             stage,
             number,
             dialect: opening.dialect,
+            is_mqtt: false,
             is_fast_path: false,
             principal: Principal::default(),
             lines: LogLimiter::default(),
@@ -127,6 +131,10 @@ impl Sender {
             ticket: None,
             deferred: None,
         }
+    }
+
+    pub fn connection_type(&self) -> ConnectionType {
+        ConnectionType { transport: self.transport, is_mqtt: self.is_mqtt }
     }
 
     pub fn is_in(&self, account: AccountId) -> bool {

@@ -110,6 +110,8 @@ pub struct Link {
     pub is_ringbolt: bool,
     /// See [`shares_work`].
     pub shares_work: bool,
+    /// The peer has an MQTT listener, and this is the first route to it.
+    pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
     pub shares_streams: bool,
     /// The queue group under which streams are announced, if the peer must choose one of several servers.
@@ -158,6 +160,7 @@ impl Link {
             remote_account: String::new(),
             is_ringbolt: false,
             shares_work: false,
+            takes_mqtt_claims: false,
             shares_streams: false,
             streams_group: None,
             loop_subject: String::new(),

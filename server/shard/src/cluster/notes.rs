@@ -48,6 +48,8 @@ pub enum Note {
     StreamsSettled(LinkId),
     ForgetCluster(String),
     RoundTrip(LinkId, u64),
+    /// This note is also sent by a server without links.
+    MqttClaim(AccountId, Box<MqttClaim>),
     Report(Box<Report>),
     Order(Box<Order>),
     /// For the shard that reports a message trace. This note is also sent by a server without links.
@@ -60,6 +62,15 @@ pub enum Note {
         pattern: String,
         weight: u32,
     },
+}
+
+/// A new MQTT connection wants its client id for itself. Routes carry this type, so its fields keep their
+/// order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MqttClaim {
+    pub client_id: String,
+    pub token: u64,
+    pub starts_clean: bool,
 }
 
 /// A server at the other end of a route.

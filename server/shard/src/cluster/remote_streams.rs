@@ -7,6 +7,7 @@
 use crate::base::ids::PublisherId;
 use crate::base::reserved::DEAD_LETTERS;
 use ringbolt_streams::group_protocol::GROUP_STREAM;
+use ringbolt_streams::mqtt_protocol;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -33,12 +34,14 @@ pub fn stream_in(pattern: &str) -> Option<&str> {
 
 /// Whether the server creates a stream of this name in every cluster that needs it.
 pub fn is_per_cluster(stream: &str) -> bool {
-    stream == DEAD_LETTERS_STREAM || stream.starts_with(GROUP_STREAM)
+    [DEAD_LETTERS_STREAM, mqtt_protocol::STREAM].contains(&stream) || stream.starts_with(GROUP_STREAM)
 }
 
 /// Whether a stream's pattern is kept from other clusters, because each has such a stream of its own.
 pub fn stays_in_cluster(pattern: &str) -> bool {
-    pattern.starts_with(DEAD_LETTERS) || stream_in(pattern).is_some_and(is_per_cluster)
+    pattern.starts_with(DEAD_LETTERS)
+        || pattern == mqtt_protocol::STREAM
+        || stream_in(pattern).is_some_and(is_per_cluster)
 }
 
 /// A pattern that the streams of another cluster listen to.

@@ -89,8 +89,13 @@ impl Delivery {
         if receiver.checks.is_some() && declines(receiver, subscription, message, self.own) {
             return false;
         }
-        if subscription.needs_check() && !subscription.passes(message.permission_subject(), turn) {
-            return false;
+        if subscription.needs_check() {
+            if !subscription.passes(message.permission_subject(), turn) {
+                return false;
+            }
+            if receiver.mqtt.is_some() {
+                return self.deliver_to_mqtt(room, target, message, turn);
+            }
         }
         let payload_bytes = publication.payload.bytes().len();
         if receiver.outbox.queued_bytes() + payload_bytes > room {

@@ -83,7 +83,11 @@ impl Delivery {
             && receiver.checks.is_none()
             && run_bytes <= 2 * self.limits.outbox_segment_bytes;
         let queued = receiver.outbox.queued_bytes() + run_bytes;
-        let shape = if plain { Shape::of(receiver, subscription, run, common.publication) } else { None };
+        let shape = match &receiver.mqtt {
+            _ if !plain => None,
+            None => Shape::of(receiver, subscription, run, common.publication),
+            Some(output) => Shape::of_mqtt(output, subscription, run, common),
+        };
         let shape = match shape {
             Some(shape) if queued <= room => shape,
             Some(_) if run.is_alone() => {

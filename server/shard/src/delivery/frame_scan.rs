@@ -4,13 +4,21 @@ use super::buffer_pool::BufferPool;
 use super::segment::Segment;
 use crate::budget::step_check;
 use crate::budget::steps::BYTES_PER_STEP;
-use crate::event::Dialect;
+use ringbolt_protocol::mqtt;
 use ringbolt_protocol::native;
 use ringbolt_protocol::nats;
 use std::collections::VecDeque;
 
 /// Frames scanned per step. A reply can be as short as six bytes.
 const FRAMES_PER_STEP: usize = 2;
+
+/// The format of an outbox's frames.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Framing {
+    Native,
+    Nats,
+    Mqtt,
+}
 
 /// The contents of a lane's first segment.
 pub struct First {
@@ -22,7 +30,7 @@ pub struct First {
 }
 
 /// Takes the first segment that starts with a frame, and the continuations of its last frame.
-pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut BufferPool) -> Option<First> {
+pub fn take_first(queue: &mut VecDeque<Segment>, framing: Framing, pool: &mut BufferPool) -> Option<First> {
     // The last send may have ended within a frame.
     let place = queue.iter().position(|segment| !matches!(segment, Segment::Shared(_)))?;
     let segment = queue.remove(place)?;
@@ -30,7 +38,7 @@ pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut Bu
     let mut first = First { deliveries: 0, answers: pool.take(), bytes: frames.len(), steps: 0 };
     let (mut offset, mut looked_at) = (0, 0);
     while offset < frames.len() {
-        let (deliveries, frame_bytes) = peek(dialect, &frames[offset..]);
+        let (deliveries, frame_bytes) = peek(framing, &frames[offset..]);
         let end = (offset + frame_bytes).min(frames.len());
         if deliveries == 0 {
             first.answers.extend_from_slice(&frames[offset..end]);
@@ -49,10 +57,15 @@ pub fn take_first(queue: &mut VecDeque<Segment>, dialect: Dialect, pool: &mut Bu
 }
 
 /// The number of deliveries in the first frame, and its length.
-fn peek(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
-    let peeked = match dialect {
-        Dialect::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
-        Dialect::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
+fn peek(framing: Framing, frames: &[u8]) -> (u64, usize) {
+    let peeked = match framing {
+        Framing::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
+        Framing::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
+        // A message with a packet id is kept like a reply.
+        Framing::Mqtt => {
+            let frame = mqtt::decode::frame(frames).ok().flatten();
+            frame.map(|frame| (u64::from(frames[0] & !1 == mqtt::decode::PLAIN_PUBLISH), frame.end))
+        }
     };
     let (deliveries, bytes) = peeked.expect("an outbox holds whole frames");
     debug_assert!(bytes > 0, "empty frame");
@@ -60,10 +73,10 @@ fn peek(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
 }
 
 /// The number of deliveries in `frames`, and the cost of counting them.
-pub fn count_deliveries(dialect: Dialect, frames: &[u8]) -> (u64, usize) {
+pub fn count_deliveries(framing: Framing, frames: &[u8]) -> (u64, usize) {
     let (mut deliveries, mut looked_at, mut rest) = (0, 0, frames);
     while !rest.is_empty() {
-        let (count, frame_bytes) = peek(dialect, rest);
+        let (count, frame_bytes) = peek(framing, rest);
         deliveries += count;
         looked_at += 1;
         // The last frame's payload may be a separate segment.

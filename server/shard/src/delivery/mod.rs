@@ -11,6 +11,7 @@ mod frame_scan;
 mod latency;
 mod long_ids;
 mod memory_pressure;
+pub(crate) mod mqtt_output;
 pub(crate) mod outbox;
 mod payload_cache;
 mod priority_queues;
@@ -23,6 +24,7 @@ pub(crate) mod slow_consumer;
 pub(crate) mod subscription;
 mod throttle;
 pub(crate) mod write_link;
+pub(crate) mod write_mqtt;
 mod write_native;
 mod write_nats;
 
@@ -55,6 +57,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use subscription::SubscriptionTable;
 use throttle::Throttles;
+use write_mqtt::MqttScratch;
 
 /// Limit on the passes that drop expired messages to fit a new one.
 const EXPIRED_FOR_ROOM_MAX: usize = 64;
@@ -107,6 +110,9 @@ pub(crate) struct Delivery {
     /// Scratch space for one run: message positions and encoded deliveries.
     pub spans: Vec<Span>,
     encoded: Encoded,
+    mqtt_scratch: MqttScratch,
+    /// The Unix time at which the shards' clock started.
+    pub unix_epoch_nanos: u64,
     pub latency: Latency,
 }
 
@@ -137,6 +143,8 @@ impl Delivery {
             expired: Vec::new(),
             spans: Vec::new(),
             encoded: Encoded::default(),
+            mqtt_scratch: MqttScratch::default(),
+            unix_epoch_nanos: 0,
             latency: Latency::new(seed),
             limits,
         }
@@ -368,8 +376,8 @@ impl Delivery {
     pub fn closed(&mut self, id: ConnectionId) {
         let Some(mut receiver) = self.receivers.remove(id) else { return };
         assert_eq!(receiver.subscriptions.count(), 0, "subscriptions are removed first");
-        assert!(receiver.outbox.held_bytes() <= self.outbox_bytes, "accounting underflow");
-        self.outbox_bytes -= receiver.outbox.held_bytes();
+        assert!(receiver.output_bytes() <= self.outbox_bytes, "accounting underflow");
+        self.outbox_bytes -= receiver.output_bytes();
         self.latency.forget(id, &mut receiver.outbox);
         self.discarded.add(&mut receiver.outbox, &mut self.pool);
         assert!(receiver.pauses == 0 || self.paused_publishers > 0, "resume without pause");
@@ -546,7 +554,7 @@ impl Delivery {
         self.throttles.check();
         let receivers = || self.receivers.iter();
         receivers().for_each(|receiver| receiver.outbox.check());
-        let held: usize = receivers().map(|receiver| receiver.outbox.held_bytes()).sum();
+        let held: usize = receivers().map(Receiver::output_bytes).sum();
         assert_eq!(self.outbox_bytes, held, "bytes of all outboxes");
         let lent: usize = receivers().map(|receiver| receiver.outbox.lent_bytes()).sum();
         assert_eq!(self.pool.lent_bytes(), lent, "lent queues");

@@ -6,7 +6,7 @@
 
 use super::buffer_pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
 use super::deadline_queue::Frame;
-use super::frame_scan::take_first;
+use super::frame_scan::{Framing, take_first};
 use super::priority_queues::PriorityQueues;
 use super::segment::{SEND_BYTES_MAX, SEND_SEGMENTS_MAX, Segment};
 use super::shared_frames::SharedFrames;
@@ -28,7 +28,7 @@ const DROP_TIMED_STEPS: usize = 8;
 /// `queued_bytes` counts the queues, and `flight_bytes` the send in flight.
 #[derive(Debug)]
 pub struct Outbox {
-    dialect: Dialect,
+    framing: Framing,
     queue: VecDeque<Segment>,
     /// The other lanes. Kept until they and the normal lane are empty.
     priority_queues: Option<Box<PriorityQueues>>,
@@ -52,7 +52,7 @@ pub struct Outbox {
 impl Outbox {
     pub fn new(dialect: Dialect) -> Outbox {
         Outbox {
-            dialect,
+            framing: if dialect == Dialect::Native { Framing::Native } else { Framing::Nats },
             queue: VecDeque::new(),
             priority_queues: None,
             queued_bytes: 0,
@@ -352,7 +352,7 @@ impl Outbox {
                 (_, Some(priority_queues)) => priority_queues.queue(other),
                 (_, None) => continue,
             };
-            if let Some(first) = take_first(queue, self.dialect, pool) {
+            if let Some(first) = take_first(queue, self.framing, pool) {
                 let priority_queues = self.priority_queues();
                 priority_queues.left(other, first.bytes);
                 let dropped_bytes = first.bytes - first.answers.len();
@@ -390,7 +390,15 @@ impl Outbox {
     }
 
     pub fn dialect(&self) -> Dialect {
-        self.dialect
+        if self.framing == Framing::Native { Dialect::Native } else { Dialect::Nats }
+    }
+
+    pub(super) fn framing(&self) -> Framing {
+        self.framing
+    }
+
+    pub(crate) fn use_mqtt(&mut self) {
+        self.framing = Framing::Mqtt;
     }
 
     #[inline]

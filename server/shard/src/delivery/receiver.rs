@@ -1,5 +1,6 @@
 //! The output state of a connection: outbox, subscriptions and delivery options.
 
+use super::mqtt_output::MqttOutput;
 use super::outbox::Outbox;
 use super::response_permissions::ResponsePermissions;
 use super::subscription::Subscription;
@@ -29,6 +30,8 @@ pub struct Receiver {
     pub flow: bool,
     /// Set if each delivery needs checking.
     pub checks: Option<Box<DeliveryChecks>>,
+    /// Set for an MQTT client that has logged in.
+    pub mqtt: Option<Box<MqttOutput>>,
     pub messages_out: u64,
     pub bytes_out: u64,
     /// The number of reasons for which reading is paused, such as full outboxes and mesh links.
@@ -176,6 +179,7 @@ impl Receiver {
             batches: false,
             flow: false,
             checks: None,
+            mqtt: None,
             messages_out: 0,
             bytes_out: 0,
             pauses: 0,
@@ -187,6 +191,11 @@ impl Receiver {
             subscriptions: if native { Subscriptions::Native(None) } else { Subscriptions::Nats(None) },
             names: None,
         }
+    }
+
+    /// The memory of the output that the connection has yet to send or to have acknowledged.
+    pub fn output_bytes(&self) -> usize {
+        self.outbox.held_bytes() + self.mqtt.as_ref().map_or(0, |output| output.bytes())
     }
 
     /// The client's number for an interned subject. Usable only if the delivery cannot overtake its

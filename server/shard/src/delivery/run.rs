@@ -4,6 +4,7 @@
 //! encoding.
 
 use super::buffer_pool::BufferPool;
+use super::mqtt_output::MqttOutput;
 use super::outbox::Outbox;
 use super::receiver::Receiver;
 use super::segment::Segment;
@@ -13,6 +14,9 @@ use crate::message::mesh_run::{MeshRun, RunFormat};
 use crate::message::{Message, Payload, Publication};
 use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};
+use ringbolt_protocol::mqtt::encode::PublishHead;
+use ringbolt_protocol::mqtt::topic::{has_topic, topic_of};
+use ringbolt_protocol::mqtt::{Qos, Version};
 use ringbolt_protocol::native::batch::{DeliverBatch, Messages, deliver_batch};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
@@ -30,6 +34,8 @@ pub enum Form<'a> {
     Batch(Messages<'a>),
     /// Whole PUBLISH_BATCH frames, which differ only in their timestamps and messages.
     Batches,
+    /// Packets of which only the payloads matter, such as those of MQTT.
+    Payloads,
     /// A single message whose payload is the whole input.
     Alone,
 }
@@ -60,6 +66,7 @@ impl<'a> Run<'a> {
             RunFormat::Nats => Form::Nats,
             RunFormat::Native => Form::Native,
             RunFormat::Batches => Form::Batches,
+            RunFormat::Payloads => Form::Payloads,
             RunFormat::Batch => {
                 Form::Batch(Messages::new(input).expect("the sender has validated the batch"))
             }
@@ -72,6 +79,7 @@ impl<'a> Run<'a> {
         let (format, end_bytes) = match self.form {
             Form::Nats if self.spans.len() > 1 => (RunFormat::Nats, SPAN_END_BYTES),
             Form::Native if self.spans.len() > 1 => (RunFormat::Native, 0),
+            Form::Payloads if self.spans.len() > 1 => (RunFormat::Payloads, 0),
             Form::Batch(_) => (RunFormat::Batch, 0),
             Form::Batches => (RunFormat::Batches, 0),
             _ => return None,
@@ -198,7 +206,7 @@ impl<'a> Run<'a> {
     /// Whether a NATS subscriber needs headers for the flags or correlation id.
     pub fn needs_headers(&self, common: &Publication<'_>) -> bool {
         match self.form {
-            Form::Nats => false,
+            Form::Nats | Form::Payloads => false,
             Form::Native => {
                 self.spans.iter().any(|span| headers::needed(common.flags, stamps(self.input, *span).1))
             }
@@ -234,6 +242,8 @@ pub enum Shape {
     Frames(u32),
     /// A DELIVER_BATCH frame per batch.
     Batch(u32),
+    /// An MQTT PUBLISH with QoS 0 and without properties per message.
+    Packets(Version),
 }
 
 impl Shape {
@@ -255,6 +265,26 @@ impl Shape {
             Form::Batch(_) | Form::Batches if receiver.batches => Some(Shape::Batch(id)),
             _ => Some(Shape::Frames(id)),
         }
+    }
+}
+
+impl Shape {
+    /// The shape for an MQTT client, or `None` if messages must be delivered individually.
+    #[inline(never)]
+    pub fn of_mqtt(
+        output: &MqttOutput,
+        subscription: &Subscription,
+        run: &Run<'_>,
+        common: &Message<'_>,
+    ) -> Option<Shape> {
+        let options = subscription.details.mqtt?.options;
+        let is_plain = output.takes_at_once(Qos::AtMostOnce)
+            && !options.no_local
+            && options.identifier == 0
+            && run.bytes_to(common.subject) + HEAD_BYTES_MAX <= output.packet_bytes_max
+            && (output.version == Version::V3_1_1 || !run.needs_headers(common.publication))
+            && has_topic(common.subject.as_bytes());
+        is_plain.then_some(Shape::Packets(output.version))
     }
 }
 
@@ -321,6 +351,7 @@ impl Encoded {
                 deliver_batch(&mut self.bytes, &batch);
             }
             (Shape::Frames(id) | Shape::Batch(id), _) => self.frames(id, run, common),
+            (Shape::Packets(version), _) => self.packets(version, run, common),
         }
     }
 
@@ -358,6 +389,28 @@ impl Encoded {
     fn begin(&mut self, subscription: &Subscription, common: &Message<'_>) {
         self.line.clear();
         subscription.begin(common.subject, &mut self.line);
+    }
+
+    #[inline(never)]
+    fn packets(&mut self, version: Version, run: &Run<'_>, common: &Message<'_>) {
+        topic_of(common.subject.as_bytes(), &mut self.line);
+        let (qos, topic) = (Qos::AtMostOnce, &self.line);
+        let head =
+            PublishHead { version, qos, retain: false, is_duplicate: false, id: 0, topic, properties: b"" };
+        // Most messages of a run have the same length, and so the same bytes before their payload.
+        let (mut before, mut length) = (Vec::new(), usize::MAX);
+        let mut padded = Padded::new(b"");
+        for span in run.spans {
+            let payload = span.payload as usize..span.end as usize;
+            if payload.len() != length {
+                before.clear();
+                length = payload.len();
+                head.put(length, &mut before);
+                padded = Padded::new(&before);
+            }
+            padded.put(&before, &mut self.bytes);
+            put(run.input, payload, &mut self.bytes);
+        }
     }
 
     fn frames(&mut self, id: u32, run: &Run<'_>, common: &Message<'_>) {

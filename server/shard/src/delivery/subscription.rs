@@ -1,5 +1,6 @@
 //! A local subscription and the precomputed prefix of its deliveries.
 
+use super::mqtt_output::MqttSubscription;
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::AccountId;
 use crate::budget::steps::{steps_of_filling, steps_of_rules};
@@ -7,6 +8,7 @@ use crate::collections::slot_map::{Key, SlotMap};
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
 use crate::queue_groups::options::{AckOptions, base_name, durable_name, group_name};
+use ringbolt_protocol::mqtt::topic::hides;
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_protocol::swar;
 use std::rc::Rc;
@@ -21,7 +23,7 @@ pub struct Subscription {
     id: [u8; SHORT_SID_BYTES],
     /// The fixed part of a `MSG` line. Empty for a native client.
     pub line: Box<[u8]>,
-    /// Whether `details` has a filter or a long id, and whether it has an ack group.
+    /// Whether `details` has a filter, a long id or MQTT options, and whether it has an ack group.
     needs_check: bool,
     acknowledges: bool,
     /// No wildcard: every delivery has the pattern as its subject.
@@ -54,6 +56,7 @@ pub struct Details {
     deliveries_max: u64,
     pub pattern: Box<str>,
     pub group: Option<Box<str>>,
+    pub mqtt: Option<MqttSubscription>,
     /// Memory use, including the router entries that this subscription created.
     pub bytes: usize,
 }
@@ -117,6 +120,7 @@ impl Subscription {
                 deliveries_max: u64::MAX,
                 pattern: pattern.as_str().into(),
                 group: group.map(Into::into),
+                mqtt: None,
                 bytes: 0,
             }),
         }
@@ -168,8 +172,12 @@ impl Subscription {
 
     /// Sets the delivery filter and returns the previous one.
     pub fn replace_filter(&mut self, filter: Option<Rc<Permissions>>) -> Option<Rc<Permissions>> {
-        self.needs_check = filter.is_some() || self.id_steps() > 0;
+        self.needs_check = filter.is_some() || self.id_steps() > 0 || self.details.mqtt.is_some();
         std::mem::replace(&mut self.details.filter, filter)
+    }
+
+    pub fn set_mqtt(&mut self, options: MqttSubscription) {
+        (self.needs_check, self.details.mqtt) = (true, Some(options));
     }
 
     /// Whether the filter allows a matching subject.
@@ -182,6 +190,9 @@ impl Subscription {
     #[cold]
     #[inline(never)]
     pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
+        if self.details.mqtt.is_some() && hides(&self.details.pattern, subject) {
+            return false;
+        }
         let steps_of_id = steps_of_filling(self.details.sid_bytes as usize);
         let Some(filter) = &self.details.filter else {
             turn.charge(steps_of_id);

@@ -1,7 +1,9 @@
 //! The limits of a server, and the policy types that settings and shards share.
 
+pub mod mqtt;
 pub mod rates;
 
+use mqtt::MqttLimits;
 use rates::Rates;
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::subject::{Pattern, Subject};
@@ -135,6 +137,8 @@ pub struct Limits {
     pub send_stall_nanos_max: u64,
     pub lane_shares: Shares,
     pub rates: Rates,
+    #[serde(default)]
+    pub mqtt: MqttLimits,
     pub work_bytes_max: usize,
     /// Memory per shard. Lanes are shed as usage approaches it.
     pub memory_bytes_max: usize,

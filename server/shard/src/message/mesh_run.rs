@@ -15,12 +15,14 @@ pub enum RunFormat {
     Batch,
     /// Whole frames of several batches.
     Batches,
+    /// Packets of which only the payloads matter.
+    Payloads,
 }
 
 impl RunFormat {
     /// The formats, indexed by their numbers.
-    pub(super) const ALL: [RunFormat; 4] =
-        [RunFormat::Nats, RunFormat::Native, RunFormat::Batch, RunFormat::Batches];
+    pub(super) const ALL: [RunFormat; 5] =
+        [RunFormat::Nats, RunFormat::Native, RunFormat::Batch, RunFormat::Batches, RunFormat::Payloads];
 }
 
 /// The messages of a run, in place in a mesh batch.

@@ -108,6 +108,7 @@ mod tests {
             at: PublisherId { shard: 0, connection },
             number,
             dialect: Dialect::Nats,
+            is_mqtt: false,
             uses_shm: false,
             peer: None,
             opened: 0,

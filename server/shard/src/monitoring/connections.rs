@@ -14,6 +14,8 @@ pub struct ConnectionReport {
     pub dialect: Dialect,
     pub transport: Transport,
     pub uses_shm: bool,
+    /// The name of an MQTT client is its client id.
+    pub is_mqtt: bool,
     pub peer: Option<SocketAddr>,
     /// The times of opening and of the last input.
     pub opened: u64,
@@ -47,6 +49,7 @@ impl ConnectionReport {
     /// The `type` field in monitoring pages.
     pub fn kind(&self) -> &'static str {
         match (self.dialect, self.transport) {
+            _ if self.is_mqtt => "mqtt",
             (Dialect::Native, _) => "native",
             (_, Transport::WebSocket) => "websocket",
             _ => "nats",

@@ -48,6 +48,7 @@ impl Shard {
         let (number, called) = match client {
             Client::Native(_) => (format!("native:{}.{}", self.id(), id.slot), None),
             Client::Nats(client) => (format!("cid:{}", sender.number), called(client)),
+            Client::Mqtt(client) => (format!("mid:{}", sender.number), Some(client.client_id.to_string())),
             Client::Link(link) => return link.who(),
         };
         let names =

@@ -167,6 +167,7 @@ fn amend(client: &mut Client, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>)
             client.welcome(0, bus, turn);
         }
         Client::Nats(client) => client.change_limits(bus, turn),
+        Client::Mqtt(_) => {}
         Client::Link(client) => client.change_limits(bus),
     }
 }

@@ -96,6 +96,9 @@ impl ShardState {
             FollowUp::LinkReport(report) => {
                 self.coordinate(turn, |coordinator, now| coordinator.handle(*report, now));
             }
+            FollowUp::MqttClaim(id, claim) => {
+                self.with_mqtt_client(id, turn, |client, bus, turn| client.on_claim(&claim, bus, turn));
+            }
             FollowUp::Trace(part) => self.send_trace_part(*part, turn),
             FollowUp::LinkOrder(order) => self.follow_order(*order, turn),
         }
@@ -119,7 +122,7 @@ impl ShardState {
         let Some((account, group)) = self.bus.sinks.ack_groups.group_of(change.group) else { return };
         let client = match self.clients.get(change.connection) {
             Some(Client::Nats(client)) => client.options.name.as_str(),
-            Some(Client::Native(_) | Client::Link(_)) | None => "",
+            Some(Client::Native(_) | Client::Mqtt(_) | Client::Link(_)) | None => "",
         };
         let event = json!({
             "group": base_name(group),

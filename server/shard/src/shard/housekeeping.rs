@@ -83,7 +83,9 @@ impl ShardState {
             return Some(Liveness::Stalled(SlowConsumerCause::Stalled { time_max, pending_bytes }));
         }
         let own = |nanos: Option<u64>| nanos.filter(|_| sender.transport == Transport::WebSocket);
-        let hello_timeout = own(limits.websocket_hello_timeout_nanos).unwrap_or(limits.hello_timeout_nanos);
+        let of_mqtt = limits.mqtt.hello_timeout_nanos.filter(|_| sender.is_mqtt);
+        let hello_timeout =
+            of_mqtt.or(own(limits.websocket_hello_timeout_nanos)).unwrap_or(limits.hello_timeout_nanos);
         let ping_interval = own(limits.websocket_ping_interval_nanos).unwrap_or(limits.ping_interval_nanos);
         if sender.awaits_tls() {
             // The I/O layer enforces the handshake timeout.
@@ -93,6 +95,13 @@ impl ShardState {
             let late = turn.now.since(sender.admitting_since) > hello_timeout;
             // Deferred input may contain the login.
             return (late && !sender.is_deferred()).then_some(Liveness::Over(CloseReason::AdmissionTimeout));
+        }
+        if let Client::Mqtt(client) = client {
+            let allowed = u64::from(client.keep_alive_seconds) * 1_500_000_000;
+            let is_heard = receiver.pauses == 0 && !sender.is_deferred();
+            let silent = turn.now.since(sender.received_at.max(receiver.received_since));
+            return (allowed > 0 && is_heard && silent > allowed)
+                .then_some(Liveness::Over(CloseReason::Stale));
         }
         if receiver.pauses > 0 && receiver.flow {
             let is_due = turn.now.since(sender.pinged_at.max(sender.received_at)) >= ping_interval;

@@ -9,6 +9,7 @@ mod follow_ups;
 mod housekeeping;
 mod links;
 mod load_shedding;
+mod mqtt;
 mod reload;
 pub(crate) mod report;
 mod scheduler;
@@ -28,6 +29,7 @@ use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::step_check;
 use crate::bus::stream_hooks::StreamHooks;
 use crate::bus::{Bus, ServerIdentity};
+use crate::clients::mqtt::MqttClient;
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -48,6 +50,7 @@ use crate::streams::bridge::Bridge;
 use client_sweep::ClientSweep;
 use core::net::SocketAddr;
 use drain::Drain;
+use mqtt::Departed;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use teardown::Teardown;
@@ -79,6 +82,9 @@ pub(crate) struct ShardState {
     /// Clients whose subscriptions must be rechecked after a permission change.
     pending_rechecks: VecDeque<ConnectionId>,
     closed: ClosedConnections,
+    departed: Departed,
+    /// The next connection that opens speaks MQTT.
+    expects_mqtt: bool,
     /// Most handshakes have equal results, which their connections share.
     last_tls: Rc<TlsInfo>,
     /// The time of the last liveness scan, and the next slot to scan.
@@ -113,6 +119,8 @@ impl Shard {
                 sweep: None,
                 pending_rechecks: VecDeque::new(),
                 closed: ClosedConnections::default(),
+                departed: Departed::default(),
+                expects_mqtt: false,
                 last_tls: Rc::default(),
                 scanned_at: Nanos(0),
                 scanned: 0,
@@ -132,6 +140,13 @@ impl Shard {
         if bus.limits().shards > 1 {
             bus.accounts.share_interest(IndexView::new(index.clone(), bus.sinks.own, bus.limits().shards));
         }
+    }
+
+    /// Declares that the next [`Event::Opened`], which must name [`Dialect::Nats`], is that of an MQTT
+    /// client.
+    #[doc(hidden)]
+    pub fn expect_mqtt(&mut self) {
+        self.state.expects_mqtt = true;
     }
 
     /// Enables streams. Must be called before any event.
@@ -214,7 +229,10 @@ impl Shard {
             Event::PurgeLetters(numbers) => {
                 state.bus.for_each_dead_letter(numbers, Bus::purge_dead_letter, turn);
             }
-            Event::ClockSet(unix_epoch_nanos) => state.bus.identity.unix_epoch_nanos = unix_epoch_nanos,
+            Event::ClockSet(epoch) => {
+                (state.bus.identity.unix_epoch_nanos, state.bus.sinks.delivery.unix_epoch_nanos) =
+                    (epoch, epoch);
+            }
             Event::Turns(length) => state.change_turns(length),
             Event::Brief(id) => state.budget.expect_brief(now, id),
             Event::Streams(event) => state.serve_streams(event, turn),
@@ -268,6 +286,7 @@ impl Shard {
             bus.buckets.due(),
             bus.next_expiry().map(|(at, _)| at),
             bus.sinks.links.retry_at,
+            bus.mqtt.due(),
         ];
         dues.into_iter().flatten().min()
     }
@@ -416,6 +435,13 @@ impl ShardState {
                 }
                 client.receive(input, &mut self.bus, turn)
             }
+            Client::Mqtt(client) => {
+                client.sender.record_input(turn.now);
+                if client.sender.is_deferred() || !goes_on {
+                    return self.on_late_input(id, input, turn);
+                }
+                client.receive(input, &mut self.bus, turn)
+            }
             Client::Link(client) => {
                 client.sender.record_input(turn.now);
                 if client.frames().is_some() {
@@ -499,13 +525,21 @@ impl ShardState {
         let (number, bus) = (self.next_number(), &mut self.bus);
         let full =
             opening.room == Capacity::Full || bus.sinks.delivery.receivers.len() >= limits.connections_max;
-        let receiver = Receiver::new(id, opening.dialect);
+        let (mut receiver, is_mqtt) =
+            (Receiver::new(id, opening.dialect), std::mem::take(&mut self.expects_mqtt));
+        if is_mqtt {
+            receiver.outbox.use_mqtt();
+            bus.mqtt.connections += 1;
+        }
         bus.sinks.delivery.receivers.insert(receiver);
         // The login timeout runs from the accept.
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
         turn.counters.add(Counter::ConnectionsOpened, 1);
         let mut client = match opening.dialect {
             Dialect::Native => Client::Native(Box::new(NativeClient::new(id, number, opening, accepted))),
+            Dialect::Nats if is_mqtt => {
+                Client::Mqtt(Box::new(MqttClient::new(id, number, opening, accepted)))
+            }
             Dialect::Nats => {
                 let client = NatsClient::new(id, number, opening, bus, accepted);
                 client.send_info(false, bus, turn);
@@ -543,7 +577,7 @@ impl ShardState {
         match client {
             Client::Nats(client) => client.begin_round_trip(turn.now),
             Client::Link(client) => client.secured(&mut self.bus, turn),
-            Client::Native(_) => {}
+            Client::Native(_) | Client::Mqtt(_) => {}
         }
     }
 
@@ -582,7 +616,7 @@ impl ShardState {
         self.check_teardowns();
         let natives = self.clients.iter().filter_map(|client| match client {
             Client::Native(client) => Some(client),
-            Client::Nats(_) | Client::Link(_) => None,
+            Client::Nats(_) | Client::Mqtt(_) | Client::Link(_) => None,
         });
         let interned: usize = natives.map(|client| client.subjects().count()).sum();
         assert_eq!(self.bus.interned_subjects, interned as u64, "interned subjects");
@@ -601,7 +635,7 @@ impl ShardState {
             waits,
             begun(MemoryKind::Reassembly).sum(),
             self.bus.interest_bytes(),
-            self.clients.iter().map(Client::own_bytes).sum(),
+            self.clients.iter().map(Client::own_bytes).sum::<usize>() + self.departed.own_bytes(),
             self.bus.fan_outs.check(),
             self.bus.sinks.memory.of(MemoryKind::Others),
             self.bus.sinks.memory.of(MemoryKind::Streams),

@@ -140,11 +140,12 @@ impl ShardState {
         connection: ConnectionId,
         subscription: &Subscription,
     ) -> Option<PatternReport> {
-        let Client::Nats(client) = self.clients.get(connection)? else { return None };
+        let sender =
+            self.clients.get(connection).map(Client::sender).filter(|own| own.dialect == Dialect::Nats)?;
         let account = self.bus.accounts.access().account(subscription.details.account.0);
         Some(PatternReport {
             connection,
-            number: client.sender.number,
+            number: sender.number,
             account: account.map(|account| account.name.clone()).unwrap_or_default(),
             pattern: subscription.details.pattern.to_string(),
             group: subscription.details.group.as_ref().map(|name| name.to_string()),
@@ -160,11 +161,12 @@ impl ShardState {
         let (sender, access) = (client.sender(), self.bus.accounts.access());
         let epoch = self.bus.identity.unix_epoch_nanos;
         let nats = match client {
-            Client::Native(_) | Client::Link(_) => None,
+            Client::Native(_) | Client::Mqtt(_) | Client::Link(_) => None,
             Client::Nats(client) => Some(&**client),
         };
         let [name, lang, version, claimed] = match client {
             Client::Native(client) => [&*client.handshake.name, &client.handshake.library, "", ""],
+            Client::Mqtt(client) => [&*client.client_id, "mqtt", client.version.name(), &client.claimed_user],
             Client::Link(link) => [
                 &*link.info.server_name,
                 "",
@@ -188,12 +190,14 @@ impl ShardState {
             dialect: client.dialect(),
             transport: sender.transport,
             uses_shm: sender.uses_shm,
+            is_mqtt: sender.is_mqtt,
             peer: sender.peer,
             opened: epoch + sender.opened_at.0,
             heard: epoch + sender.received_at.0,
             ended: None,
             round_trip_nanos: nats.map_or(0, NatsClient::round_trip_nanos),
-            pending_bytes: receiver.outbox.queued_bytes(),
+            pending_bytes: receiver.outbox.queued_bytes()
+                + receiver.mqtt.as_ref().map_or(0, |own| own.bytes()),
             traffic: Traffic {
                 messages_in: sender.messages_in,
                 messages_out: receiver.messages_out,

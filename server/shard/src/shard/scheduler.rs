@@ -150,6 +150,9 @@ impl ShardState {
         let before = turn.left();
         self.bus.catch_up(turn);
         self.budget.spend(before - turn.left());
+        if !self.bus.mqtt.ready.is_empty() || !self.bus.mqtt.timers.is_empty() {
+            self.serve_mqtt(turn);
+        }
         self.budget.restore_min_share();
         while !self.budget.is_spent()
             && let Some(id) = self.budget.next(&mut fresh, &mut over_budget)
@@ -195,6 +198,7 @@ impl ShardState {
         has_waiters
             || self.sweep.is_some()
             || self.bus.registry.is_behind
+            || !self.bus.mqtt.ready.is_empty()
             || !self.bus.sinks.links.jobs.is_empty()
             || !self.pending_rechecks.is_empty()
             || self.bus.accounts.are_behind()

@@ -45,6 +45,9 @@ impl ShardState {
                 turn,
             );
         }
+        if let Some(Client::Mqtt(client)) = self.clients.get_mut(id) {
+            client.closed(reason, &mut self.bus, turn);
+        }
         self.release(id, turn);
         self.bus.leave_registry(id, turn);
         let Some(receiver) = self.bus.sinks.delivery.receivers.get(id) else { return };
@@ -110,6 +113,9 @@ impl ShardState {
         let Some(client) = self.clients.remove(id) else { return };
         debug_assert!(client.sender().partial().is_empty(), "unexpected partial input");
         self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
+        if let Client::Mqtt(client) = client {
+            self.keep_departed(client);
+        }
         self.bus.sinks.delivery.closed(id);
         self.bus.sinks.links.connections.remove(&id);
         turn.effects.forgotten.push(id);

@@ -33,6 +33,7 @@ impl ShardState {
                 event["name"] = match client {
                     Client::Nats(client) => shortened(&client.options.name).into(),
                     Client::Native(client) => shortened(&client.handshake.name).into(),
+                    Client::Mqtt(client) => shortened(&client.client_id).into(),
                     Client::Link(_) => return None,
                 };
             }

@@ -81,6 +81,7 @@ fn describe(incoming: &Incoming<'_>, clients: &Clients, bus: &Bus) -> Value {
     let (kind, [name, lang, version]) = match client {
         Client::Nats(own) => ("nats", [&*own.options.name, &own.options.lang, &own.options.version]),
         Client::Native(own) => ("native", [&*own.handshake.name, &own.handshake.library, ""]),
+        Client::Mqtt(own) => ("mqtt", [&*own.client_id, "", ""]),
         Client::Link(link) => return json!({ "acc": incoming.account, "server": &*link.info.server_name }),
     };
     let account = bus.accounts.access().account(sender.account.0).map(|account| account.name.as_str());

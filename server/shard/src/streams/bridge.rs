@@ -5,6 +5,7 @@ use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output};
 use super::group_members::REPORTS_PER_TURN;
 use super::host::{Destination, HostState, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
+use super::mqtt_store::{Dispatch, MqttStore};
 use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
 use crate::auth::Delegation;
@@ -17,6 +18,7 @@ use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
+use ringbolt_streams::mqtt_protocol;
 
 use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
@@ -36,6 +38,8 @@ pub struct Bridge {
     pub streams: Streams,
     state: HostState,
     internal_client: InternalClient,
+    /// Created for the first request of an MQTT client.
+    mqtt: Option<Box<MqttStore>>,
     /// The names of the registered accounts, by account number.
     names: Vec<String>,
     /// A batch that a turn had no time for, and how many of its records are done.
@@ -52,6 +56,7 @@ impl Bridge {
             streams,
             state: HostState::default(),
             internal_client: InternalClient::default(),
+            mqtt: None,
             names: Vec::new(),
             unfinished: None,
             watch_due: Nanos(0),
@@ -71,6 +76,8 @@ impl Bridge {
             || !self.state.answers.is_empty()
             || !self.state.dead_letter_needs.is_empty()
             || bus.sinks.mesh.has_own()
+            || !bus.mqtt.requests.is_empty()
+            || self.mqtt.as_ref().is_some_and(|store| store.may_send() || !self.state.mqtt_outputs.is_empty())
             || bus.sinks.mesh.windows.needs_probes()
     }
 
@@ -84,6 +91,7 @@ impl Bridge {
             .into_iter()
             .chain(self.state.watched.first_key_value().map(|_| self.watch_due))
             .chain(self.internal_client.due(bus, &self.streams))
+            .chain(self.mqtt.as_ref().and_then(|store| store.due()))
             .chain(self.state.probes.due)
             .chain(self.state.audits.due())
             .chain(bus.stream_hooks.as_ref().and_then(|hooks| hooks.members.due()).filter(|_| !bus.draining))
@@ -164,7 +172,12 @@ impl Bridge {
         if watches {
             self.watch_due = Nanos(turn.now.0 + WATCH_NANOS);
         }
+        let mut mqtt = self.mqtt.take().or_else(|| (!bus.mqtt.requests.is_empty()).then(Box::default));
+        let has_finished = self.has_finished;
         self.enter(clients, bus, turn, |dispatcher| {
+            if let Some(store) = mqtt.as_deref_mut().filter(|_| matches!(event, StreamsEvent::Turn)) {
+                dispatcher.send_mqtt_requests(store, has_finished);
+            }
             if watches {
                 dispatcher.recheck_congestion();
             }
@@ -191,8 +204,13 @@ impl Bridge {
                 }
                 StreamsEvent::Turn => dispatcher.take_turn(&mut unfinished),
             }
+            if let Some(store) = mqtt.as_deref_mut() {
+                let until =
+                    dispatcher.host.turn.taken() + i64::from(dispatcher.host.bus.limits().turn_steps) / 4;
+                while dispatcher.host.turn.taken() <= until && store.receive(&mut dispatcher.host) {}
+            }
         });
-        self.unfinished = unfinished;
+        (self.unfinished, self.mqtt) = (unfinished, mqtt);
         for (durable_join, verdict) in self.internal_client.verdicts.drain(..) {
             if let Some(client) = clients.get_mut(durable_join.client) {
                 client.join(&durable_join, verdict, bus, turn);
@@ -287,6 +305,29 @@ impl Dispatcher<'_, '_> {
             let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(*ticket));
             let target = stream.map_or(StreamTarget::Api, StreamTarget::Stream);
             let reply = reply.as_deref().unwrap_or(INTERNAL_INBOX);
+            self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
+        }
+    }
+
+    /// A shard that has told the others of its shutdown sends nothing more.
+    #[inline(never)]
+    fn send_mqtt_requests(&mut self, store: &mut MqttStore, has_finished: bool) {
+        if has_finished {
+            self.host.bus.mqtt.requests.clear();
+            return *store = MqttStore::default();
+        }
+        let steps = i64::from(self.host.bus.limits().turn_steps);
+        while self.host.turn.taken() <= steps / 8 && store.receive(&mut self.host) {}
+        while self.host.turn.taken() <= steps / 2 && store.may_send() {
+            let Some((ticket, account, request)) = store.next(self.streams, &mut self.host) else { continue };
+            let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(ticket));
+            let reply = if ticket == 0 { "" } else { mqtt_protocol::INBOX };
+            let (target, subject, headers, payload) = match &request {
+                &Dispatch::Write(id, batch) => {
+                    (StreamTarget::Stream(id), mqtt_protocol::BATCH, mqtt_protocol::BATCH_HEADERS, batch)
+                }
+                Dispatch::Api((subject, payload)) => (StreamTarget::Api, &**subject, &b""[..], &**payload),
+            };
             self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
         }
     }

@@ -224,7 +224,7 @@ impl ShardHost<'_, '_> {
         let Some(member) = self.member(number).filter(|_| is_known) else { return };
         let client = match self.clients.get(member.connection) {
             Some(Client::Nats(client)) => client.options.name.as_str(),
-            Some(Client::Native(_) | Client::Link(_)) | None => "",
+            Some(Client::Native(_) | Client::Mqtt(_) | Client::Link(_)) | None => "",
         };
         let subscriptions = &self.bus.sinks.delivery.subscriptions;
         let first = member.subscriptions.first().map(|&index| subscriptions.at(index));

@@ -2,6 +2,7 @@
 
 use super::api_audit::Audits;
 use super::envelope::{ADMINISTRATOR, Envelope, EnvelopeWriter, INTERNAL_INBOX, Output, publisher_of};
+use super::mqtt_output::StoreOutput;
 use super::output::StreamMessage;
 use crate::accounts::imports::Hop;
 use crate::auth::Delegation;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{swar, text};
+use ringbolt_streams::mqtt_protocol;
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
     Operation, Outgoing, PubAcks, Reach, Response, StreamId,
@@ -60,6 +62,8 @@ pub struct HostState {
     pub watched: BTreeMap<(ShardId, AccountId, String), String>,
     /// Responses for the internal client, with their tickets.
     pub answers: VecDeque<(u64, Vec<u8>)>,
+    /// Output for the requests of MQTT clients, with their tickets.
+    pub mqtt_outputs: VecDeque<(u64, StoreOutput)>,
     pub probes: HeldProbes,
     pub audits: Audits,
     /// The shards that have sent [`Envelope::Finished`].
@@ -412,6 +416,12 @@ impl Host for ShardHost<'_, '_> {
                 if to.subject.starts_with(GROUPS) {
                     return self.on_group_output(&output, asker.correlation_id);
                 }
+                if to.subject == mqtt_protocol::INBOX {
+                    return self
+                        .state
+                        .mqtt_outputs
+                        .push_back((asker.correlation_id, StoreOutput::of(message, content)));
+                }
                 let answer = (asker.correlation_id, message.whole.to_vec());
                 if to.subject.starts_with(INTERNAL_INBOX) {
                     self.state.answers.push_back(answer);
@@ -497,6 +507,13 @@ impl Host for ShardHost<'_, '_> {
     fn reach(&mut self, to: Address<'_>) -> Reach {
         match to.asker {
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
+                let sinks = &self.bus.sinks;
+                if to.subject == mqtt_protocol::INBOX
+                    && asker.shard != sinks.own
+                    && sinks.mesh.is_half_full(asker.shard)
+                {
+                    return Reach::Full;
+                }
                 return self.reach_member(asker.shard, to.subject);
             }
             Some(asker)

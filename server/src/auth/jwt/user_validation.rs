@@ -51,6 +51,8 @@ impl UserLimits {
         let connection_type = match (login.is_leaf, login.transport) {
             (true, Transport::WebSocket) => "LEAFNODE_WS",
             (true, _) => "LEAFNODE",
+            (false, Transport::WebSocket) if login.is_mqtt => "MQTT_WS",
+            (false, _) if login.is_mqtt => "MQTT",
             (false, Transport::WebSocket) => "WEBSOCKET",
             (false, _) => "STANDARD",
         };

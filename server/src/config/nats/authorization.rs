@@ -227,6 +227,8 @@ fn ways_of(node: &Node, context: &mut Context<'_>) -> [Transports; 2] {
         match WAYS.iter().position(|way| way.eq_ignore_ascii_case(&name)) {
             Some(way @ (0 | 2)) => ways[way / 2].plain = true,
             Some(way @ (1 | 3)) => ways[way / 2].websocket = true,
+            Some(4) => ways[0].mqtt = true,
+            Some(5) => ways[0].mqtt_websocket = true,
             Some(_) => {}
             None => {
                 let known = WAYS.join(", ");

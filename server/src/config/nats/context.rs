@@ -36,6 +36,8 @@ pub(super) struct Context<'f> {
     pub(super) trust: Trust,
     pub(super) resolver: Option<(Resolver, Place)>,
     pub(super) jwt_cookie: Option<Place>,
+    /// The `js_domain` of the `mqtt` block.
+    pub(super) mqtt_domain: Option<(String, Place)>,
     pub(super) delegation: Option<(Delegation, Place)>,
     /// The location at which the file enables streams.
     pub(super) jetstream: Option<Origin>,
@@ -60,6 +62,7 @@ impl Context<'_> {
             trust: Trust::default(),
             resolver: None,
             jwt_cookie: None,
+            mqtt_domain: None,
             delegation: None,
             jetstream: None,
             store_directory: None,

@@ -57,7 +57,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
     (&["m", "http_port", "monitor_port"], "PORT", "Port for monitoring; off by default"),
     (&["ms", "https_port"], "PORT", "Port for monitoring over TLS, with the server's certificate"),
     (&["c", "config"], "FILE", "Configuration file (nats.conf)"),
-    (&["ignore"], "LIST", "Configuration sections to ignore, like mqtt,ocsp"),
+    (&["ignore"], "LIST", "Configuration sections to ignore, like ocsp,ocsp_cache"),
     (&["js", "jetstream"], "", "Enable JetStream"),
     (&["sd", "store_dir"], "DIR", "Streams are kept in DIR/jetstream"),
     (&["cluster", "cluster_listen"], "URL", "Listen for routes at nats://[USER:PASSWORD@]HOST:PORT"),

@@ -8,6 +8,8 @@ pub mod flags;
 mod jetstream;
 mod language;
 mod links;
+mod listener_users;
+mod mqtt;
 mod oidc;
 mod operator;
 mod options;
@@ -23,6 +25,7 @@ pub use options::NatsOptions;
 use super::settings::{SETTINGS, Setting};
 use super::{Config, ConfigError, Origin, Sources};
 use ringbolt_shard::Transport;
+use ringbolt_shard::auth::ConnectionType;
 
 /// The defaults of nats-server that differ from ringbolt's.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -39,6 +42,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("tls_cluster", "off"),
     ("tls_leaf", "off"),
     ("tls_gateway", "off"),
+    ("tls_mqtt", "off"),
     ("trusted_addresses", "*"),
     ("subscriptions_max", "4294967295"),
 ];
@@ -80,7 +84,8 @@ pub fn sources(
     let has_own_access = access.accounts().len() > 1
         || !access.accounts()[0].policy.mappings.is_empty()
         || !access.has_default_system_account
-        || [Transport::Tcp, Transport::WebSocket].into_iter().any(|transport| access.required(transport));
+        || [Transport::Tcp, Transport::WebSocket].into_iter().any(|transport| access.required(transport))
+        || access.required(ConnectionType::MQTT);
     if has_own_access && sources.value("access_file").is_some_and(|path| !path.is_empty()) {
         let message =
             "conflicts with the users or accounts in nats.conf or the flags: keep them in one place";

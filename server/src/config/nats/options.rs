@@ -5,6 +5,8 @@ use super::authorization;
 use super::context::{Assignments, Context, join, of_flag, origin};
 use super::flags::Flags;
 use super::language::{self, Entry, Node, Place, Surroundings, Value};
+use super::listener_users::ListenerUsers;
+use super::mqtt;
 use super::websocket::{self, WebSocketExtras};
 use super::{account_policy, jetstream, links, oidc, operator, own_settings, tls};
 use crate::auth::trust::Trust;
@@ -31,7 +33,7 @@ pub struct NatsOptions {
 }
 
 /// Sections that ringbolt does not support yet.
-const SECTIONS_NOT_SUPPORTED: &[&str] = &["mqtt", "resolver_tls", "ocsp", "ocsp_cache"];
+const SECTIONS_NOT_SUPPORTED: &[&str] = &["resolver_tls", "ocsp", "ocsp_cache"];
 /// Keys that have no effect that a client of ringbolt can see, and the type of their values.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
@@ -86,6 +88,7 @@ struct Listening {
     monitor_port: Option<i64>,
     secure_monitor_port: Option<i64>,
     websocket: WebSocketExtras,
+    mqtt: ListenerUsers,
     /// The origin of the last value.
     host_origin: Option<Origin>,
     port_origin: Option<Origin>,
@@ -94,6 +97,16 @@ struct Listening {
 }
 
 impl Listening {
+    /// Adds the users of the WebSocket and MQTT listeners, once all other users are known.
+    fn settle_users(&mut self, access: &mut Access, context: &mut Context<'_>) {
+        let (of_websocket, of_mqtt);
+        (access.websocket_no_auth_user, of_websocket) =
+            self.websocket.users.settle("a websocket", access, context);
+        (access.mqtt_no_auth_user, of_mqtt) = self.mqtt.settle("an mqtt", access, context);
+        of_websocket.into_iter().for_each(|user| access.reserve_websocket_for(user));
+        of_mqtt.into_iter().for_each(|user| access.reserve_mqtt_for(user));
+    }
+
     fn remember(&mut self, key: &str, entry: &Entry) {
         let origin = Some(origin(entry));
         match key {
@@ -149,12 +162,13 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
     access.no_auth_user =
         no_auth_user.and_then(|named| authorization::unnamed(&named, &access, &mut context));
     context.settle_users(&mut access, system_account);
-    listening.websocket.settle_users(&mut access, &mut context);
+    listening.settle_users(&mut access, &mut context);
     context
         .settings
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
     context.listen(&listening, surroundings);
     jetstream::settle(&mut context, surroundings);
+    mqtt::check_domain(&mut context);
     context.flags_over();
     if flags.tls && !context.says("tls_cert_file") {
         let message =
@@ -275,6 +289,7 @@ impl Context<'_> {
             "mappings" | "maps" => account_policy::entry(entry, 0, access, self),
             "default_js_domain" => links::default_domains(entry, self),
             "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
+            "mqtt" => listening.mqtt = mqtt::mqtt(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
             key => match WITHOUT_EFFECT.iter().find(|(name, _)| *name == key) {
                 Some((_, Kind::Switch)) => drop(self.flag(node)),

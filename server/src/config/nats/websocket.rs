@@ -1,11 +1,11 @@
 //! `websocket { … }`: the listener for browsers, and the origins that may connect.
 
 use super::context::{Context, asks_for_nothing, join};
-use super::language::{Entry, Node, Place, Value};
-use super::{authorization, tls};
+use super::language::{Entry, Node, Value};
+use super::listener_users::{ListenerUsers, some_text, time_to};
+use super::tls;
 use crate::config::{self, Cookies};
 use ringbolt_protocol::websocket::origin::Origin;
-use ringbolt_shard::auth::{Access, Credential, Delegation, Secret, User};
 use std::fmt::Write;
 
 /// The options of the section that have no ringbolt setting.
@@ -16,27 +16,7 @@ pub struct WebSocketExtras {
     pub headers: String,
     /// The settings from the section's own `tls` block.
     pub tls: Vec<(&'static str, String, config::Origin)>,
-    /// The single user or token from the section's own `authorization` block.
-    user: Option<(User, Place)>,
-    no_auth_user: Option<(String, Place)>,
-}
-
-impl WebSocketExtras {
-    /// Adds the WebSocket user, once all other users are known.
-    pub(super) fn settle_users(&mut self, access: &mut Access, context: &mut Context<'_>) {
-        access.websocket_no_auth_user =
-            self.no_auth_user.as_ref().and_then(|named| authorization::unnamed(named, access, context));
-        match self.user.take() {
-            Some((_, place)) if !context.names.is_empty() || access.delegation == Delegation::Operator => {
-                context.wrong(
-                    &place,
-                    "a websocket user or token conflicts with a users list: remove one".to_owned(),
-                );
-            }
-            Some((user, _)) => access.reserve_websocket_for(user),
-            None => {}
-        }
-    }
+    pub(super) users: ListenerUsers,
 }
 
 /// Headers that the server sets in the response itself.
@@ -77,14 +57,11 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
             "pass_cookie" => extras.cookies.password = some_text(node, context),
             "token_cookie" => extras.cookies.token = some_text(node, context),
             "headers" => extras.headers = headers(node, context),
-            "authorization" | "authentication" => {
-                extras.user = user(node, context).zip(Some(entry.place.clone()));
-            }
-            "no_auth_user" => extras.no_auth_user = some_text(node, context).zip(Some(entry.place.clone())),
             "jwt_cookie" => {
                 extras.cookies.jwt = some_text(node, context);
                 context.jwt_cookie = extras.cookies.jwt.as_ref().map(|_| entry.place.clone());
             }
+            key if extras.users.entry(key, entry, "websocket_hello_timeout", context) => {}
             _ => context.unknown(entry),
         }
     }
@@ -103,36 +80,6 @@ pub(super) fn websocket(section: &Entry, context: &mut Context<'_>) -> WebSocket
         context.set("websocket_origins", origins.join(","), section);
     }
     extras
-}
-
-/// Sets a time. 0 selects the default.
-fn time_to(key: &'static str, entry: &Entry, context: &mut Context<'_>) {
-    let nanos = context.seconds(&entry.node);
-    if nanos > 0 {
-        context.set(key, format!("{nanos}ns"), entry);
-    }
-}
-
-/// Reads the section's `authorization { … }`. A token takes precedence over a user.
-fn user(node: &Node, context: &mut Context<'_>) -> Option<User> {
-    let (mut name, mut password, mut token) = (None, None, None);
-    for entry in context.block(node) {
-        match entry.key.to_ascii_lowercase().as_str() {
-            "user" | "username" => name = some_text(&entry.node, context),
-            "pass" | "password" => password = some_text(&entry.node, context),
-            "token" => token = some_text(&entry.node, context),
-            "timeout" => time_to("websocket_hello_timeout", entry, context),
-            _ => context.unknown(entry),
-        }
-    }
-    Some(match token {
-        Some(token) => User::new("", Credential::Token(Secret::new(&token)), 0),
-        None => User::new(&name?, Credential::Password(Secret::new(&password.unwrap_or_default())), 0),
-    })
-}
-
-fn some_text(node: &Node, context: &mut Context<'_>) -> Option<String> {
-    context.text(node).filter(|name| !name.is_empty())
 }
 
 fn sites(node: &Node, context: &mut Context<'_>) -> Vec<String> {

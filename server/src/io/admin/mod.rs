@@ -38,7 +38,7 @@ pub use authorization::local_socket;
 pub(crate) use backup::{BACKUP_PATH, RESTORE_PATH};
 pub use cluster::report_load;
 pub use hosts::Hosts;
-pub use nats::websocket;
+pub use nats::{mqtt, websocket};
 pub use peer_watch::report_peers;
 pub use queues::{Census, QueueMonitor};
 pub use security_metrics::SecurityMetrics;

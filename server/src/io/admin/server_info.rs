@@ -16,8 +16,9 @@ pub struct ServerInfo {
     pub server_name: String,
     pub host: String,
     pub port: u16,
-    /// The `websocket` section of `/varz`.
+    /// The `websocket` and `mqtt` sections of `/varz`.
     pub websocket: Value,
+    pub mqtt: Value,
     /// The addresses of the listeners for clients and links.
     pub bound: Bound,
     pub monitor_host: String,

@@ -28,10 +28,12 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
     if let Some(path) = &config.ports_file {
         let [native, nats, websocket, admin] =
             [bound.native, bound.nats, bound.websocket, bound.admin].map(quoted);
-        let [cluster, leaf, gateway] = [bound.cluster, bound.leaf, bound.gateway].map(quoted);
+        let [cluster, leaf, gateway, mqtt] =
+            [bound.cluster, bound.leaf, bound.gateway, bound.mqtt].map(quoted);
         let text = format!(
             "{{\"native\": {native}, \"nats\": {nats}, \"websocket\": {websocket}, \"admin\": {admin}, \
-             \"cluster\": {cluster}, \"leaf\": {leaf}, \"gateway\": {gateway}, \"pid\": {pid}}}\n"
+             \"cluster\": {cluster}, \"leaf\": {leaf}, \"gateway\": {gateway}, \"mqtt\": {mqtt}, \
+             \"pid\": {pid}}}\n"
         );
         written(path, write_whole(path, &text))?;
     }
@@ -56,6 +58,9 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
         }
     }
     link_lines(config, bound);
+    if let Some(address) = bound.mqtt {
+        tracing::info!("Listening for MQTT clients on {}://{address}", scheme(config, Listener::Mqtt));
+    }
     match config.log_format {
         LogFormat::Nats => nats_lines(config, bound, identity),
         LogFormat::Text | LogFormat::Json => {
@@ -169,6 +174,7 @@ fn scheme(config: &Config, listener: Listener) -> &'static str {
         Listener::Native | Listener::Nats | Listener::Cluster | Listener::Leaf | Listener::Gateway => {
             ("nats", "tls")
         }
+        Listener::Mqtt => ("mqtt", "tls"),
         Listener::WebSocket => ("ws", "wss"),
         Listener::Admin => ("http", "https"),
     };

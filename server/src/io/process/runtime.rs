@@ -275,6 +275,7 @@ fn server_info(
         host,
         port,
         websocket: admin::websocket(config.websocket.as_ref().zip(bound.websocket)),
+        mqtt: admin::mqtt(&config.mqtt.limits, bound.mqtt),
         monitor_host: config.admin.map(|address| address.ip().to_string()).unwrap_or_default(),
         monitor_port: config.admin.map_or(0, |address| address.port()),
         cores: config.cores.len(),

@@ -34,6 +34,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.closed(slot);
                 let kind = self.listeners.spec(listener).kind;
                 let connection = self.connections.open(slot, Some(listener as u8), kind, now);
+                connection.is_mqtt = self.listeners.spec(listener).is_mqtt;
                 match kind.transport {
                     Transport::Tcp | Transport::WebSocket => {
                         connection.looking_up = true;
@@ -262,6 +263,9 @@ impl<P: Platform> ShardLoop<P> {
         let ConnectionKind { dialect, transport } = connection.kind;
         let link = self.links.opening.take().or(self.listeners.link_of(connection).map(|link| link.opening));
         let is_counted = dialect == Dialect::Nats && link.is_none();
+        if connection.is_mqtt {
+            self.shard.expect_mqtt();
+        }
         let tls = self.layers.tls(id);
         let nonce = self.platform.nonce();
         // A client over the limit gets no ticket, so it displaces nobody while it reads its error.

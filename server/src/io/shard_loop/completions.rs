@@ -10,7 +10,7 @@ use crate::io::telemetry::trace::Direction;
 use crate::io::transport::connection::{AdmissionState, CloseState, Connection, ReceiveState};
 use ringbolt_ring::{Completion, ReceiveOutcome, Slot};
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, StreamsEvent};
+use ringbolt_shard::{CloseReason, ConnectionId, Departure, Event, Nanos, StreamsEvent};
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
@@ -143,7 +143,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         let bytes = &self.ring.bytes(&buffer)[from..];
         let (shard, effects) = (&mut self.shard, &mut self.effects);
-        if is_traced() && connection.kind.dialect == Dialect::Nats {
+        if is_traced() && connection.speaks_nats() {
             self.log.trace(shard, id, Direction::Client, bytes);
         }
         run_core(shard, &mut self.capture, now, Event::Bytes(id, bytes), effects);

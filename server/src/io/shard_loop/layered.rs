@@ -10,7 +10,7 @@ use crate::io::transport::layer::{Next, Unpacked};
 use ringbolt_ring::{Slot, Wait};
 use ringbolt_shard::cluster::LinkOpening;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{CloseReason, ConnectionId, Departure, Dialect, Event, Nanos};
+use ringbolt_shard::{CloseReason, ConnectionId, Departure, Event, Nanos};
 use serde_json::json;
 use smallvec::SmallVec;
 use std::io;
@@ -99,8 +99,9 @@ impl<P: Platform> ShardLoop<P> {
         layered.packed.append(&mut unpacked.answer);
         layered.secured = unpacked.secured.take().or(layered.secured.take());
         let (answers, secured) = (layered.packed.len(), layered.secured.take_if(|_| is_open));
-        let dialect = unpacked.dialect.take().unwrap_or(connection.kind.dialect);
-        connection.kind.dialect = dialect;
+        connection.kind.dialect = unpacked.dialect.take().unwrap_or(connection.kind.dialect);
+        connection.is_mqtt |= std::mem::take(&mut unpacked.is_mqtt);
+        let is_nats = connection.speaks_nats();
         let is_unadmitted = !layered.admitted;
         if is_open && !connection.announced {
             let peer = layered.peer.take().map(|peer| *peer);
@@ -117,7 +118,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         let output_bytes = unpacked.plain.len();
         if output_bytes > 0 {
-            if is_traced() && dialect == Dialect::Nats {
+            if is_traced() && is_nats {
                 self.log.trace(&self.shard, id, Direction::Client, &unpacked.plain);
             }
             self.handle(now, Event::Bytes(id, &unpacked.plain))?;
@@ -271,8 +272,7 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(recorder) = &mut self.capture {
             recorder.taken(now, id, self.sends.segments());
         }
-        let is_nats =
-            self.connections.get(id).is_some_and(|connection| connection.kind.dialect == Dialect::Nats);
+        let is_nats = self.connections.get(id).is_some_and(|connection| connection.speaks_nats());
         if is_traced() && is_nats {
             for segment in self.sends.segments() {
                 self.log.trace(&self.shard, id, Direction::Server, segment.bytes());

@@ -9,7 +9,7 @@ use crate::io::transport::connection::{CloseState, INPUT_GRACE_TIME};
 use ringbolt_ring::{Chunk, Slot};
 use ringbolt_shard::Segment;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{ConnectionId, Departure, Dialect, Event, Nanos};
+use ringbolt_shard::{ConnectionId, Departure, Event, Nanos};
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
@@ -74,7 +74,7 @@ impl<P: Platform> ShardLoop<P> {
             return Ok(0);
         }
         connection.sending = true;
-        if is_traced() && connection.kind.dialect == Dialect::Nats {
+        if is_traced() && connection.speaks_nats() {
             for segment in self.sends.segments() {
                 self.log.trace(&self.shard, id, Direction::Server, segment.bytes());
             }

@@ -35,6 +35,8 @@ pub struct ListenerSpec {
     pub proxied: bool,
     /// Only this host can reach the listener.
     pub is_local: bool,
+    /// Its clients speak MQTT, although `kind` names the NATS dialect.
+    pub is_mqtt: bool,
 }
 
 /// What the connection limiter is waiting for.
@@ -78,6 +80,7 @@ pub enum CloseState {
 pub struct Connection {
     pub id: ConnectionId,
     pub kind: ConnectionKind,
+    pub is_mqtt: bool,
     /// The number of the listener that accepted it; `None` if it was attached.
     pub listener: Option<u8>,
     pub admission: AdmissionState,
@@ -120,10 +123,16 @@ pub struct Connection {
 const _: () = assert!(size_of::<Option<Connection>>() <= 64);
 
 impl Connection {
+    /// Whether its bytes are NATS protocol lines, which a trace can show without their secrets.
+    pub fn speaks_nats(&self) -> bool {
+        self.kind.dialect == Dialect::Nats && !self.is_mqtt
+    }
+
     pub fn new(id: ConnectionId, listener: Option<u8>, kind: ConnectionKind, accepted: Nanos) -> Connection {
         Connection {
             id,
             kind,
+            is_mqtt: false,
             listener,
             admission: AdmissionState::Done,
             accepted,

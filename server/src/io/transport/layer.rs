@@ -92,6 +92,8 @@ pub struct Unpacked {
     pub dialect: Option<Dialect>,
     /// The peer is a leaf node. Set before the layer opens.
     pub is_leaf: bool,
+    /// The peer speaks MQTT. Set before the layer opens.
+    pub is_mqtt: bool,
     /// The forwarded addresses that the peer claims, nearest first. Set before the layer opens.
     pub hops: Vec<IpAddr>,
     /// Set when the TLS handshake has completed.

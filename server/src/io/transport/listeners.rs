@@ -41,6 +41,7 @@ pub struct Bound {
     pub native: Option<SocketAddr>,
     pub nats: Option<SocketAddr>,
     pub websocket: Option<SocketAddr>,
+    pub mqtt: Option<SocketAddr>,
     pub admin: Option<SocketAddr>,
     pub cluster: Option<SocketAddr>,
     pub leaf: Option<SocketAddr>,
@@ -115,19 +116,19 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
             own.sockets.push(socket);
         }
     };
-    let [native, nats, websocket] = Listener::OF_CLIENTS.map(|which| {
+    let [native, nats, websocket, mqtt] = Listener::OF_CLIENTS.map(|which| {
         let Some(address) = config.address_of(which) else { return Ok(None) };
         let (sockets, bound) = sockets::bind_shared(address, shards)
             .map_err(|error| failed(&format!("listening on {address}"), &error))?;
         add(spec(which, config, acceptors), sockets.into_iter().map(OwnedFd::from).collect());
         Ok(Some(bound))
     });
-    let (native, nats, websocket) = (native?, nats?, websocket?);
+    let (native, nats, websocket, mqtt) = (native?, nats?, websocket?, mqtt?);
     if let Some(path) = &config.native_unix {
         let sockets = sockets::bind_unix(path, config.native_unix_mode, shards)
             .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
         let kind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
-        add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true }, sockets);
+        add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true, is_mqtt: false }, sockets);
     }
     let kinds = [
         (Listener::Cluster, LinkOpening::AcceptedRoute),
@@ -148,14 +149,25 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
     });
     Ok((
         all,
-        Bound { native, nats, websocket, admin: None, cluster: cluster?, leaf: leaf?, gateway: gateway? },
+        Bound {
+            native,
+            nats,
+            websocket,
+            mqtt,
+            admin: None,
+            cluster: cluster?,
+            leaf: leaf?,
+            gateway: gateway?,
+        },
     ))
 }
 
 fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerSpec {
     let frames = config.websocket.as_ref().filter(|_| which == Listener::WebSocket);
     let frames = frames.map(|settings| {
-        websocket::wrap(settings, config.control_line_bytes_max, config.links.leaf.is_some())
+        let paths =
+            websocket::Paths { leaf: config.links.leaf.is_some(), mqtt: config.mqtt.address.is_some() };
+        websocket::wrap(settings, config.control_line_bytes_max, paths)
     });
     let transport = if frames.is_some() { Transport::WebSocket } else { Transport::Tcp };
     // A WebSocket client overrides this with its subprotocol.
@@ -165,5 +177,6 @@ fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerS
         wrap: acceptors.wrap(which).into_iter().chain(frames).reduce(stack),
         proxied: config.security.gate.proxy_protocol.contains(&which),
         is_local: config.exposed(which).is_none(),
+        is_mqtt: which == Listener::Mqtt,
     }
 }

@@ -140,8 +140,13 @@ impl Server {
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
         let Shape { limits, access, wait, turns, slots, proofs_waiting_max, seed } = shape;
-        let entrance =
-            |listening| ListenerSpec { kind: listening, wrap: wrap.clone(), proxied: false, is_local: false };
+        let entrance = |listening| ListenerSpec {
+            kind: listening,
+            wrap: wrap.clone(),
+            proxied: false,
+            is_local: false,
+            is_mqtt: false,
+        };
         let limiter = Arc::default();
         let bell = || Ok(SimBell::default());
         // There is no office: only leases are answered.

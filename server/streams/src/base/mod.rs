@@ -16,6 +16,7 @@ pub mod headers;
 pub mod health;
 pub mod json;
 pub mod members;
+pub mod mqtt_protocol;
 pub mod node;
 pub mod scheduler;
 pub mod settings;

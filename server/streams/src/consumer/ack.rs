@@ -5,6 +5,7 @@ use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
 use super::state::Consumer;
 use crate::base::delivery::Delivery;
+use crate::base::mqtt_protocol::{self, REWIND};
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
 use crate::context::input::Input;
@@ -136,6 +137,17 @@ impl Consumer {
         self.has_progress_changed = true;
     }
 
+    /// Ends the waiting pulls, and queues all pending messages for redelivery in their order.
+    #[cold]
+    fn rewind(&mut self, account: &str, turn: &mut Turn<'_>) {
+        self.pulls.end_if(|_| true, &Status::new(409, "Replaced"), account, turn);
+        let pending: Vec<u64> = self.progress.pending.keys().collect();
+        turn.budget.charge(4 * pending.len());
+        for sequence in pending {
+            self.progress.queue_redelivery(sequence);
+        }
+    }
+
     /// At the memory limit, at most two pull requests may wait.
     fn has_capacity_for_pull(&self, turn: &Turn<'_>) -> bool {
         !self.pulls.is_full(&self.config) && (!turn.common.is_out_of_memory || self.pulls.count() <= 1)
@@ -155,6 +167,10 @@ impl Consumer {
             return pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
         }
         self.times.active = Some(turn.clock.now);
+        if payload.starts_with(REWIND.as_bytes()) && origin.name == mqtt_protocol::STREAM {
+            self.rewind(origin.account, turn);
+            turn.status_with(to, &Status::HEARTBEAT, format_args!("{}", self.heartbeat_headers()));
+        }
         if !self.renew_pin(&pull, turn.clock.now) {
             return turn.status(to, &Status::new(423, "Nats-Pin-Id mismatch"));
         }

@@ -9,6 +9,7 @@ pub mod backlog;
 mod dead_letters;
 pub mod delivery;
 mod dispatch;
+mod filter_index;
 mod flow_control;
 pub mod job_acks;
 mod job_failures;

@@ -1,5 +1,6 @@
 //! The consumers of one stream, indexed by name and by filter subject.
 
+use super::filter_index::FilterIndex;
 use super::progress::Progress;
 use super::state::{Consumer, Definition};
 use crate::base::budget::Budget;
@@ -15,12 +16,7 @@ pub struct Consumers {
     pub all: Slab<Box<Consumer>>,
     /// Each consumer's key in `all`.
     pub names: BTreeMap<String, usize>,
-    /// The consumers whose filters have only literal subjects, by subject.
-    by_subject: BTreeMap<String, BTreeSet<usize>>,
-    /// The remaining consumers. Their filters are matched against every message.
-    with_wildcards: BTreeSet<usize>,
-    /// The total length of all filter subjects with wildcards.
-    pub wildcard_bytes: usize,
+    pub filters: FilterIndex,
     /// The sum of [`Consumer::bytes`].
     pub bytes: usize,
     /// The number of consumers that feed a mirror or a source.
@@ -85,26 +81,15 @@ impl Consumers {
     /// Adds a consumer to the subject index and the totals, or removes it from them.
     fn set_indexed(&mut self, key: usize, is_indexed: bool) {
         let consumer = &self.all[key];
-        let mark = |set: &mut BTreeSet<usize>| if is_indexed { set.insert(key) } else { set.remove(&key) };
         let count =
             |sum: &mut usize, amount: usize| *sum = if is_indexed { *sum + amount } else { *sum - amount };
         count(&mut self.bytes, consumer.bytes());
         count(&mut self.direct, consumer.config.direct.into());
         count(&mut self.copiers, consumer.config.feeds_mirror_or_source().into());
-        count(&mut self.wildcard_bytes, consumer.filter.wildcards.iter().map(String::len).sum());
         if consumer.config.is_push() {
             self.bindings.push((consumer.config.deliver_subject.clone(), key, is_indexed));
         }
-        if !consumer.filter.is_literal() {
-            mark(&mut self.with_wildcards);
-            return;
-        }
-        for subject in &consumer.filter.literals {
-            let set = self.by_subject.entry(subject.clone()).or_default();
-            if mark(set) && set.is_empty() {
-                self.by_subject.remove(subject);
-            }
-        }
+        self.filters.set(key, &consumer.filter, is_indexed);
     }
 
     /// Changes a consumer, and updates the totals and flags that depend on it.
@@ -121,15 +106,25 @@ impl Consumers {
         result
     }
 
-    /// The keys of the consumers whose filter matches `subject`.
-    pub fn matching(&self, subject: &str, budget: &mut Budget) -> impl Iterator<Item = usize> {
-        let literal = self.by_subject.get(subject);
-        budget.charge(literal.map_or(0, BTreeSet::len));
-        let with_wildcards = self.with_wildcards.iter().filter(move |&&key| {
-            budget.charge(self.all[key].filter.steps(subject));
-            self.all[key].filter.matches(subject)
+    /// Whether the filter of any consumer matches `subject`.
+    pub fn has_matching(&self, subject: &str, budget: &mut Budget) -> bool {
+        self.filters.any(subject, budget, |_| true)
+    }
+
+    /// The keys of the consumers whose filter matches `subject`, in the reused buffer.
+    #[inline]
+    fn take_matching(&mut self, subject: &str, budget: &mut Budget) -> Vec<usize> {
+        let mut keys = std::mem::take(&mut self.matching);
+        self.filters.any(subject, budget, |key| {
+            keys.push(key);
+            false
         });
-        literal.into_iter().flatten().chain(with_wildcards).copied()
+        // A consumer's patterns may overlap, if one has a wildcard.
+        if keys.len() > 1 && self.filters.has_wildcards() {
+            keys.sort_unstable();
+            keys.dedup();
+        }
+        keys
     }
 
     /// Adds a newly stored message to the backlogs of the matching consumers.
@@ -138,8 +133,7 @@ impl Consumers {
         if self.all.is_empty() {
             return;
         }
-        let mut keys = std::mem::take(&mut self.matching);
-        keys.extend(self.matching(subject, budget));
+        let mut keys = self.take_matching(subject, budget);
         for key in keys.drain(..) {
             // This changes none of the totals that `change` maintains.
             let Consumer { backlog, config, .. } = &mut *self.all[key];
@@ -169,8 +163,7 @@ impl Consumers {
         if self.all.is_empty() {
             return;
         }
-        let mut keys = std::mem::take(&mut self.matching);
-        keys.extend(self.matching(messages.subject(entry), budget));
+        let mut keys = self.take_matching(messages.subject(entry), budget);
         for key in keys.drain(..) {
             let has_work = self.change(key, |consumer| {
                 consumer.removing(entry, messages);
@@ -193,6 +186,6 @@ impl Consumers {
             consumer.config.feeds_mirror_or_source() == copiers
                 && (consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence))
         };
-        self.matching(messages.subject(entry), budget).any(|key| needs(&self.all[key]))
+        self.filters.any(messages.subject(entry), budget, |key| needs(&self.all[key]))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::backlog::Backlog;
 use super::dispatch::Dispatch;
+use super::filter_index::NODE_BYTES;
 use super::flow_control::Window;
 use super::lanes::{GROUPS, Lanes};
 use super::priority_options::Pin;
@@ -42,6 +43,8 @@ pub struct Consumer {
     pub definition: Definition,
     pub config: ConsumerConfig,
     pub filter: Filter,
+    /// The memory of the consumer that depends only on its definition.
+    defined_bytes: usize,
     /// The consumer is in the stream's log, so it survives a restart.
     pub is_logged: bool,
     /// The working copy, which runs ahead of the log.
@@ -120,10 +123,23 @@ fn lanes_for(config: &ConsumerConfig) -> Option<Box<Lanes>> {
     (is_group || ordered_by.is_some()).then(|| Box::new(Lanes::new(is_group, ordered_by)))
 }
 
+/// The configuration is held four times: as text, parsed, as a filter and in the index of filters.
+fn defined_bytes(definition: &Definition, config: &ConsumerConfig, filter: &Filter) -> usize {
+    const ITEM_BYTES: usize = 256;
+    let items = config.patterns().count()
+        + config.metadata.len()
+        + config.priority_groups.len()
+        + config.backoff.len();
+    let tokens: usize = filter.wildcards.iter().map(|pattern| pattern.split('.').count()).sum();
+    2 * size_of::<Consumer>() + 4 * definition.config.len() + items * ITEM_BYTES + tokens * NODE_BYTES
+}
+
 impl Consumer {
     pub fn new(definition: Definition, config: ConsumerConfig) -> Consumer {
+        let filter = Filter::new(config.patterns());
         Consumer {
-            filter: Filter::new(config.patterns()),
+            defined_bytes: defined_bytes(&definition, &config, &filter),
+            filter,
             is_logged: false,
             progress: Progress::new(definition.start),
             committed: Progress::new(definition.start),
@@ -184,6 +200,7 @@ impl Consumer {
                 }
             }
         }
+        self.defined_bytes = defined_bytes(&definition, &config, &filter);
         self.definition = definition;
         self.config = config;
         self.filter = filter;
@@ -257,9 +274,7 @@ impl Consumer {
 
     /// An estimate of the consumer's memory use.
     pub fn bytes(&self) -> usize {
-        // The configuration is held four times: as text, parsed, as a filter and in the index of filters.
-        2 * size_of::<Consumer>()
-            + 16 * self.definition.config.len()
+        self.defined_bytes
             + self.progress.bytes()
             + self.committed.bytes()
             + self.backlog.heap_bytes()

@@ -19,6 +19,7 @@ pub mod pager;
 mod paging;
 pub mod search;
 pub mod sequences;
+mod sorted_subjects;
 mod subject_filter;
 pub mod subjects;
 mod table;

@@ -5,12 +5,14 @@ use super::messages::Messages;
 use super::occurrences::Hint;
 use super::page::{Entry, Page};
 use crate::base::budget::Budget;
-use crate::base::filter::Filter;
+use crate::base::filter::{Filter, covers};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
 /// Up to this many literal subjects are compared by number. Larger filters are compared by name.
 const NUMBERS_MAX: usize = 32;
+/// Up to this many sorted subjects are compared with a wildcard filter.
+const CANDIDATES_MAX: usize = 256;
 /// Rows compared by number per step.
 const ROWS_PER_STEP: usize = 16;
 
@@ -56,6 +58,15 @@ impl Messages {
         search: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
     ) -> R {
         if !filter.is_literal() || filter.literals.len() > NUMBERS_MAX {
+            if !filter.wildcards.is_empty() && self.subjects.sorted().is_some() {
+                // The lookup is repeated when a search resumes, so it must not take the search's budget.
+                let mut lookup = Budget(0);
+                let numbers = self.few_subjects(filter, &mut lookup);
+                let result =
+                    search(numbers.as_deref().map_or(Matcher::Names(filter), Matcher::Numbers), budget);
+                budget.0 += lookup.0;
+                return result;
+            }
             return search(if filter.is_all() { Matcher::All } else { Matcher::Names(filter) }, budget);
         }
         let mut numbers = [0; NUMBERS_MAX];
@@ -67,6 +78,31 @@ impl Messages {
         let result = search(Matcher::Numbers(&numbers[..count]), budget);
         budget.charge(filter.literals.iter().map(|name| 2 + name.len() / 256).sum());
         result
+    }
+
+    /// The subjects that a wildcard filter matches, if the sorted index shows that they are few.
+    #[inline(never)]
+    fn few_subjects(&self, filter: &Filter, budget: &mut Budget) -> Option<Vec<u32>> {
+        let sorted = self
+            .subjects
+            .sorted()
+            .filter(|_| filter.literals.len() + filter.wildcards.len() <= CANDIDATES_MAX)?;
+        let mut numbers: Vec<u32> =
+            filter.literals.iter().filter_map(|name| self.subjects.number(name)).collect();
+        let mut candidates = 0..CANDIDATES_MAX;
+        for pattern in &filter.wildcards {
+            let fixed = pattern.split('.').take_while(|token| !matches!(*token, "*" | ">"));
+            let prefix = &pattern[..fixed.map(|token| token.len() + 1).sum()];
+            budget.charge(8);
+            for (name, number) in sorted.starting_with(prefix) {
+                candidates.next().filter(|_| numbers.len() <= NUMBERS_MAX)?;
+                budget.charge(1 + name.len() / 64);
+                numbers.extend(covers(pattern, name).then_some(number));
+            }
+        }
+        numbers.sort_unstable();
+        numbers.dedup();
+        (numbers.len() <= NUMBERS_MAX).then_some(numbers)
     }
 
     /// Removes the part of `range` in which these subjects are known to have no message.
@@ -153,9 +189,16 @@ impl Messages {
 
     /// Returns the first matching message in `range`, and moves the start of `range` past it.
     pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
-        self.with_matcher(filter, budget, |matcher, budget| {
+        let is_short =
+            !filter.wildcards.is_empty() && range.end.saturating_sub(range.start) <= NUMBERS_MAX as u64;
+        let mut search = |matcher: Matcher<'_>, budget: &mut Budget| {
             self.scan(matcher, Direction::Forward, range, budget, |page, row| Some(page.entry(row)))
-        })
+        };
+        if is_short {
+            search(Matcher::Names(filter), budget)
+        } else {
+            self.with_matcher(filter, budget, search)
+        }
     }
 
     /// Returns the sequence of the last matching message in `range`, and makes it the end of `range`.

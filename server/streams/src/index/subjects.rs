@@ -2,9 +2,12 @@
 
 use super::occurrences::Occurrences;
 use super::sequences::{bit, first_bit};
+use super::sorted_subjects::SortedSubjects;
 use super::table::{ENTRY_BYTES, Table};
+use crate::base::budget::Budget;
 use compact_str::CompactString;
 use ringbolt_protocol::swar;
+use std::task::{Poll, ready};
 use twox_hash::XxHash3_64;
 
 /// The number of subjects per allocation.
@@ -36,6 +39,8 @@ pub struct Subjects {
     free: Vec<u32>,
     /// Subject numbers by the hash of the name.
     table: Table,
+    /// Set by [`Subjects::sort`].
+    sorted: Option<Box<SortedSubjects>>,
     /// The memory that the subjects own outside `groups`.
     heap_bytes: usize,
     /// A bit per number that changed since a checkpoint saved it.
@@ -64,6 +69,27 @@ impl Subjects {
             + self.count() * ENTRY_BYTES
             + self.free.capacity() * 4
             + self.heap_bytes
+            + self.sorted.as_ref().map_or(0, |sorted| sorted.bytes)
+    }
+
+    /// The subjects in order, if that index is complete.
+    pub fn sorted(&self) -> Option<&SortedSubjects> {
+        self.sorted.as_deref().filter(|sorted| sorted.next.is_none())
+    }
+
+    /// Builds the sorted index, which is kept up to date from then on.
+    pub fn sort(&mut self, budget: &mut Budget) -> Poll<()> {
+        let sorted = self.sorted.get_or_insert_with(|| Box::new(SortedSubjects::unbuilt()));
+        while let Some(number) = sorted.next.filter(|&next| next < self.numbers) {
+            let subject = &self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH];
+            ready!(budget.take(8 + subject.name.len() / 32));
+            if subject.occurrences.count() > 0 {
+                sorted.insert(&subject.name, number);
+            }
+            sorted.next = Some(number + 1);
+        }
+        sorted.next = None;
+        Poll::Ready(())
     }
 
     pub fn at(&self, number: u32) -> &Subject {
@@ -105,6 +131,9 @@ impl Subjects {
         let number = self.free.pop().unwrap_or(self.numbers);
         self.set(number, Subject { name: name.into(), occurrences: Occurrences::None });
         self.table.insert(self.hash(name), number);
+        if let Some(sorted) = &mut self.sorted {
+            sorted.insert(name, number);
+        }
         number
     }
 
@@ -129,6 +158,7 @@ impl Subjects {
     pub fn reindex(&mut self, seed: u64) {
         self.seed = seed;
         self.table = Table::default();
+        self.sorted = None;
         self.free = Vec::new();
         for number in (0..self.numbers).rev() {
             if self.at(number).occurrences.count() > 0 {
@@ -147,6 +177,9 @@ impl Subjects {
         if self.at(number).occurrences.count() == 0 {
             let subject = self.change(number, std::mem::take);
             self.table.remove(self.hash(&subject.name), number);
+            if let Some(sorted) = &mut self.sorted {
+                sorted.remove(&subject.name);
+            }
             self.free.push(number);
         }
         if self.count() == 0 && self.groups.len() > 1 {

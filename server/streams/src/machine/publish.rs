@@ -312,7 +312,7 @@ impl Machine {
     /// Whether interest retention drops a message, because no consumer, mirror or source matches its subject.
     fn has_no_interest(&self, subject: &str, budget: &mut Budget) -> bool {
         self.config.retention == Retention::Interest
-            && self.consumers.matching(subject, budget).next().is_none()
+            && !self.consumers.has_matching(subject, budget)
             && !self.copied.as_ref().is_some_and(|filter| {
                 budget.charge(filter.steps(subject));
                 filter.matches(subject)

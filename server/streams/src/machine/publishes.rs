@@ -156,8 +156,8 @@ impl Machine {
                 let Some((id, hash)) = ahead.ids.pop().map(Some).or_else(read).map(Option::unzip) else {
                     break;
                 };
-                let is_wanted = config.retention != Retention::Interest
-                    || consumers.matching(subject, budget).next().is_some();
+                let is_wanted =
+                    config.retention != Retention::Interest || consumers.has_matching(subject, budget);
                 if !is_wanted || hash.is_some_and(|hash| duplicates.contains(hash)) {
                     break;
                 }

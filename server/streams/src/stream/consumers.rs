@@ -22,10 +22,11 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// Consumers per stream. Each message may have to be checked against each consumer.
-pub const CONSUMERS_MAX: i64 = 1 << 14;
-/// The total length of the wildcard filters of one stream's consumers.
-pub const WILDCARD_BYTES_MAX: usize = 256 << 10;
+/// Consumers per stream.
+pub const CONSUMERS_MAX: i64 = 1 << 18;
+/// The total length of the different shapes of a stream's wildcard filters. Each message may be checked
+/// against each shape.
+pub const SHAPE_BYTES_MAX: usize = 256 << 10;
 /// Bounds the overlap check of a work queue: the number of a consumer's filters times the bytes of all other
 /// consumers' filters.
 const COMPARED_BYTES_MAX: usize = 4 << 20;
@@ -69,12 +70,12 @@ impl Stream {
             || !config.feeds_mirror_or_source()
                 && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
-        let wildcard_bytes: usize = Filter::new(config.patterns()).wildcards.iter().map(String::len).sum();
+        let shapes = consumers.filters.new_shapes(&Filter::new(config.patterns()));
         refuse! {
             differs && define.action == Action::Create => 10148, "consumer already exists";
             old.is_none() && define.action == Action::Update => 10149, "consumer does not exist";
             old.is_none() && is_full => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
-            consumers.wildcard_bytes + wildcard_bytes > WILDCARD_BYTES_MAX
+            consumers.filters.shape_bytes + shapes.iter().map(String::len).sum::<usize>() > SHAPE_BYTES_MAX
                 => codes::CONSUMER_LIMIT, "the consumers of this stream have too many filters with wildcards";
         }
         // Under memory pressure a stream still accepts a few consumers, because they may empty it.

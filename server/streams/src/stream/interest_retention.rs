@@ -221,10 +221,11 @@ impl Releases {
 
     /// The first sequence that the slowest unfiltered consumer or copier needs. A sweep can stop there.
     fn all_needed_from(&self, machine: &Machine) -> u64 {
-        let consumers =
-            machine.consumers.all.iter().map(|(_, consumer)| (&consumer.filter, consumer.backlog.all_from()));
-        let all = consumers.chain(self.copiers.values().map(|copier| (&copier.filter, copier.stored.end)));
-        all.filter(|(filter, _)| filter.is_all()).map(|(_, from)| from).min().unwrap_or(u64::MAX)
+        let consumers = &machine.consumers;
+        let unfiltered =
+            consumers.filters.unfiltered.iter().map(|&key| consumers.all[key].backlog.all_from());
+        let copiers = self.copiers.values().filter(|copier| copier.filter.is_all());
+        unfiltered.chain(copiers.map(|copier| copier.stored.end)).min().unwrap_or(u64::MAX)
     }
 
     /// Adds a message to `unneeded`, or holds it if this is a work queue and only a copier needs it.

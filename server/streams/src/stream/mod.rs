@@ -12,6 +12,7 @@ pub mod interest_retention;
 pub mod log;
 pub mod maintenance;
 mod mirrors;
+mod mqtt;
 pub mod persistence;
 pub mod publishing;
 mod reads;

@@ -7,6 +7,7 @@ use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY_REQUESTS};
 use crate::base::filter::{Filter, is_literal};
 use crate::base::headers::{open_headers, put};
 use crate::base::json::without_empty;
+use crate::base::mqtt_protocol;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::Time;
@@ -68,6 +69,8 @@ pub struct Read {
     /// The reply is the message itself, not JSON.
     is_direct: bool,
     no_headers: bool,
+    /// A batch of retained MQTT messages. It is not counted first, and its end names the end of the stream.
+    is_page: bool,
     filter: Filter,
     /// The sequences that remain to be searched.
     range: Range<u64>,
@@ -203,6 +206,7 @@ impl Read {
         // atomic batches.
         let config = &machine.config;
         let is_pinned = config.allow_atomic && config.max_msgs_per_subject < 0 && !config.allow_rollup_hdrs;
+        let is_page = get.batch > 0 && get.multi_last.is_empty() && config.name == mqtt_protocol::STREAM;
         let (filter, end, search) = if !get.multi_last.is_empty() {
             let end = if get.up_to_seq > 0 { get.up_to_seq.saturating_add(1) } else { machine.visible_end() };
             (
@@ -210,6 +214,8 @@ impl Read {
                 end,
                 Search::Collecting(SubjectCursor::default(), Vec::new()),
             )
+        } else if is_page {
+            (Filter::new([get.next_by_subj.as_str()]), machine.visible_end(), Search::Next)
         } else if !get.last_by_subj.is_empty() {
             (Filter::new([get.last_by_subj.as_str()]), u64::MAX, Search::Last(None))
         } else {
@@ -232,6 +238,7 @@ impl Read {
             reply,
             is_direct,
             no_headers: get.no_hdr,
+            is_page,
             filter,
             range: start..end,
             start_time: get.start_time,
@@ -303,6 +310,7 @@ impl Read {
             batch.messages -= 1;
             batch.bytes -= (message.subject.len() + message.whole.len()) as i64;
             if batch.messages == 0 || batch.bytes <= 0 {
+                self.pending += u64::from(self.is_page);
                 break NOT_FOUND;
             }
         };
@@ -419,7 +427,7 @@ impl Read {
             (_, is_absent) if !self.is_direct => {
                 turn.answer(to, "stream_msg_get", Err(if is_absent { NO_MESSAGE } else { LOST }));
             }
-            (Search::Listed(_), true) => {
+            (search, true) if self.is_page || matches!(search, Search::Listed(_)) => {
                 turn.status_with(
                     to,
                     &END_OF_BATCH,

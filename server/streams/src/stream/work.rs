@@ -22,6 +22,8 @@ use std::task::{Poll, ready};
 
 /// The budget of each part of a turn.
 const SHARE_STEPS: i64 = 4096;
+/// Up to this many consumers scan the stream for their wildcard filters.
+const FEW_CONSUMERS: usize = 256;
 /// How many streams may republish one message. Republish rules can form a cycle.
 const REPUBLISHED_MAX: usize = 4;
 
@@ -52,10 +54,14 @@ impl Stream {
         if !self.is_serving() {
             return earliest([(can_apply_more || self.has_ready_work()).then_some(0), reads_due]);
         }
+        let can_sort_more = self.needs_sorted_subjects()
+            && turn
+                .share(SHARE_STEPS, |turn| self.machine.messages.subjects.sort(&mut turn.budget))
+                .is_pending();
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
         let maintenance_due = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(conditions, turn));
         let export_due = turn.share(SHARE_STEPS, |turn| self.serve_export(conditions, turn));
-        let has_ready_work = can_apply_more || can_call_more || self.has_ready_work();
+        let has_ready_work = can_apply_more || can_call_more || can_sort_more || self.has_ready_work();
         earliest([
             has_ready_work.then_some(0),
             fetches_due,
@@ -64,6 +70,12 @@ impl Stream {
             export_due,
             self.machine.consumers.scheduler.due(),
         ])
+    }
+
+    /// Whether many searches for wildcard filters are expected.
+    fn needs_sorted_subjects(&self) -> bool {
+        let consumers = &self.machine.consumers;
+        consumers.all.len() > FEW_CONSUMERS && consumers.filters.has_wildcards() || self.is_mqtt()
     }
 
     /// Whether a call can start, or a memory stream has proposed commands to apply.
@@ -325,8 +337,14 @@ impl Stream {
                 Poll::Pending => Some(now),
                 _ if consumer.is_held || turn.common.is_shutting_down => None,
                 _ if consumer.expires().is_some_and(|due| due <= now) => {
-                    self.expire_consumer(key);
-                    None
+                    if self.keeps_mqtt_consumer(key, turn) {
+                        let consumer = &mut self.machine.consumers.all[key];
+                        consumer.times.active = Some(now);
+                        consumer.expires()
+                    } else {
+                        self.expire_consumer(key);
+                        None
+                    }
                 }
                 Poll::Ready(StopReason::Until(due)) => {
                     earliest([Some(due), consumer.due(), consumer.expires()])

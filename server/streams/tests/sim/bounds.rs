@@ -233,3 +233,25 @@ fn a_host_without_typed_results_confirms_dead_letters_by_routing_their_acks() {
     world.pass(SECOND);
     assert_eq!(world.sequences("S").len(), 0);
 }
+
+#[test]
+fn a_message_costs_little_however_many_wildcard_consumers_it_misses() {
+    let count = if ringbolt_testkit::is_long() { 100_000 } else { 20_000 };
+    let mut world = World::new(0);
+    (world.settings.sizes, world.settings.memory_bytes_max) = (Sizes::default(), 1 << 30);
+    let mut world = world.having(json!({ "subjects": ["S.>"], "retention": "interest" }));
+    for number in 0..count {
+        let filter = if number % 2 == 0 { format!("S.{number}.>") } else { format!("S.*.{number}") };
+        world.consume("S", json!({ "durable_name": format!("C{number}"), "filter_subject": filter }));
+    }
+    world.publish("S.10.11", "", "before");
+    world.checkpoint();
+    world.crash();
+    world.settle();
+    world.steps_max = 0;
+    world.publish("S.10.13", "", "after");
+    assert!(world.steps_max < 500, "{}", world.steps_max);
+    let pending = [10, 11, 12, 13]
+        .map(|number| world.api(&format!("CONSUMER.INFO.S.C{number}"), json!({}))["num_pending"].take());
+    assert_eq!((json!(pending), &world.state("S")["consumer_count"]), (json!([2, 1, 0, 1]), &json!(count)));
+}

@@ -6,8 +6,10 @@ use crate::harness::cluster::unique;
 use crate::harness::raw_nats::read_until;
 use crate::identity::mint::with;
 use crate::identity::native::HELLO;
+use ringbolt_protocol::mqtt::Version;
 use ringbolt_protocol::native::control::{Control, Proof, encode_control};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
+use ringbolt_server::sim::mqtt_client;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use std::io::{ErrorKind, Read, Write};
@@ -28,7 +30,9 @@ pub struct Listener {
     pub name: &'static str,
     /// The name under which a setup lists the logins that this listener admits.
     pub group: &'static str,
-    /// The logins that it admits if a setup does not list its group.
+    /// The group that applies if a setup does not list that one.
+    pub like: &'static str,
+    /// The logins that it admits if a setup lists neither.
     pub by_default: &'static str,
     /// The key of its address in the ports file.
     pub port: &'static str,
@@ -37,6 +41,8 @@ pub struct Listener {
     /// The listener of nats-server that must admit the same logins. Empty if there is none.
     pub reference: &'static str,
     pub log_in: fn(&Attempt<'_>) -> Outcome,
+    /// Its dialect has only a user name and a password.
+    pub lacks_keys: bool,
 }
 
 const fn listener(
@@ -44,7 +50,7 @@ const fn listener(
     [group, port, block, reference]: [&'static str; 4],
     log_in: fn(&Attempt<'_>) -> Outcome,
 ) -> Listener {
-    Listener { name, group, by_default: "", port, block, reference, log_in }
+    Listener { name, group, like: "", by_default: "", port, block, reference, log_in, lacks_keys: false }
 }
 
 pub const LISTENERS: &[Listener] = &[
@@ -62,6 +68,18 @@ pub const LISTENERS: &[Listener] = &[
     listener("WebSocket leaf", ["ws-leaf", "websocket", "websocket", "WebSocket leaf"], |to| {
         leaf(with_info(websocket(secured(to), "/leafnode", "")?)?, to)
     }),
+    Listener {
+        like: "local",
+        lacks_keys: true,
+        ..listener("MQTT", ["mqtt", "mqtt", "mqtt", ""], |to| mqtt(secured(to), to))
+    },
+    Listener {
+        like: "ws",
+        lacks_keys: true,
+        ..listener("WebSocket MQTT", ["ws-mqtt", "websocket", "websocket", ""], |to| {
+            mqtt(websocket(secured(to), "/mqtt", "Sec-WebSocket-Protocol: mqtt\r\n")?, to)
+        })
+    },
     Listener { by_default: "*", ..listener("route", ["route", "cluster", "cluster", "route"], route) },
     Listener { by_default: "*", ..listener("gateway", ["gateway"; 4], gateway) },
     Listener { by_default: "admin-token", ..listener("admin", ["admin", "admin", "", ""], admin) },
@@ -173,6 +191,21 @@ fn native(mut stream: Stream, to: &Attempt<'_>) -> Outcome {
         }
         input.drain(..consumed);
     }
+}
+
+/// Presents a token or a JWT as the password.
+fn mqtt(mut stream: Stream, to: &Attempt<'_>) -> Outcome {
+    let options = to.login.options(b"");
+    let text = |name: &str| options[name].as_str().map(str::to_owned);
+    let (user, password) = (text("user"), text("pass").or(text("auth_token")).or(text("jwt")));
+    stream
+        .write_all(
+            &mqtt_client::Login { user, password, ..mqtt_client::Login::new(Version::V5, "") }.packet(),
+        )
+        .ok()?;
+    let mut connack = [0; 256];
+    read(&mut stream, &mut connack)?;
+    (connack[0] == 0x20 && connack[3] == 0).then(String::new)
 }
 
 /// Presents the secret of the login as a bearer token.

@@ -37,6 +37,10 @@ impl Login {
         options
     }
 
+    pub fn has_key(&self) -> bool {
+        self.signer.is_some() || !self.options["nkey"].is_null()
+    }
+
     pub fn with_certificate(&self, certificate: &'static str) -> Login {
         Login { certificate, ..self.clone() }
     }
@@ -118,6 +122,7 @@ fn signed_logins(key: &KeyPair, account: &KeyPair) -> Vec<Login> {
     let (nkey, other) = (json!({ "nkey": key.public_key() }), KeyPair::new_user());
     let (user, untrusted) = (Creds::plain(account), Creds::plain(&KeyPair::new_account()));
     let leaf = Creds::new(account, &json!({ "allowed_connection_types": ["LEAFNODE"] }));
+    let bearer = |types: &[&str]| json!({ "jwt": Creds::new(account, &json!({ "bearer_token": true, "allowed_connection_types": types })).jwt });
     vec![
         signed("nkey", nkey.clone(), key),
         signed("nkey-wrong", nkey.clone(), &other),
@@ -126,6 +131,9 @@ fn signed_logins(key: &KeyPair, account: &KeyPair) -> Vec<Login> {
         signed("jwt-leaf", json!({ "jwt": leaf.jwt }), &leaf.key),
         signed("jwt-untrusted", json!({ "jwt": untrusted.jwt }), &untrusted.key),
         login("jwt-unsigned", json!({ "jwt": user.jwt })),
+        login("bearer", bearer(&["STANDARD", "WEBSOCKET"])),
+        login("bearer-mqtt", bearer(&["MQTT"])),
+        login("bearer-mqtt-ws", bearer(&["MQTT_WS"])),
     ]
 }
 

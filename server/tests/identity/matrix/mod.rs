@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 use setups::Setup;
 
 /// The blocks with a listener, and the options that they always have.
-const BLOCKS: [(&str, &str); 4] = [
+const BLOCKS: [(&str, &str); 5] = [
     ("websocket", ""),
+    ("mqtt", ""),
     ("leafnodes", "compression: off"),
     ("cluster", "name: test, compression: off"),
     ("gateway", "name: test"),
@@ -97,10 +98,10 @@ impl<'a> Target<'a> {
 fn check(setups: &[Setup]) {
     let (secrets, mut faults) = (&Secrets::new(), Vec::new());
     for setup in setups {
-        let (file, host) = (secrets.expand(&nats_conf(setup, "")), ("127.0.0.1", -1));
-        // nats-server has both of these listeners only with a system account.
+        let (file, host) = (secrets.expand(&nats_conf(setup, &[])), ("127.0.0.1", -1));
+        // nats-server has both of these listeners only with a system account, and MQTT only with JetStream.
         let [peer, with_gateway] = ["gateway", "leafnodes"].map(|omitted| {
-            let file = secrets.expand(&nats_conf(setup, omitted));
+            let file = secrets.expand(&nats_conf(setup, &[omitted, "mqtt"]));
             Some(Node::start_with(ringbolt_testkit::nats_server()?, host, &file))
         });
         let peer = peer.zip(with_gateway).map(<[Node; 2]>::from);
@@ -133,12 +134,16 @@ fn compare_all(target: &Target<'_>, reference: Option<&Target<'_>>) -> Vec<Strin
 /// Tries all logins on one listener, and describes the wrong outcomes.
 fn compare(target: &Target<'_>, reference: Option<&Target<'_>>, listener: &Listener) -> Vec<String> {
     let Target { setup, secrets, .. } = target;
-    let listed = setup.admits.iter().find(|(groups, _)| groups.split(' ').any(|own| own == listener.group));
-    let admitted = listed.map_or(listener.by_default, |(_, logins)| logins);
+    let listed = |group| setup.admits.iter().find(|(groups, _)| groups.split(' ').any(|own| own == group));
+    let admitted =
+        listed(listener.group).or(listed(listener.like)).map_or(listener.by_default, |(_, logins)| logins);
     let verifies = verifies(setup.block(listener.block));
     let reference = reference.zip(LISTENERS.iter().find(|other| other.name == listener.reference));
     let mut faults = Vec::new();
-    for login in secrets.logins.iter().filter(|login| verifies || login.certificate.is_empty()) {
+    let applies = |login: &&Login| {
+        (verifies || login.certificate.is_empty()) && !(listener.lacks_keys && login.has_key())
+    };
+    for login in secrets.logins.iter().filter(applies) {
         let is_right = admitted.split(' ').any(|name| {
             name == login.name || name == "*" || name == "certified" && !login.certificate.is_empty()
         });
@@ -171,8 +176,8 @@ fn has_tls(block: &str) -> bool {
     verifies(block) || block.contains("<tls>")
 }
 
-fn nats_conf(setup: &Setup, omitted: &str) -> String {
-    let blocks = BLOCKS.into_iter().filter(|(name, _)| *name != omitted).map(|(name, always)| {
+fn nats_conf(setup: &Setup, omitted: &[&str]) -> String {
+    let blocks = BLOCKS.into_iter().filter(|(name, _)| !omitted.contains(name)).map(|(name, always)| {
         let options = setup.block(name);
         let no_tls = if name == "websocket" && !has_tls(options) { "no_tls: true" } else { "" };
         format!("{name} {{ listen: \"127.0.0.1:-1\"\n{always}\n{no_tls}\n{options}\n}}\n")
@@ -191,7 +196,7 @@ fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> 
             command.args([flag, name]);
         }
     }
-    for flag in ["--websocket", "--leaf", "--cluster", "--gateway"] {
+    for flag in ["--websocket", "--mqtt", "--leaf", "--cluster", "--gateway"] {
         command.args([flag, "127.0.0.1:0"]);
     }
     command.args(["--admin-token-file", &secrets.files.path("token")]);

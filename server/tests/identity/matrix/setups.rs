@@ -37,6 +37,9 @@ impl Setup {
 const ALL: &str = "tcp local ws leaf ws-leaf";
 const CLIENTS: &str = "tcp local ws";
 const LEAVES: &str = "leaf ws-leaf";
+const MQTT: &str = "mqtt ws-mqtt";
+/// The logins whose password is the token.
+const WITH_TOKEN: &str = "token pam password-alone";
 const PAM: (&str, &str) = ("users", "authorization { <pam> }");
 const LISTED: (&str, &str) = ("users", "accounts { A { users: [{ <pam> }] }, B { users: [{ <nkey> }] } }");
 const WITH_SITE: (&str, &str) =
@@ -44,8 +47,8 @@ const WITH_SITE: (&str, &str) =
 
 pub const SHARED_USERS: &[Setup] = &[
     setup(&[], &[(ALL, "*")]).or_own(""),
-    setup(&[("users", "authorization { token: secret }")], &[(ALL, "token")]).or_own(""),
-    setup(&[("users", "authorization { token: <hash> }")], &[(ALL, "token")]),
+    setup(&[("users", "authorization { token: secret }")], &[(ALL, "token"), (MQTT, WITH_TOKEN)]).or_own(""),
+    setup(&[("users", "authorization { token: <hash> }")], &[(ALL, "token"), (MQTT, WITH_TOKEN)]),
     setup(&[PAM], &[(ALL, "pam")]),
     setup(&[("users", "authorization { user: pam, pass: <hash> }")], &[(ALL, "pam")]),
     setup(
@@ -64,14 +67,27 @@ pub const SHARED_USERS: &[Setup] = &[
                 { user: site, allowed_connection_types: [LEAFNODE_WS] }
             ] }",
         )],
-        &[("tcp local", "pam"), ("ws", "nkey"), ("leaf", "lee"), ("ws-leaf", "site-name")],
+        &[("tcp local", "pam"), ("ws", "nkey"), ("leaf", "lee"), ("ws-leaf", "site-name"), (MQTT, "")],
     )
     .or_own(""),
+    setup(
+        &[("users", "authorization { users: [{ <pam>, clients: [MQTT] }, { <lee>, clients: [MQTT_WS] }] }")],
+        &[("mqtt", "pam"), ("ws-mqtt", "lee")],
+    ),
 ];
 
 pub const DELEGATED: &[Setup] = &[
-    setup(&[("users", "<operator>")], &[("tcp local ws ws-leaf", "jwt"), ("leaf", "jwt jwt-leaf")])
-        .or_own(""),
+    setup(
+        &[("users", "<operator>")],
+        &[
+            (CLIENTS, "jwt bearer"),
+            ("ws-leaf", "jwt"),
+            ("leaf", "jwt jwt-leaf"),
+            ("mqtt", "bearer-mqtt"),
+            ("ws-mqtt", "bearer-mqtt-ws"),
+        ],
+    )
+    .or_own(""),
     setup(&[("users", "<callout>")], &[(ALL, "pam")]).or_own(""),
     setup(
         &[("users", "<callout>"), ("leafnodes", "authorization { <lee> }")],
@@ -90,7 +106,7 @@ pub const NO_AUTH_USERS: &[Setup] = &[
             "users",
             "authorization { users: [{ <pam> }, { <lee>, clients: [STANDARD] }] }\nno_auth_user: lee",
         )],
-        &[("tcp local", "absent empty pam lee"), ("ws leaf ws-leaf", "pam")],
+        &[("tcp local", "absent empty pam lee"), ("ws leaf ws-leaf mqtt", "pam")],
     ),
     setup(
         &[(
@@ -114,14 +130,20 @@ pub const NO_AUTH_USERS: &[Setup] = &[
         ],
         &[("tcp local ws leaf", "absent empty pam lee"), ("ws-leaf", "pam lee")],
     ),
+    setup(
+        &[("users", "authorization { users: [{ <pam> }, { <lee> }] }"), ("mqtt", "no_auth_user: lee")],
+        &[(MQTT, "absent empty pam lee"), (ALL, "pam lee")],
+    ),
 ];
 
 pub const USERS_OF_ONE_LISTENER: &[Setup] = &[
     setup(&[("websocket", "authorization { <lee> }")], &[("tcp local leaf", "*"), ("ws", "lee")]),
     setup(
         &[PAM, ("websocket", "authorization { token: secret }")],
-        &[("tcp local leaf ws-leaf", "pam"), ("ws", "token")],
+        &[("tcp local leaf ws-leaf", "pam"), ("ws", "token"), ("ws-mqtt", WITH_TOKEN)],
     ),
+    setup(&[("mqtt", "authorization { <lee> }")], &[(ALL, "*"), (MQTT, "lee")]),
+    setup(&[PAM, ("mqtt", "authorization { <lee> }")], &[(ALL, "pam"), (MQTT, "lee")]),
     setup(&[("leafnodes", "authorization { <lee> }")], &[(CLIENTS, "*"), (LEAVES, "lee")])
         .or_own("leaf_user = 'lee'\nleaf_password = 'other'"),
     setup(&[PAM, ("leafnodes", "authorization { <nkey> }")], &[(CLIENTS, "pam"), (LEAVES, "nkey")]),
@@ -147,11 +169,17 @@ pub const CERTIFICATES: &[Setup] = &[
             ("leafnodes", "<verify>"),
             ("cluster", "<verify>"),
             ("gateway", "<verify>"),
+            ("mqtt", "<verify>"),
         ],
-        &[("tcp ws leaf ws-leaf route gateway", "certified"), ("local", "*")],
+        &[("tcp ws leaf ws-leaf route gateway mqtt", "certified"), ("local", "*")],
     ),
     setup(&[PAM, ("leafnodes", "<verify>")], &[(CLIENTS, "pam"), ("leaf", "stranger+pam")]),
-    setup(&[WITH_SITE, ("tls", "<map>")], &[("tcp", "site stranger+nkey"), ("ws leaf ws-leaf", "pam nkey")]),
+    setup(
+        &[WITH_SITE, ("tls", "<map>")],
+        &[("tcp", "site stranger+nkey"), ("ws leaf ws-leaf mqtt", "pam nkey")],
+    ),
+    setup(&[WITH_SITE, ("mqtt", "<map>")], &[("mqtt", "site"), (ALL, "pam nkey")])
+        .or_own("[mqtt_tls]\ncert_file = <own>\nkey_file = <own>\nca_file = <ca>\nverify = 'map'"),
     setup(
         &[WITH_SITE, ("websocket", "<map>")],
         &[
@@ -163,8 +191,8 @@ pub const CERTIFICATES: &[Setup] = &[
     setup(&[WITH_SITE, ("leafnodes", "<map>")], &[("leaf", "site stranger+nkey"), (CLIENTS, "pam nkey")])
         .or_own("[leaf_tls]\ncert_file = <own>\nkey_file = <own>\nca_file = <ca>\nverify = 'map'"),
     setup(
-        &[WITH_SITE, ("tls", "<map>"), ("websocket", "<map>"), ("leafnodes", "<map>")],
-        &[("tcp ws leaf ws-leaf", "site stranger+nkey")],
+        &[WITH_SITE, ("tls", "<map>"), ("websocket", "<map>"), ("leafnodes", "<map>"), ("mqtt", "<map>")],
+        &[("tcp ws leaf ws-leaf mqtt", "site stranger+nkey")],
     )
     .or_own(
         "tls_cert_file = <own>\ntls_key_file = <own>\ntls_ca_file = <ca>\ntls_verify = 'map'\n\
@@ -186,7 +214,7 @@ pub const CERTIFICATES: &[Setup] = &[
             ("users", "authorization { users: [{ user: site, clients: [STANDARD] }] }"),
             ("leafnodes", "<map>"),
         ],
-        &[("tcp local", "site-name")],
+        &[("tcp local", "site-name"), ("mqtt", "")],
     ),
     setup(
         &[LISTED, ("leafnodes", "<map>\nauthorization { users: [{ user: site, account: B }] }")],

@@ -9,6 +9,7 @@ mod gateways;
 mod job_results;
 mod layouts;
 mod mappings;
+mod mqtt;
 mod peers;
 mod random;
 mod registry;

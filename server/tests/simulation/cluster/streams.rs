@@ -27,7 +27,7 @@ impl World {
         self.await_nodes();
     }
 
-    fn await_nodes(&mut self) {
+    pub fn await_nodes(&mut self) {
         let is_up = |world: &mut World, host| {
             let counters =
                 [Counter::ClusterMetadataCurrent, Counter::ClusterNodes, Counter::ClusterNodesDown];

@@ -10,6 +10,7 @@ use ringbolt_shard::cluster::{
     Endpoint, GatewaySettings, LeafListener, LeafRemote, LinkSettings, RemoteGateway, RouteSettings, Url,
 };
 use ringbolt_shard::internal::random::Random;
+use ringbolt_shard::limits::mqtt::MqttLimits;
 use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::limits::{Limits, SlowConsumerPolicy};
 use std::collections::BTreeMap;
@@ -107,6 +108,7 @@ pub struct World {
     pub shards_min: usize,
     pub shards_max: usize,
     pub rates: Rates,
+    pub mqtt: MqttLimits,
     pub memory_bytes_max: usize,
     dice: Random,
     clients: BTreeMap<Socket, NatsClient>,
@@ -122,6 +124,7 @@ impl World {
             shards_min: 1,
             shards_max: 3,
             rates: Rates::default(),
+            mqtt: MqttLimits::default(),
             memory_bytes_max: 1 << 30,
             dice,
             clients: BTreeMap::new(),
@@ -150,6 +153,7 @@ impl World {
             piece_steps: some_pieces(self.seed),
             gathered_bytes_max: some_room(self.seed),
             rates: self.rates.clone(),
+            mqtt: self.mqtt.clone(),
             memory_bytes_max: self.memory_bytes_max,
             connections_max: 1024,
             subscriptions_max: 1024,

@@ -13,6 +13,7 @@ use crate::delivery::Delivery;
 use crate::event::turn::Turn;
 use crate::registry::api::PATTERNS;
 use ringbolt_protocol::nats::link::{Interest, encode, is_word};
+use ringbolt_streams::mqtt_protocol;
 use std::collections::BTreeSet;
 
 /// Acknowledgements, flow control replies and snapshot transfers, followed by the name of the stream.
@@ -54,6 +55,10 @@ impl Bus {
 
     /// Asks other servers for the replies to one stream's consumers. They need not send those of all streams.
     pub fn announce_stream(&mut self, account: AccountId, name: &str, exists: bool, turn: &mut Turn<'_>) {
+        if name == mqtt_protocol::STREAM {
+            self.mqtt.stores.remove(&account);
+            self.mqtt.stores.extend(exists.then_some(account));
+        }
         for prefix in CONSUMER_REPLIES {
             self.record_stream(account, &format!("{prefix}{name}.>"), (StreamTarget::Api, exists), turn);
         }

@@ -1,7 +1,7 @@
 //! Chooses the servers that receive a message. The publisher's shard decides for all links, because a peer
 //! must get one frame that names all of its queue groups.
 
-use crate::base::random::Random;
+use crate::base::random::stable_hash;
 use crate::base::reserved;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
@@ -226,10 +226,4 @@ pub(super) fn balancing_key<'a>(group: &str, message: &Message<'a>, turn: &mut T
     let key =
         key_header(group).and_then(|header| headers::find(parsed_prefix(publication.parts().0), header));
     key.or(publication.header_options.message_id)
-}
-
-/// FNV-1a with a final mix. Servers of all versions and platforms must agree on it.
-pub fn stable_hash(seed: u64, bytes: &[u8]) -> u64 {
-    let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    Random::new(bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, step)).number()
 }

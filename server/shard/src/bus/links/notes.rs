@@ -22,7 +22,7 @@ fn encoded(note: &Note) -> Vec<u8> {
 
 impl Sinks {
     /// Sends a note to the other shards. They confirm it like interest, which bounds the backlog.
-    pub(super) fn tell_other_shards(&mut self, note: &Note, turn: &mut Turn<'_>) {
+    pub(in crate::bus) fn tell_other_shards(&mut self, note: &Note, turn: &mut Turn<'_>) {
         if self.limits.shards > 1 {
             turn.charge(MEMBER_STEPS + self.limits.shards);
             let sequence = self.mesh.interest.announce();
@@ -59,6 +59,9 @@ impl Bus {
                 if link.role == Role::Outbound {
                     links.outbound_gateways.push(Rc::clone(&link));
                 }
+                if link.takes_mqtt_claims {
+                    links.mqtt_routes.push(Rc::clone(&link));
+                }
                 links.directory.insert(link.id, link);
             }
             Note::Interest { link, account, key, weight } => {
@@ -68,6 +71,7 @@ impl Bus {
             Note::Down(link) => {
                 links.directory[&link].is_up.set(false);
                 links.outbound_gateways.retain(|other| other.id != link);
+                links.mqtt_routes.retain(|other| other.id != link);
             }
             Note::RoundTrip(link, nanos) => links.directory[&link].gateway.round_trip_nanos.set(nanos),
             Note::Gone(link) => {
@@ -91,6 +95,7 @@ impl Bus {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
+            Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);

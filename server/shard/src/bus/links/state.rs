@@ -38,6 +38,8 @@ pub struct Links {
     /// The prefix that leads to this server, if it has gateways.
     pub reply_prefix: Option<ReplyPrefix>,
     pub recent: RecentInterest,
+    /// One route to each server with an MQTT listener.
+    pub mqtt_routes: Vec<Rc<Link>>,
     /// The JetStream domain of this server, or empty.
     pub domain: String,
     pub remote_streams: RemoteStreams,

@@ -237,6 +237,7 @@ impl LinkClient {
             is_ringbolt,
             shares_work: shares_work(&info.ringbolt),
             shares_streams: false,
+            takes_mqtt_claims: false,
             streams_group: is_one_of_many
                 .then(|| format!("{STREAMS_GROUP}.{}", bus.sinks.links.view.name.text)),
             loop_subject,

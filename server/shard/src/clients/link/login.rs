@@ -74,6 +74,7 @@ impl LinkClient {
                     challenge,
                     program: ClientInfo { name, version, ..ClientInfo::default() },
                     is_leaf: true,
+                    is_mqtt: false,
                 };
                 turn.effects.verify.push((sender.id, Verification::Login(Box::new(login))));
                 None

@@ -326,6 +326,7 @@ fn publish_unusual(
         && !link.is_gateway()
         && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
         && (bus.receive_registry_frame(link, head.queues, whole, turn)
+            || bus.receive_claim(link, head.queues, whole, turn)
             || bus.receive_private_result(publication, turn)
             || bus.receive_offer(publication, turn).is_some())
     {

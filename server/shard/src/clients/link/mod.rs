@@ -121,6 +121,7 @@ pub struct LinkClient {
     /// The peer of this inbound gateway waits to hear that all streams were announced.
     owes_stream_list: bool,
     peer_has_streams: bool,
+    peer_has_mqtt: bool,
     /// A leaf node has measured the round trip before its login.
     was_pinged: bool,
     /// The link ended with an error that an early reconnect would repeat.
@@ -155,6 +156,7 @@ impl LinkClient {
             established_at: Nanos(0),
             owes_stream_list: false,
             peer_has_streams: false,
+            peer_has_mqtt: false,
             was_pinged: false,
             is_fatal: false,
             account: None,
@@ -256,6 +258,7 @@ impl LinkClient {
         InfoExtension {
             gateway_url: gateways.map(|gateways| gateways.advertise.to_string()).unwrap_or_default(),
             compression: self.offered_compression(bus).name().to_owned(),
+            has_mqtt: bus.limits().mqtt.is_enabled && self.sender.is_route,
             ..InfoExtension::default()
         }
     }

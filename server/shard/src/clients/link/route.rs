@@ -110,7 +110,7 @@ impl LinkClient {
             return Err(format!("the peer's pool size exceeds {POOL_SIZE_MAX}").into());
         }
         agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
-        self.info = info;
+        (self.info, self.peer_has_mqtt) = (info, extension.has_mqtt);
         self.gateway_urls = endpoints(std::slice::from_ref(&extension.gateway_url));
         if self.compression.is_none() {
             self.peer_compression = CompressionMode::of_peer(&extension.compression);
@@ -195,6 +195,7 @@ impl LinkClient {
             server_name: self.info.server_name.clone(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
             shares_work: shares_work(&self.info.ringbolt),
+            takes_mqtt_claims: self.peer_has_mqtt && matches!(place, Place::Only | Place::Pooled(0)),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             streams_group: Some(STREAMS_GROUP.to_owned()),
             takes_headers: self.info.headers,

@@ -1,7 +1,7 @@
 //! Tests of queueing, sending and dropping in an outbox.
 
 use super::*;
-use crate::delivery::frame_scan::count_deliveries;
+use crate::delivery::frame_scan::{Framing, count_deliveries};
 use crate::delivery::shared_frames::Overcount;
 use ringbolt_protocol::command::{Deliver, Flags, SubjectRef};
 use ringbolt_protocol::native::control::{Control, Pong};
@@ -107,7 +107,7 @@ fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
     assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2);
     assert_eq!(outbox.queued_bytes(), common.len());
     let deliveries =
-        outbox.discard(&mut pool).map(|segment| count_deliveries(Dialect::Nats, segment.frames()).0);
+        outbox.discard(&mut pool).map(|segment| count_deliveries(Framing::Nats, segment.frames()).0);
     assert_eq!(deliveries.sum::<u64>(), 2);
     assert_eq!((outbox.queued_bytes(), &common[..3]), (0, &b"MSG"[..]), "other outboxes are unaffected");
 }

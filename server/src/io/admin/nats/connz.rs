@@ -75,6 +75,8 @@ struct Connection<'r> {
     #[serde(skip_serializing_if = "str::is_empty")]
     name_tag: &'r str,
     #[serde(skip_serializing_if = "str::is_empty")]
+    mqtt_client: &'r str,
+    #[serde(skip_serializing_if = "str::is_empty")]
     issuer_key: &'r str,
     #[serde(skip_serializing_if = "Option::is_none")]
     in_msgs_per_second: Option<u64>,
@@ -122,8 +124,7 @@ struct Options {
     number: u64,
     user: Option<String>,
     account: Option<String>,
-    /// An MQTT filter matches nothing.
-    mqtt: bool,
+    mqtt: Option<String>,
     with_users: bool,
     patterns: bool,
     details: bool,
@@ -147,7 +148,7 @@ impl Options {
             }
         };
         let [user, account] = ["user", "acc"].map(|key| query.text(key).map(String::from));
-        let mqtt = query.text("mqtt_client").is_some();
+        let mqtt = query.text("mqtt_client").map(String::from);
         let limit = if number > 0 { 1 } else { limit };
         Ok(Options {
             open,
@@ -166,7 +167,8 @@ impl Options {
 
     fn takes(&self, report: &ConnectionReport) -> bool {
         let is_user = self.user.as_ref().is_none_or(|user| *user == report.user);
-        (self.number == 0 || self.number == report.number) && is_user && !self.mqtt
+        let is_client = self.mqtt.as_ref().is_none_or(|id| report.is_mqtt && *id == report.name);
+        (self.number == 0 || self.number == report.number) && is_user && is_client
     }
 }
 
@@ -235,6 +237,7 @@ fn connection<'r>(
         out_bytes: report.traffic.bytes_out,
         subscriptions: report.subscriptions,
         name: &report.name,
+        mqtt_client: if report.is_mqtt { &report.name } else { "" },
         lang: &report.lang,
         version: &report.version,
         tls_version: secured.map_or("", |secured| &secured.version),

@@ -21,7 +21,7 @@ pub(super) use clustering::{links, status};
 pub(super) use connections::open;
 use layout::render;
 pub(super) use time::rfc3339;
-pub use varz::websocket;
+pub use varz::{mqtt, websocket};
 
 /// All but the last parameter skip the stream check.
 const HEALTH_SWITCHES: [&str; 5] =

@@ -7,6 +7,7 @@ use crate::io::admin::state::AdminState;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_protocol::websocket::origin::Origin;
 use ringbolt_shard::cluster::ClusterStatus;
+use ringbolt_shard::limits::mqtt::MqttLimits;
 use ringbolt_shard::metrics::Counter;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ pub(super) struct Page<'s> {
     cluster: Value,
     gateway: Value,
     leaf: Value,
-    mqtt: Value,
+    mqtt: &'s Value,
     websocket: &'s Value,
     jetstream: Value,
     write_deadline: u64,
@@ -183,7 +184,7 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value, status: ClusterS
         cluster,
         gateway: super::gatewayz::settings(state, &status),
         leaf,
-        mqtt: json!({}),
+        mqtt: &info.mqtt,
         websocket: &info.websocket,
         jetstream,
         write_deadline: settings.write_deadline_nanos,
@@ -231,6 +232,14 @@ pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
     let Value::Object(mut fields) = fields else { unreachable!("built as an object above") };
     fields.retain(|_, value| !value.is_null() && *value != json!(false) && *value != json!([]));
     Value::Object(fields)
+}
+
+/// The `mqtt` section, which is empty without a listener.
+pub fn mqtt(limits: &MqttLimits, bound: Option<SocketAddr>) -> Value {
+    bound.map_or(
+        json!({}),
+        |bound| json!({ "host": bound.ip(), "port": bound.port(), "max_ack_pending": limits.in_flight_max }),
+    )
 }
 
 /// Memory of this process (`VmRSS`, proc(5)).

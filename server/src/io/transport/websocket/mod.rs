@@ -23,15 +23,22 @@ thread_local! {
     static DEFLATE: RefCell<Deflate> = RefCell::default();
 }
 
+/// The paths that are served besides those of NATS and native clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Paths {
+    pub leaf: bool,
+    pub mqtt: bool,
+}
+
 /// The layer factory of a WebSocket listener.
-pub fn wrap(settings: &Settings, line_bytes_max: usize, accepts_leaves: bool) -> LayerFactory {
+pub fn wrap(settings: &Settings, line_bytes_max: usize, paths: Paths) -> LayerFactory {
     let options = Arc::new(Options {
         rules: settings.rules.clone(),
         cookies: settings.cookies.clone(),
         handshake_nanos_max: settings.handshake_nanos_max,
         line_bytes_max,
         demo: settings.demo,
-        accepts_leaves,
+        paths,
     });
     Arc::new(move |accepted| Box::new(WebSocket::new(Arc::clone(&options), accepted)))
 }
@@ -45,7 +52,7 @@ struct Options {
     /// The NATS control line limit at startup.
     line_bytes_max: usize,
     demo: bool,
-    accepts_leaves: bool,
+    paths: Paths,
 }
 
 #[derive(Debug)]
@@ -116,8 +123,9 @@ impl WebSocket {
     /// Responds to the request in the first `length` bytes of `head`.
     fn upgrade(&mut self, head: &[u8], length: usize, into: &mut Unpacked) -> Result<Next, Refusal> {
         let mut request = Request::parse(&head[..length])?;
-        let is_leaf = self.options.accepts_leaves && request.path.ends_with("/leafnode");
-        if is_leaf {
+        let is_leaf = self.options.paths.leaf && request.path.ends_with("/leafnode");
+        let is_mqtt = self.options.paths.mqtt && (request.path.ends_with("/mqtt") || request.offers_mqtt());
+        if is_leaf || is_mqtt {
             request.path = "/";
         }
         if let Some(answer) = self.options.demo.then(|| demo::answer(&request)).flatten() {
@@ -125,13 +133,16 @@ impl WebSocket {
             self.stage = Stage::Over;
             return Ok(Next::End);
         }
-        let upgrade = request.judge(&self.options.rules)?;
+        let mut upgrade = request.judge(&self.options.rules)?;
+        if is_mqtt {
+            upgrade.choose_mqtt(&request);
+        }
         if length < head.len() {
             return Err(Refusal::Early);
         }
         upgrade.answer(&self.options.rules, &mut into.answer);
         let (dialect, credentials) = match upgrade.subprotocol {
-            _ if is_leaf => (Dialect::Nats, None),
+            _ if is_leaf || is_mqtt => (Dialect::Nats, None),
             Subprotocol::Nats => (
                 Dialect::Nats,
                 CookieCredentials::new(&self.options.cookies, &request, self.options.line_bytes_max),
@@ -139,7 +150,7 @@ impl WebSocket {
             Subprotocol::Native => (Dialect::Native, None),
         };
         (into.dialect, into.hops) = (Some(dialect), request.forwarded_for());
-        into.is_leaf = is_leaf;
+        (into.is_leaf, into.is_mqtt) = (is_leaf && !is_mqtt, is_mqtt);
         let channel = Channel::new(&upgrade);
         self.stage = Stage::Open(Open { channel, credentials, rest: Vec::new() });
         Ok(Next::Peer)

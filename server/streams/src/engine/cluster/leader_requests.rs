@@ -5,6 +5,7 @@ use crate::api::subjects::{self, RequestKind};
 use crate::base::error::{Error, NO_LEADER, OFFLINE, TOO_MANY_REQUESTS};
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
+use crate::base::mqtt_protocol;
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::forward_queue::WINDOW_BYTES;
@@ -111,8 +112,9 @@ impl Engine {
         mut request: Request<'_>,
         turn: &mut Turn<'_>,
     ) {
+        // The server itself pulls for MQTT sessions, without a subscription.
         let pulls = matches!(&request, Request::Direct(input)
-            if !input.reply.is_empty() && !matches!(request_kind(input), Some(RequestKind::Direct)));
+            if !matches!(input.reply, "" | mqtt_protocol::INBOX) && !matches!(request_kind(input), Some(RequestKind::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
         let client = match &mut request {
             Request::Publish(input) | Request::Direct(input) => Some(&mut input.client),

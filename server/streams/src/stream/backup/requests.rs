@@ -17,8 +17,9 @@ use crate::machine::export::Exporter;
 use crate::machine::snapshot::{BATCH_BYTES, BATCH_BYTES_MAX, Record, invalid};
 use crate::machine::state::Removals;
 use crate::stream::conditions::Conditions;
-use crate::stream::consumers::{CONSUMERS_MAX, WILDCARD_BYTES_MAX};
+use crate::stream::consumers::{CONSUMERS_MAX, SHAPE_BYTES_MAX};
 use crate::stream::state::Stream;
+use std::collections::BTreeSet;
 
 /// A backup ends if its client sends no request for this long.
 const IDLE_TIMEOUT_NANOS: u64 = 20 * SECOND;
@@ -29,7 +30,9 @@ const TIMED_OUT: &str = "the server ended the backup because the command stalled
 /// The amounts that the consumer limits apply to, including the consumers imported so far.
 struct ConsumerTotals {
     count: usize,
-    wildcard_bytes: usize,
+    shape_bytes: usize,
+    /// The shapes of wildcard filters that the batch adds.
+    shapes: BTreeSet<String>,
 }
 
 impl Stream {
@@ -146,8 +149,11 @@ impl Stream {
         let mut screened = Vec::with_capacity(records.len());
         let mut bytes = 0;
         let consumers = &self.machine.consumers;
-        let mut totals =
-            ConsumerTotals { count: consumers.all.len(), wildcard_bytes: consumers.wildcard_bytes };
+        let mut totals = ConsumerTotals {
+            count: consumers.all.len(),
+            shape_bytes: consumers.filters.shape_bytes,
+            shapes: BTreeSet::new(),
+        };
         while !rest.is_empty() {
             if records.len() - rest.len() >= BATCH_BYTES || records.len() > BATCH_BYTES_MAX {
                 return Err(invalid("a batch is too long"));
@@ -188,13 +194,15 @@ impl Stream {
         config.num_replicas = config.num_replicas.min(lenient.num_replicas);
         config.normalise(&lenient, &turn.common.settings, limits, false)?;
         totals.count += 1;
-        totals.wildcard_bytes +=
-            Filter::new(config.patterns()).wildcards.iter().map(String::len).sum::<usize>();
+        for shape in self.machine.consumers.filters.new_shapes(&Filter::new(config.patterns())) {
+            let bytes = shape.len();
+            totals.shape_bytes += if totals.shapes.insert(shape) { bytes } else { 0 };
+        }
         let is_over = [CONSUMERS_MAX, limits.max_consumers]
             .iter()
             .any(|limit| (1..totals.count as i64).contains(limit));
         refuse! {
-            is_over || totals.wildcard_bytes > WILDCARD_BYTES_MAX
+            is_over || totals.shape_bytes > SHAPE_BYTES_MAX
                 => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
         }
         Ok(config.to_json().to_string())

@@ -7,6 +7,7 @@ use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::features::Features;
 use crate::base::headers::put;
+use crate::base::mqtt_protocol;
 use crate::base::scheduler::earliest;
 use crate::context::content::Content;
 use crate::context::input::Input;
@@ -63,6 +64,9 @@ impl Stream {
             return self.publish_fast(input, checked, turn);
         }
         match (headers::find(input.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
+            (Some(_), checked) if input.subject == mqtt_protocol::BATCH && self.is_mqtt() => {
+                self.publish_packed(input, checked, turn);
+            }
             (Some(id), checked) => self.publish_atomic(id, input, checked, turn),
             (None, Ok(message)) => match self.make_room(message, turn) {
                 Ok(()) => self.propose_message(message, input.client, self.reply_subject(input), turn),

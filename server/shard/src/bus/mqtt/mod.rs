@@ -1,0 +1,6 @@
+//! What MQTT clients share on a shard.
+
+mod claims;
+pub mod state;
+mod store_access;
+pub mod store_requests;

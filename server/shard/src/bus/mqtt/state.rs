@@ -1,0 +1,31 @@
+//! The state that the bus keeps for MQTT clients, and the way between them and their stores.
+
+use super::store_requests::{StoreAnswer, StoreRequest};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+#[derive(Debug, Default)]
+pub struct Mqtt {
+    /// The connection that has each client id. A closed one keeps it until its will is published.
+    pub(super) owners: BTreeMap<(AccountId, Rc<str>), ConnectionId>,
+    pub(super) last_token: u64,
+    /// The accounts whose store exists.
+    pub stores: BTreeSet<AccountId>,
+    pub requests: VecDeque<(ConnectionId, AccountId, StoreRequest)>,
+    /// Work for clients: an answer of the store, or just a reason to continue.
+    pub ready: VecDeque<(ConnectionId, Option<(AccountId, StoreAnswer)>)>,
+    pub timers: BTreeSet<(Nanos, ConnectionId)>,
+    /// The accepted messages of all clients that wait for the store.
+    pub pending_bytes: usize,
+    pub connections: u64,
+    /// A buffer for the subject of a topic.
+    pub subject: String,
+}
+
+impl Mqtt {
+    #[inline]
+    pub fn due(&self) -> Option<Nanos> {
+        self.timers.first().map(|&(at, _)| at)
+    }
+}

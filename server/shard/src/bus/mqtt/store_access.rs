@@ -1,0 +1,48 @@
+//! Which accounts have an MQTT store, and how a client waits for the other shards.
+
+use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::random::stable_hash;
+use crate::bus::Bus;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::SlowConsumerCause;
+use std::borrow::Cow;
+
+impl Bus {
+    /// Whether the account may have a store. The first write creates it.
+    pub fn may_store_mqtt(&self, account: AccountId) -> bool {
+        self.stream_hooks.is_some()
+            && self.accounts.access().account(account.0).is_some_and(|own| own.streams.is_some())
+    }
+
+    /// Whether the account may have sessions or retained messages. In a cluster, another node may just have
+    /// created the store.
+    pub fn has_mqtt_store(&self, account: AccountId) -> bool {
+        (self.sinks.links.channels.node.is_some() || self.mqtt.stores.contains(&account))
+            && self.may_store_mqtt(account)
+    }
+
+    /// A number that is equal on all servers that share the account's store.
+    pub fn mqtt_store_id(&self, account: AccountId) -> u64 {
+        let links = &self.sinks.links;
+        let place =
+            if links.channels.node.is_some() { &links.view.name.text } else { &self.identity.server_id };
+        let name = self.accounts.access().account(account.0).map_or("", |own| &own.name);
+        stable_hash(stable_hash(0, place.as_bytes()), name.as_bytes())
+    }
+
+    /// Has an MQTT client continue once all shards have confirmed the interest and the claims so far. It has
+    /// an empty pending reply until then.
+    pub fn await_shards(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        if self.sinks.mesh.interest.is_confirmed() {
+            return;
+        }
+        if self.has_too_many_pending_replies() {
+            return self.sinks.delivery.disconnect(id, SlowConsumerCause::Answers, turn);
+        }
+        self.hold_reply(id, Cow::Borrowed(b""));
+    }
+
+    pub fn awaits_shards(&self, id: ConnectionId) -> bool {
+        self.sinks.delivery.receivers.get(id).is_some_and(|receiver| !receiver.answers.is_empty())
+    }
+}

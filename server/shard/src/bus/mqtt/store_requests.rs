@@ -1,0 +1,142 @@
+//! What MQTT clients ask of their account's store, and its answers.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// Names a session or a shared subscription in the store.
+pub type StoreKey = Rc<str>;
+
+/// The first letter of the key of a shared subscription.
+pub const GROUP_KEY: char = 'g';
+
+/// A request is repeated until it succeeds, fails for good or has had its time.
+#[derive(Debug)]
+pub enum StoreRequest {
+    /// Stores a batch, all or nothing. It ends with the record of the session, if one is given.
+    Write {
+        batch: Vec<u8>,
+        record: Option<(StoreKey, Vec<u8>)>,
+    },
+    ReadRecord(StoreKey),
+    /// Reads a page of the retained messages of a pattern, starting at a sequence.
+    ReadRetained {
+        pattern: String,
+        from: u64,
+    },
+    /// Creates or changes a consumer. Without patterns, deletes it.
+    Define {
+        key: StoreKey,
+        patterns: Vec<String>,
+        must_exist: bool,
+    },
+    Pull(Pull),
+    /// This request has no answer, and may be lost.
+    Settle(StoreKey, u64, Settlement),
+}
+
+/// A pull is not repeated, but ends with a [`PullEvent`].
+#[derive(Debug)]
+pub struct Pull {
+    pub key: StoreKey,
+    /// Tells the events of this pull from those of the client's earlier ones.
+    pub serial: u32,
+    pub messages: usize,
+    /// The pull replaces all others, and starts with the first unacknowledged message.
+    pub rewinds: bool,
+    /// It waits for messages for a while.
+    pub waits: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Settlement {
+    /// For a session, this covers all earlier messages too.
+    Done,
+    /// Another member of the shared subscription may have the message.
+    Returned,
+    InProgress,
+}
+
+#[derive(Debug)]
+pub enum StoreAnswer {
+    /// The sequence of the batch's last message, if that is a record.
+    Written(u64),
+    /// Another connection has written the record since.
+    Conflict,
+    /// The sequence and the bytes. A deleted record is empty, and one that never existed has sequence 0.
+    Record(u64, Vec<u8>),
+    Retained(Page),
+    Defined,
+    /// The consumer that should be changed does not exist.
+    Undefined,
+    /// The consumer of a pull does not exist.
+    Missing(StoreKey),
+    Pulled(StoreKey, u32, PullEvent),
+    Failed(Failure),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Failure {
+    pub request: FailedRequest,
+    /// The store has refused the request, as at a limit. Otherwise it has not answered.
+    pub is_refusal: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FailedRequest {
+    Write,
+    Define,
+    Read,
+}
+
+#[derive(Debug, Default)]
+pub struct Page {
+    pub messages: VecDeque<StoredDelivery>,
+    pub has_more: bool,
+    /// The store's next sequence at the time of the read.
+    pub end: u64,
+}
+
+#[derive(Debug)]
+pub struct StoredDelivery {
+    pub sequence: u64,
+    pub subject: Box<str>,
+    /// The encoded message.
+    pub bytes: Vec<u8>,
+}
+
+impl StoredDelivery {
+    pub fn own_bytes(&self) -> usize {
+        2 * size_of::<StoredDelivery>() + self.subject.len() + self.bytes.len()
+    }
+}
+
+#[derive(Debug)]
+pub enum PullEvent {
+    /// Comes first after a rewind: the number of the consumer's last delivery, and its highest sequence.
+    Rewound {
+        delivery_number: u64,
+        sequence: u64,
+    },
+    /// `pending` counts the messages that the consumer has never delivered.
+    Message {
+        delivery: StoredDelivery,
+        delivery_number: u64,
+        pending: u64,
+        is_repeated: bool,
+    },
+    Ended(PullEnd),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PullEnd {
+    /// The pull has got as much as it may.
+    Full,
+    /// No message was left.
+    Drained,
+    /// No message came in time.
+    Expired,
+    /// Another connection has rewound the consumer.
+    Replaced,
+    /// Deliveries may have been lost.
+    Interrupted,
+}

@@ -1,0 +1,190 @@
+//! The state of an MQTT client.
+
+use super::id_set::IdSet;
+use super::state::{Change, Defining, Member, Pipeline, Replays, Session};
+use crate::base::ids::{ConnectionId, Nanos};
+use crate::bus::Bus;
+use crate::bus::mqtt::store_requests::StoreRequest;
+use crate::clients::sender::{Sender, Stage};
+use crate::delivery::mqtt_output::MqttOutput;
+use crate::delivery::receiver::Receiver;
+use crate::event::Opening;
+use crate::event::turn::Turn;
+use crate::monitoring::incidents::Severity;
+use crate::router::subjects::SubjectId;
+use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Version, encode};
+use std::rc::Rc;
+
+/// Fixed memory per connection, for input and output.
+const CONNECTION_BYTES: usize =
+    size_of::<Receiver>() + size_of::<MqttClient>() + size_of::<MqttOutput>() + 160;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Phase {
+    /// The client has yet to send its CONNECT, or that is being verified.
+    Connecting,
+    /// The stored session is being read.
+    Reading,
+    /// The session is being taken over in the store and on the other shards.
+    Claiming,
+    Online,
+    Closed,
+}
+
+/// What a CONNECT has asked for, until it is answered.
+#[derive(Debug)]
+pub(super) struct Login {
+    pub receive_max: u16,
+    pub packet_bytes_max: usize,
+    /// The requested lifetime of the session after the connection.
+    pub expiry_seconds: u32,
+    pub is_id_assigned: bool,
+    pub has_session: bool,
+    /// How often another connection has written the session first.
+    pub conflicts: u8,
+}
+
+#[derive(Debug)]
+pub(super) struct Will {
+    pub qos: Qos,
+    pub retain: bool,
+    pub topic: Vec<u8>,
+    pub properties: Vec<u8>,
+    pub payload: Vec<u8>,
+    pub delay_seconds: u32,
+    /// Set when the connection has closed.
+    pub due: Option<Nanos>,
+}
+
+#[derive(Debug)]
+pub struct MqttClient {
+    pub sender: Sender,
+    /// Empty before the CONNECT.
+    pub client_id: Rc<str>,
+    pub version: Version,
+    pub keep_alive_seconds: u16,
+    /// The user name of a login that has not succeeded.
+    pub claimed_user: Box<str>,
+    pub(super) phase: Phase,
+    pub(super) login: Option<Box<Login>>,
+    pub(super) starts_clean: bool,
+    /// Orders the connections with one client id.
+    pub(super) claim_token: u64,
+    pub(super) claimed_at: Nanos,
+    pub(super) nonce: u64,
+    pub(super) store_id: u64,
+    pub(super) will: Option<Box<Will>>,
+    /// The topics by alias, from 1.
+    pub(super) aliases: Vec<Box<[u8]>>,
+    /// The subject last published to: most clients stay with one.
+    pub(super) last_subject: SubjectId,
+    /// The ids of the client's QoS 2 messages that await their PUBREL.
+    pub(super) received: IdSet,
+    pub(super) pipeline: Pipeline,
+    pub(super) change: Option<Box<Change>>,
+    pub(super) session: Option<Box<Session>>,
+    pub(super) replays: Replays,
+    pub(super) members: Vec<Member>,
+    pub(super) defining: Option<Defining>,
+    /// Numbers the client's pulls, memberships and writes.
+    pub(super) serial: u32,
+    /// This client has paused its own input.
+    pub(super) is_paused: bool,
+    /// The client's entry in the bus's timers.
+    pub(super) timer: Option<Nanos>,
+    /// When to try again what an outbox or backpressure has held up.
+    pub(super) retry_at: Option<Nanos>,
+    /// The memory beyond the fixed part, as last accounted for.
+    pub(super) counted_bytes: usize,
+}
+
+impl MqttClient {
+    pub fn new(id: ConnectionId, number: u64, opening: &Opening, now: Nanos) -> MqttClient {
+        let mut sender = Sender::new(id, number, Stage::AwaitingHello, opening, now);
+        sender.is_mqtt = true;
+        MqttClient {
+            sender,
+            client_id: Rc::default(),
+            version: Version::V3_1_1,
+            keep_alive_seconds: 0,
+            claimed_user: Box::default(),
+            phase: Phase::Connecting,
+            login: None,
+            starts_clean: false,
+            claim_token: 0,
+            claimed_at: now,
+            nonce: opening.nonce as u64,
+            store_id: 0,
+            will: None,
+            aliases: Vec::new(),
+            last_subject: SubjectId::NONE,
+            received: IdSet::default(),
+            pipeline: Pipeline::default(),
+            change: None,
+            session: None,
+            replays: Replays::default(),
+            members: Vec::new(),
+            defining: None,
+            serial: 0,
+            is_paused: false,
+            timer: None,
+            retry_at: None,
+            counted_bytes: 0,
+        }
+    }
+
+    /// Approximate memory use.
+    pub fn own_bytes(&self) -> usize {
+        CONNECTION_BYTES + self.sender.own_bytes() + self.counted_bytes
+    }
+
+    pub(super) fn next_serial(&mut self) -> u32 {
+        self.serial = self.serial.wrapping_add(1);
+        self.serial
+    }
+
+    pub(super) fn ask(&self, request: StoreRequest, bus: &mut Bus) {
+        bus.mqtt.requests.push_back((self.sender.id, self.sender.account, request));
+    }
+
+    /// Has the client continue in the next turn.
+    pub(super) fn wake(&self, bus: &mut Bus) {
+        bus.mqtt.ready.push_back((self.sender.id, None));
+    }
+
+    pub(super) fn send(&self, write: impl FnOnce(&mut Vec<u8>), bus: &mut Bus, turn: &mut Turn<'_>) {
+        bus.sinks.delivery.write_reply(self.sender.id, write, turn);
+    }
+
+    pub(super) fn send_ack(
+        &self,
+        kind: AckKind,
+        id: u16,
+        reason: Reason,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.send(|out| encode::ack(self.version, kind, id, reason, out), bus, turn);
+    }
+
+    /// Logs a repeatable client error, within the connection's log limit.
+    pub(super) fn report(&mut self, log_line: impl FnOnce() -> String, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let may = self.sender.lines.take_one(turn.now);
+        bus.incidents.report(self.sender.id, Severity::Error, may, log_line, turn);
+    }
+
+    /// The limit on a message's header block and payload.
+    pub(super) fn payload_bytes_max(&self, bus: &Bus) -> usize {
+        /// A write to the store may hold a message twice, and has a limit of 32 MiB.
+        const STORED_BYTES_MAX: usize = 15 << 20;
+        self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max).min(STORED_BYTES_MAX)
+    }
+}
+
+pub(super) fn unix_millis(bus: &Bus, turn: &Turn<'_>) -> u64 {
+    (bus.identity.unix_epoch_nanos + turn.now.0) / 1_000_000
+}
+
+pub(super) fn after_seconds(seconds: u32, turn: &Turn<'_>) -> Nanos {
+    Nanos(turn.now.0 + u64::from(seconds) * 1_000_000_000)
+}

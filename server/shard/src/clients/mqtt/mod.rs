@@ -1,0 +1,24 @@
+//! Clients of MQTT 3.1.1 and 5. `docs/internals/mqtt.md` describes how sessions use the store.
+//!
+//! Input and the store's answers change a client's state. [`MqttClient::advance`] then does whatever that
+//! state allows, also after the connection has closed.
+
+mod acks;
+mod advance;
+mod client;
+mod close;
+mod connect;
+mod id_set;
+mod pipeline;
+mod publish;
+mod queue;
+mod receive;
+mod record;
+mod retained;
+mod session;
+mod shared;
+mod state;
+mod stored;
+mod subscribe;
+
+pub use client::MqttClient;

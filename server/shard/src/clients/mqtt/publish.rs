@@ -1,0 +1,307 @@
+//! PUBLISH from a client: aliases, permissions, headers, and runs, which are checked and matched once.
+
+use super::client::{MqttClient, unix_millis};
+use super::connect::{NO_QOS2, NO_RETAIN};
+use super::state::{Accepted, Step};
+use crate::base::ids::PublisherId;
+use crate::base::reserved;
+use crate::budget::steps::steps_of_text;
+use crate::bus::Bus;
+use crate::bus::mappings::Mapped;
+use crate::clients::jobs::denied_result;
+use crate::delivery::mqtt_output::stored_mark;
+use crate::delivery::run::{Form, Run};
+use crate::event::turn::Turn;
+use crate::message::{HeaderOptions, Payload, Publication, TRACE_DESTINATION};
+use crate::metrics::Counter;
+use crate::router::subjects::SubjectId;
+use ringbolt_protocol::decimal;
+use ringbolt_protocol::headers::{self, MQTT_STORED};
+use ringbolt_protocol::mqtt::decode::{Publish, scan_run};
+use ringbolt_protocol::mqtt::message::write_block;
+use ringbolt_protocol::mqtt::properties::{MESSAGE_EXPIRY, RESPONSE_TOPIC, TOPIC_ALIAS};
+use ringbolt_protocol::mqtt::topic::subject_of;
+use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Violation};
+
+pub(super) const ALIASES_MAX: u16 = 64;
+/// Space reserved for the header block of a message with few properties.
+const BLOCK_BYTES_TYPICAL: usize = 80;
+
+const TOO_LARGE: Violation = Violation::new(Reason::TOO_LARGE, "the message exceeds payload_bytes_max");
+
+impl MqttClient {
+    /// Handles a message or a will. Returns whether messages that start with the same bytes may follow as a
+    /// run.
+    #[inline]
+    pub(super) fn publish(
+        &mut self,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<bool, Violation> {
+        self.sender.count(1, publish.payload.len(), turn);
+        let mut subject = std::mem::take(&mut bus.mqtt.subject);
+        let result = self
+            .read_topic(publish, &mut subject, bus)
+            .and_then(|()| self.publish_to(&subject, publish, bus, turn));
+        bus.mqtt.subject = subject;
+        result
+    }
+
+    #[inline]
+    fn read_topic(
+        &mut self,
+        publish: &Publish<'_>,
+        subject: &mut String,
+        bus: &Bus,
+    ) -> Result<(), Violation> {
+        let alias = if publish.properties.is_empty() { None } else { publish.properties.number(TOPIC_ALIAS) };
+        let Some(alias) = alias.map(|alias| alias as usize) else {
+            return subject_of(publish.topic, subject);
+        };
+        Violation::new(Reason::INVALID_ALIAS, "the topic alias is out of range")
+            .when(!(1..=ALIASES_MAX.into()).contains(&alias))?;
+        if self.aliases.len() < alias {
+            self.aliases.resize(alias, Box::default());
+        }
+        if !publish.topic.is_empty() {
+            too_long(publish.topic.len(), bus)?;
+            self.aliases[alias - 1] = publish.topic.into();
+        }
+        Violation::protocol("the topic alias has no topic").when(self.aliases[alias - 1].is_empty())?;
+        subject_of(&self.aliases[alias - 1], subject)
+    }
+
+    #[inline]
+    fn publish_to(
+        &mut self,
+        subject: &str,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<bool, Violation> {
+        too_long(subject.len(), bus)?;
+        TOO_LARGE.when(publish.payload.len() > self.payload_bytes_max(bus))?;
+        let mapped = if bus.accounts.mappings.is_empty() {
+            Mapped::No
+        } else {
+            bus.map_subject(self.sender.account, subject.as_bytes(), turn)
+        };
+        let (subject, may_run) = match &mapped {
+            Mapped::No => (subject, true),
+            // Each message draws its own destination.
+            Mapped::To(mapped) => (mapped.as_str(), false),
+            Mapped::Dropped => {
+                self.answer_unpublished(publish, Reason::SUCCESS, bus, turn);
+                return Ok(false);
+            }
+        };
+        let id = self.look_up(subject, bus, turn);
+        let is_permitted = self.sender.may_publish(id, bus, turn);
+        if reserved::is_special(subject.as_bytes())
+            || !(is_permitted || self.sender.may_respond(subject.as_bytes(), bus, turn))
+        {
+            self.deny("Subject", subject.as_bytes(), publish, bus, turn);
+            return Ok(false);
+        }
+        let is_plain = publish.qos == Qos::AtMostOnce && !publish.retain && publish.properties.is_empty();
+        if is_plain && self.pipeline.steps.is_empty() {
+            self.publish_live(id, None, (publish.payload, 0), bus, turn);
+            return Ok(may_run && is_permitted && self.sender.is_fast_path);
+        }
+        self.accept(subject, publish, bus, turn).map(|()| false)
+    }
+
+    /// Builds the headers of a message that has any or must wait, and passes it to the pipeline.
+    #[inline(never)]
+    fn accept(
+        &mut self,
+        subject: &str,
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Violation> {
+        let Publish { qos, retain, id, properties, payload, .. } = *publish;
+        NO_RETAIN.when(retain && !bus.may_store_mqtt(self.sender.account))?;
+        NO_QOS2.when(qos == Qos::ExactlyOnce && !bus.limits().mqtt.publishes_qos2)?;
+        let mut reply = None;
+        if let Some(topic) = properties.text(RESPONSE_TOPIC) {
+            let reply = reply.insert(String::new());
+            subject_of(topic.as_bytes(), reply)?;
+            too_long(subject.len() + reply.len(), bus)?;
+            if reserved::refuses_reply(reply.as_bytes()) {
+                self.deny("Reply", reply.as_bytes(), publish, bus, turn);
+                return Ok(());
+            }
+        }
+        let mut bytes =
+            Vec::with_capacity(subject.len() + BLOCK_BYTES_TYPICAL + properties.0.len() + payload.len());
+        bytes.extend_from_slice(subject.as_bytes());
+        if qos > Qos::AtMostOnce
+            || retain
+            || properties.iter().any(|(id, _)| !matches!(id, TOPIC_ALIAS | RESPONSE_TOPIC))
+        {
+            write_block(publish, unix_millis(bus, turn), &mut bytes);
+        }
+        turn.charge(8 + 4 * steps_of_text(bytes.len()));
+        if !properties.is_empty() {
+            if let Some(cleaned) = headers::without_owned(&bytes[subject.len()..]) {
+                bytes.splice(subject.len().., cleaned);
+            }
+            if let Some(denied) = self.denied_header(subject, &bytes[subject.len()..], turn) {
+                self.deny("Subject", denied, publish, bus, turn);
+                return Ok(());
+            }
+        }
+        let is_queued = qos > Qos::AtMostOnce && bus.has_mqtt_store(self.sender.account);
+        if is_queued {
+            bytes.truncate(bytes.len() - b"\r\n".len());
+            bytes.extend_from_slice(MQTT_STORED.as_bytes());
+            bytes.extend_from_slice(b": ");
+            decimal::put(&mut bytes, stored_mark(self.store_id, subject));
+            bytes.extend_from_slice(b"\r\n\r\n");
+        }
+        let header_bytes = bytes.len() - subject.len();
+        TOO_LARGE.when(header_bytes + payload.len() > self.payload_bytes_max(bus))?;
+        bytes.extend_from_slice(payload);
+        let message = Accepted {
+            bytes,
+            subject_bytes: subject.len(),
+            header_bytes,
+            reply: reply.map(Into::into),
+            qos,
+            id,
+            is_queued,
+            is_retained: retain,
+            expiry_seconds: properties.number(MESSAGE_EXPIRY).unwrap_or(0),
+        };
+        Violation::new(Reason::BUSY, "too many messages wait for the store")
+            .when(bus.mqtt.pending_bytes > bus.limits().memory_bytes_max / 4 && (is_queued || retain))?;
+        self.push(Step::Publish(message), bus, turn);
+        Ok(())
+    }
+
+    /// A subject in the headers to which the server would publish for a client that may not.
+    fn denied_header<'b>(&self, subject: &str, block: &'b [u8], turn: &mut Turn<'_>) -> Option<&'b [u8]> {
+        let trace = headers::find(block, TRACE_DESTINATION);
+        let trace = trace.filter(|to| reserved::refuses_reports(to) || !self.sender.may_publish_to(to, turn));
+        trace.or_else(|| {
+            denied_result(subject.as_bytes(), block, |named| self.sender.may_publish_to(named, turn))
+        })
+    }
+
+    #[cold]
+    fn deny(
+        &mut self,
+        what: &str,
+        subject: &[u8],
+        publish: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.sender.deny_publish(what, subject, bus, turn);
+        self.answer_unpublished(publish, Reason::NOT_AUTHORIZED, bus, turn);
+    }
+
+    fn answer_unpublished(
+        &mut self,
+        publish: &Publish<'_>,
+        reason: Reason,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        if publish.id > 0 {
+            let kind = if publish.qos == Qos::AtLeastOnce { AckKind::PubAck } else { AckKind::PubRec };
+            self.push(Step::Ack(kind, publish.id, reason), bus, turn);
+        }
+    }
+
+    #[inline]
+    pub(super) fn look_up(&mut self, subject: &str, bus: &mut Bus, turn: &mut Turn<'_>) -> SubjectId {
+        let subjects = &mut bus.accounts.namespace(self.sender.account).subjects;
+        if !subjects.is(self.last_subject, subject.as_bytes()) {
+            turn.charge(steps_of_text(subject.len()));
+            self.last_subject =
+                subjects.resolve_relaxed(subject.as_bytes()).expect("a topic maps to a subject");
+        }
+        self.last_subject
+    }
+
+    #[inline]
+    fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
+        let publisher = PublisherId { shard: bus.sinks.own, connection: self.sender.id };
+        Publication { publisher, account: self.sender.account, subject, ..Publication::EMPTY }
+    }
+
+    /// Delivers a message to the current subscribers of all dialects.
+    #[inline]
+    pub(super) fn publish_live(
+        &self,
+        subject: SubjectId,
+        reply: Option<&str>,
+        (whole, header_bytes): (&[u8], usize),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        if bus.draining {
+            return turn.counters.add(Counter::DropsDraining, 1);
+        }
+        let (reply, header_bytes) = (reply.map(str::as_bytes), header_bytes as u32);
+        let (foreign, payload) = (bus.sinks.delivery.is_foreign(reply), Payload::Copied(whole));
+        let publication =
+            Publication { reply, foreign, header_bytes, payload, ..self.publication(subject, bus) };
+        if header_bytes == 0 && reply.is_none() {
+            bus.publish(&publication, turn);
+        } else {
+            self.publish_with_headers(&publication, bus, turn);
+        }
+    }
+
+    #[inline(never)]
+    fn publish_with_headers(&self, publication: &Publication<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let options = &HeaderOptions::read(publication.parts().0, bus.identity.unix_epoch_nanos);
+        let (flags, correlation_id) = (options.flags, options.correlation_id);
+        let publication = Publication { flags, correlation_id, header_options: options, ..*publication };
+        let may_be_private = publication.reply.is_some() && self.sender.principal.rights.is_some();
+        let copy = may_be_private.then(|| self.sender.with_origin(&publication, true, bus, turn)).flatten();
+        let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
+        if bus.observes(&publication) {
+            bus.publish_observed(&publication, None, turn);
+        } else {
+            bus.publish(&publication, turn);
+        }
+    }
+
+    /// Handles leading messages whose bodies start with `head`, like the previous one. Returns the bytes
+    /// consumed.
+    pub(super) fn run(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        let subjects = &mut bus.accounts.namespace(self.sender.account).subjects;
+        // Publishing the previous message may have evicted its subject.
+        if !subjects.is(self.last_subject, bus.mqtt.subject.as_bytes())
+            || bus.draining
+            || !turn.has_budget()
+            || !bus.may_take_run(self.sender.account, self.last_subject)
+        {
+            return 0;
+        }
+        let payload_bytes_max = self.payload_bytes_max(bus).min(bus.limits().shared_payload_bytes_min - 1);
+        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
+        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
+        scan_run(input, head, payload_bytes_max, input_bytes_max, &mut spans);
+        let mut run = Run::new(Form::Payloads, input, &spans);
+        if run.messages() > 0 {
+            run = bus.publish_run(&self.publication(self.last_subject, bus), run, turn);
+        }
+        self.sender.count(run.messages(), run.payload_bytes, turn);
+        let end = run.end().unwrap_or(0);
+        bus.sinks.delivery.spans = spans;
+        end
+    }
+}
+
+/// Links and NATS clients carry subjects in lines of limited length.
+#[inline]
+fn too_long(bytes: usize, bus: &Bus) -> Result<(), Violation> {
+    Violation::new(Reason::INVALID_TOPIC, "the topic exceeds control_line_bytes_max")
+        .when(bytes > bus.limits().control_line_bytes_max)
+}

@@ -1,0 +1,368 @@
+//! Encodes PUBLISH packets for an MQTT client, within its limit on unacknowledged deliveries.
+
+use super::Delivery;
+use super::mqtt_output::{Awaits, Flight, MqttOutput, Origin, Waiting, stored_mark};
+use super::run::COMMON_BYTES_MIN;
+use crate::base::ids::{ConnectionId, PublisherId};
+use crate::base::lanes::Lane;
+use crate::budget::steps::{steps_of, steps_of_text};
+use crate::event::turn::Turn;
+use crate::limits::SlowConsumerPolicy;
+use crate::message::{Message, Payload};
+use crate::metrics::Counter;
+use crate::monitoring::incidents::SlowConsumerCause;
+use crate::router::Target;
+use bytes::Bytes;
+use ringbolt_protocol::headers;
+use ringbolt_protocol::mqtt::encode::PublishHead;
+use ringbolt_protocol::mqtt::message::{DeliveryHeaders, seconds_left, write_properties};
+use ringbolt_protocol::mqtt::properties::{self, Value};
+use ringbolt_protocol::mqtt::topic::topic_of;
+use ringbolt_protocol::mqtt::{Qos, Version};
+
+/// Stored messages are sent only while the outbox holds less.
+const STORED_QUEUED_BYTES_MAX: usize = 1 << 20;
+/// Publishers are not throttled for a client that has acknowledged nothing for this long.
+const STALLED_AFTER_NANOS: u64 = 500_000_000;
+
+/// A message in the form in which one client gets it.
+#[derive(Clone, Copy, Debug)]
+pub struct MqttMessage<'a> {
+    pub subject: &'a str,
+    pub reply: Option<&'a [u8]>,
+    pub whole: Payload<'a>,
+    pub header_bytes: usize,
+    pub headers: DeliveryHeaders,
+    pub qos: Qos,
+    pub retain: bool,
+    pub is_duplicate: bool,
+    /// Subscription identifiers. A 0 stands for none.
+    pub identifiers: &'a [u32],
+}
+
+/// The result of offering a stored message to a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Offered {
+    /// The client will acknowledge it.
+    InFlight,
+    /// It had QoS 0, or was dropped.
+    Done,
+    AwaitsAck,
+    AwaitsOutbox,
+}
+
+/// The buffers in which a packet's topic and properties are built.
+#[derive(Debug, Default)]
+pub(super) struct MqttScratch {
+    topic: Vec<u8>,
+    properties: Vec<u8>,
+}
+
+impl MqttScratch {
+    /// The error is the counter for a message that the client cannot get.
+    #[inline]
+    fn head(
+        &mut self,
+        output: &MqttOutput,
+        message: &MqttMessage<'_>,
+        id: u16,
+        unix_millis: u64,
+    ) -> Result<PublishHead<'_>, Counter> {
+        let MqttMessage { qos, retain, is_duplicate, whole, header_bytes, .. } = *message;
+        // A delivery that has started must be completed (4.3.3-7).
+        let seconds =
+            |at| seconds_left(at, unix_millis).or(is_duplicate.then_some(1)).ok_or(Counter::DropsExpired);
+        let expiry = message.headers.expires_unix_millis.map(seconds).transpose()?;
+        self.properties.clear();
+        if output.version == Version::V5 {
+            self.write_properties(message, expiry);
+        }
+        let has_topic = topic_of(message.subject.as_bytes(), &mut self.topic);
+        let (topic, properties) = (&self.topic, &self.properties);
+        let head = PublishHead { version: output.version, qos, retain, is_duplicate, id, topic, properties };
+        let fits = head.packet_bytes(whole.bytes().len() - header_bytes) <= output.packet_bytes_max;
+        if has_topic && fits { Ok(head) } else { Err(Counter::DropsMqttLimits) }
+    }
+
+    fn write_properties(&mut self, message: &MqttMessage<'_>, expiry: Option<u32>) {
+        let out = &mut self.properties;
+        if let Some(seconds) = expiry {
+            properties::put(properties::MESSAGE_EXPIRY, Value::Long(seconds), out);
+        }
+        if message.reply.is_some_and(|reply| topic_of(reply, &mut self.topic))
+            && let Ok(topic) = str::from_utf8(&self.topic)
+        {
+            properties::put(properties::RESPONSE_TOPIC, Value::Text(topic), out);
+        }
+        for &identifier in message.identifiers.iter().filter(|&&identifier| identifier > 0) {
+            properties::put(properties::SUBSCRIPTION_IDENTIFIER, Value::Varint(identifier), out);
+        }
+        if message.headers.has_properties {
+            write_properties(&message.whole.bytes()[..message.header_bytes], out);
+        }
+    }
+}
+
+impl Delivery {
+    /// Delivers a live message to a subscription whose permissions allow it. Returns whether it was taken.
+    #[inline(never)]
+    pub(super) fn deliver_to_mqtt(
+        &mut self,
+        room: usize,
+        target: Target,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (publication, subject) = (message.publication, message.permission_subject());
+        let Some(own) = self.subscriptions.at(target.subscription).details.mqtt else { return false };
+        let Some(receiver) = self.receivers.at(target.slot) else { return false };
+        let Some(output) = receiver.mqtt.as_deref() else { return false };
+        if own.options.no_local
+            && publication.publisher == (PublisherId { shard: self.own, connection: receiver.id })
+        {
+            return false;
+        }
+        let (mut whole, mut header_bytes) = (publication.payload, publication.header_bytes as usize);
+        let said = (publication.header_options.flags, publication.header_options.correlation_id);
+        let mut with_flags = Vec::new();
+        if output.version == Version::V5
+            && said != (publication.flags.without_layout_bits(), publication.correlation_id)
+        {
+            let (block, body) = publication.parts();
+            headers::write(publication.flags, publication.correlation_id, block, &mut with_flags);
+            header_bytes = with_flags.len();
+            with_flags.extend_from_slice(body);
+            whole = Payload::Copied(&with_flags);
+        }
+        let mut headers = DeliveryHeaders::default();
+        if header_bytes > 0 {
+            turn.charge(2 * steps_of_text(header_bytes));
+            headers = DeliveryHeaders::read(&whole.bytes()[..header_bytes]);
+        }
+        if own.is_stored && headers.stored == Some(stored_mark(output.store_id, subject)) {
+            return true;
+        }
+        // No resumed session could complete the QoS 2 exchange of a message that was not stored.
+        let qos = headers.qos.min(own.options.qos).min(if own.is_stored {
+            Qos::AtLeastOnce
+        } else {
+            Qos::ExactlyOnce
+        });
+        let (retain, identifiers) =
+            (headers.retain && own.options.retain_as_published, &[own.options.identifier]);
+        let reply = publication.reply;
+        let outgoing = MqttMessage {
+            subject,
+            reply,
+            whole,
+            header_bytes,
+            headers,
+            qos,
+            retain,
+            is_duplicate: false,
+            identifiers,
+        };
+        let is_direct = output.takes_at_once(qos);
+        let queued = receiver.outbox.queued_bytes() + output.bytes() + whole.bytes().len();
+        if queued > room {
+            let is_admitted = match (is_direct, qos) {
+                (true, Qos::AtMostOnce) => self.admit_over_limit(target.slot, None, message, turn),
+                _ => self.admit_undroppable((target.slot, queued), qos, message, turn),
+            };
+            if !is_admitted {
+                return false;
+            }
+        }
+        if is_direct {
+            self.put_publish(target.slot, &outgoing, Origin::Live, turn);
+        } else {
+            self.keep_waiting(target.slot, &outgoing, turn);
+        }
+        self.subscriptions.at_mut(target.subscription).left -= 1;
+        true
+    }
+
+    /// Decides on a message that no policy could drop later. Returns whether to queue it.
+    #[cold]
+    fn admit_undroppable(
+        &mut self,
+        (slot, queued): (u32, usize),
+        qos: Qos,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let (fair_bytes, bytes_max) = (self.fair_bytes(), self.limits.outbox_bytes_max);
+        let Some(receiver) = self.receivers.at(slot) else { return false };
+        let (id, bytes) = (receiver.id, message.publication.payload.bytes().len());
+        let acknowledges = |output: &MqttOutput| {
+            output.takes_at_once(qos) || turn.now.since(output.acked_at) < STALLED_AFTER_NANOS
+        };
+        let acknowledges = receiver.mqtt.as_deref().is_some_and(acknowledges);
+        let keeps_up = acknowledges && receiver.outbox.keeps_up(turn.now);
+        let cause = if queued > fair_bytes && self.pressure.sheds_of(Lane::Normal, keeps_up) {
+            SlowConsumerCause::Memory
+        } else if queued > bytes_max && queued > bytes {
+            SlowConsumerCause::Pending { bytes_max }
+        } else {
+            if acknowledges {
+                self.throttle_if_filling(
+                    (slot, queued),
+                    Some(SlowConsumerPolicy::Hold),
+                    message,
+                    bytes,
+                    turn,
+                );
+            }
+            return true;
+        };
+        let policy = self.limits.slow_consumer_for(message.subject);
+        if qos == Qos::AtMostOnce
+            && matches!(policy, SlowConsumerPolicy::DropOldest | SlowConsumerPolicy::DropNewest)
+        {
+            turn.count_drops(Counter::DropsSlowConsumerNewest, 1, message);
+        } else {
+            self.disconnect(id, cause, turn);
+        }
+        false
+    }
+
+    fn keep_waiting(&mut self, slot: u32, message: &MqttMessage<'_>, turn: &mut Turn<'_>) {
+        let Some(id) = self.receivers.id_at(slot) else { return };
+        turn.charge(8 + steps_of(message.whole.bytes().len()));
+        let waiting = Waiting {
+            subject: message.subject.into(),
+            reply: message.reply.map(Into::into),
+            whole: match message.whole {
+                Payload::Shared(bytes) => bytes.clone(),
+                Payload::Copied(bytes) => Bytes::copy_from_slice(bytes),
+            },
+            header_bytes: message.header_bytes,
+            qos: message.qos,
+            retain: message.retain,
+            identifier: message.identifiers[0],
+        };
+        self.change_mqtt(id, |output| output.push(waiting));
+    }
+
+    /// Changes the MQTT output of an open connection, and accounts for its memory.
+    #[inline]
+    pub fn change_mqtt<R>(
+        &mut self,
+        id: ConnectionId,
+        change: impl FnOnce(&mut MqttOutput) -> R,
+    ) -> Option<R> {
+        let output = self.receivers.get_mut(id).filter(|receiver| receiver.open)?.mqtt.as_deref_mut()?;
+        self.outbox_bytes -= output.bytes();
+        let result = change(output);
+        self.outbox_bytes += output.bytes();
+        Some(result)
+    }
+
+    /// Sends the live messages that no longer need to wait, within the budget. Returns whether more remain.
+    pub fn send_waiting(&mut self, id: ConnectionId, turn: &mut Turn<'_>) -> bool {
+        while turn.has_budget()
+            && let Some(waiting) = self.change_mqtt(id, MqttOutput::pop_sendable).flatten()
+        {
+            let Waiting { ref subject, ref reply, ref whole, header_bytes, qos, retain, identifier } =
+                waiting;
+            turn.charge(steps_of(whole.len()) + 2 * steps_of_text(header_bytes));
+            let message = MqttMessage {
+                subject,
+                reply: reply.as_deref(),
+                whole: Payload::Shared(whole),
+                header_bytes,
+                headers: DeliveryHeaders::read(&whole[..header_bytes]),
+                qos,
+                retain,
+                is_duplicate: false,
+                identifiers: &[identifier],
+            };
+            self.put_publish(id.slot, &message, Origin::Live, turn);
+        }
+        self.change_mqtt(id, |output| output.has_sendable()) == Some(true)
+    }
+
+    /// Sends a message from the store, unless the client has enough to do.
+    pub fn offer_stored(
+        &mut self,
+        id: ConnectionId,
+        message: &MqttMessage<'_>,
+        origin: Origin,
+        turn: &mut Turn<'_>,
+    ) -> Offered {
+        let bytes_max = if self.pressure.is_throttling() {
+            0
+        } else {
+            STORED_QUEUED_BYTES_MAX.min(self.limits.outbox_bytes_max / 4)
+        };
+        match self.receivers.get(id) {
+            Some(receiver) if receiver.open && receiver.outbox.queued_bytes() <= bytes_max => {
+                self.put_publish(id.slot, message, origin, turn)
+            }
+            _ => Offered::AwaitsOutbox,
+        }
+    }
+
+    #[inline]
+    fn put_publish(
+        &mut self,
+        slot: u32,
+        message: &MqttMessage<'_>,
+        origin: Origin,
+        turn: &mut Turn<'_>,
+    ) -> Offered {
+        let Some(receiver) = self.receivers.at(slot) else { return Offered::Done };
+        let Some(output) = receiver.mqtt.as_deref_mut() else { return Offered::Done };
+        let Some(id) = output.next_id(message.qos, origin) else { return Offered::AwaitsAck };
+        let unix_millis = (self.unix_epoch_nanos + turn.now.0) / 1_000_000;
+        let head = match self.mqtt_scratch.head(output, message, id, unix_millis) {
+            Ok(head) => head,
+            Err(counter) => {
+                turn.counters.add(counter, 1);
+                return Offered::Done;
+            }
+        };
+        let (outbox, pool, body) =
+            (&mut receiver.outbox, &mut self.pool, &message.whole.bytes()[message.header_bytes..]);
+        let written = head.packet_bytes(body.len());
+        match message.whole {
+            // Only a delivery that may be dropped can span segments.
+            Payload::Shared(whole) if id == 0 && body.len() >= COMMON_BYTES_MIN.max(whole.len() / 2) => {
+                head.put(body.len(), outbox.tail(written - body.len(), pool.segment_bytes, pool));
+                outbox.share(Lane::Normal, whole.slice(message.header_bytes..), pool);
+            }
+            _ => {
+                turn.charge(steps_of(body.len()));
+                let tail = outbox.tail(written, pool.segment_bytes, pool);
+                tail.reserve(written);
+                head.put(body.len(), tail);
+                tail.extend_from_slice(body);
+            }
+        }
+        if outbox.wrote(written) {
+            turn.effects.send.push(receiver.id);
+        }
+        let before = output.bytes();
+        if id > 0 {
+            if output.in_flight.is_empty() {
+                output.acked_at = turn.now;
+            }
+            let awaits = if message.qos == Qos::AtLeastOnce { Awaits::PubAck } else { Awaits::PubRec };
+            output.in_flight.insert(id, Flight { origin, awaits });
+        }
+        self.outbox_bytes += written + output.bytes() - before;
+        if let Some((replies, reply)) =
+            receiver.checks.as_mut().and_then(|own| own.replies.as_mut()).zip(message.reply)
+        {
+            replies.expect(turn.now, reply);
+        }
+        receiver.messages_out += 1;
+        receiver.bytes_out += body.len() as u64;
+        turn.counters.add(Counter::MessagesOut, 1);
+        turn.counters.add(Counter::MessageBytesOut, body.len() as u64);
+        if self.latency.is_due(Lane::Normal, 1) {
+            self.latency.follow(receiver.id, &mut receiver.outbox, Lane::Normal, turn.received);
+        }
+        if id > 0 { Offered::InFlight } else { Offered::Done }
+    }
+}

@@ -1,0 +1,41 @@
+//! The limits and options of MQTT clients.
+
+use serde::{Deserialize, Serialize};
+
+/// The highest limit on a client's unacknowledged deliveries.
+pub const IN_FLIGHT_MAX: u16 = 16_000;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MqttLimits {
+    /// The server has an MQTT listener.
+    pub is_enabled: bool,
+    /// Deliveries to one client that it has not acknowledged.
+    pub in_flight_max: u16,
+    /// Messages that wait in the store for one session or shared subscription.
+    pub queued_max: u64,
+    pub session_expiry_seconds_max: u32,
+    /// The replicas of a new store, or 0 for up to three.
+    pub replicas: u8,
+    /// How long a client waits for a store that does not answer.
+    pub store_timeout_nanos: u64,
+    /// Overrides the login timeout.
+    pub hello_timeout_nanos: Option<u64>,
+    pub publishes_qos2: bool,
+    pub subscribes_qos2: bool,
+}
+
+impl Default for MqttLimits {
+    fn default() -> MqttLimits {
+        MqttLimits {
+            is_enabled: false,
+            in_flight_max: 1000,
+            queued_max: 10_000_000,
+            session_expiry_seconds_max: 365 * 24 * 3600,
+            replicas: 0,
+            store_timeout_nanos: 30_000_000_000,
+            hello_timeout_nanos: None,
+            publishes_qos2: true,
+            subscribes_qos2: true,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Runs MQTT clients outside their input: for the answers of the store, for timers, and after their close.
+
+use super::ShardState;
+use crate::base::ids::ConnectionId;
+use crate::budget::memory_accounting::MemoryKind;
+use crate::bus::Bus;
+use crate::bus::mqtt::store_requests::{GROUP_KEY, PullEvent, Settlement, StoreAnswer, StoreRequest};
+use crate::clients::Client;
+use crate::clients::mqtt::MqttClient;
+use crate::event::turn::{Turn, UNBOUNDED};
+use std::collections::BTreeMap;
+
+const TIMERS_PER_TURN: usize = 256;
+
+/// The clients whose connections are gone, but who still have writes to finish or a will to publish.
+#[derive(Debug, Default)]
+pub(super) struct Departed {
+    /// Each with the memory that it had when it left.
+    clients: BTreeMap<ConnectionId, (Box<MqttClient>, usize)>,
+    bytes: usize,
+}
+
+impl Departed {
+    pub fn own_bytes(&self) -> usize {
+        self.clients.values().map(|(client, _)| client.own_bytes()).sum()
+    }
+}
+
+impl ShardState {
+    pub(super) fn serve_mqtt(&mut self, turn: &mut Turn<'_>) {
+        for _ in 0..TIMERS_PER_TURN {
+            let Some(&(_, id)) = self.bus.mqtt.timers.first().filter(|&&(at, _)| at <= turn.now) else {
+                break;
+            };
+            self.bus.mqtt.timers.pop_first();
+            self.with_mqtt_client(id, turn, |client, _, _| client.forget_timer());
+            self.bus.mqtt.ready.push_back((id, None));
+        }
+        // These clients share half of a turn with those whose input was deferred.
+        let until = self.budget.left() - (self.budget.left() / 2).max(self.budget.min_share());
+        let mut left = self.bus.mqtt.ready.len();
+        while left > 0
+            && self.budget.left() > until
+            && let Some((id, mut answer)) = self.bus.mqtt.ready.pop_front()
+        {
+            left -= 1;
+            // A client continues once, after all deliveries of a pull.
+            let is_last = left == 0 || self.bus.mqtt.ready.front().is_none_or(|&(next, _)| next != id);
+            turn.allow(self.budget.share());
+            self.with_mqtt_client(id, turn, |client, bus, turn| {
+                if let Some((_, answer)) = answer.take() {
+                    client.on_store_answer(answer, bus, turn);
+                }
+                if is_last {
+                    client.advance(bus, turn);
+                }
+            });
+            if let Some((account, StoreAnswer::Pulled(key, _, PullEvent::Message { delivery, .. }))) = answer
+                && key.starts_with(GROUP_KEY)
+            {
+                let returned = StoreRequest::Settle(key, delivery.sequence, Settlement::Returned);
+                self.bus.mqtt.requests.push_back((id, account, returned));
+            }
+            self.budget.spend(2 + turn.taken());
+        }
+        turn.allow(UNBOUNDED);
+    }
+
+    pub(super) fn with_mqtt_client(
+        &mut self,
+        id: ConnectionId,
+        turn: &mut Turn<'_>,
+        act: impl FnOnce(&mut MqttClient, &mut Bus, &mut Turn<'_>),
+    ) {
+        if let Some(Client::Mqtt(client)) = self.clients.get_mut(id) {
+            return act(client, &mut self.bus, turn);
+        }
+        let Some((client, _)) = self.departed.clients.get_mut(&id) else { return };
+        act(client, &mut self.bus, turn);
+        if client.is_finished() {
+            let (mut client, bytes) = self.departed.clients.remove(&id).expect("the client has departed");
+            self.departed.bytes -= bytes;
+            self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
+            client.release(&mut self.bus);
+        }
+    }
+
+    /// Keeps a client whose connection is gone for as long as it has work.
+    pub(super) fn keep_departed(&mut self, mut client: Box<MqttClient>) {
+        self.bus.mqtt.connections -= 1;
+        if client.is_finished() {
+            return client.release(&mut self.bus);
+        }
+        if self.departed.bytes > self.bus.limits().memory_bytes_max / 8 {
+            client.hurry_will(&mut self.bus);
+        }
+        let bytes = client.own_bytes();
+        self.bus.sinks.memory.add(MemoryKind::Connections, bytes);
+        self.departed.bytes += bytes;
+        self.departed.clients.insert(client.sender.id, (client, bytes));
+    }
+}

@@ -1,0 +1,142 @@
+//! The JetStream requests behind those of MQTT clients, and what their replies mean.
+
+use super::host::ShardHost;
+use super::mqtt_output::StoreOutput;
+use crate::base::ids::AccountId;
+use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
+use crate::limits::mqtt::MqttLimits;
+use ringbolt_streams::Host;
+use ringbolt_streams::mqtt_protocol::{KEEPER, QUEUED, QUEUED_MAX, RECORDS, RETAINED, REWIND, STREAM};
+use serde_json::{Value, json};
+
+const SECOND: u64 = 1_000_000_000;
+/// How long a pull waits for messages.
+pub const PULL_NANOS: u64 = 20 * SECOND;
+/// The size of a pull and of a page. A larger message comes alone.
+pub const PULL_BYTES: usize = 256 << 10;
+const PAGE_MESSAGES: usize = 256;
+
+/// A subject and a payload.
+pub type ApiRequest = (String, Vec<u8>);
+
+fn request(subject: String, body: &Value) -> ApiRequest {
+    (subject, body.to_string().into_bytes())
+}
+
+/// `nodes` is the size of the cluster.
+pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> ApiRequest {
+    let own = host.bus.accounts.access().account(account.0);
+    let tiers = own.and_then(|own| host.tiers(&own.name));
+    let fits = |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
+    let replicas = match host.bus.limits().mqtt.replicas {
+        0 => [3, 5, 4, 2, 1].into_iter().find(fits).unwrap_or(1),
+        replicas => replicas,
+    };
+    let limits = tiers.and_then(|all| all.get(&replicas).copied()).or(own.and_then(|own| own.streams));
+    let bytes_max = limits.filter(|limits| limits.max_bytes_required).map_or(-1, |limits| {
+        let bounds = [limits.storage_max_stream_bytes, limits.max_storage / 4 / i64::from(replicas)];
+        bounds.into_iter().filter(|&bytes| bytes > 0).fold(1 << 30, i64::min)
+    });
+    let config = json!({
+        "name": STREAM, "description": "MQTT sessions and retained messages", "storage": "file",
+        "retention": "interest", "discard": "new", "max_bytes": bytes_max, "num_replicas": replicas,
+        "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true, "allow_atomic": true,
+        "duplicate_window": host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND,
+    });
+    request(format!("$JS.API.STREAM.CREATE.{STREAM}"), &config)
+}
+
+fn create_consumer(name: &str, mut config: Value, action: &str) -> ApiRequest {
+    config["durable_name"] = name.into();
+    let body = json!({ "stream_name": STREAM, "config": config, "action": action });
+    request(format!("$JS.API.CONSUMER.CREATE.{STREAM}.{name}"), &body)
+}
+
+pub fn create_keeper() -> ApiRequest {
+    let filters = [format!("{RECORDS}>"), format!("{RETAINED}>")];
+    create_consumer(KEEPER, json!({ "filter_subjects": filters, "ack_policy": "explicit" }), "")
+}
+
+pub fn define(key: &str, patterns: &[String], must_exist: bool, limits: &MqttLimits) -> ApiRequest {
+    if patterns.is_empty() {
+        return (format!("$JS.API.CONSUMER.DELETE.{STREAM}.{key}"), Vec::new());
+    }
+    // A session asks for redeliveries itself. A member reports its progress, unless its node has failed.
+    let (policy, wait, threshold) = match key.starts_with(GROUP_KEY) {
+        true => ("explicit", 15 * SECOND, 10 * SECOND),
+        false => ("all", 3650 * 86_400 * SECOND, 60 * SECOND),
+    };
+    let filters: Vec<String> = patterns.iter().map(|pattern| format!("{QUEUED}{pattern}")).collect();
+    let config = json!({
+        "filter_subjects": filters, "deliver_policy": "new", "ack_policy": policy, "ack_wait": wait,
+        "inactive_threshold": threshold, "max_waiting": 4096,
+        "metadata": { QUEUED_MAX: limits.queued_max.to_string() },
+    });
+    create_consumer(key, config, if must_exist { "update" } else { "" })
+}
+
+pub fn consumer_info(key: &str) -> ApiRequest {
+    (format!("$JS.API.CONSUMER.INFO.{STREAM}.{key}"), Vec::new())
+}
+
+pub fn read_record(key: &str) -> ApiRequest {
+    (format!("$JS.API.DIRECT.GET.{STREAM}.{RECORDS}{key}"), Vec::new())
+}
+
+pub fn read_retained(pattern: &str, from: u64) -> ApiRequest {
+    let subject = format!("{RETAINED}{pattern}");
+    let body =
+        json!({ "seq": from, "next_by_subj": subject, "batch": PAGE_MESSAGES, "max_bytes": PULL_BYTES });
+    request(format!("$JS.API.DIRECT.GET.{STREAM}"), &body)
+}
+
+/// `bytes` is 0 for no limit.
+pub fn pull(&Pull { ref key, messages, rewinds, waits, .. }: &Pull, bytes: usize) -> ApiRequest {
+    let (start, expires) = (if rewinds { REWIND } else { "{" }, if waits { PULL_NANOS } else { 0 });
+    let body = format!(
+        r#"{start}"batch":{messages},"max_bytes":{bytes},"expires":{expires},"no_wait":{}}}"#,
+        !waits
+    );
+    (format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{key}"), body.into_bytes())
+}
+
+pub fn settle(key: &str, sequence: u64, settlement: Settlement) -> ApiRequest {
+    let verb: &[u8] = match settlement {
+        Settlement::Done => b"",
+        Settlement::Returned => b"-NAK",
+        Settlement::InProgress => b"+WPI",
+    };
+    (format!("$JS.ACK.{STREAM}.{key}.1.{sequence}.0.0.0"), verb.to_vec())
+}
+
+/// What an error of the JetStream API means for a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Problem {
+    /// The request may succeed later.
+    Passing,
+    NoConsumer,
+    WrongSequence,
+    /// An earlier attempt was stored.
+    Duplicate,
+    Lasting,
+}
+
+/// The problem that a reply reports, if any.
+pub fn problem_of(output: &StoreOutput) -> Option<(Problem, &str)> {
+    let (status, error, description) = match output {
+        StoreOutput::Status { status: 400.., error, description, .. } => {
+            (output.status(), *error, &**description)
+        }
+        StoreOutput::NoResponders => (503, 0, "the stream does not answer"),
+        _ => return None,
+    };
+    let problem = match (status, error) {
+        (_, 10014 | 10149) => Problem::NoConsumer,
+        (_, 10071 | 10164) => Problem::WrongSequence,
+        (_, 10201) => Problem::Duplicate,
+        // The cluster lacks nodes or a leader, or the stream is being created or deleted.
+        (_, 10005 | 10008 | 10058 | 10059 | 10118) | (429, _) | (503, 0) => Problem::Passing,
+        _ => Problem::Lasting,
+    };
+    Some((problem, description))
+}

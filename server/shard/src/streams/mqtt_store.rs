@@ -1,0 +1,379 @@
+//! Carries out the requests of MQTT clients on their accounts' stores. It creates a store on first use, and
+//! repeats what a leader change has lost.
+
+use super::host::ShardHost;
+use super::mqtt_output::StoreOutput;
+use super::mqtt_requests::{self as requests, ApiRequest, PULL_BYTES, PULL_NANOS, Problem, problem_of};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::budget::steps::{MEMBER_STEPS, steps_of};
+use crate::bus::mqtt::store_requests::{
+    FailedRequest, Failure, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest,
+};
+use crate::metrics::Counter;
+use ringbolt_streams::mqtt_protocol::STREAM;
+use ringbolt_streams::{Host, Incident, StreamId, Streams};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// In a cluster, a request is lost with its leader.
+const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
+const RETRY_NANOS: u64 = 200_000_000;
+/// A stream handles API calls one at a time, so further ones wait here, where they cannot time out.
+const CALLS_MAX: usize = 16;
+/// Limit on the reads and writes that are under way, each of which counts as at least `REQUEST_BYTES`.
+const BYTES_MAX: usize = 8 << 20;
+const REQUEST_BYTES: usize = 4 << 10;
+
+/// What is sent next for a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Own,
+    CreateStream,
+    CreateKeeper,
+    /// Reads the record after a repeated write was refused, since the first attempt may have succeeded.
+    VerifyWrite,
+    /// Asks whether the consumer exists, after a pull found no responder.
+    FindConsumer,
+}
+
+#[derive(Debug)]
+struct Entry {
+    client: ConnectionId,
+    account: AccountId,
+    request: StoreRequest,
+    stage: Stage,
+    /// When the request was first sent. It fails if it has not succeeded in the store's timeout.
+    since: Option<Nanos>,
+    /// An attempt got no answer.
+    is_repeated: bool,
+    /// The progress of a read or a pull.
+    page: Page,
+    pulled: (usize, usize),
+    /// The limit of a pull, or 0.
+    bytes_max: usize,
+}
+
+impl Entry {
+    fn is_call(&self) -> bool {
+        matches!(self.request, StoreRequest::Define { .. })
+            || !matches!(self.stage, Stage::Own | Stage::VerifyWrite)
+    }
+
+    /// The share of [`BYTES_MAX`] while the request is under way.
+    fn weight(&self) -> usize {
+        match &self.request {
+            StoreRequest::Write { batch, .. } => REQUEST_BYTES + batch.len(),
+            StoreRequest::Pull(pull) if pull.waits => 0,
+            _ => REQUEST_BYTES,
+        }
+    }
+}
+
+/// A request for the bridge to dispatch.
+pub enum Dispatch<'a> {
+    Write(StreamId, &'a [u8]),
+    Api(ApiRequest),
+}
+
+#[derive(Debug, Default)]
+pub struct MqttStore {
+    waiting: VecDeque<Entry>,
+    waiting_calls: VecDeque<Entry>,
+    /// The requests under way by ticket, with their timeouts.
+    sent: BTreeMap<u64, (Nanos, Entry)>,
+    timeouts: BTreeSet<(Nanos, u64)>,
+    delayed: VecDeque<(Nanos, Entry)>,
+    tickets: u64,
+    calls: usize,
+    bytes: usize,
+}
+
+impl MqttStore {
+    #[inline]
+    pub fn may_send(&self) -> bool {
+        !self.waiting.is_empty() && self.bytes < BYTES_MAX
+            || !self.waiting_calls.is_empty() && self.calls < CALLS_MAX
+    }
+
+    #[inline]
+    pub fn due(&self) -> Option<Nanos> {
+        self.timeouts
+            .first()
+            .map(|&(at, _)| at)
+            .into_iter()
+            .chain(self.delayed.front().map(|&(at, _)| at))
+            .min()
+    }
+
+    /// Handles one output, timeout or new request. Returns false if there is none.
+    pub fn receive(&mut self, host: &mut ShardHost<'_, '_>) -> bool {
+        let now = host.turn.now;
+        if let Some((ticket, output)) = host.state.mqtt_outputs.pop_front() {
+            self.on_output(ticket, output, host);
+        } else if let Some(&(_, ticket)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
+            let entry = self.take(ticket).expect("a timeout has its request");
+            self.retry(Entry { is_repeated: true, ..entry }, "the stream does not answer", host);
+        } else if self.delayed.front().is_some_and(|&(at, _)| at <= now) {
+            let (_, entry) = self.delayed.pop_front().expect("there is a first");
+            self.queue(entry);
+        } else if let Some((client, account, request)) = host.bus.mqtt.requests.pop_front() {
+            let (stage, page) = (Stage::Own, Page::default());
+            let (since, is_repeated, pulled, bytes_max) = (None, false, (0, 0), PULL_BYTES);
+            self.queue(Entry {
+                client,
+                account,
+                request,
+                stage,
+                since,
+                is_repeated,
+                page,
+                pulled,
+                bytes_max,
+            });
+        } else {
+            return false;
+        }
+        host.turn.charge(4);
+        true
+    }
+
+    fn queue(&mut self, entry: Entry) {
+        if entry.is_call() { &mut self.waiting_calls } else { &mut self.waiting }.push_back(entry);
+    }
+
+    fn take(&mut self, ticket: u64) -> Option<Entry> {
+        let (at, entry) = self.sent.remove(&ticket)?;
+        self.timeouts.remove(&(at, ticket));
+        self.calls -= usize::from(entry.is_call());
+        self.bytes -= entry.weight();
+        Some(entry)
+    }
+
+    /// Takes the next waiting request, and returns it with its ticket if it is to be sent now. One that
+    /// expects no answer has ticket 0.
+    pub fn next(
+        &mut self,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) -> Option<(u64, AccountId, Dispatch<'_>)> {
+        let call = (self.calls < CALLS_MAX).then(|| self.waiting_calls.pop_front()).flatten();
+        let mut entry = call.or_else(|| (self.bytes < BYTES_MAX).then(|| self.waiting.pop_front())?)?;
+        let (account, now) = (entry.account, host.turn.now);
+        host.turn.charge(MEMBER_STEPS);
+        let stream =
+            host.bus.accounts.access().account(account.0).and_then(|own| streams.find(&own.name, STREAM));
+        if let StoreRequest::Settle(key, sequence, settlement) = &entry.request {
+            return stream
+                .map(|_| (0, account, Dispatch::Api(requests::settle(key, *sequence, *settlement))));
+        }
+        entry.since.get_or_insert(now);
+        if stream.is_none() && entry.stage != Stage::CreateStream || !host.bus.accounts.has(account) {
+            self.without_stream(entry, streams, host);
+            return None;
+        }
+        if stream.is_some() && entry.stage == Stage::CreateStream {
+            self.queue(Entry { stage: Stage::Own, ..entry });
+            return None;
+        }
+        let limits = &host.bus.limits().mqtt;
+        let mut timeout = streams.node_id().map_or(limits.store_timeout_nanos, |_| CLUSTER_TIMEOUT_NANOS);
+        let request = match (entry.stage, &entry.request) {
+            (Stage::CreateStream, _) => Some(requests::create_stream(account, streams.known_nodes(), host)),
+            (Stage::CreateKeeper, _) => Some(requests::create_keeper()),
+            (Stage::FindConsumer, StoreRequest::Pull(pull)) => Some(requests::consumer_info(&pull.key)),
+            (Stage::VerifyWrite, StoreRequest::Write { record: Some((key, _)), .. })
+            | (_, StoreRequest::ReadRecord(key)) => Some(requests::read_record(key)),
+            (_, StoreRequest::ReadRetained { pattern, from }) => {
+                Some(requests::read_retained(pattern, *from))
+            }
+            (_, StoreRequest::Define { key, patterns, must_exist }) => {
+                Some(requests::define(key, patterns, *must_exist, limits))
+            }
+            (_, StoreRequest::Pull(pull)) => {
+                timeout += if pull.waits { PULL_NANOS } else { 0 };
+                Some(requests::pull(pull, entry.bytes_max))
+            }
+            (_, StoreRequest::Write { .. } | StoreRequest::Settle(..)) => None,
+        };
+        self.tickets += 1;
+        self.calls += usize::from(entry.is_call());
+        self.bytes += entry.weight();
+        let at = Nanos(now.0 + timeout);
+        self.timeouts.insert((at, self.tickets));
+        let (_, entry) = self.sent.entry(self.tickets).or_insert((at, entry));
+        let dispatch = match (request, &entry.request) {
+            (Some(request), _) => Dispatch::Api(request),
+            (None, StoreRequest::Write { batch, .. }) => {
+                host.turn.charge(steps_of(batch.len()));
+                Dispatch::Write(stream.expect("the stream exists"), batch)
+            }
+            (None, _) => unreachable!("only a write is no API request"),
+        };
+        Some((self.tickets, account, dispatch))
+    }
+
+    fn without_stream(&mut self, entry: Entry, streams: &Streams, host: &mut ShardHost<'_, '_>) {
+        if !host.bus.may_store_mqtt(entry.account) {
+            return fail(&entry, true, "the account has no streams", host);
+        }
+        if streams.lacks_metadata_leader() {
+            return self.retry(entry, "the cluster has no metadata leader", host);
+        }
+        let answer = match &entry.request {
+            StoreRequest::ReadRecord(_) => StoreAnswer::Record(0, Vec::new()),
+            StoreRequest::ReadRetained { .. } => StoreAnswer::Retained(Page::default()),
+            StoreRequest::Pull(pull) => StoreAnswer::Missing(pull.key.clone()),
+            _ => return self.queue(Entry { stage: Stage::CreateStream, ..entry }),
+        };
+        reply(&entry, answer, host);
+    }
+
+    /// Sends a request again after a delay, or gives it up.
+    fn retry(&mut self, entry: Entry, why: &str, host: &mut ShardHost<'_, '_>) {
+        let now = host.turn.now;
+        if matches!(entry.request, StoreRequest::Pull(_)) {
+            pulled(&entry, PullEvent::Ended(PullEnd::Interrupted), host);
+        } else if now.since(entry.since.unwrap_or(now)) >= host.bus.limits().mqtt.store_timeout_nanos {
+            fail(&entry, false, why, host);
+        } else {
+            self.delayed.push_back((Nanos(now.0 + RETRY_NANOS), Entry { page: Page::default(), ..entry }));
+        }
+    }
+
+    fn on_output(&mut self, ticket: u64, output: StoreOutput, host: &mut ShardHost<'_, '_>) {
+        let Some((_, entry)) = self.sent.get_mut(&ticket) else { return };
+        let is_page = matches!(entry.request, StoreRequest::ReadRetained { .. });
+        let last = entry.page.messages.back().map_or(0, |last| last.sequence);
+        match output {
+            StoreOutput::Stored { delivery, previous } if is_page && previous == last => {
+                entry.page.messages.push_back(delivery)
+            }
+            StoreOutput::Delivery { delivery, delivery_number, pending, is_repeated, size } => {
+                pulled(entry, PullEvent::Message { delivery, delivery_number, pending, is_repeated }, host);
+                entry.pulled = (entry.pulled.0 + 1, entry.pulled.1 + size);
+                let has_all =
+                    matches!(&entry.request, StoreRequest::Pull(pull) if pull.messages == entry.pulled.0);
+                if has_all || entry.pulled.1 == entry.bytes_max {
+                    pulled(entry, PullEvent::Ended(PullEnd::Full), host);
+                    self.take(ticket);
+                }
+            }
+            StoreOutput::Status { status: 100, .. } => {
+                let [delivery_number, sequence] =
+                    ["Nats-Last-Consumer", "Nats-Last-Stream"].map(|name| output.number(name));
+                pulled(entry, PullEvent::Rewound { delivery_number, sequence }, host);
+            }
+            _ => {
+                let entry = self.take(ticket).expect("the request is under way");
+                match (entry.stage, &entry.request) {
+                    (Stage::Own, StoreRequest::Pull(_)) => self.on_pull_end(entry, &output, host),
+                    (Stage::Own, StoreRequest::ReadRetained { .. }) => self.on_page_end(entry, &output, host),
+                    _ => self.on_reply(entry, output, host),
+                }
+            }
+        }
+    }
+
+    fn on_pull_end(&mut self, mut entry: Entry, output: &StoreOutput, host: &mut ShardHost<'_, '_>) {
+        let StoreOutput::Status { status, description, .. } = output else {
+            return self.queue(Entry { stage: Stage::FindConsumer, ..entry });
+        };
+        let end = match (status, &**description) {
+            (404, _) => PullEnd::Drained,
+            (408, "Request Timeout") => PullEnd::Expired,
+            (409, "Replaced") => PullEnd::Replaced,
+            (409, "Message Size Exceeds MaxBytes") if entry.pulled.0 == 0 => {
+                if let StoreRequest::Pull(pull) = &mut entry.request {
+                    (pull.messages, pull.rewinds) = (1, false);
+                }
+                return self.queue(Entry { bytes_max: 0, ..entry });
+            }
+            (409, "Message Size Exceeds MaxBytes") => PullEnd::Full,
+            _ => PullEnd::Interrupted,
+        };
+        pulled(&entry, PullEvent::Ended(end), host);
+    }
+
+    fn on_page_end(&mut self, mut entry: Entry, output: &StoreOutput, host: &mut ShardHost<'_, '_>) {
+        let last = entry.page.messages.back().map_or(0, |last| last.sequence);
+        if output.status() != 204 || output.number("Nats-Last-Sequence") != last {
+            return self.retry(entry, problem_of(output).map_or("a reply was lost", |(_, why)| why), host);
+        }
+        let (has_more, end) =
+            (output.number("Nats-Num-Pending") > 0, output.number("Nats-UpTo-Sequence") + 1);
+        let page = Page { has_more, end, ..std::mem::take(&mut entry.page) };
+        reply(&entry, StoreAnswer::Retained(page), host);
+    }
+
+    fn on_reply(&mut self, entry: Entry, output: StoreOutput, host: &mut ShardHost<'_, '_>) {
+        let is_read =
+            entry.stage == Stage::VerifyWrite || matches!(entry.request, StoreRequest::ReadRecord(_));
+        if let Some((problem, why)) = problem_of(&output).filter(|_| !(is_read && output.status() == 404)) {
+            return self.on_problem(entry, problem, why, host);
+        }
+        let (sequence, bytes) = match output {
+            StoreOutput::PubAck(sequence) => (sequence, Vec::new()),
+            StoreOutput::Stored { delivery, .. } => (delivery.sequence, delivery.bytes),
+            _ => (0, Vec::new()),
+        };
+        let answer = match (entry.stage, &entry.request) {
+            (Stage::CreateStream, _) => return self.queue(Entry { stage: Stage::CreateKeeper, ..entry }),
+            (Stage::CreateKeeper, _) => return self.queue(Entry { stage: Stage::Own, ..entry }),
+            (Stage::FindConsumer, _) => return self.retry(entry, "", host),
+            (Stage::VerifyWrite, StoreRequest::Write { record: Some((_, own)), .. }) if *own != bytes => {
+                StoreAnswer::Conflict
+            }
+            (_, StoreRequest::Write { .. }) => StoreAnswer::Written(sequence),
+            (_, StoreRequest::ReadRecord(_)) => StoreAnswer::Record(sequence, bytes),
+            _ => StoreAnswer::Defined,
+        };
+        reply(&entry, answer, host);
+    }
+
+    fn on_problem(&mut self, entry: Entry, problem: Problem, why: &str, host: &mut ShardHost<'_, '_>) {
+        let answer = match (problem, &entry.request) {
+            // A former leader may have stored a write that it reports as failed.
+            (Problem::Passing, _) => return self.retry(Entry { is_repeated: true, ..entry }, why, host),
+            (Problem::NoConsumer, StoreRequest::Write { .. }) => {
+                return self.queue(Entry { stage: Stage::CreateKeeper, ..entry });
+            }
+            (Problem::NoConsumer, StoreRequest::Define { patterns, .. }) if patterns.is_empty() => {
+                StoreAnswer::Defined
+            }
+            (Problem::NoConsumer, StoreRequest::Define { .. }) => StoreAnswer::Undefined,
+            (Problem::NoConsumer, StoreRequest::Pull(pull)) => StoreAnswer::Missing(pull.key.clone()),
+            (Problem::WrongSequence, _) if entry.is_repeated => {
+                return self.queue(Entry { stage: Stage::VerifyWrite, ..entry });
+            }
+            (Problem::WrongSequence, _) => StoreAnswer::Conflict,
+            (Problem::Duplicate, _) => StoreAnswer::Written(0),
+            _ => return fail(&entry, true, why, host),
+        };
+        reply(&entry, answer, host);
+    }
+}
+
+fn reply(entry: &Entry, answer: StoreAnswer, host: &mut ShardHost<'_, '_>) {
+    host.bus.mqtt.ready.push_back((entry.client, Some((entry.account, answer))));
+}
+
+fn pulled(entry: &Entry, event: PullEvent, host: &mut ShardHost<'_, '_>) {
+    if let StoreRequest::Pull(pull) = &entry.request {
+        reply(entry, StoreAnswer::Pulled(pull.key.clone(), pull.serial, event), host);
+    }
+}
+
+fn fail(entry: &Entry, is_refusal: bool, why: &str, host: &mut ShardHost<'_, '_>) {
+    host.turn.counters.add(Counter::MqttStoreFailures, 1);
+    let account = host.bus.accounts.name(entry.account).to_owned();
+    let action = if entry.stage == Stage::CreateStream { "create" } else { "use" };
+    host.report(
+        Incident::Refused,
+        format_args!("cannot {action} stream {STREAM} of account {account:?}: {why}"),
+    );
+    let request = match entry.request {
+        StoreRequest::Write { .. } => FailedRequest::Write,
+        StoreRequest::Define { .. } => FailedRequest::Define,
+        _ => FailedRequest::Read,
+    };
+    reply(entry, StoreAnswer::Failed(Failure { request, is_refusal }), host);
+}

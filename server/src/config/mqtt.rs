@@ -1,0 +1,60 @@
+//! Reads the settings of the MQTT listener.
+
+use super::parse::{Reader, parse_duration};
+use ringbolt_shard::limits::mqtt::{IN_FLIGHT_MAX, MqttLimits};
+use std::net::SocketAddr;
+
+/// Whether clients may publish with QoS 2, and subscribe with it.
+const QOS2: &[(&str, (bool, bool))] = &[
+    ("yes", (true, true)),
+    ("no", (false, false)),
+    ("publish", (true, false)),
+    ("subscribe", (false, true)),
+];
+
+/// Checked settings of the MQTT listener.
+#[derive(Clone, Default, Debug)]
+pub struct Mqtt {
+    pub address: Option<SocketAddr>,
+    pub limits: MqttLimits,
+}
+
+impl Reader<'_> {
+    pub(super) fn mqtt(&mut self) -> Mqtt {
+        let address = self.optional_address("mqtt");
+        if address.is_some() && self.path("capture_directory").is_some() {
+            self.fail(
+                "capture_directory",
+                "captures do not work with MQTT: unset this setting or mqtt".to_owned(),
+            );
+        }
+        let (publishes_qos2, subscribes_qos2) = self.choice("mqtt_qos2", QOS2);
+        let limits = MqttLimits {
+            is_enabled: address.is_some(),
+            in_flight_max: self.count("mqtt_in_flight_max", 1, IN_FLIGHT_MAX.into()) as u16,
+            queued_max: self.count("mqtt_queued_max", 1, 1 << 40) as u64,
+            session_expiry_seconds_max: self.seconds("mqtt_session_expiry_max"),
+            replicas: match self.text("mqtt_replicas").as_str() {
+                "auto" => 0,
+                _ => self.count("mqtt_replicas", 1, 5) as u8,
+            },
+            store_timeout_nanos: self.duration("mqtt_store_timeout"),
+            hello_timeout_nanos: (!self.text("mqtt_hello_timeout").is_empty())
+                .then(|| self.duration("mqtt_hello_timeout")),
+            publishes_qos2,
+            subscribes_qos2,
+        };
+        Mqtt { address, limits }
+    }
+
+    /// A time of any length that MQTT can express, rounded up.
+    fn seconds(&mut self, key: &str) -> u32 {
+        let text = self.text(key);
+        let seconds =
+            parse_duration(&text).and_then(|nanos| u32::try_from(nanos.div_ceil(1_000_000_000)).ok());
+        seconds.filter(|&seconds| seconds > 0).unwrap_or_else(|| {
+            self.fail(key, format!("'{text}' is not a time from 1s to 136 years: write 30m or 720h"));
+            1
+        })
+    }
+}

@@ -1,0 +1,37 @@
+//! The stream that holds an account's MQTT state, and the requests that only this stream understands.
+//! Subjects and names are stored, so they are part of the storage format.
+//!
+//! The stream has interest retention. Each session and each shared subscription has one consumer, which is
+//! named by its *key*. The consumer lasts while it is in use or a subject starts with [`RECORDS`] and its
+//! key.
+
+use super::frame;
+
+pub const STREAM: &str = "$MQTT";
+/// The prefix of a message that waits for sessions, before its own subject.
+pub const QUEUED: &str = "m.";
+/// The prefix of a retained message, before its own subject.
+pub const RETAINED: &str = "r.";
+/// The prefix of a session's record and of its memberships in shared subscriptions, before a key.
+pub const RECORDS: &str = "k.";
+/// The consumer that keeps records and retained messages in the stream, because it acknowledges nothing.
+pub const KEEPER: &str = "keeper";
+/// The metadata key of the number of waiting messages at which an idle consumer is deleted.
+pub const QUEUED_MAX: &str = "ringbolt.queued_max";
+
+/// The subject and headers of a publish whose payload is a whole atomic batch. No client can reach that
+/// subject, and an older version refuses these headers.
+pub const BATCH: &str = "batch";
+pub const BATCH_HEADERS: &[u8] = b"NATS/1.0\r\nNats-Batch-Id: packed\r\n\r\n";
+
+/// The start of a pull that replaces all waiting pulls and has the unacknowledged messages sent again. The
+/// consumer replies with a heartbeat first, whose numbers the deliveries continue.
+pub const REWIND: &str = r#"{"rewind":true,"#;
+
+/// The reply subject of all requests to the stream. Their correlation ids tell them apart.
+pub const INBOX: &str = "$MQTT.inbox";
+
+/// Appends a message to the payload of a [`BATCH`].
+pub fn pack(subject: &str, headers: &[u8], payload: &[u8], batch: &mut Vec<u8>) {
+    frame::append(&(subject, serde_bytes::Bytes::new(headers), serde_bytes::Bytes::new(payload)), batch);
+}
