@@ -67,9 +67,9 @@ counters! {
     "Connections" {
         Gauge "connections", "Open client connections." => Connections;
         Gauge "mqtt_connections", "Open MQTT connections." => MqttConnections;
-        Counter "mqtt_takeovers", "MQTT connections closed because another one had their client id." => MqttTakeovers;
+        Counter "mqtt_takeovers", "MQTT connections closed by a login with their client id." => MqttTakeovers;
         Counter "mqtt_store_failures",
-            "Requests for MQTT sessions or messages that the store refused or did not answer in time." => MqttStoreFailures;
+            "Requests that the MQTT store refused or did not answer in time." => MqttStoreFailures;
         Gauge "shm_connections", "Connections that have shared memory." => ShmConnections;
         Counter "shm_declined", "Requests for shared memory that the server declined." => ShmDeclined;
         Counter "shm_wakeups",

@@ -93,3 +93,19 @@ fn clients_abandon_their_sessions() {
         (0..100).for_each(|_| publisher.send(Message::new("all/x", "for everyone", 1)));
     });
 }
+
+#[test]
+#[ignore = "long tier"]
+fn one_large_message_goes_to_many_sessions() {
+    with_listener("a message of 900 KB for 600 MQTT sessions", |_, address| {
+        let connect = |number: usize| Mqtt::connect(address, v5(&number.to_string()).persistent(600));
+        let mut devices: Vec<Mqtt> = (0..600).map(connect).collect();
+        devices.iter_mut().for_each(|device| device.listen("firmware", 1));
+        Mqtt::connect(address, v5("")).send(Message::new("firmware", &"x".repeat(900_000), 1));
+        std::thread::scope(|scope| {
+            for mut device in devices {
+                scope.spawn(move || assert_eq!(device.payloads(1)[0].len(), 900_000));
+            }
+        });
+    });
+}

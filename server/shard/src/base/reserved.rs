@@ -62,6 +62,7 @@ pub fn is_server_only(subject: &[u8]) -> bool {
         || is_below(subject, EVENTS.as_bytes())
         || SYSTEM_EVENTS.iter().any(|prefix| is_below(subject, prefix))
         || subject == CALLOUT.as_bytes()
+        || subject == ringbolt_streams::mqtt_protocol::SUBJECT.as_bytes()
 }
 
 /// Whether `is_denied` holds for the subject or, if that is a dead letter's, for the original subject. A

@@ -235,6 +235,22 @@ impl Sender {
         if self.stage != Stage::Ready && !self.principal.is_announced {
             return;
         }
+        if let Some(permissions) = self.changed_permissions(bus) {
+            // The reload's sweep rechecks the subscriptions.
+            self.principal.rechecked = Rechecked::Nothing;
+            self.apply_permissions(permissions, bus, turn);
+        }
+    }
+
+    /// Applies the current access settings to the publishes of a client that has closed.
+    pub fn renew_rights(&mut self, bus: &mut Bus) {
+        if let Some(permissions) = self.changed_permissions(bus) {
+            self.set_rights(permissions, bus);
+        }
+    }
+
+    /// The permissions under the current access settings, unless the client has those already.
+    fn changed_permissions(&mut self, bus: &Bus) -> Option<Option<Rc<Permissions>>> {
         let permissions = if self.principal.grant.is_none() {
             if self.principal.method == Method::Anonymous
                 && !bus.accounts.access().by_certificate.has(self.connection_type())
@@ -247,12 +263,8 @@ impl Sender {
         } else {
             Some(bus.accounts.nothing())
         };
-        if permissions.map(Rc::as_ptr) != self.principal.permissions().map(Rc::as_ptr) {
-            let permissions = permissions.cloned();
-            // The reload's sweep rechecks the subscriptions.
-            self.principal.rechecked = Rechecked::Nothing;
-            self.apply_permissions(permissions, bus, turn);
-        }
+        let has_changed = permissions.map(Rc::as_ptr) != self.principal.permissions().map(Rc::as_ptr);
+        has_changed.then(|| permissions.cloned())
     }
 
     pub fn may_stay(&self, bus: &Bus) -> bool {
@@ -290,6 +302,10 @@ impl Sender {
             }
         }
         self.update_delivery_checks(permissions.as_ref(), bus);
+        self.set_rights(permissions, bus);
+    }
+
+    fn set_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus) {
         self.principal.rights = permissions.map(|permissions| {
             let (name, links) =
                 (bus.stream_hooks.as_ref().map_or("", |hooks| &hooks.domain), &bus.sinks.links);

@@ -3,7 +3,7 @@
 use super::events::Dial;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
-use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId};
 use crate::monitoring::traces::TracePart;
 use ringbolt_streams::NodeId;
 use serde::{Deserialize, Serialize};
@@ -48,8 +48,9 @@ pub enum Note {
     StreamsSettled(LinkId),
     ForgetCluster(String),
     RoundTrip(LinkId, u64),
-    /// This note is also sent by a server without links.
+    /// These two notes are also sent by a server without links.
     MqttClaim(AccountId, Box<MqttClaim>),
+    MqttClaimAnswer(ClaimAnswer),
     Report(Box<Report>),
     Order(Box<Order>),
     /// For the shard that reports a message trace. This note is also sent by a server without links.
@@ -71,6 +72,20 @@ pub struct MqttClaim {
     pub client_id: String,
     pub token: u64,
     pub starts_clean: bool,
+    /// The connection, on its own server.
+    pub claimant: PublisherId,
+    /// The route by which the claim has arrived.
+    pub route: Option<LinkId>,
+}
+
+/// A shard has no earlier connection with the claimed id, or that one has published its last message. Routes
+/// carry this type too.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ClaimAnswer {
+    pub claimant: PublisherId,
+    pub token: u64,
+    /// The shard's part of its server's answer.
+    pub share: u32,
 }
 
 /// A server at the other end of a route.

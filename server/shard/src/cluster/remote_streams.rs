@@ -40,7 +40,7 @@ pub fn is_per_cluster(stream: &str) -> bool {
 /// Whether a stream's pattern is kept from other clusters, because each has such a stream of its own.
 pub fn stays_in_cluster(pattern: &str) -> bool {
     pattern.starts_with(DEAD_LETTERS)
-        || pattern == mqtt_protocol::STREAM
+        || pattern == mqtt_protocol::SUBJECT
         || stream_in(pattern).is_some_and(is_per_cluster)
 }
 

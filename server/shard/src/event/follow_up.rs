@@ -2,7 +2,7 @@
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
-use crate::cluster::notes::{MqttClaim, Order, Report};
+use crate::cluster::notes::{ClaimAnswer, MqttClaim, Order, Report};
 use crate::collections::slot_map::Key;
 use crate::control::{ConnectionEvent, Service, SystemMessage};
 use crate::message::dead_letter_reason::DeadLetterReason;
@@ -45,6 +45,7 @@ pub enum FollowUp {
     LinkOrder(Box<Order>),
     /// Another connection claims the client id of this MQTT client.
     MqttClaim(ConnectionId, Box<MqttClaim>),
+    MqttClaimAnswer(ClaimAnswer),
     /// This shard has finished with a traced message.
     Trace(Box<TracePart<Unnamed>>),
 }

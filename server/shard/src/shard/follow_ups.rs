@@ -97,7 +97,11 @@ impl ShardState {
                 self.coordinate(turn, |coordinator, now| coordinator.handle(*report, now));
             }
             FollowUp::MqttClaim(id, claim) => {
-                self.with_mqtt_client(id, turn, |client, bus, turn| client.on_claim(&claim, bus, turn));
+                self.with_mqtt_client(id, turn, |client, bus, turn| client.on_claim(claim, bus, turn));
+            }
+            FollowUp::MqttClaimAnswer(answer) => {
+                let id = answer.claimant.connection;
+                self.with_mqtt_client(id, turn, |client, bus, _| client.on_claim_answer(answer, bus));
             }
             FollowUp::Trace(part) => self.send_trace_part(*part, turn),
             FollowUp::LinkOrder(order) => self.follow_order(*order, turn),

@@ -6,7 +6,9 @@ use crate::base::ids::AccountId;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
 use ringbolt_streams::Host;
-use ringbolt_streams::mqtt_protocol::{KEEPER, QUEUED, QUEUED_MAX, RECORDS, RETAINED, REWIND, STREAM};
+use ringbolt_streams::mqtt_protocol::{
+    KEEPER, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
+};
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
@@ -38,8 +40,9 @@ pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>)
         bounds.into_iter().filter(|&bytes| bytes > 0).fold(1 << 30, i64::min)
     });
     let config = json!({
-        "name": STREAM, "description": "MQTT sessions and retained messages", "storage": "file",
-        "retention": "interest", "discard": "new", "max_bytes": bytes_max, "num_replicas": replicas,
+        "name": STREAM, "description": "MQTT sessions and retained messages", "subjects": [SUBJECT],
+        "storage": "file", "retention": "interest", "discard": "new", "max_bytes": bytes_max,
+        "num_replicas": replicas,
         "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true, "allow_atomic": true,
         "duplicate_window": host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND,
     });
@@ -57,9 +60,16 @@ pub fn create_keeper() -> ApiRequest {
     create_consumer(KEEPER, json!({ "filter_subjects": filters, "ack_policy": "explicit" }), "")
 }
 
-pub fn define(key: &str, patterns: &[String], must_exist: bool, limits: &MqttLimits) -> ApiRequest {
+pub fn define(
+    key: &str,
+    patterns: &[String],
+    must_exist: bool,
+    record_sequence: Option<u64>,
+    limits: &MqttLimits,
+) -> ApiRequest {
+    let condition = record_sequence.map_or(String::new(), |sequence| sequence.to_string());
     if patterns.is_empty() {
-        return (format!("$JS.API.CONSUMER.DELETE.{STREAM}.{key}"), Vec::new());
+        return (format!("$JS.API.CONSUMER.DELETE.{STREAM}.{key}"), condition.into_bytes());
     }
     // A session asks for redeliveries itself. A member reports its progress, unless its node has failed.
     let (policy, wait, threshold) = match key.starts_with(GROUP_KEY) {
@@ -70,7 +80,7 @@ pub fn define(key: &str, patterns: &[String], must_exist: bool, limits: &MqttLim
     let config = json!({
         "filter_subjects": filters, "deliver_policy": "new", "ack_policy": policy, "ack_wait": wait,
         "inactive_threshold": threshold, "max_waiting": 4096,
-        "metadata": { QUEUED_MAX: limits.queued_max.to_string() },
+        "metadata": { QUEUED_MAX: limits.queued_max.to_string(), RECORD_SEQUENCE: condition },
     });
     create_consumer(key, config, if must_exist { "update" } else { "" })
 }

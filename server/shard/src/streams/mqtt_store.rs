@@ -50,6 +50,8 @@ struct Entry {
     pulled: (usize, usize),
     /// The limit of a pull, or 0.
     bytes_max: usize,
+    /// The next message has exceeded the pull's limit.
+    is_widened: bool,
 }
 
 impl Entry {
@@ -62,6 +64,8 @@ impl Entry {
     fn weight(&self) -> usize {
         match &self.request {
             StoreRequest::Write { batch, .. } => REQUEST_BYTES + batch.len(),
+            StoreRequest::Pull(_) if self.is_widened && self.bytes_max == 0 => 4 * PULL_BYTES,
+            StoreRequest::Pull(_) if self.is_widened => PULL_BYTES,
             StoreRequest::Pull(pull) if pull.waits => 0,
             _ => REQUEST_BYTES,
         }
@@ -128,6 +132,7 @@ impl MqttStore {
                 page,
                 pulled,
                 bytes_max,
+                is_widened: false,
             });
         } else {
             return false;
@@ -174,6 +179,15 @@ impl MqttStore {
             self.queue(Entry { stage: Stage::Own, ..entry });
             return None;
         }
+        if entry.is_widened && host.bus.sinks.delivery.pressure.is_throttling() {
+            self.delayed.push_back((Nanos(now.0 + RETRY_NANOS), entry));
+            return None;
+        }
+        if !entry.is_widened {
+            // One message may go to all sessions at once, and each gets its own copy.
+            let share = host.bus.limits().memory_bytes_max / 32 / (self.sent.len() + 1);
+            entry.bytes_max = share.clamp(REQUEST_BYTES, PULL_BYTES);
+        }
         let limits = &host.bus.limits().mqtt;
         let mut timeout = streams.node_id().map_or(limits.store_timeout_nanos, |_| CLUSTER_TIMEOUT_NANOS);
         let request = match (entry.stage, &entry.request) {
@@ -185,8 +199,8 @@ impl MqttStore {
             (_, StoreRequest::ReadRetained { pattern, from }) => {
                 Some(requests::read_retained(pattern, *from))
             }
-            (_, StoreRequest::Define { key, patterns, must_exist }) => {
-                Some(requests::define(key, patterns, *must_exist, limits))
+            (_, StoreRequest::Define { key, patterns, must_exist, record_sequence }) => {
+                Some(requests::define(key, patterns, *must_exist, *record_sequence, limits))
             }
             (_, StoreRequest::Pull(pull)) => {
                 timeout += if pull.waits { PULL_NANOS } else { 0 };
@@ -194,6 +208,10 @@ impl MqttStore {
             }
             (_, StoreRequest::Write { .. } | StoreRequest::Settle(..)) => None,
         };
+        if self.tickets == 0 {
+            // Other nodes may still hold pulls of this server's previous run.
+            self.tickets = ((host.bus.identity.unix_epoch_nanos + now.0) ^ host.turn.random.number()) >> 1;
+        }
         self.tickets += 1;
         self.calls += usize::from(entry.is_call());
         self.bytes += entry.weight();
@@ -283,9 +301,13 @@ impl MqttStore {
             (409, "Replaced") => PullEnd::Replaced,
             (409, "Message Size Exceeds MaxBytes") if entry.pulled.0 == 0 => {
                 if let StoreRequest::Pull(pull) = &mut entry.request {
-                    (pull.messages, pull.rewinds) = (1, false);
+                    (pull.rewinds, pull.waits) = (false, false);
+                    if entry.bytes_max == PULL_BYTES {
+                        pull.messages = 1;
+                    }
                 }
-                return self.queue(Entry { bytes_max: 0, ..entry });
+                let bytes_max = if entry.bytes_max < PULL_BYTES { PULL_BYTES } else { 0 };
+                return self.queue(Entry { bytes_max, is_widened: true, ..entry });
             }
             (409, "Message Size Exceeds MaxBytes") => PullEnd::Full,
             _ => PullEnd::Interrupted,
@@ -341,7 +363,7 @@ impl MqttStore {
             }
             (Problem::NoConsumer, StoreRequest::Define { .. }) => StoreAnswer::Undefined,
             (Problem::NoConsumer, StoreRequest::Pull(pull)) => StoreAnswer::Missing(pull.key.clone()),
-            (Problem::WrongSequence, _) if entry.is_repeated => {
+            (Problem::WrongSequence, StoreRequest::Write { record: Some(_), .. }) if entry.is_repeated => {
                 return self.queue(Entry { stage: Stage::VerifyWrite, ..entry });
             }
             (Problem::WrongSequence, _) => StoreAnswer::Conflict,

@@ -9,6 +9,7 @@ use crate::base::error::{
     BAD_REQUEST, Error, NOT_CLUSTERED, REPLICAS_NEED_CLUSTER, Result, STREAM_NAME_MISMATCH, refuse,
 };
 use crate::base::json::{self, parse, parse_optional};
+use crate::base::mqtt_protocol;
 use crate::base::time::Time;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::native::NativeBody;
@@ -244,7 +245,8 @@ impl Call {
         let is_clustered = common.network.is_enabled;
         let text = &self.payload;
         let is_empty = json::is_empty(text);
-        let has_no_body = matches!(self.verb, Verb::Delete | Verb::Dismiss | Verb::ConsumerInfo);
+        let has_no_body = matches!(self.verb, Verb::Delete | Verb::ConsumerInfo)
+            || self.verb == Verb::Dismiss && self.stream != mqtt_protocol::STREAM;
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
         BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove | Verb::Snapshot))?;
         Ok(match self.verb {

@@ -8,6 +8,8 @@
 use super::frame;
 
 pub const STREAM: &str = "$MQTT";
+/// The subject that the stream listens to, because every stream has one. No client may publish to it.
+pub const SUBJECT: &str = "$MQTT.ringbolt.store";
 /// The prefix of a message that waits for sessions, before its own subject.
 pub const QUEUED: &str = "m.";
 /// The prefix of a retained message, before its own subject.
@@ -18,6 +20,9 @@ pub const RECORDS: &str = "k.";
 pub const KEEPER: &str = "keeper";
 /// The metadata key of the number of waiting messages at which an idle consumer is deleted.
 pub const QUEUED_MAX: &str = "ringbolt.queued_max";
+/// The metadata key of the sequence that a session's record must have for its consumer to be changed. The
+/// body of a deletion is that sequence too.
+pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
 
 /// The subject and headers of a publish whose payload is a whole atomic batch. No client can reach that
 /// subject, and an older version refuses these headers.

@@ -146,6 +146,7 @@ impl Consumer {
         for sequence in pending {
             self.progress.queue_redelivery(sequence);
         }
+        self.is_rewound = true;
     }
 
     /// At the memory limit, at most two pull requests may wait.
@@ -167,9 +168,13 @@ impl Consumer {
             return pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
         }
         self.times.active = Some(turn.clock.now);
-        if payload.starts_with(REWIND.as_bytes()) && origin.name == mqtt_protocol::STREAM {
-            self.rewind(origin.account, turn);
-            turn.status_with(to, &Status::HEARTBEAT, format_args!("{}", self.heartbeat_headers()));
+        if origin.name == mqtt_protocol::STREAM {
+            if payload.starts_with(REWIND.as_bytes()) {
+                self.rewind(origin.account, turn);
+                turn.status_with(to, &Status::HEARTBEAT, format_args!("{}", self.heartbeat_headers()));
+            } else if self.config.ack_policy == AckPolicy::All && !self.is_rewound {
+                return turn.status(to, &Status::new(409, "Leadership Change"));
+            }
         }
         if !self.renew_pin(&pull, turn.clock.now) {
             return turn.status(to, &Status::new(423, "Nats-Pin-Id mismatch"));

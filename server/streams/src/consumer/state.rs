@@ -70,6 +70,8 @@ pub struct Consumer {
     /// Deliveries wait for the response to a create or reset request, which must show the state before any
     /// delivery.
     pub is_held: bool,
+    /// An MQTT session has rewound this working copy. A former leader's rewind may not have been committed.
+    pub(super) is_rewound: bool,
     /// The deliver subject has a subscriber.
     pub is_bound: bool,
     /// An ordered consumer delivers through its creator's node, so that its info cannot overtake its
@@ -155,6 +157,7 @@ impl Consumer {
             removed: VecDeque::new(),
             is_paused: false,
             is_held: false,
+            is_rewound: false,
             is_bound: false,
             relay: None,
             has_progress_changed: false,
@@ -251,6 +254,7 @@ impl Consumer {
     /// Drops the working copy and continues from the committed progress.
     pub fn resume(&mut self) {
         self.progress = self.committed.working_copy();
+        self.is_rewound = false;
         self.dispatch = None;
         self.reset_backlog(self.backlog.tally);
     }
@@ -263,6 +267,7 @@ impl Consumer {
         }
         self.resign(account, turn);
         self.is_held = false;
+        self.is_rewound = false;
         self.is_bound = false;
         self.relay = None;
         self.times.active = None;

@@ -185,7 +185,12 @@ impl Engine {
         });
         let retains_nothing =
             is_known && !input.has_stored_subject && headers::find(input.headers, "Nats-Msg-Id").is_none();
-        self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn)
+        let admitted = self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn);
+        if admitted.is_err() && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_mqtt_upkeep(&input))
+        {
+            return self.admit_to_memory_and_disk(id, 0, true, turn);
+        }
+        admitted
     }
 
     fn admit(&self, id: StreamId, bytes: usize, retains_nothing: bool, turn: &mut Turn<'_>) -> Result<()> {
@@ -194,22 +199,33 @@ impl Engine {
         let applicable =
             TierLimits::of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
         let tier = applicable.tier;
-        let AccountMemory { bytes_left, is_exhausted } = self.memory_for(stream.account(), turn);
-        if stream.is_on_disk() {
-            self.volumes[&id.volume].check_accepts_messages()?;
-            SERVER_FULL.when(is_exhausted || bytes_left == 0 && !retains_nothing)?;
-            SERVER_FULL
-                .when(stream.group().is_some_and(|group| !group.has_capacity(&turn.common.network.view)))?;
-            TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes())?;
-        } else {
-            // Full memory streams leave file streams some memory for their indexes.
-            SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > bytes_left)?;
-        }
+        self.admit_to_memory_and_disk(id, bytes, retains_nothing, turn)?;
         let server_max = turn.common.settings.stored_bytes_max[kind];
         let account_max = applicable.bytes_max(kind);
         let staged = stream.publishing.as_ref().map_or(0, |publishing| publishing.staged_bytes);
         let stored_bytes = stream.machine.messages.size("", false, bytes + staged);
         self.usage.admit(stream.account(), tier, kind, stored_bytes, server_max, account_max)
+    }
+
+    /// The checks that do not depend on the configured limits on stored bytes.
+    fn admit_to_memory_and_disk(
+        &self,
+        id: StreamId,
+        bytes: usize,
+        retains_nothing: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
+        let Some((stream, _)) = self.streams.get(&id) else { return Ok(()) };
+        let AccountMemory { bytes_left, is_exhausted } = self.memory_for(stream.account(), turn);
+        if !stream.is_on_disk() {
+            // Full memory streams leave file streams some memory for their indexes.
+            return SERVER_FULL.when(bytes + reserve_bytes(turn.common) / 2 > bytes_left);
+        }
+        self.volumes[&id.volume].check_accepts_messages()?;
+        SERVER_FULL.when(is_exhausted || bytes_left == 0 && !retains_nothing)?;
+        SERVER_FULL
+            .when(stream.group().is_some_and(|group| !group.has_capacity(&turn.common.network.view)))?;
+        TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes())
     }
 }
 

@@ -6,6 +6,7 @@ use super::state::{BatchProgress, Machine};
 use crate::base::budget::Budget;
 use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
+use crate::base::mqtt_protocol;
 use crate::base::time::SECOND;
 use crate::config::stream::Discard;
 use std::ops::Bound;
@@ -109,7 +110,7 @@ impl Machine {
             progress.totals.insert(subject.to_owned(), Some(counted.total.clone()));
             progress.counted.push(counted);
         }
-        if config.discard == Discard::New {
+        if config.discard == Discard::New && !self.is_mqtt_upkeep(message) {
             let replaces =
                 self.subject_message_count(subject) + earlier >= config.max_msgs_per_subject as u64;
             progress.added += u64::from(!replaces);
@@ -124,6 +125,14 @@ impl Machine {
             }
         }
         Ok(())
+    }
+
+    /// Whether a message deletes MQTT state, or replaces a session's record. A full store takes it, because
+    /// no client could empty the store otherwise.
+    pub fn is_mqtt_upkeep(&self, Message { subject, payload, .. }: Message<'_>) -> bool {
+        self.config.name == mqtt_protocol::STREAM
+            && (payload.is_empty()
+                || subject.starts_with(mqtt_protocol::RECORDS) && self.subject_message_count(subject) > 0)
     }
 
     /// Stores a message of a fast batch. When a message is refused, later ones may be in the log already, so

@@ -271,7 +271,11 @@ impl Machine {
     ) -> Poll<Result<()>> {
         let Machine { config, messages, .. } = self;
         let is_limited = config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject;
-        if config.discard == Discard::Old || !is_limited || self.has_no_interest(message.subject, budget) {
+        if config.discard == Discard::Old
+            || !is_limited
+            || self.has_no_interest(message.subject, budget)
+            || self.is_mqtt_upkeep(message)
+        {
             return Poll::Ready(Ok(()));
         }
         let is_full =

@@ -62,7 +62,12 @@ impl Stream {
     ) -> Poll<Result<()>> {
         match step {
             Step::Logged => unreachable!("it waits for its outcome"),
-            Step::Waiting => self.begin_call(conditions, turn)?,
+            Step::Waiting => {
+                if self.is_mqtt() {
+                    ready!(self.check_record_sequence(turn))?;
+                }
+                self.begin_call(conditions, turn)?;
+            }
             Step::FindingStart(define, range) => {
                 ready!(self.find_consumer_start(&define.config, range, conditions, turn))?;
             }

@@ -3,15 +3,29 @@
 
 use super::state::Stream;
 use super::waiters::{Committer, Waiter};
+use crate::api::requests::Request;
 use crate::base::error::{Error, Result};
-use crate::base::mqtt_protocol::{KEEPER, QUEUED_MAX, RECORDS, STREAM};
+use crate::base::json;
+use crate::base::mqtt_protocol::{BATCH, KEEPER, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, STREAM};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
+use ringbolt_protocol::decimal;
+use std::task::{Poll, ready};
 
 impl Stream {
     pub fn is_mqtt(&self) -> bool {
         self.machine.config.name == STREAM
+    }
+
+    /// Whether a publish is a batch that a full store takes.
+    pub fn is_mqtt_upkeep(&self, input: &Input<'_>) -> bool {
+        if input.subject != BATCH || !self.is_mqtt() {
+            return false;
+        }
+        let mut messages =
+            std::iter::successors(Message::take(input.payload), |(_, rest)| Message::take(rest));
+        messages.all(|(message, _)| self.machine.is_mqtt_upkeep(message))
     }
 
     pub(super) fn publish_packed(
@@ -34,6 +48,23 @@ impl Stream {
         }
     }
 
+    /// Refuses the first call if it changes a session's consumer for a connection that has lost the session.
+    pub(super) fn check_record_sequence(&self, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+        let call = self.first_call();
+        turn.budget.charge(json::steps(call.payload.len()));
+        let expected = match call.read(turn.common) {
+            Ok(Request::Define(define)) => {
+                define.config.metadata.get(RECORD_SEQUENCE).and_then(|text| text.parse().ok())
+            }
+            Ok(Request::Dismiss) => decimal::parse(&call.payload, 19),
+            _ => None,
+        };
+        let Some(expected) = expected else { return Poll::Ready(Ok(())) };
+        let subject = format!("{RECORDS}{}", call.rest);
+        let last = ready!(self.machine.messages.last_of(&subject, &mut turn.budget)).unwrap_or(0);
+        Poll::Ready(Error::new(10071, "wrong last sequence").when(last != expected))
+    }
+
     /// Whether a consumer stays although it has been inactive for its threshold.
     pub(super) fn keeps_mqtt_consumer(&self, key: usize, turn: &mut Turn<'_>) -> bool {
         let consumer = &self.machine.consumers.all[key];
@@ -48,10 +79,9 @@ impl Stream {
         let is_over = queued_max.parse().is_ok_and(|most| queued > most);
         if has_record && is_over {
             let account = self.account();
-            turn.host.log(
-                true,
-                format_args!("the MQTT queue {name} of account {account:?} has more than {queued_max} messages and is deleted: see mqtt_queued_max"),
-            );
+            let what = format!("the MQTT queue {name} of account {account:?} is deleted");
+            turn.host
+                .log(true, format_args!("{what}: it has over {queued_max} messages: see mqtt_queued_max"));
         }
         has_record && !is_over
     }

@@ -122,7 +122,10 @@ fn signed_logins(key: &KeyPair, account: &KeyPair) -> Vec<Login> {
     let (nkey, other) = (json!({ "nkey": key.public_key() }), KeyPair::new_user());
     let (user, untrusted) = (Creds::plain(account), Creds::plain(&KeyPair::new_account()));
     let leaf = Creds::new(account, &json!({ "allowed_connection_types": ["LEAFNODE"] }));
-    let bearer = |types: &[&str]| json!({ "jwt": Creds::new(account, &json!({ "bearer_token": true, "allowed_connection_types": types })).jwt });
+    let bearer = |types: &[&str]| {
+        let claims = json!({ "bearer_token": true, "allowed_connection_types": types });
+        json!({ "jwt": Creds::new(account, &claims).jwt })
+    };
     vec![
         signed("nkey", nkey.clone(), key),
         signed("nkey-wrong", nkey.clone(), &other),

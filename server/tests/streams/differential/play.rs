@@ -31,17 +31,12 @@ impl Play {
     pub fn new(servers: [&Server; 2], is_replicated: bool, user: &str, rest: Duration) -> Play {
         let clients = servers.map(|server| {
             let mut client = Nats::connect(server, user);
-            // Answers to the last player may still come.
-            client.subscribe("clean");
-            let names = ["M", "S", "T"];
-            names
-                .iter()
-                .for_each(|name| client.publish(&format!("$JS.API.STREAM.DELETE.{name}"), "clean", &[], ""));
-            let mut missing = names.len();
-            await_some(&format!("the answers of {} to the deletions of {user}", server.nats), || {
-                missing -= client.drain().iter().filter(|message| message.sid == "clean").count();
-                (missing == 0).then_some(())
-            });
+            // A cluster may lose a request with its metadata leader, so each deletion is repeated as a client
+            // would.
+            for name in ["M", "S", "T"] {
+                let what = format!("the answer of {} to a deletion of {user}", server.nats);
+                await_some(&what, || client.try_api(&format!("STREAM.DELETE.{name}"), ""));
+            }
             client.drain();
             assert_eq!(client.api("STREAM.NAMES", "")["total"], 0);
             client

@@ -30,8 +30,8 @@ impl Bus {
         stable_hash(stable_hash(0, place.as_bytes()), name.as_bytes())
     }
 
-    /// Has an MQTT client continue once all shards have confirmed the interest and the claims so far. It has
-    /// an empty pending reply until then.
+    /// Has an MQTT client continue once all shards have confirmed the interest so far. It has an empty
+    /// pending reply until then.
     pub fn await_shards(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         if self.sinks.mesh.interest.is_confirmed() {
             return;

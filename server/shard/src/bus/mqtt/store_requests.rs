@@ -28,6 +28,8 @@ pub enum StoreRequest {
         key: StoreKey,
         patterns: Vec<String>,
         must_exist: bool,
+        /// For a session, the sequence that its record must have.
+        record_sequence: Option<u64>,
     },
     Pull(Pull),
     /// This request has no answer, and may be lost.

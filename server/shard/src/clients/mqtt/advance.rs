@@ -108,6 +108,7 @@ impl MqttClient {
         }
         if !bus.accounts.has(self.sender.account) {
             (self.will, self.session, self.defining, self.members) = (None, None, None, Vec::new());
+            self.answer_successor(bus, turn);
             return self.discard_steps(bus);
         }
         self.retry_at = None;
@@ -125,6 +126,9 @@ impl MqttClient {
         if is_open || self.phase == Phase::Closed {
             self.store(bus, turn);
         }
+        if self.successor.is_some() && self.phase == Phase::Closed && self.has_published_all() {
+            self.answer_successor(bus, turn);
+        }
         let is_loading = matches!(self.phase, Phase::Reading | Phase::Claiming);
         self.set_paused(
             is_open && (is_loading || self.change.is_some() || self.is_pipeline_full(bus)),
@@ -140,6 +144,7 @@ impl MqttClient {
 
     fn run_timers(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.publish_due_will(bus, turn);
+        self.expire_claim(turn.now);
         if let Some(session) = self.session.as_mut().filter(|session| session.refresh_at <= turn.now) {
             (session.is_dirty, session.has_new_lifetime, session.refresh_at) = (true, true, Nanos(u64::MAX));
         }
@@ -202,6 +207,7 @@ impl MqttClient {
             self.retry_at,
             self.will.as_ref().and_then(|will| will.due).filter(|_| self.phase == Phase::Closed),
             self.login_deadline(bus),
+            self.awaits_answers_until(),
             session.map(|session| session.refresh_at).filter(|at| at.0 < u64::MAX),
             session.filter(|session| !session.wanted.is_empty()).and_then(|session| session.queue.retry_at),
         ];

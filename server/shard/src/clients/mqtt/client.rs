@@ -6,6 +6,7 @@ use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::clients::sender::{Sender, Stage};
+use crate::cluster::notes::MqttClaim;
 use crate::delivery::mqtt_output::MqttOutput;
 use crate::delivery::receiver::Receiver;
 use crate::event::Opening;
@@ -42,6 +43,8 @@ pub(super) struct Login {
     pub has_session: bool,
     /// How often another connection has written the session first.
     pub conflicts: u8,
+    /// What is missing of the answers to the claim of the client id.
+    pub awaited_shares: u64,
 }
 
 #[derive(Debug)]
@@ -71,6 +74,8 @@ pub struct MqttClient {
     /// Orders the connections with one client id.
     pub(super) claim_token: u64,
     pub(super) claimed_at: Nanos,
+    /// The claim of a later connection, which is answered when this one has published everything.
+    pub(super) successor: Option<Box<MqttClaim>>,
     pub(super) nonce: u64,
     pub(super) store_id: u64,
     pub(super) will: Option<Box<Will>>,
@@ -113,6 +118,7 @@ impl MqttClient {
             starts_clean: false,
             claim_token: 0,
             claimed_at: now,
+            successor: None,
             nonce: opening.nonce as u64,
             store_id: 0,
             will: None,

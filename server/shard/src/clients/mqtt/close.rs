@@ -151,6 +151,8 @@ impl MqttClient {
     pub(super) fn publish_due_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let is_closed = self.phase == Phase::Closed;
         let Some(will) = self.will.take_if(|will| is_closed && will.due <= Some(turn.now)) else { return };
+        // A reload does not reach a client whose connection is gone.
+        self.sender.renew_rights(bus);
         let (properties, topic, payload) = (Properties(&will.properties), &will.topic, &will.payload);
         let publish = Publish { qos: will.qos, retain: will.retain, id: 0, topic, properties, payload };
         if let Err(violation) = self.publish(&publish, bus, turn) {
@@ -160,6 +162,10 @@ impl MqttClient {
 
     /// Whether a closed client has nothing left to do.
     pub fn is_finished(&self) -> bool {
+        self.has_published_all() && self.successor.is_none()
+    }
+
+    pub(super) fn has_published_all(&self) -> bool {
         self.will.is_none() && self.pipeline.steps.is_empty() && self.is_stored()
     }
 

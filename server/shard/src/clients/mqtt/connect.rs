@@ -1,17 +1,14 @@
-//! From CONNECT to CONNACK: the login, the claim of the client id, and the lookup of its session.
+//! From CONNECT to CONNACK: the login, and the lookup of its session.
 
 use super::client::{Login, MqttClient, Phase, Will};
 use super::publish::ALIASES_MAX;
 use super::record::session_key;
 use crate::auth::{Access, ClientInfo, ConnectionType, Credential, Delegation};
-use crate::base::close_reason::CloseReason;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::clients::authentication::{AuthRequest, AuthResult};
-use crate::cluster::notes::MqttClaim;
 use crate::delivery::mqtt_output::MqttOutput;
 use crate::event::turn::Turn;
-use crate::metrics::Counter;
 use ringbolt_protocol::mqtt::decode::{self, Connect, Publish};
 use ringbolt_protocol::mqtt::properties::{self as property, Value};
 use ringbolt_protocol::mqtt::topic::subject_of;
@@ -19,9 +16,6 @@ use ringbolt_protocol::mqtt::{PACKET_BYTES_MAX, Qos, Reason, Version, Violation,
 use ringbolt_protocol::nats::connect::Credentials;
 
 const CLIENT_ID_BYTES_MAX: usize = 1024;
-/// Claims that meet within this time are decided by their tokens. Otherwise the one that arrives later wins,
-/// whatever the nodes' clocks say.
-const RACE_NANOS: u64 = 1_000_000_000;
 /// The part of the payload limit that the server's headers may take.
 const HEADERS_BYTES: usize = 128;
 
@@ -107,6 +101,7 @@ impl MqttClient {
             is_id_assigned: client_id.is_empty(),
             has_session: false,
             conflicts: 0,
+            awaited_shares: 0,
         }));
         Ok(())
     }
@@ -144,11 +139,10 @@ impl MqttClient {
         let may_exist = !login.is_id_assigned;
         let needs_record = login.expiry_seconds > 0 || may_exist && bus.has_mqtt_store(account);
         (self.claim_token, self.claimed_at) = (bus.next_claim_token(turn), turn.now);
-        self.client_id = bus.own_client_id(id, account, &self.claim(), turn);
         if may_exist {
-            bus.announce_claim(account, self.claim(), turn);
-            bus.await_shards(id, turn);
+            self.claim_everywhere(bus, turn);
         }
+        bus.own_client_id(id, account, &self.client_id);
         self.phase = Phase::Claiming;
         if needs_record {
             self.read_record(bus);
@@ -156,53 +150,16 @@ impl MqttClient {
         Ok(())
     }
 
-    fn claim(&self) -> MqttClaim {
-        MqttClaim {
-            client_id: self.client_id.to_string(),
-            token: self.claim_token,
-            starts_clean: self.starts_clean,
-        }
-    }
-
     pub(super) fn read_record(&mut self, bus: &mut Bus) {
         (self.phase, self.session) = (Phase::Reading, None);
         self.ask(StoreRequest::ReadRecord(session_key(&self.client_id)), bus);
-    }
-
-    /// Yields to another connection with the same client id, unless that one is the earlier.
-    pub fn on_claim(&mut self, claim: &MqttClaim, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let is_open = bus.sinks.delivery.is_open(self.sender.id);
-        if claim.token < self.claim_token && turn.now.since(self.claimed_at) < RACE_NANOS {
-            // The other connection may have missed this one's claim.
-            if is_open && !bus.draining {
-                bus.announce_claim(self.sender.account, self.claim(), turn);
-            }
-            return;
-        }
-        // A will with a delay is for a session that nobody resumes in time (3.1.3-9).
-        let is_resumed = self.will_delay_seconds() > 0 && !claim.starts_clean;
-        self.will.take_if(|_| is_resumed);
-        if let Some(session) = &mut self.session {
-            session.is_lost = true;
-        }
-        self.hurry_will(bus);
-        if is_open {
-            turn.counters.add(Counter::MqttTakeovers, 1);
-            self.end_as_taken_over(bus, turn);
-        }
-    }
-
-    pub(super) fn end_as_taken_over(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let taken_over = Violation::new(Reason::TAKEN_OVER, "another connection has the same client id");
-        self.report(|| taken_over.text.to_owned(), bus, turn);
-        self.end(CloseReason::Kicked, taken_over, bus, turn);
     }
 
     /// Sends the CONNACK once the client id and the session belong to this connection.
     pub(super) fn greet(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let is_claimed = self.session.as_ref().is_none_or(|session| session.is_claimed());
         if self.phase != Phase::Claiming
-            || bus.awaits_shards(self.sender.id)
+            || self.awaits_answers_until().is_some()
             || !is_claimed
             || !self.is_stored()
         {

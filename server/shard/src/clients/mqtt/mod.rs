@@ -20,5 +20,6 @@ mod shared;
 mod state;
 mod stored;
 mod subscribe;
+mod takeover;
 
 pub use client::MqttClient;

@@ -13,7 +13,7 @@ use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, encode};
-use ringbolt_streams::mqtt_protocol::{QUEUED, RETAINED, pack};
+use ringbolt_streams::mqtt_protocol::{QUEUED, RECORDS, RETAINED, pack};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 
@@ -25,6 +25,7 @@ const PAUSE_BYTES: usize = 4 << 20;
 /// The interval at which a client that has backpressure tries to publish its stored messages.
 const RETRY_NANOS: u64 = 1_000_000;
 
+pub(super) const EXPECTED_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
 /// The seconds for which the message that deletes a subject lasts.
 pub(super) const DELETION_SECONDS: u32 = 1;
 
@@ -32,8 +33,8 @@ pub(super) const DELETION_SECONDS: u32 = 1;
 #[derive(Default)]
 pub(super) struct Batch {
     bytes: Vec<u8>,
-    /// The id by which the store recognises a repeated write. It goes on the first message.
-    id: Option<String>,
+    /// Header lines for the first message.
+    conditions: String,
     subject: String,
     headers: String,
 }
@@ -44,11 +45,9 @@ impl Batch {
         self.subject.clear();
         self.subject.extend([prefix, name]);
         self.headers.clear();
-        if !headers.is_empty() || seconds > 0 || self.id.is_some() {
-            self.headers.extend(["NATS/1.0\r\n", headers]);
-            if let Some(id) = self.id.take() {
-                _ = write!(self.headers, "Nats-Msg-Id: {id}\r\n");
-            }
+        if !headers.is_empty() || seconds > 0 || !self.conditions.is_empty() {
+            self.headers.extend(["NATS/1.0\r\n", headers, &self.conditions]);
+            self.conditions.clear();
             if seconds > 0 {
                 _ = write!(self.headers, "Nats-TTL: {seconds}\r\n");
             }
@@ -187,13 +186,17 @@ impl MqttClient {
         {
             return;
         }
+        let is_lost = self.session.as_ref().is_some_and(|own| own.is_lost);
         let (mut end, mut bytes) = (first, 0);
         while end < self.pipeline.steps.len().min(first + WRITE_STEPS_MAX) {
             bytes += self.pipeline.steps[end].bytes() / 2;
             if bytes > WRITE_BYTES_MAX && end > first {
                 break;
             }
-            if matches!(
+            if is_lost && matches!(self.pipeline.steps[end], Step::Publish(Accepted { id: 1.., .. })) {
+                // The client sends it again on the connection that has the session.
+                self.change_step(end, bus, |_, step| *step = Step::Cancelled);
+            } else if matches!(
                 self.pipeline.steps[end],
                 Step::Release(_) | Step::Publish(Accepted { qos: Qos::ExactlyOnce, id: 1.., .. })
             ) {
@@ -211,8 +214,7 @@ impl MqttClient {
         let has_record = is_dirty(self);
         let mut batch = Batch::default();
         if !has_record && bus.sinks.links.channels.node.is_some() {
-            let serial = self.next_serial();
-            batch.id = Some(format!("{:x}.{:x}.{serial}", self.claim_token, self.nonce));
+            batch.conditions = self.cluster_conditions();
         }
         self.add_messages(first..end, &mut batch);
         let record = has_record.then(|| self.add_record(&mut batch, turn));
@@ -223,6 +225,18 @@ impl MqttClient {
             self.pipeline.writing = Some(Writing { steps: end - first, has_record });
             self.ask(StoreRequest::Write { batch: batch.bytes, record }, bus);
         }
+    }
+
+    /// The store recognises a repeated write by its id. It refuses a write from a node that has not heard of
+    /// a takeover, which would follow the client's later messages.
+    fn cluster_conditions(&mut self) -> String {
+        let serial = self.next_serial();
+        let mut lines = format!("Nats-Msg-Id: {:x}.{:x}.{serial}\r\n", self.claim_token, self.nonce);
+        if let Some(session) = self.session.as_ref().filter(|own| !own.is_lost) {
+            _ = write!(lines, "{EXPECTED_SEQUENCE}: {}\r\n", session.sequence);
+            _ = write!(lines, "{EXPECTED_SEQUENCE}-Subject: {RECORDS}{}\r\n", session.key);
+        }
+        lines
     }
 
     fn add_messages(&self, range: std::ops::Range<usize>, batch: &mut Batch) {

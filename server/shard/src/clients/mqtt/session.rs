@@ -1,7 +1,7 @@
 //! Loads, changes and saves a persistent session.
 
 use super::client::{MqttClient, Phase, after_seconds, unix_millis};
-use super::pipeline::Batch;
+use super::pipeline::{Batch, EXPECTED_SEQUENCE};
 use super::record::{self, Closed, OWN_SEQUENCE, Record, StoredSubscription, group_key, session_key};
 use super::state::{Defining, Queue, Session};
 use crate::base::ids::Nanos;
@@ -208,9 +208,11 @@ impl MqttClient {
         self.set_has_session(false);
     }
 
-    /// Handles a write that another connection has forestalled.
+    /// Handles a write or a change of the consumer that another connection has forestalled.
     pub(super) fn on_conflict(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        self.pipeline.writing = None;
+        if self.defining.take_if(|own| matches!(own, Defining::Session(_))).is_none() {
+            self.pipeline.writing = None;
+        }
         if let Some(login) = self
             .login
             .as_mut()
@@ -223,7 +225,7 @@ impl MqttClient {
             session.is_lost = true;
         }
         if bus.sinks.delivery.is_open(self.sender.id) {
-            self.end_as_taken_over(bus, turn);
+            self.end_as_taken_over("the stored session was taken over or deleted", bus, turn);
         }
     }
 
@@ -249,8 +251,9 @@ impl MqttClient {
             return;
         };
         let (key, patterns, must_exist) = (session.key.clone(), session.wanted.clone(), session.has_queued);
+        let record_sequence = Some(session.sequence);
         self.defining = Some(Defining::Session(patterns.clone()));
-        self.ask(StoreRequest::Define { key, patterns, must_exist }, bus);
+        self.ask(StoreRequest::Define { key, patterns, must_exist, record_sequence }, bus);
     }
 
     /// Adds the record to a write, on condition that no other connection has written it.
@@ -293,7 +296,7 @@ impl MqttClient {
         for group in std::mem::take(&mut session.left_groups) {
             batch.replace((RECORDS, &format!("{group}.{}", session.key)), "", 0, b"");
         }
-        let condition = format!("Nats-Expected-Last-Subject-Sequence: {}\r\n", session.sequence);
+        let condition = format!("{EXPECTED_SEQUENCE}: {}\r\n", session.sequence);
         batch.replace((RECORDS, &session.key), &condition, seconds, &bytes);
         turn.charge(8 + session.record.subscriptions.len() + steps_of(bytes.len()));
         session.is_dirty = false;

@@ -74,7 +74,7 @@ impl MqttClient {
         let Some(member) = self.members.iter().find(|member| !member.is_defined) else { return };
         let (key, patterns) = (member.key.clone(), member.filter.patterns().map(str::to_owned).collect());
         self.defining = Some(Defining::Member(member.number));
-        self.ask(StoreRequest::Define { key, patterns, must_exist: false }, bus);
+        self.ask(StoreRequest::Define { key, patterns, must_exist: false, record_sequence: None }, bus);
     }
 
     pub(super) fn on_group_event(

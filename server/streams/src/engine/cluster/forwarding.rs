@@ -130,6 +130,9 @@ impl Engine {
         message: Message<'_>,
         turn: &mut Turn<'_>,
     ) {
+        if is_for_former_shard(&message, node, turn) {
+            return;
+        }
         let served_tenure = self.tenure(group);
         let id = self.cluster.homes.id(group);
         match (message, served_tenure) {
@@ -163,4 +166,21 @@ impl Engine {
             }
         }
     }
+}
+
+/// Whether a request comes back to this node from an earlier run, which had more shards.
+fn is_for_former_shard(message: &Message<'_>, sender: NodeId, turn: &Turn<'_>) -> bool {
+    let own = turn.common.network.node;
+    let (request, origin) = match message {
+        Message::Request(_, request) => (request, sender),
+        Message::Returned(_, request) => (request, own),
+        _ => return false,
+    };
+    let client = match request {
+        Request::Publish(input) | Request::Direct(input) => input.client,
+        Request::Call(call, _) => call.reply.client,
+        _ => return false,
+    };
+    client.requester.shard >= turn.common.shards
+        && client.ingress.map_or(origin, |ingress| ingress.node) == own
 }

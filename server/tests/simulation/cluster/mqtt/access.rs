@@ -1,14 +1,15 @@
 //! Accounts and permissions.
 
 use super::device::{Device, Site, VERSIONS, v5};
-use crate::simulation::cluster::world::{SECOND, World, accounts, denying, publish};
+use crate::simulation::cluster::world::{SECOND, World, accounts, denying, hub, publish};
 use ringbolt_protocol::mqtt::AckKind;
+use ringbolt_protocol::mqtt::properties::{Value, WILL_DELAY};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 use ringbolt_shard::auth::{AccountLink, Credential, LinkKind, Mapping, Permissions, Secret, User};
 use ringbolt_streams::AccountLimits;
 
 /// The accounts A and B. The user `limited` of A may not use `t.secret`.
-fn with_users(world: &mut World) {
+pub fn with_users(world: &mut World) {
     world.access = accounts(&["A", "B"]);
     (0..3).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
     let rules = || denying("t.secret");
@@ -75,6 +76,26 @@ fn a_denied_publish_or_will_reaches_nobody_and_is_not_retained() {
 }
 
 #[test]
+fn a_delayed_will_obeys_the_permissions_of_the_time_of_its_publication() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, with_users) {
+        let world = &mut world;
+        let mut watcher = Device::connect(world, v5("").as_user("A", "p"));
+        watcher.listen(world, "door", 1);
+        for user in ["A", "limited"] {
+            let will = Message::new("door", user, 1).with(WILL_DELAY, Value::Long(5));
+            let device = Device::connect(world, v5(user).persistent(60).as_user(user, "p").with_will(will));
+            world.close(device.socket);
+        }
+        world.run(SECOND);
+        let mut access = accounts(&["A", "B"]);
+        (0..3).for_each(|account| access.allow_streams(account, Some(AccountLimits::NONE)));
+        world.reload(0, &access, &hub(0));
+        world.run(10 * SECOND);
+        watcher.expect(world, "A");
+    }
+}
+
+#[test]
 fn accounts_have_their_own_client_ids_sessions_and_retained_messages() {
     let prepare = |world: &mut World| {
         with_users(world);
@@ -112,6 +133,7 @@ fn a_nats_client_neither_sees_nor_forges_the_traffic_of_the_store() {
             ("r.t", ""),
             ("batch", "Nats-Batch-Id: packed"),
             ("$MQTT.claim", ""),
+            ("$MQTT.ringbolt.store", "Nats-Rollup: all"),
             ("t", &*mark),
         ];
         forged.iter().for_each(|(subject, header)| world.say(spy, &publish(subject, header, subject)));

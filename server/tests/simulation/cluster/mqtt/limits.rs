@@ -129,6 +129,50 @@ fn a_full_store_acknowledges_nothing_more_and_a_session_can_empty_it() {
 }
 
 #[test]
+fn a_full_store_takes_the_acknowledgements_of_qos_2_and_deletions_of_retained_messages() {
+    for max_bytes_required in [false, true] {
+        let limited = |world: &mut World| {
+            let limits = AccountLimits { max_storage: 200_000, max_bytes_required, ..AccountLimits::NONE };
+            world.access.allow_streams(0, Some(limits));
+        };
+        for (_, mut world) in Site::worlds(&Site::STORING, 1, limited) {
+            let world = &mut world;
+            let mut device = Device::connect(world, v5("d").persistent(3600));
+            device.listen(world, "t", 2);
+            device.send(world, Message::new("r", "kept", 1).retained());
+            device.leave(world);
+            let (mut publisher, mut acknowledged) = (Device::connect(world, v5("")), 0);
+            while publisher.answers.is_empty() {
+                assert!(acknowledged < 5000, "the limit does not apply");
+                publisher.publish(Message::new("t", "x", 2));
+                publisher.until(world, "answer", |own, _| own.in_flight() == 0 || !own.answers.is_empty());
+                acknowledged += 1 - publisher.in_flight();
+            }
+            let mut cleaner = Device::connect(world, v5(""));
+            cleaner.send(world, Message::new("r", "", 0).retained());
+            cleaner.listen(world, "r", 1);
+            cleaner.expect(world, "");
+            assert!(device.resume(world));
+            device.exactly(world, acknowledged);
+            device.finish(world);
+            world.run(2 * SECOND);
+            device.send(world, Message::new("t", "room", 2));
+            device.expect(world, "room");
+        }
+    }
+}
+
+#[test]
+fn a_stream_of_all_subjects_with_one_token_leaves_room_for_the_store() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| {}) {
+        let world = &mut world;
+        let created = world.call((0, ""), "$JS.API.STREAM.CREATE.S", r#"{"name":"S","subjects":["*"]}"#);
+        assert_eq!(created["config"]["name"], "S");
+        assert_eq!(Device::connect(world, v5("d").persistent(60)).listen(world, "t", 1), 1);
+    }
+}
+
+#[test]
 fn every_packet_id_of_qos_2_may_be_open_at_once() {
     for (_, mut world) in Site::worlds(&[Site::Single], 1, |world| world.events_per_check = 1024) {
         let world = &mut world;

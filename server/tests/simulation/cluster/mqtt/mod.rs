@@ -6,3 +6,4 @@ mod faults;
 mod limits;
 mod messages;
 mod sessions;
+mod takeovers;
