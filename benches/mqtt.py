@@ -149,4 +149,4 @@ def measure(options: argparse.Namespace, folder: Path) -> bool:
     note += f" A dash is a run that failed or took more than {PATIENCE_SECONDS} s."
     (folder / "figures.json").write_text(json.dumps({"figures": figures, "notes": [note]}))
     counts = [sum(map(len, figures[system].values())) for system in SYSTEMS if system.startswith("ringbolt")]
-    return min(counts) == 2 * len(WORKLOADS) * options.rounds + 3
+    return bool(min(counts) == 2 * len(WORKLOADS) * options.rounds + 3)

@@ -127,7 +127,7 @@ impl Probe {
                 };
                 match incoming {
                     Incoming::Message(message) | Incoming::Unacknowledged(_, message) => {
-                        hear(message.subscription, message.payload)
+                        hear(message.subscription, message.payload);
                     }
                     Incoming::Batch(round, messages) => messages.payloads().for_each(|one| hear(round, one)),
                     Incoming::InForce => is_confirmed = true,

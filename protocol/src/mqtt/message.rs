@@ -11,7 +11,6 @@ use super::topic::hex_byte;
 use super::wire::text;
 use crate::decimal;
 use crate::headers::{self, MQTT_STORED, VERSION_LINE};
-use std::io::Write;
 
 /// The QoS, as in nats-server.
 const QOS: &str = "Nmqtt-Pub";
@@ -76,12 +75,13 @@ pub fn write_block(publish: &Publish<'_>, unix_millis: u64, out: &mut Vec<u8>) {
             (PAYLOAD_FORMAT, Value::Flag(format)) => headers::put(FORMAT, &[b'0' + format], out),
             // Mosquitto and some clients take 0 for no expiry.
             (MESSAGE_EXPIRY, Value::Long(seconds @ 1..)) => {
-                _ = write!(out, "{EXPIRES}: {}\r\n", unix_millis + 1000 * u64::from(seconds));
+                let expires = unix_millis + 1000 * u64::from(seconds);
+                headers::put(EXPIRES, expires.to_string().as_bytes(), out);
             }
             (CONTENT_TYPE, Value::Text(text)) => headers::put(TYPE, &escaped(text.as_bytes(), b""), out),
             (CORRELATION_DATA, Value::Binary(bytes)) => headers::put(CORRELATION, &escaped(bytes, b""), out),
             (_, Value::Pair(name, value)) if is_header(name, value) => {
-                headers::put(name, value.as_bytes(), out)
+                headers::put(name, value.as_bytes(), out);
             }
             (_, Value::Pair(name, value)) => {
                 let parts = [escaped(name.as_bytes(), b"="), escaped(value.as_bytes(), b"")];
@@ -146,7 +146,8 @@ fn escaped(bytes: &[u8], also: &[u8]) -> Vec<u8> {
         if byte.is_ascii_graphic() && byte != b'%' && !also.contains(&byte) {
             out.push(byte);
         } else {
-            _ = write!(out, "%{byte:02X}");
+            out.push(b'%');
+            out.extend([byte >> 4, byte & 15].map(|digit| b"0123456789ABCDEF"[usize::from(digit)]));
         }
     }
     out

@@ -14,8 +14,9 @@ mod wire;
 
 use serde::{Deserialize, Serialize};
 
+const VARINT_MAX: usize = (1 << 28) - 1;
 /// The largest packet that the format can express.
-pub const PACKET_BYTES_MAX: usize = 5 + wire::VARINT_MAX;
+pub const PACKET_BYTES_MAX: usize = 5 + VARINT_MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {

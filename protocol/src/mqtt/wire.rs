@@ -1,8 +1,6 @@
 //! The data types of which packets consist.
 
-use super::Violation;
-
-pub const VARINT_MAX: usize = (1 << 28) - 1;
+use super::{VARINT_MAX, Violation};
 
 const TRUNCATED: Violation = Violation::malformed("the packet ends within a field");
 

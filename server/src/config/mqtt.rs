@@ -1,8 +1,8 @@
 //! Reads the settings of the MQTT listener.
 
 use super::parse::{Reader, parse_duration};
+use super::values::Mqtt;
 use ringbolt_shard::limits::mqtt::{IN_FLIGHT_MAX, MqttLimits};
-use std::net::SocketAddr;
 
 /// Whether clients may publish with QoS 2, and subscribe with it.
 const QOS2: &[(&str, (bool, bool))] = &[
@@ -11,13 +11,6 @@ const QOS2: &[(&str, (bool, bool))] = &[
     ("publish", (true, false)),
     ("subscribe", (false, true)),
 ];
-
-/// Checked settings of the MQTT listener.
-#[derive(Clone, Default, Debug)]
-pub struct Mqtt {
-    pub address: Option<SocketAddr>,
-    pub limits: MqttLimits,
-}
 
 impl Reader<'_> {
     pub(super) fn mqtt(&mut self) -> Mqtt {

@@ -6,6 +6,7 @@ use crate::capture::Payloads;
 use ringbolt_protocol::websocket::upgrade::Rules;
 use ringbolt_shard::TurnLength;
 use ringbolt_shard::auth::Access;
+use ringbolt_shard::limits::mqtt::MqttLimits;
 use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::limits::{Shares, SlowConsumerPolicy};
 use std::collections::BTreeMap;
@@ -14,6 +15,13 @@ use std::path::PathBuf;
 
 /// The log filter target for the protocol traffic from and to clients.
 pub const TRACED: &str = "clients";
+
+/// Checked settings of the MQTT listener.
+#[derive(Clone, Default, Debug)]
+pub struct Mqtt {
+    pub address: Option<SocketAddr>,
+    pub limits: MqttLimits,
+}
 
 /// How a shard waits for work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +61,7 @@ pub struct Config {
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
     pub websocket: Option<WebSocket>,
-    pub mqtt: super::mqtt::Mqtt,
+    pub mqtt: Mqtt,
     pub links: super::links::Links,
     /// The TLS config of each listener that uses TLS.
     pub tls: BTreeMap<Listener, TlsSettings>,

@@ -70,7 +70,7 @@ fn stalled_clients_subscribe_to_all_of_many_retained_messages() {
     with_listener("50 MQTT clients ask for 200000 retained messages", |_, address| {
         let mut publisher = Mqtt::connect(address, v5(""));
         (0..200_000).for_each(|number| {
-            publisher.publish(Message::new(&format!("r/{number}"), "value", 0).retained())
+            publisher.publish(Message::new(&format!("r/{number}"), "value", 0).retained());
         });
         publisher.finish();
         let mut clients = [(); 50].map(|()| Mqtt::connect(address, v5("")));

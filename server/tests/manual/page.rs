@@ -94,6 +94,11 @@ fn free_port() -> u32 {
 /// Moves the default listeners to free ports, both in the page and in the server's environment.
 fn use_free_ports(text: &str, shell: &mut Command) -> String {
     let mut text = text.replace(":8080", &format!(":{}", free_port()));
+    let mqtt = free_port();
+    text = text.replace(":1883", &format!(":{mqtt}"));
+    for program in ["mosquitto_pub", "mosquitto_sub", "mosquitto_rr"] {
+        text = text.replace(&format!("{program} -"), &format!("{program} -p {mqtt} -"));
+    }
     for key in ["nats", "native", "admin"] {
         let setting = Setting::find(key).expect("a listener setting");
         let (host, default) = setting.default.split_once(':').expect("a default");

@@ -149,7 +149,7 @@ impl<'a> Players<'a> {
             }
             (Step::Close { is_normal }, _) => client.take().expect("it is online").close(is_normal),
             (Step::Subscribe(filter, options, properties), Some(own)) => {
-                own.subscribe(&filter, options, &properties)
+                own.subscribe(&filter, options, &properties);
             }
             (Step::Unsubscribe(filter), Some(own)) => own.unsubscribe(&filter),
             (Step::Publish(message), Some(own)) => own.publish(message),

@@ -46,6 +46,7 @@ use discarded::Discarded;
 use expired::drop_expired;
 use latency::Latency;
 use memory_pressure::MemoryPressure;
+use mqtt_output::MqttScratch;
 use receiver::{Receiver, Receivers};
 use ringbolt_protocol::native::control::{Control, encode_control};
 use ringbolt_protocol::nats::Span;
@@ -57,7 +58,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use subscription::SubscriptionTable;
 use throttle::Throttles;
-use write_mqtt::MqttScratch;
 
 /// Limit on the passes that drop expired messages to fit a new one.
 const EXPIRED_FOR_ROOM_MAX: usize = 64;

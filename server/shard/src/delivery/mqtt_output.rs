@@ -64,6 +64,13 @@ pub struct Flight {
     pub awaits: Awaits,
 }
 
+/// The buffers in which a packet's topic and properties are built.
+#[derive(Debug, Default)]
+pub(super) struct MqttScratch {
+    pub topic: Vec<u8>,
+    pub properties: Vec<u8>,
+}
+
 /// A live message that cannot be sent yet.
 #[derive(Debug)]
 pub(super) struct Waiting {

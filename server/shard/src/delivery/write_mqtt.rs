@@ -1,7 +1,7 @@
 //! Encodes PUBLISH packets for an MQTT client, within its limit on unacknowledged deliveries.
 
 use super::Delivery;
-use super::mqtt_output::{Awaits, Flight, MqttOutput, Origin, Waiting, stored_mark};
+use super::mqtt_output::{Awaits, Flight, MqttOutput, MqttScratch, Origin, Waiting, stored_mark};
 use super::run::COMMON_BYTES_MIN;
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::lanes::Lane;
@@ -49,13 +49,6 @@ pub enum Offered {
     Done,
     AwaitsAck,
     AwaitsOutbox,
-}
-
-/// The buffers in which a packet's topic and properties are built.
-#[derive(Debug, Default)]
-pub(super) struct MqttScratch {
-    topic: Vec<u8>,
-    properties: Vec<u8>,
 }
 
 impl MqttScratch {

@@ -8,23 +8,8 @@ use crate::bus::mqtt::store_requests::{GROUP_KEY, PullEvent, Settlement, StoreAn
 use crate::clients::Client;
 use crate::clients::mqtt::MqttClient;
 use crate::event::turn::{Turn, UNBOUNDED};
-use std::collections::BTreeMap;
 
 const TIMERS_PER_TURN: usize = 256;
-
-/// The clients whose connections are gone, but who still have writes to finish or a will to publish.
-#[derive(Debug, Default)]
-pub(super) struct Departed {
-    /// Each with the memory that it had when it left.
-    clients: BTreeMap<ConnectionId, (Box<MqttClient>, usize)>,
-    bytes: usize,
-}
-
-impl Departed {
-    pub fn own_bytes(&self) -> usize {
-        self.clients.values().map(|(client, _)| client.own_bytes()).sum()
-    }
-}
 
 impl ShardState {
     pub(super) fn serve_mqtt(&mut self, turn: &mut Turn<'_>) {

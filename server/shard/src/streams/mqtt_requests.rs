@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 const SECOND: u64 = 1_000_000_000;
 /// How long a pull waits for messages.
 pub const PULL_NANOS: u64 = 20 * SECOND;
+/// How long a pull waits that was widened for a large message. Another member may have taken that.
+const WIDENED_PULL_NANOS: u64 = SECOND / 10;
 /// The size of a pull and of a page. A larger message comes alone.
 pub const PULL_BYTES: usize = 256 << 10;
 const PAGE_MESSAGES: usize = 256;
@@ -101,8 +103,17 @@ pub fn read_retained(pattern: &str, from: u64) -> ApiRequest {
 }
 
 /// `bytes` is 0 for no limit.
-pub fn pull(&Pull { ref key, messages, rewinds, waits, .. }: &Pull, bytes: usize) -> ApiRequest {
-    let (start, expires) = (if rewinds { REWIND } else { "{" }, if waits { PULL_NANOS } else { 0 });
+pub fn pull(
+    &Pull { ref key, messages, rewinds, waits, .. }: &Pull,
+    bytes: usize,
+    is_widened: bool,
+) -> ApiRequest {
+    let start = if rewinds { REWIND } else { "{" };
+    let expires = match (waits, is_widened) {
+        (true, _) => PULL_NANOS,
+        (false, true) => WIDENED_PULL_NANOS,
+        (false, false) => 0,
+    };
     let body = format!(
         r#"{start}"batch":{messages},"max_bytes":{bytes},"expires":{expires},"no_wait":{}}}"#,
         !waits

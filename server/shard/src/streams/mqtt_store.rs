@@ -22,6 +22,9 @@ const CALLS_MAX: usize = 16;
 /// Limit on the reads and writes that are under way, each of which counts as at least `REQUEST_BYTES`.
 const BYTES_MAX: usize = 8 << 20;
 const REQUEST_BYTES: usize = 4 << 10;
+/// Limit on the widened pulls that are under way. Under memory pressure they fetch about 50 MB/s.
+const WIDENED_MAX: usize = 8;
+const PRESSED_NANOS_PER_BYTE: u64 = 20;
 
 /// What is sent next for a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,9 +67,7 @@ impl Entry {
     fn weight(&self) -> usize {
         match &self.request {
             StoreRequest::Write { batch, .. } => REQUEST_BYTES + batch.len(),
-            StoreRequest::Pull(_) if self.is_widened && self.bytes_max == 0 => 4 * PULL_BYTES,
-            StoreRequest::Pull(_) if self.is_widened => PULL_BYTES,
-            StoreRequest::Pull(pull) if pull.waits => 0,
+            StoreRequest::Pull(pull) if pull.waits || self.is_widened => 0,
             _ => REQUEST_BYTES,
         }
     }
@@ -82,12 +83,16 @@ pub enum Dispatch<'a> {
 pub struct MqttStore {
     waiting: VecDeque<Entry>,
     waiting_calls: VecDeque<Entry>,
+    waiting_widened: VecDeque<Entry>,
     /// The requests under way by ticket, with their timeouts.
     sent: BTreeMap<u64, (Nanos, Entry)>,
     timeouts: BTreeSet<(Nanos, u64)>,
     delayed: VecDeque<(Nanos, Entry)>,
     tickets: u64,
     calls: usize,
+    widened: usize,
+    /// Set while memory pressure allows no further widened pull.
+    widened_at: Option<Nanos>,
     bytes: usize,
 }
 
@@ -96,6 +101,11 @@ impl MqttStore {
     pub fn may_send(&self) -> bool {
         !self.waiting.is_empty() && self.bytes < BYTES_MAX
             || !self.waiting_calls.is_empty() && self.calls < CALLS_MAX
+            || self.may_send_widened()
+    }
+
+    fn may_send_widened(&self) -> bool {
+        !self.waiting_widened.is_empty() && self.widened < WIDENED_MAX && self.widened_at.is_none()
     }
 
     #[inline]
@@ -105,12 +115,14 @@ impl MqttStore {
             .map(|&(at, _)| at)
             .into_iter()
             .chain(self.delayed.front().map(|&(at, _)| at))
+            .chain(self.widened_at)
             .min()
     }
 
     /// Handles one output, timeout or new request. Returns false if there is none.
     pub fn receive(&mut self, host: &mut ShardHost<'_, '_>) -> bool {
         let now = host.turn.now;
+        self.widened_at.take_if(|at| *at <= now);
         if let Some((ticket, output)) = host.state.mqtt_outputs.pop_front() {
             self.on_output(ticket, output, host);
         } else if let Some(&(_, ticket)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
@@ -142,13 +154,18 @@ impl MqttStore {
     }
 
     fn queue(&mut self, entry: Entry) {
-        if entry.is_call() { &mut self.waiting_calls } else { &mut self.waiting }.push_back(entry);
+        match (entry.is_call(), entry.is_widened) {
+            (true, _) => self.waiting_calls.push_back(entry),
+            (false, true) => self.waiting_widened.push_back(entry),
+            (false, false) => self.waiting.push_back(entry),
+        }
     }
 
     fn take(&mut self, ticket: u64) -> Option<Entry> {
         let (at, entry) = self.sent.remove(&ticket)?;
         self.timeouts.remove(&(at, ticket));
         self.calls -= usize::from(entry.is_call());
+        self.widened -= usize::from(entry.is_widened);
         self.bytes -= entry.weight();
         Some(entry)
     }
@@ -161,7 +178,9 @@ impl MqttStore {
         host: &mut ShardHost<'_, '_>,
     ) -> Option<(u64, AccountId, Dispatch<'_>)> {
         let call = (self.calls < CALLS_MAX).then(|| self.waiting_calls.pop_front()).flatten();
-        let mut entry = call.or_else(|| (self.bytes < BYTES_MAX).then(|| self.waiting.pop_front())?)?;
+        let mut entry = call
+            .or_else(|| self.may_send_widened().then(|| self.waiting_widened.pop_front())?)
+            .or_else(|| (self.bytes < BYTES_MAX).then(|| self.waiting.pop_front())?)?;
         let (account, now) = (entry.account, host.turn.now);
         host.turn.charge(MEMBER_STEPS);
         let stream =
@@ -179,14 +198,12 @@ impl MqttStore {
             self.queue(Entry { stage: Stage::Own, ..entry });
             return None;
         }
-        if entry.is_widened && host.bus.sinks.delivery.pressure.is_throttling() {
-            self.delayed.push_back((Nanos(now.0 + RETRY_NANOS), entry));
-            return None;
-        }
         if !entry.is_widened {
             // One message may go to all sessions at once, and each gets its own copy.
             let share = host.bus.limits().memory_bytes_max / 32 / (self.sent.len() + 1);
             entry.bytes_max = share.clamp(REQUEST_BYTES, PULL_BYTES);
+        } else if host.bus.sinks.delivery.pressure.is_throttling() {
+            self.widened_at = Some(Nanos(now.0 + REQUEST_BYTES as u64 * PRESSED_NANOS_PER_BYTE));
         }
         let limits = &host.bus.limits().mqtt;
         let mut timeout = streams.node_id().map_or(limits.store_timeout_nanos, |_| CLUSTER_TIMEOUT_NANOS);
@@ -204,7 +221,7 @@ impl MqttStore {
             }
             (_, StoreRequest::Pull(pull)) => {
                 timeout += if pull.waits { PULL_NANOS } else { 0 };
-                Some(requests::pull(pull, entry.bytes_max))
+                Some(requests::pull(pull, entry.bytes_max, entry.is_widened))
             }
             (_, StoreRequest::Write { .. } | StoreRequest::Settle(..)) => None,
         };
@@ -214,6 +231,7 @@ impl MqttStore {
         }
         self.tickets += 1;
         self.calls += usize::from(entry.is_call());
+        self.widened += usize::from(entry.is_widened);
         self.bytes += entry.weight();
         let at = Nanos(now.0 + timeout);
         self.timeouts.insert((at, self.tickets));
@@ -263,10 +281,14 @@ impl MqttStore {
         let last = entry.page.messages.back().map_or(0, |last| last.sequence);
         match output {
             StoreOutput::Stored { delivery, previous } if is_page && previous == last => {
-                entry.page.messages.push_back(delivery)
+                entry.page.messages.push_back(delivery);
             }
             StoreOutput::Delivery { delivery, delivery_number, pending, is_repeated, size } => {
                 pulled(entry, PullEvent::Message { delivery, delivery_number, pending, is_repeated }, host);
+                if entry.is_widened && host.bus.sinks.delivery.pressure.is_throttling() {
+                    let from = self.widened_at.unwrap_or(host.turn.now);
+                    self.widened_at = Some(Nanos(from.0 + size as u64 * PRESSED_NANOS_PER_BYTE));
+                }
                 entry.pulled = (entry.pulled.0 + 1, entry.pulled.1 + size);
                 let has_all =
                     matches!(&entry.request, StoreRequest::Pull(pull) if pull.messages == entry.pulled.0);

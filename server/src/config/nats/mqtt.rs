@@ -60,7 +60,7 @@ fn store_option(key: &str, entry: &Entry, context: &mut Context<'_>) {
         },
         "js_api_timeout" | "api_timeout" => time_to("mqtt_store_timeout", entry, context),
         "consumer_inactive_threshold" | "consumer_auto_cleanup" => {
-            time_to("mqtt_session_expiry_max", entry, context)
+            time_to("mqtt_session_expiry_max", entry, context);
         }
         "ack_wait" | "ackwait" => {
             context.seconds(node);

@@ -24,6 +24,9 @@ pub const QUEUED_MAX: &str = "ringbolt.queued_max";
 /// body of a deletion is that sequence too.
 pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
 
+/// The header of a record with new subscriptions, which a full store refuses.
+pub const GROWS: &str = "Ringbolt-Grows";
+
 /// The subject and headers of a publish whose payload is a whole atomic batch. No client can reach that
 /// subject, and an older version refuses these headers.
 pub const BATCH: &str = "batch";

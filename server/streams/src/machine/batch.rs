@@ -9,6 +9,7 @@ use crate::base::error::{Error, Result, refuse};
 use crate::base::mqtt_protocol;
 use crate::base::time::SECOND;
 use crate::config::stream::Discard;
+use ringbolt_protocol::headers;
 use std::ops::Bound;
 use std::task::{Poll, ready};
 
@@ -127,12 +128,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether a message deletes MQTT state, or replaces a session's record. A full store takes it, because
-    /// no client could empty the store otherwise.
-    pub fn is_mqtt_upkeep(&self, Message { subject, payload, .. }: Message<'_>) -> bool {
-        self.config.name == mqtt_protocol::STREAM
-            && (payload.is_empty()
-                || subject.starts_with(mqtt_protocol::RECORDS) && self.subject_message_count(subject) > 0)
+    /// Whether a message deletes MQTT state, or notes a session's progress. A full store takes it, because no
+    /// client could empty the store otherwise.
+    pub fn is_mqtt_upkeep(&self, Message { subject, headers: block, payload }: Message<'_>) -> bool {
+        let notes_progress = || {
+            subject.starts_with(mqtt_protocol::RECORDS)
+                && self.subject_message_count(subject) > 0
+                && headers::find(block, mqtt_protocol::GROWS).is_none()
+        };
+        self.config.name == mqtt_protocol::STREAM && (payload.is_empty() || notes_progress())
     }
 
     /// Stores a message of a fast batch. When a message is refused, later ones may be in the log already, so

@@ -32,7 +32,9 @@ impl Stream {
         let Some(key) = self.machine.consumers.find(name) else { return false };
         let consumer = &self.machine.consumers.all[key];
         let is_logged = consumer.is_logged && self.is_on_disk();
-        let takes_acks = consumer.config.ack_policy != AckPolicy::None;
+        // Many users may publish to all ack subjects, which would let them read and delete MQTT sessions.
+        let takes_acks = consumer.config.ack_policy != AckPolicy::None
+            && (!self.is_mqtt() || turn.is_internal(input.client));
         match target.kind {
             RequestKind::Acknowledge(delivery) if takes_acks => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
@@ -75,7 +77,8 @@ impl Stream {
     ) -> bool {
         let consumers = &self.machine.consumers;
         let Some(key) = consumers.find(name).filter(|_| !self.machine.is_restoring) else { return false };
-        if consumers.all[key].config.ack_policy == AckPolicy::None || consumers.all[key].has_lanes() {
+        let consumer = &consumers.all[key];
+        if consumer.config.ack_policy == AckPolicy::None || consumer.has_lanes() || self.is_mqtt() {
             return false;
         }
         self.with_consumer(key, |consumer, origin| {

@@ -110,6 +110,7 @@ pub struct World {
     pub rates: Rates,
     pub mqtt: MqttLimits,
     pub memory_bytes_max: usize,
+    pub payload_bytes_max: usize,
     dice: Random,
     clients: BTreeMap<Socket, NatsClient>,
 }
@@ -126,6 +127,7 @@ impl World {
             rates: Rates::default(),
             mqtt: MqttLimits::default(),
             memory_bytes_max: 1 << 30,
+            payload_bytes_max: small_limits(1).payload_bytes_max,
             dice,
             clients: BTreeMap::new(),
         }
@@ -155,6 +157,7 @@ impl World {
             rates: self.rates.clone(),
             mqtt: self.mqtt.clone(),
             memory_bytes_max: self.memory_bytes_max,
+            payload_bytes_max: self.payload_bytes_max,
             connections_max: 1024,
             subscriptions_max: 1024,
             outbox_bytes_max: 256 << 10,

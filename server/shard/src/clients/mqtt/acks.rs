@@ -86,7 +86,7 @@ impl MqttClient {
                 self.finish(origin, bus);
             }
             Some(Flight { origin, awaits: Awaits::SavedCompletion }) => {
-                self.set_flight(id, origin, None, bus)
+                self.set_flight(id, origin, None, bus);
             }
             _ => {}
         }

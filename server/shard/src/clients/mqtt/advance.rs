@@ -48,7 +48,7 @@ impl MqttClient {
                 self.on_queue_missing(bus, turn);
             }
             StoreAnswer::Pulled(key, serial, event) if key.starts_with(GROUP_KEY) => {
-                self.on_group_event(key, serial, event, bus, turn)
+                self.on_group_event(key, serial, event, bus, turn);
             }
             StoreAnswer::Pulled(_, serial, event) => {
                 if let Some(session) = &mut self.session {

@@ -16,6 +16,7 @@ use crate::router::subjects::SubjectId;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Version, encode};
 use std::rc::Rc;
 
+pub(super) const ALIASES_MAX: u16 = 64;
 /// Fixed memory per connection, for input and output.
 const CONNECTION_BYTES: usize =
     size_of::<Receiver>() + size_of::<MqttClient>() + size_of::<MqttOutput>() + 160;

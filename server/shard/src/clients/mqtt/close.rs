@@ -65,7 +65,7 @@ impl MqttClient {
         match (self.phase, why.reason) {
             (_, Reason::SUCCESS) => {}
             (Phase::Online, code) if self.version == Version::V5 => {
-                encode::disconnect(disconnect_code(code), &details, &mut packet)
+                encode::disconnect(disconnect_code(code), &details, &mut packet);
             }
             (Phase::Online, _) => {}
             // The version of a client that has sent nothing is unknown.
@@ -122,7 +122,10 @@ impl MqttClient {
         let has_lost_access = self.sender.principal.is_dismissed
             && matches!(reason, CloseReason::Authorization | CloseReason::Revoked | CloseReason::Disowned);
         self.will.take_if(|_| !was_online || has_lost_access);
-        let due = after_seconds(self.will_delay_seconds(), turn);
+        // The will is published while the client's credentials are valid.
+        let expiry = self.sender.principal.expires().unwrap_or(u64::MAX);
+        let due = after_seconds(self.will_delay_seconds(), turn)
+            .min(Nanos(expiry.saturating_sub(bus.identity.unix_epoch_nanos)));
         if let Some(will) = &mut self.will {
             will.due.get_or_insert(due);
         }

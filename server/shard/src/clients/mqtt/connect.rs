@@ -1,7 +1,6 @@
 //! From CONNECT to CONNACK: the login, and the lookup of its session.
 
-use super::client::{Login, MqttClient, Phase, Will};
-use super::publish::ALIASES_MAX;
+use super::client::{ALIASES_MAX, Login, MqttClient, Phase, Will};
 use super::record::session_key;
 use crate::auth::{Access, ClientInfo, ConnectionType, Credential, Delegation};
 use crate::bus::Bus;

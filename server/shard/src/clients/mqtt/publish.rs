@@ -1,6 +1,6 @@
 //! PUBLISH from a client: aliases, permissions, headers, and runs, which are checked and matched once.
 
-use super::client::{MqttClient, unix_millis};
+use super::client::{ALIASES_MAX, MqttClient, Phase, unix_millis};
 use super::connect::{NO_QOS2, NO_RETAIN};
 use super::state::{Accepted, Step};
 use crate::base::ids::PublisherId;
@@ -23,7 +23,6 @@ use ringbolt_protocol::mqtt::properties::{MESSAGE_EXPIRY, RESPONSE_TOPIC, TOPIC_
 use ringbolt_protocol::mqtt::topic::subject_of;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Violation};
 
-pub(super) const ALIASES_MAX: u16 = 64;
 /// Space reserved for the header block of a message with few properties.
 const BLOCK_BYTES_TYPICAL: usize = 80;
 
@@ -173,6 +172,7 @@ impl MqttClient {
             id,
             is_queued,
             is_retained: retain,
+            is_will: self.phase == Phase::Closed,
             expiry_seconds: properties.number(MESSAGE_EXPIRY).unwrap_or(0),
         };
         Violation::new(Reason::BUSY, "too many messages wait for the store")

@@ -175,7 +175,7 @@ impl MqttClient {
             Packet::Unsubscribe(id, filters) => self.request_change(id, false, filters, bus, turn)?,
             Packet::Ping => self.push(Step::Ping, bus, turn),
             Packet::Disconnect(reason, expiry_seconds) => {
-                self.disconnect(reason, expiry_seconds, bus, turn)?
+                self.disconnect(reason, expiry_seconds, bus, turn)?;
             }
         }
         Ok(0)

@@ -13,7 +13,7 @@ use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::topic::Filter;
 use ringbolt_protocol::mqtt::{Qos, Reason, SubscriptionOptions, Violation};
 use ringbolt_protocol::subject::{covers, is_literal};
-use ringbolt_streams::mqtt_protocol::{QUEUED, RECORDS};
+use ringbolt_streams::mqtt_protocol::{GROWS, QUEUED, RECORDS};
 use std::collections::BTreeSet;
 
 /// The limits of a consumer's filters: their length, and that times the number of those with wildcards.
@@ -37,6 +37,7 @@ impl Session {
             record,
             sequence,
             is_dirty: true,
+            has_grown: false,
             is_lost: false,
             is_ending: false,
             has_new_lifetime: true,
@@ -78,7 +79,7 @@ impl Session {
                 from: OWN_SEQUENCE,
                 until: None,
             });
-            self.is_dirty = true;
+            (self.is_dirty, self.has_grown) = (true, true);
             self.has_new_lifetime |= filter.group.is_some();
             self.left_groups.retain(|key| filter.group.as_deref().map(group_key).as_ref() != Some(key));
         }
@@ -224,6 +225,7 @@ impl MqttClient {
         if let Some(session) = &mut self.session {
             session.is_lost = true;
         }
+        self.pipeline.forgo_retention();
         if bus.sinks.delivery.is_open(self.sender.id) {
             self.end_as_taken_over("the stored session was taken over or deleted", bus, turn);
         }
@@ -296,8 +298,11 @@ impl MqttClient {
         for group in std::mem::take(&mut session.left_groups) {
             batch.replace((RECORDS, &format!("{group}.{}", session.key)), "", 0, b"");
         }
-        let condition = format!("{EXPECTED_SEQUENCE}: {}\r\n", session.sequence);
-        batch.replace((RECORDS, &session.key), &condition, seconds, &bytes);
+        let mut headers = format!("{EXPECTED_SEQUENCE}: {}\r\n", session.sequence);
+        if std::mem::take(&mut session.has_grown) {
+            headers.extend([GROWS, ": 1\r\n"]);
+        }
+        batch.replace((RECORDS, &session.key), &headers, seconds, &bytes);
         turn.charge(8 + session.record.subscriptions.len() + steps_of(bytes.len()));
         session.is_dirty = false;
         session.saving = std::mem::take(&mut session.unsaved);

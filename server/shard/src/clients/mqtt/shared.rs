@@ -66,7 +66,7 @@ impl MqttClient {
 
     fn settle_held(&self, member: &Member, settlement: Settlement, bus: &mut Bus) {
         member.held().for_each(|sequence| {
-            self.ask(StoreRequest::Settle(member.key.clone(), sequence, settlement), bus)
+            self.ask(StoreRequest::Settle(member.key.clone(), sequence, settlement), bus);
         });
     }
 
@@ -95,7 +95,7 @@ impl MqttClient {
                 }
             }
             (None, PullEvent::Message { delivery, .. }) => {
-                self.ask(StoreRequest::Settle(key, delivery.sequence, Settlement::Returned), bus)
+                self.ask(StoreRequest::Settle(key, delivery.sequence, Settlement::Returned), bus);
             }
             (Some(member), PullEvent::Ended(end)) if member.pull == Some(serial) => {
                 member.pull = None;

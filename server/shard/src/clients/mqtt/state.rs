@@ -19,6 +19,17 @@ pub struct Pipeline {
     pub bytes: usize,
 }
 
+impl Pipeline {
+    /// Keeps the waiting messages from replacing those that a later connection has retained.
+    pub fn forgo_retention(&mut self) {
+        for step in self.steps.range_mut(self.done..) {
+            if let Step::Publish(message) = step {
+                message.is_retained &= message.is_will;
+            }
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Writing {
     /// The steps that it covers, which follow those that are done.
@@ -49,6 +60,7 @@ pub struct Accepted {
     pub id: u16,
     pub is_queued: bool,
     pub is_retained: bool,
+    pub is_will: bool,
     /// 0 if the message does not expire.
     pub expiry_seconds: u32,
 }
@@ -100,6 +112,8 @@ pub struct Session {
     /// The sequence of the stored record, on which the next write depends.
     pub sequence: u64,
     pub is_dirty: bool,
+    /// The record has subscriptions that the stored one lacks.
+    pub has_grown: bool,
     /// Another connection has the session, or the store has failed. Nothing more is written.
     pub is_lost: bool,
     /// The next write deletes the record.

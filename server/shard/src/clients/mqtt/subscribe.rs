@@ -238,16 +238,16 @@ impl MqttClient {
             if let Some(session) = &mut self.session {
                 turn.charge(session.record.subscriptions.len() / 8);
                 if change.is_subscribe {
-                    session.subscribe(filter, options)
+                    session.subscribe(filter, options);
                 } else {
-                    session.unsubscribe(filter)
+                    session.unsubscribe(filter);
                 }
                 session.is_dirty |= replays;
             }
             match &filter.group {
                 Some(_) if !change.is_subscribe => self.leave_group(filter, bus),
                 Some(group) if bus.may_store_mqtt(self.sender.account) => {
-                    self.join_group(filter, group, options)
+                    self.join_group(filter, group, options);
                 }
                 None if !change.is_subscribe => self.replays.cancel(&filter.pattern),
                 _ => {}
@@ -306,7 +306,10 @@ impl MqttClient {
         for own in active {
             match self.install(&own.filter, own.options, bus, turn) {
                 Ok(()) => {
-                    own.filter.group.iter().for_each(|group| self.join_group(&own.filter, group, own.options))
+                    own.filter
+                        .group
+                        .iter()
+                        .for_each(|group| self.join_group(&own.filter, group, own.options));
                 }
                 Err(DENIED) => self.session.iter_mut().for_each(|session| session.unsubscribe(&own.filter)),
                 Err(violation) => return Err(violation),

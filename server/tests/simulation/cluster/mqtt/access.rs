@@ -137,7 +137,10 @@ fn a_nats_client_neither_sees_nor_forges_the_traffic_of_the_store() {
             ("t", &*mark),
         ];
         forged.iter().for_each(|(subject, header)| world.say(spy, &publish(subject, header, subject)));
+        world.say(spy, &publish("$JS.ACK.$MQTT.keeper.1.0.0.0.0 stolen", "", "+NXT 10"));
         device.expect(world, "t");
+        let text = world.text(spy);
+        assert!(text.contains("Permissions Violation") && !text.contains("real"), "{text}");
         device.listen(world, "t", 1);
         device.expect(world, "real");
     }

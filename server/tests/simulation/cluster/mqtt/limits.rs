@@ -140,6 +140,7 @@ fn a_full_store_takes_the_acknowledgements_of_qos_2_and_deletions_of_retained_me
             let mut device = Device::connect(world, v5("d").persistent(3600));
             device.listen(world, "t", 2);
             device.send(world, Message::new("r", "kept", 1).retained());
+            let mut growing = Device::connect(world, v5("g").persistent(3600));
             device.leave(world);
             let (mut publisher, mut acknowledged) = (Device::connect(world, v5("")), 0);
             while publisher.answers.is_empty() {
@@ -152,6 +153,8 @@ fn a_full_store_takes_the_acknowledgements_of_qos_2_and_deletions_of_retained_me
             cleaner.send(world, Message::new("r", "", 0).retained());
             cleaner.listen(world, "r", 1);
             cleaner.expect(world, "");
+            growing.subscribe(&"grows".repeat(200), 0, &[]);
+            assert_eq!(growing.ending(world), Some(0x97));
             assert!(device.resume(world));
             device.exactly(world, acknowledged);
             device.finish(world);
@@ -159,6 +162,27 @@ fn a_full_store_takes_the_acknowledgements_of_qos_2_and_deletions_of_retained_me
             device.send(world, Message::new("t", "room", 2));
             device.expect(world, "room");
         }
+    }
+}
+
+#[test]
+fn messages_above_the_size_of_a_pull_reach_all_sessions_and_one_member() {
+    let limited =
+        |world: &mut World| (world.memory_bytes_max, world.payload_bytes_max) = (16 << 20, 64 << 10);
+    for (_, mut world) in Site::worlds(&Site::STORING, 2, limited) {
+        let world = &mut world;
+        let mut devices: Vec<Device> =
+            (0..40).map(|number| Device::connect(world, v5(&number.to_string()).persistent(600))).collect();
+        devices[..36].iter_mut().for_each(|device| _ = device.listen(world, "t", 1));
+        devices[36..].iter_mut().for_each(|device| _ = device.listen(world, "$share/g/t", 1));
+        let mut publisher = Device::connect(world, v5(""));
+        (0..5).for_each(|number| publisher.send(world, Message::new("t", &format!("{number:60000}"), 1)));
+        for _ in 0..300 {
+            devices.iter_mut().for_each(|device| device.exchange(world));
+            world.run(SECOND / 100);
+        }
+        assert!(devices[..36].iter().all(|device| device.messages.len() == 5));
+        assert_eq!(devices[36..].iter().map(|device| device.messages.len()).sum::<usize>(), 5);
     }
 }
 

@@ -44,7 +44,7 @@ fn a_node_that_missed_a_takeover_changes_neither_subscriptions_nor_retained_mess
         subscriber.listen(world, "base", 1);
         isolate(world, stale);
         subscriber.subscribe("old", 1, &[]);
-        publisher.publish(Message::new("state", "old", 1).retained());
+        publisher.publish(Message::new("state", "old", (world.seed % 2) as u8).retained());
         [&mut subscriber, &mut publisher].into_iter().for_each(|device| device.transfer(world));
         world.run(10 * MILLISECOND);
 
