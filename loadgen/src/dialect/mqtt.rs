@@ -83,7 +83,7 @@ pub(super) fn publish_head(message: &Outgoing<'_>, has_qos_1: bool, out: &mut Ve
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
-    let known = matches!(kind & 0xf0, CONNACK | PUBLISH | PUBACK | SUBACK | PINGRESP);
+    let known = kind & 0xf0 == PUBLISH || matches!(kind, CONNACK | PUBACK | SUBACK | PINGRESP);
     if !known {
         return Err(format!("unexpected MQTT packet type: {kind:#04x}"));
     }
