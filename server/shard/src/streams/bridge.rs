@@ -321,12 +321,18 @@ impl Dispatcher<'_, '_> {
         while self.host.turn.taken() <= steps / 2 && store.may_send() {
             let Some((ticket, account, request)) = store.next(self.streams, &mut self.host) else { continue };
             let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(ticket));
-            let reply = if ticket == 0 { "" } else { mqtt_protocol::INBOX };
+            let reply = match request {
+                Dispatch::SessionPull(_) => mqtt_protocol::SESSION_INBOX,
+                _ if ticket == 0 => "",
+                _ => mqtt_protocol::INBOX,
+            };
             let (target, subject, headers, payload) = match &request {
                 &Dispatch::Write(id, batch) => {
                     (StreamTarget::Stream(id), mqtt_protocol::BATCH, mqtt_protocol::BATCH_HEADERS, batch)
                 }
-                Dispatch::Api((subject, payload)) => (StreamTarget::Api, &**subject, &b""[..], &**payload),
+                Dispatch::Api((subject, payload)) | Dispatch::SessionPull((subject, payload)) => {
+                    (StreamTarget::Api, &**subject, &b""[..], &**payload)
+                }
             };
             self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
         }

@@ -416,7 +416,7 @@ impl Host for ShardHost<'_, '_> {
                 if to.subject.starts_with(GROUPS) {
                     return self.on_group_output(&output, asker.correlation_id);
                 }
-                if to.subject == mqtt_protocol::INBOX {
+                if to.subject.starts_with(mqtt_protocol::INBOX) {
                     return self
                         .state
                         .mqtt_outputs
@@ -508,7 +508,7 @@ impl Host for ShardHost<'_, '_> {
         match to.asker {
             Some(asker) if publisher_of(asker).connection == ADMINISTRATOR => {
                 let sinks = &self.bus.sinks;
-                if to.subject == mqtt_protocol::INBOX
+                if to.subject.starts_with(mqtt_protocol::INBOX)
                     && asker.shard != sinks.own
                     && sinks.mesh.is_half_full(asker.shard)
                 {

@@ -7,7 +7,7 @@ use super::mqtt_requests::{self as requests, ApiRequest, PULL_BYTES, PULL_NANOS,
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::mqtt::store_requests::{
-    FailedRequest, Failure, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest,
+    FailedRequest, Failure, GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest,
 };
 use crate::metrics::Counter;
 use ringbolt_streams::mqtt_protocol::STREAM;
@@ -22,9 +22,8 @@ const CALLS_MAX: usize = 16;
 /// Limit on the reads and writes that are under way, each of which counts as at least `REQUEST_BYTES`.
 const BYTES_MAX: usize = 8 << 20;
 const REQUEST_BYTES: usize = 4 << 10;
-/// Limit on the widened pulls that are under way. Under memory pressure they fetch about 50 MB/s.
+/// Limit on the widened pulls that are under way.
 const WIDENED_MAX: usize = 8;
-const PRESSED_NANOS_PER_BYTE: u64 = 20;
 
 /// What is sent next for a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,6 +76,7 @@ impl Entry {
 pub enum Dispatch<'a> {
     Write(StreamId, &'a [u8]),
     Api(ApiRequest),
+    SessionPull(ApiRequest),
 }
 
 #[derive(Debug, Default)]
@@ -202,8 +202,8 @@ impl MqttStore {
             // One message may go to all sessions at once, and each gets its own copy.
             let share = host.bus.limits().memory_bytes_max / 32 / (self.sent.len() + 1);
             entry.bytes_max = share.clamp(REQUEST_BYTES, PULL_BYTES);
-        } else if host.bus.sinks.delivery.pressure.is_throttling() {
-            self.widened_at = Some(Nanos(now.0 + REQUEST_BYTES as u64 * PRESSED_NANOS_PER_BYTE));
+        } else if let Some(pace) = widened_nanos_per_byte(host) {
+            self.widened_at = Some(Nanos(now.0 + REQUEST_BYTES as u64 * pace));
         }
         let limits = &host.bus.limits().mqtt;
         let mut timeout = streams.node_id().map_or(limits.store_timeout_nanos, |_| CLUSTER_TIMEOUT_NANOS);
@@ -237,6 +237,9 @@ impl MqttStore {
         self.timeouts.insert((at, self.tickets));
         let (_, entry) = self.sent.entry(self.tickets).or_insert((at, entry));
         let dispatch = match (request, &entry.request) {
+            (Some(request), StoreRequest::Pull(pull)) if pull.waits && !pull.key.starts_with(GROUP_KEY) => {
+                Dispatch::SessionPull(request)
+            }
             (Some(request), _) => Dispatch::Api(request),
             (None, StoreRequest::Write { batch, .. }) => {
                 host.turn.charge(steps_of(batch.len()));
@@ -285,9 +288,9 @@ impl MqttStore {
             }
             StoreOutput::Delivery { delivery, delivery_number, pending, is_repeated, size } => {
                 pulled(entry, PullEvent::Message { delivery, delivery_number, pending, is_repeated }, host);
-                if entry.is_widened && host.bus.sinks.delivery.pressure.is_throttling() {
+                if let Some(pace) = widened_nanos_per_byte(host).filter(|_| entry.is_widened) {
                     let from = self.widened_at.unwrap_or(host.turn.now);
-                    self.widened_at = Some(Nanos(from.0 + size as u64 * PRESSED_NANOS_PER_BYTE));
+                    self.widened_at = Some(Nanos(from.0 + size as u64 * pace));
                 }
                 entry.pulled = (entry.pulled.0 + 1, entry.pulled.1 + size);
                 let has_all =
@@ -393,6 +396,17 @@ impl MqttStore {
             _ => return fail(&entry, true, why, host),
         };
         reply(&entry, answer, host);
+    }
+}
+
+/// The pace of widened pulls while memory is short. They never stop, because the memory may be that of
+/// stalled clients, which are disconnected only when more is used.
+fn widened_nanos_per_byte(host: &ShardHost<'_, '_>) -> Option<u64> {
+    let delivery = &host.bus.sinks.delivery;
+    if delivery.outbox_bytes() > delivery.pressure.bytes_max() / 4 {
+        Some(200)
+    } else {
+        delivery.pressure.is_throttling().then_some(20)
     }
 }
 

@@ -36,8 +36,11 @@ pub const BATCH_HEADERS: &[u8] = b"NATS/1.0\r\nNats-Batch-Id: packed\r\n\r\n";
 /// consumer replies with a heartbeat first, whose numbers the deliveries continue.
 pub const REWIND: &str = r#"{"rewind":true,"#;
 
-/// The reply subject of all requests to the stream. Their correlation ids tell them apart.
+/// The reply subject of the requests to the stream. Their correlation ids tell them apart.
 pub const INBOX: &str = "$MQTT.inbox";
+/// That of a session's waiting pull. The leader keeps such a pull while its node seems to be down, because
+/// the node may only be stalled, and would not learn that the pull was dropped.
+pub const SESSION_INBOX: &str = "$MQTT.inbox.session";
 
 /// Appends a message to the payload of a [`BATCH`].
 pub fn pack(subject: &str, headers: &[u8], payload: &[u8], batch: &mut Vec<u8>) {

@@ -9,6 +9,7 @@ use crate::base::budget::Budget;
 use crate::base::error::{Error, Result};
 use crate::base::headers::put;
 use crate::base::json;
+use crate::base::mqtt_protocol;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::{BatchLimits, Settings};
 use crate::base::time::{Clock, Time};
@@ -205,7 +206,8 @@ impl Turn<'_> {
     fn reach_remote(&mut self, Ingress { node, interest_due }: Ingress, to: Address<'_>) -> Reach {
         let view = &self.common.network.view;
         if to.subject.is_empty() || view.is_down(node) {
-            return Reach::Nobody;
+            let is_kept = interest_due == 0 && to.subject == mqtt_protocol::SESSION_INBOX;
+            return if is_kept { Reach::Full } else { Reach::Nobody };
         }
         let is_open = view.is_reachable(node) && !self.host.is_congested(node);
         let interest =

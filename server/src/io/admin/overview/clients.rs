@@ -98,7 +98,8 @@ fn seconds(from: u64, to: u64) -> u64 {
 }
 
 fn describe(state: &AdminState, one: &ConnectionReport, now: u64) -> Value {
-    let (traffic, client) = (&one.traffic, format!("{} {} {}", one.kind(), one.lang, one.version));
+    let lang = if one.is_mqtt { String::new() } else { format!(" {}", one.lang) };
+    let (traffic, client) = (&one.traffic, format!("{}{lang} {}", one.kind(), one.version));
     json!({
         "cid": one.number, "name": one.name.as_str(), "pending_bytes": one.pending_bytes,
         "messages_in_per_second": traffic.messages_in, "messages_out_per_second": traffic.messages_out,

@@ -114,7 +114,7 @@ impl Engine {
     ) {
         // The server itself pulls for MQTT sessions, without a subscription.
         let pulls = matches!(&request, Request::Direct(input)
-            if !matches!(input.reply, "" | mqtt_protocol::INBOX)
+            if !matches!(input.reply, "" | mqtt_protocol::INBOX | mqtt_protocol::SESSION_INBOX)
                 && !matches!(request_kind(input), Some(RequestKind::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
         let client = match &mut request {

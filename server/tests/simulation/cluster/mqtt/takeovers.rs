@@ -62,6 +62,26 @@ fn a_node_that_missed_a_takeover_changes_neither_subscriptions_nor_retained_mess
 }
 
 #[test]
+fn a_session_gets_its_messages_soon_after_the_leader_hears_its_node_again() {
+    for (_, mut world) in Site::worlds(&[Site::Cluster], 2, |_| {}) {
+        let world = &mut world;
+        Device::connect(world, v5("")).send(world, Message::new("state", "first", 1).retained());
+        let leader = leader_of(&world.info((0, ""), "$MQTT"));
+        let mut publisher = Device::connect_to(world, leader, v5(""));
+        let mut device = Device::connect_to(world, (leader + 1) % 3, v5("d").persistent(600));
+        device.listen(world, "t", 1);
+        world.run(SECOND);
+        [1, 2].into_iter().for_each(|step| world.cut(device.host, (device.host + step) % 3));
+        world.run(3 * SECOND);
+        publisher.send(world, Message::new("t", "m", 1));
+        world.heal();
+        let start = world.now;
+        device.expect(world, "m");
+        assert!(world.now.since(start) < 5 * SECOND);
+    }
+}
+
+#[test]
 fn a_pull_of_an_earlier_run_of_a_node_reaches_no_client() {
     let prepare = |world: &mut World| {
         with_users(world);
