@@ -1,4 +1,4 @@
-"""The installed C header and Python package still have every declaration of version 0.2.0."""
+"""The installed C header and Python package still have every declaration of each release."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -7,11 +7,11 @@ import ringbolt
 from conftest import run
 from declarations import c_declarations, python_declarations
 
-FIXTURES = Path(__file__).parent / "fixtures/0.2.0"
+FIXTURES = Path(__file__).parent / "fixtures"
 
 
 def missing(fixture: str, declarations: Iterable[str]) -> set[str]:
-    released = set((FIXTURES / fixture).read_text().splitlines())
+    released = {line for path in FIXTURES.glob(f"*/{fixture}") for line in path.read_text().splitlines()}
     assert len(released) > 100
     return released - set(declarations)
 

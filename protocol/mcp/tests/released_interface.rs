@@ -1,4 +1,4 @@
-//! The flags of version 0.2.0 still exist, and so do its tools with their parameters.
+//! The flags of each release still exist, and so do its tools with their parameters.
 
 use crate::PROGRAM;
 use serde_json::{Value, json};
@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn released_flags_are_accepted() {
-    let recorded = include_str!("fixtures/0.2.0/flags.txt");
+    let recorded =
+        concat!(include_str!("fixtures/0.2.0/flags.txt"), include_str!("fixtures/0.3.0/flags.txt"));
     ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
 }
 
@@ -62,7 +63,9 @@ fn assert_accepts(current: &Value, released: &Value, path: &str) {
 #[test]
 fn released_tools_keep_their_parameters() {
     let tools = list_tools();
-    for line in include_str!("fixtures/0.2.0/tools.jsonl").lines() {
+    let recorded =
+        concat!(include_str!("fixtures/0.2.0/tools.jsonl"), include_str!("fixtures/0.3.0/tools.jsonl"));
+    for line in recorded.lines() {
         let released: Value = serde_json::from_str(line).unwrap();
         let name = released["name"].as_str().unwrap();
         assert_accepts(tools.iter().find(|tool| tool["name"] == name).expect(name), &released, name);

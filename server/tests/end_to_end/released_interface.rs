@@ -10,9 +10,11 @@ use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
+const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+
 /// Each recorded line of that file, once.
 fn recorded(name: &str) -> String {
-    let texts = ["0.1.0", "0.2.0"].map(|version| read_fixture(version, name));
+    let texts = VERSIONS.map(|version| read_fixture(version, name));
     let lines: BTreeSet<&str> = texts.iter().flat_map(|text| text.lines()).collect();
     Vec::from_iter(lines).join("\n")
 }
@@ -61,7 +63,7 @@ fn released_settings_are_read_from_files_and_the_environment() {
     let directory = scratch();
     let file = directory.path().join("settings.toml");
     let print_config = |command: &mut Command| command.arg("print-config").output().expect("the server runs");
-    for version in ["0.1.0", "0.2.0"] {
+    for version in VERSIONS {
         std::fs::write(&file, read_fixture(version, "settings.toml")).expect("a writable directory");
         let output =
             program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
@@ -108,10 +110,17 @@ fn admin(server: &Server, request: &str) -> http::Response {
 fn released_metrics_keep_their_names_types_and_labels() {
     assert_metrics_exist("0.1.0", &start(""));
     assert_metrics_exist("0.2.0", &start(LINKS));
+    assert_metrics_exist(
+        "0.3.0",
+        &start(&format!("{LINKS} --mqtt 127.0.0.1:0 --gateway 127.0.0.1:0 --tls-gateway off")),
+    );
 }
 
 fn assert_metrics_exist(version: &str, server: &Server) {
-    let page = admin(server, "GET /metrics").body;
+    let has_queues = |page: &String| page.contains("ringbolt_queues ");
+    let page = await_some("the first survey of queues", || {
+        Some(admin(server, "GET /metrics").body).filter(has_queues)
+    });
     let series = page.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0));
     let present: BTreeSet<&str> = series.chain(page.lines()).collect();
     let released = read_fixture(version, "metrics.txt");

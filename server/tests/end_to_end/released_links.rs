@@ -1,15 +1,17 @@
-//! The extensions of the route protocol work with a peer that replays the bytes of version 0.2.0.
+//! The extensions of the route protocol work with a peer that replays the bytes of a release.
 
-use crate::harness::cluster::{Node, cluster_block};
+use crate::harness::cluster::{Kind, Node, cluster_block};
 use crate::harness::nats::Nats;
 use crate::harness::server::{PATIENCE, await_some};
 use crate::replication::support::RINGBOLT;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 /// Taken from the connections between two released servers.
 const RECORDED: &str = include_str!("../fixtures/0.2.0/links.json");
+const RECORDED_0_3: &str = include_str!("../fixtures/0.3.0/links.json");
 const RECORDED_ADDRESS: &str = "127.0.77.1:17001";
 
 fn recorded(name: &str) -> Value {
@@ -18,6 +20,11 @@ fn recorded(name: &str) -> Value {
 
 fn text(name: &str) -> String {
     recorded(name).as_str().expect(name).to_owned()
+}
+
+fn recorded_0_3<T: DeserializeOwned>(name: &str) -> T {
+    serde_json::from_value(serde_json::from_str::<Value>(RECORDED_0_3).expect("JSON")[name].take())
+        .expect(name)
 }
 
 struct Peer(BufReader<TcpStream>);
@@ -36,10 +43,10 @@ impl Peer {
     }
 
     /// Opens a route. Returns it with the listener that it advertises, and its `INFO`.
-    fn route(node: &Node) -> (Peer, TcpListener, String) {
+    fn route(node: &Node, info: &str) -> (Peer, TcpListener, String) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address");
-        let info = text("info").replace(RECORDED_ADDRESS, &address.to_string());
+        let info = info.replace(RECORDED_ADDRESS, &address.to_string());
         let info =
             info.replace("127.0.77.1", "127.0.0.1").replace(":17001,", &format!(":{},", address.port()));
         let mut peer = Peer::log_in(node, "connect");
@@ -76,7 +83,7 @@ fn start(extra: &str) -> Node {
 #[test]
 fn agent_of_a_released_server_is_confirmed_and_found() {
     let node = start("");
-    let (mut peer, _listener, _) = Peer::route(&node);
+    let (mut peer, _listener, _) = Peer::route(&node, &text("info"));
     peer.send(text("agent"));
     peer.await_message(&text("agent_ack"));
     let found = Nats::connect(&node, "").request("$REG.find", r#"{"all":["ocr"]}"#).json();
@@ -86,7 +93,7 @@ fn agent_of_a_released_server_is_confirmed_and_found() {
 #[test]
 fn ack_group_takes_the_offer_of_a_released_server_and_offers_in_the_same_form() {
     let node = start("");
-    let (mut peer, _listener, _) = Peer::route(&node);
+    let (mut peer, _listener, _) = Peer::route(&node, &text("info"));
     let mut member = Nats::connect(&node, "");
     member.subscribe("jobs workers;ack");
     peer.await_line(&text("member"));
@@ -108,7 +115,7 @@ fn ack_group_takes_the_offer_of_a_released_server_and_offers_in_the_same_form() 
 #[test]
 fn channels_keep_their_login_and_framing_in_both_directions() {
     let node = start("jetstream { store_dir: store }");
-    let (_route, listener, info) = Peer::route(&node);
+    let (_route, listener, info) = Peer::route(&node, &text("info"));
     let heartbeat: Vec<u8> = serde_json::from_value(recorded("channel_heartbeat")).expect("bytes");
     let mut inbound = Peer::log_in(&node, "channel_connect");
     inbound.await_line("+OK");
@@ -137,4 +144,37 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
         (head(&frame) == head(&heartbeat[4..]) && has_echo).then_some(())
     });
     assert_eq!(node.metric("ringbolt_cluster_invalid_frames_total"), 0.0);
+}
+
+/// The recorded bytes of 0.3.0 are those of a server with one shard.
+fn start_with_one_shard(extra: &str) -> Node {
+    Node::start(Kind::Ringbolt(1), &(cluster_block(&[], "pool_size: 1") + extra)).expect("ringbolt")
+}
+
+#[test]
+fn ack_group_announces_capacity_and_fills_free_slots_as_0_3_0_does() {
+    let node = start_with_one_shard("");
+    let (mut peer, _listener, _) = Peer::route(&node, &recorded_0_3::<String>("info"));
+    let free_slot: String = recorded_0_3("free_slot");
+    let mut member = Nats::connect(&node, "");
+    member.subscribe("jobs workers;ack;prefetch=1");
+    peer.await_line(&free_slot);
+    for _ in 0..2 {
+        member.publish("jobs", "", &[], "job");
+    }
+    member.drain();
+    peer.send(text("member") + &free_slot);
+    peer.await_message(&recorded_0_3::<String>("idle_offer"));
+}
+
+#[test]
+fn mqtt_claim_of_0_3_0_gets_the_released_answer() {
+    let node = start_with_one_shard(r#"mqtt { listen: "127.0.0.1:-1" }"#);
+    let (mut peer, _listener, _) = Peer::route(&node, &recorded_0_3::<String>("info"));
+    peer.send(recorded_0_3::<Vec<u8>>("claim"));
+    peer.await_line("RMSG $G $MQTT.claim | $RB.mqtt ");
+    let released: Vec<u8> = recorded_0_3("claim_answer");
+    let mut answer = vec![0; released.len()];
+    peer.0.read_exact(&mut answer).expect("an answer");
+    assert_eq!(answer, released);
 }

@@ -4,6 +4,7 @@ use super::support::{Cluster, RINGBOLT, await_replicas};
 use crate::harness::nats::Nats;
 use crate::harness::server::await_some;
 use crate::streams::released_data::{assert_recorded_answers, assert_work_resumes, unpack};
+use crate::streams::released_fleet::assert_fleet_resumes;
 use serde_json::Value;
 
 fn records(cluster: &Cluster) -> Vec<Value> {
@@ -77,10 +78,25 @@ fn encrypted_stores_of_a_killed_0_2_0_cluster_open_whole() {
     assert_cluster_opens("0.2.0/cluster-encrypted-killed", configuration);
 }
 
-fn assert_cluster_opens(fixture: &str, configuration: &str) {
+#[test]
+fn encrypted_stores_of_a_killed_0_3_0_cluster_open_whole() {
+    let configuration = r#"include access.conf
+        mqtt { listen: "127.0.0.1:-1" }
+        ringbolt { streams_key: fixture, mqtt_session_expiry_max: "1000000h" }"#;
+    let cluster = assert_cluster_opens("0.3.0/cluster-encrypted-killed", configuration);
+    for stream in ["TASKS", "GROUP_task-A", "GROUP_task-B", "$MQTT"] {
+        await_replicas(&mut Nats::connect(cluster.node(0), "fleet"), stream, 3);
+    }
+    for (node, tag) in [(0, "A"), (2, "B")] {
+        assert_fleet_resumes(cluster.node(node), &cluster.mqtt_address(node), tag);
+    }
+}
+
+fn assert_cluster_opens(fixture: &str, configuration: &str) -> Cluster {
     let cluster = Cluster::start_in(unpack(fixture), RINGBOLT, 3, configuration);
     cluster.await_nodes(3);
     await_recorded_replicas(&cluster);
     assert_recorded_answers(cluster.node(2), cluster.folder.path());
     assert_work_resumes(&mut Nats::connect(cluster.node(2), "shop"), "A");
+    cluster
 }

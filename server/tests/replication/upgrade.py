@@ -5,11 +5,12 @@ Usage: upgrade.py RELEASED_SERVER CURRENT_SERVER LINEARIZABILITY_CHECKER
 
 import asyncio
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
 
-from loopback import NUMBERS, PATIENCE, Node, eventually, workspace
+from loopback import HOST, NUMBERS, PATIENCE, Node, eventually, workspace
 from nats.aio.msg import Msg
 
 sys.path.append(str(Path(__file__).resolve().parent / "faults"))
@@ -17,6 +18,7 @@ import verdict
 import workload
 
 STREAMS = ["ORDERS", "KV_state", *workload.STREAMS]
+MQTT_PORT = 11883
 # The index of the node that restarts, and its build from then on.
 STEPS = [(0, "current"), (1, "current"), (1, "released"), (1, "current"), (2, "current")]
 
@@ -172,6 +174,32 @@ async def hand_over(sender: Node, receiver: Node) -> None:
     await second.unsubscribe()
 
 
+async def complete_job(submitter: Node, worker: Node) -> None:
+    """A keyed job of a durable group stores its result in a stream."""
+    await submitter.create("RESULTS", subjects=["results.*"], num_replicas=3)
+    subject, streams = f"results.{time.monotonic_ns()}", submitter.client.jetstream(timeout=5)
+    headers = {"Nats-Msg-Id": subject, "Key": "k", "Ringbolt-Result": subject}
+    async with await worker.connect() as client:
+        member = await client.subscribe("keyed", "keyed;ack;durable;ordered=header:Key;replicas=3")
+        await eventually(lambda: streams.publish("keyed", subject.encode(), headers=headers))
+        job = await member.next_msg(PATIENCE)
+        await eventually(lambda: client.request(job.reply, job.data, 5, headers={"Ringbolt-Ack": "result"}))
+    assert (await eventually(streams.get_last_msg, "RESULTS", subject)).data == subject.encode()
+
+
+async def move_session(first: Node, second: Node) -> None:
+    """An MQTT session gets a message while it is offline, and resumes on another node."""
+    name = str(time.monotonic_ns())
+
+    async def mosquitto(node: Node, command: str) -> bytes:
+        arguments = f"mosquitto_{command} -h {HOST} -p {MQTT_PORT + node.number} -t {name} -q 2".split()
+        return await asyncio.to_thread(subprocess.check_output, arguments, timeout=PATIENCE)
+
+    await mosquitto(first, f"sub -c -i {name} -E")
+    await mosquitto(first, "pub -m queued")
+    assert await mosquitto(second, f"sub -c -i {name} -C 1") == b"queued\n"
+
+
 async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> None:
     """Makes each node the leader of everything, and uses the cluster through all nodes."""
     for leader in nodes:
@@ -182,6 +210,10 @@ async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> No
         for node in others:
             await eventually(reach, leader, node)
             await hand_over(leader, node)
+            # Keys and results came with the same release as MQTT.
+            if "--mqtt" in node.flags:
+                await complete_job(leader, node)
+                await move_session(leader, node)
         await orders.archive(others[0])
         await orders.verify(leader)
         if has_failovers:
@@ -271,6 +303,9 @@ def main() -> None:
         sys.exit(__doc__)
     released, current, checker = (Path(path).resolve(strict=True) for path in sys.argv[1:])
     nodes: list[Node] = [Agent(released, number, "--cluster-election-timeout 1s") for number in NUMBERS]
+    if "mqtt" in subprocess.check_output([released, "print-config"], text=True, env={}):
+        for node in nodes:
+            node.flags += f" --mqtt {HOST}:{MQTT_PORT + node.number}"
     with workspace(nodes, "ringbolt-upgrade-"):
         asyncio.run(run(nodes, {"released": released, "current": current}, checker))
     print("PASS")

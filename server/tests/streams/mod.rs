@@ -12,6 +12,7 @@ pub mod external;
 mod memory;
 mod publishing;
 pub mod released_data;
+pub mod released_fleet;
 pub mod snapshots;
 mod unserved;
 mod volumes;

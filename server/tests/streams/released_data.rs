@@ -1,5 +1,6 @@
 //! Stores, backups and audit logs written by released versions open with all their contents.
 
+use super::released_fleet::{MQTT_FLAGS, assert_fleet_resumes};
 use super::snapshots::restore;
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
@@ -90,10 +91,11 @@ pub fn assert_work_resumes(client: &mut Nats, tag: &str) {
     assert_eq!(client.message(&format!("jobs.{tag}")).payload, b"waiting");
 }
 
-fn assert_store_opens(fixture: &str, tags: &[&str], resume: fn(&mut Nats, &str)) {
-    let directory = unpack(fixture);
-    let directory = directory.path();
-    let flags = "--access-file access.conf --streams-directory store --shards";
+/// Returns the running server with its directory.
+fn assert_store_opens(fixture: &str, tags: &[&str], resume: fn(&mut Nats, &str)) -> (Server, TempDir) {
+    let unpacked = unpack(fixture);
+    let directory = unpacked.path();
+    let flags = format!("--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards");
     assert_exit_code(directory, "streams check store", 0);
     let server = start(directory, &format!("{flags} 2"));
     assert_recorded_answers(&server, directory);
@@ -105,6 +107,7 @@ fn assert_store_opens(fixture: &str, tags: &[&str], resume: fn(&mut Nats, &str))
     for tag in tags {
         resume(&mut Nats::connect(&server, "shop"), tag);
     }
+    (server, unpacked)
 }
 
 #[test]
@@ -144,20 +147,48 @@ fn store_of_a_killed_0_2_0_server_opens_whole() {
 }
 
 #[test]
+fn store_of_a_killed_0_3_0_server_opens_whole() {
+    let opened = assert_store_opens("0.3.0/store-killed", &["A", "B"], |client, tag| {
+        assert_work_resumes(client, tag);
+        assert_features_resume(client, tag);
+    });
+    let (server, _) = &opened;
+    for tag in ["A", "B"] {
+        assert_fleet_resumes(server, &server.mqtt(), tag);
+    }
+}
+
+#[test]
 fn backup_of_0_2_0_is_restored_whole() {
-    let directory = unpack("0.2.0/backup");
-    let directory = directory.path();
-    let server = start(directory, "--access-file access.conf --streams-directory store --shards 2");
+    assert_backup_is_restored(unpack("0.2.0/backup").path());
+}
+
+#[test]
+fn backup_of_0_3_0_is_restored_whole() {
+    let directory = unpack("0.3.0/backup");
+    let server = assert_backup_is_restored(directory.path());
+    assert_fleet_resumes(&server, &server.mqtt(), "A");
+}
+
+fn assert_backup_is_restored(directory: &Path) -> Server {
+    let flags = format!("--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards 2");
+    let server = start(directory, &flags);
     assert_exit_code(directory, &format!("streams restore all --admin {}", server.admin), 0);
     assert_recorded_answers(&server, directory);
     let mut client = Nats::connect(&server, "shop");
     assert_work_resumes(&mut client, "A");
     assert_features_resume(&mut client, "A");
+    server
 }
 
 #[test]
-fn snapshot_of_0_2_0_is_restored_with_its_messages_and_consumers() {
-    let directory = unpack("0.2.0/backup");
+fn snapshot_is_restored_with_its_messages_and_consumers() {
+    assert_snapshot_is_restored("0.2.0/backup");
+    assert_snapshot_is_restored("0.3.0/backup");
+}
+
+fn assert_snapshot_is_restored(fixture: &str) {
+    let directory = unpack(fixture);
     let read = |name| std::fs::read(directory.path().join(name)).expect(name);
     let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
     let mut client = Nats::connect(&server, "shop");
@@ -185,6 +216,7 @@ fn snapshot_of_0_2_0_is_restored_with_its_messages_and_consumers() {
 fn audit_log_verifies_and_can_be_continued() {
     assert_audit_log_continues("0.1.0/audit");
     assert_audit_log_continues("0.2.0/audit");
+    assert_audit_log_continues("0.3.0/audit");
 }
 
 fn assert_audit_log_continues(fixture: &str) {

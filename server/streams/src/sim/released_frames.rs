@@ -8,6 +8,7 @@ use crate::api::backup;
 use crate::base::disk::Operation;
 use crate::base::error::Result;
 use crate::base::frame;
+use crate::base::group_protocol::{GroupRequest, MemberNotice};
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
@@ -63,6 +64,8 @@ fn released_values_keep_their_encoding() {
             "command" => difference::<(u64, Command<'_>)>(json, bytes),
             "metadata" => difference::<MetadataRecord>(json, bytes),
             "snapshot" => difference::<Record<'_>>(json, bytes),
+            "group-request" => difference::<GroupRequest>(json, bytes),
+            "member-notice" => difference::<MemberNotice>(json, bytes),
             "backup-request" => difference::<backup::Request<'_>>(json, bytes),
             "backup-answer" => difference::<Result<backup::Answer<'_>>>(json, bytes),
             "gossip-header" => difference::<foca::Header<(NodeId, u64)>>(json, bytes),

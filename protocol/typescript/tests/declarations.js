@@ -1,0 +1,55 @@
+// Prints each export of the package compiled in the given directory, with its members, parameters and
+// choices on lines of their own. An addition to the API only adds lines.
+
+import { createRequire } from "node:module";
+import { argv, stdout } from "node:process";
+
+const entry = `${argv[2]}/dist/index.d.ts`;
+const ts = createRequire(entry)("typescript");
+const program = ts.createProgram([entry], { strict: true, module: ts.ModuleKind.NodeNext });
+const checker = program.getTypeChecker();
+
+function print(line) {
+  stdout.write(`${line}\n`);
+}
+
+function printChoices(name, type) {
+  for (const choice of type.isUnion() ? type.types : [type]) {
+    print(`${name}: ${checker.typeToString(choice, undefined, ts.TypeFormatFlags.NoTruncation)}`);
+  }
+}
+
+function printType(name, type) {
+  const signatures = [...type.getCallSignatures(), ...type.getConstructSignatures()];
+  if (signatures.length === 0) printChoices(name, type);
+  for (const signature of signatures) {
+    printChoices(`${name}(${signature.minArgumentCount} required)`, signature.getReturnType());
+    signature.parameters.forEach((parameter, index) => {
+      printChoices(`${name} parameter ${index}`, checker.getTypeOfSymbol(parameter));
+    });
+  }
+}
+
+function isOwnAndPublic(declaration) {
+  return (
+    declaration.getSourceFile().fileName.startsWith(`${argv[2]}/dist/`) &&
+    !ts.isPrivateIdentifier(declaration.name) &&
+    !(ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.Private)
+  );
+}
+
+const root = checker.getSymbolAtLocation(program.getSourceFile(entry));
+for (const exported of checker.getExportsOfModule(root)) {
+  const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
+  const isTypeOnly = exported.declarations.some(ts.isTypeOnlyExportDeclaration);
+  if (symbol.flags & ts.SymbolFlags.Value && !isTypeOnly) {
+    printType(`value ${exported.name}`, checker.getTypeOfSymbol(symbol));
+  }
+  if (symbol.flags & ts.SymbolFlags.Type) {
+    const type = checker.getDeclaredTypeOfSymbol(symbol);
+    printType(`type ${exported.name}`, type);
+    for (const member of type.getProperties().filter((own) => own.declarations?.some(isOwnAndPublic))) {
+      printType(`${exported.name}.${checker.symbolToString(member)}`, checker.getTypeOfSymbol(member));
+    }
+  }
+}

@@ -1,0 +1,85 @@
+//! Continues the tasks and MQTT sessions that `fixtures/record_fleet.py` left in a store.
+
+use crate::harness::mqtt::Mqtt;
+use crate::harness::nats::{INBOX, Nats};
+use crate::harness::server::Server;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ringbolt_protocol::mqtt::Version;
+use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
+use serde_json::json;
+
+/// The recorded sessions must not expire.
+pub const MQTT_FLAGS: &str = "--mqtt 127.0.0.1:0 --mqtt-session-expiry-max 1000000h";
+
+pub fn assert_fleet_resumes(server: &Server, mqtt_address: &str, tag: &str) {
+    assert_tasks_resume(&mut worker(server, tag), tag);
+    assert_sessions_resume(mqtt_address, tag);
+}
+
+pub fn worker(server: &Server, tag: &str) -> Nats {
+    let mut worker = Nats::connect(server, "fleet");
+    worker.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;ordered=header:Task-Key;prefetch=1"));
+    worker
+}
+
+/// The headers and the payload of a task's record.
+fn record(client: &mut Nats, id: &str, kind: &str) -> Option<String> {
+    let request = json!({ "last_by_subj": format!("$TASK.state.{id}.{kind}") });
+    let answer = client.api("STREAM.MSG.GET.TASKS", &request.to_string());
+    let message = answer.get("message")?;
+    let decode = |part| BASE64_STANDARD.decode(message[part].as_str().unwrap_or_default()).expect("base64");
+    String::from_utf8(["hdrs", "data"].map(decode).concat()).ok()
+}
+
+pub fn assert_tasks_resume(worker: &mut Nats, tag: &str) {
+    let mut inputs = Vec::new();
+    for _ in 0..5 {
+        let job = worker.message(&format!("$TASK.job.{tag}"));
+        let input = String::from_utf8(job.payload).expect("text");
+        worker.publish(&job.reply, INBOX, &["Ringbolt-Ack: result"], "resumed");
+        worker.message(INBOX);
+        inputs.push(input);
+    }
+    inputs.retain(|input| input != "submitted" && input != "canceled");
+    assert_eq!(inputs, ["working", "second", "third"], "the jobs of one key keep their order");
+
+    for (name, kind, content) in [
+        ("completed", "final", "done"),
+        ("expired", "final", "Ringbolt-Reason: expired"),
+        ("rejected", "final", "Ringbolt-Reason: rejected"),
+        ("exhausted", "final", "Ringbolt-Reason: exhausted"),
+        ("canceled", "final", "Task-Canceled: true"),
+        ("submitted", "claimed", "Task-Capability"),
+        ("submitted", "submitted", "Task-Deadline"),
+        ("submitted", "final", "resumed"),
+        ("working", "working.1", "Task-Attempt: 1"),
+        ("working", "final", "resumed"),
+        ("second", "final", "resumed"),
+        ("third", "final", "resumed"),
+    ] {
+        let found = record(worker, &format!("{name}-{tag}"), kind);
+        assert!(found.as_ref().is_some_and(|text| text.contains(content)), "{name} {kind}: {found:?}");
+    }
+}
+
+pub fn device_login(name: &str, tag: &str) -> Login {
+    Login::new(Version::V5, &format!("{name}-{tag}")).persistent(u32::MAX).as_user("fleet", "fleet")
+}
+
+pub fn assert_sessions_resume(address: &str, tag: &str) {
+    let [mut offline, mut sender, mut receiver] = ["offline", "sender", "receiver"].map(|name| {
+        let mut device = Mqtt::open(address, device_login(name, tag));
+        assert!(matches!(device.answers.remove(0), Heard::ConnAck { has_session: true, .. }), "{name}");
+        device
+    });
+    offline.listen(&format!("{tag}/state/+"), 1);
+    let mut payloads = offline.payloads(3);
+    payloads.sort();
+    assert_eq!(payloads, ["queued", "retained", "shared"]);
+
+    // The first two get the packet ids that the sender has not released.
+    for payload in ["repeated", "repeated", "new"] {
+        sender.send(Message::new(&format!("{tag}/once"), payload, 2));
+    }
+    assert_eq!(receiver.payloads(2), ["sent", "new"]);
+}
