@@ -27,7 +27,7 @@ fn topics_map_to_the_subjects_of_nats_server_and_back() {
         ("a//b", "a./.b"),
         ("a/", "a./"),
         ("spBv1.0/x", "spBv1//0.x"),
-        ("a b/\r\n", "a/20b./0d/0a"),
+        ("a b/ ", "a/20b./20"),
         ("*/>/a*", "/2a./3e.a*"),
         ("küche/ñ", "küche.ñ"),
     ] {
@@ -36,7 +36,8 @@ fn topics_map_to_the_subjects_of_nats_server_and_back() {
         assert_eq!(subject, expected);
         check_topic(topic.as_bytes());
     }
-    for subject in ["a.+", "a#", "a/b", "a./2f", "a./41", "a.\0", "a./00"] {
+    for subject in ["a.+", "a#", "a/b", "a./2f", "a./41", "a.\0", "a./00", "a./0d/0a", "a\u{85}", "\u{fffe}"]
+    {
         assert!(!topic_of(subject.as_bytes(), &mut Vec::new()), "{subject}");
     }
 }
@@ -137,7 +138,7 @@ proptest! {
 
     #[test]
     fn properties_survive_as_headers(
-        pairs in prop::collection::vec(("(Mqtt-Retain|a|[ -~\r\n]{0,4})", "[ a%=:\r\n\u{2028}é]{0,5}"), 0..5),
+        pairs in prop::collection::vec(("(Mqtt-Retain|a|[ -~]{0,4})", "[ a%=:\u{2028}é]{0,5}"), 0..5),
         correlation in prop::collection::vec(any::<u8>(), 0..9),
     ) {
         let mut all = Vec::new();

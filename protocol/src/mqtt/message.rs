@@ -8,7 +8,7 @@ use super::properties::{
     self, CONTENT_TYPE, CORRELATION_DATA, MESSAGE_EXPIRY, PAYLOAD_FORMAT, USER_PROPERTY, Value,
 };
 use super::topic::hex_byte;
-use super::wire::text;
+use super::wire::forwardable_text;
 use crate::decimal;
 use crate::headers::{self, MQTT_STORED, VERSION_LINE};
 
@@ -168,7 +168,7 @@ fn field(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 fn string(bytes: &[u8]) -> Option<&str> {
-    text(field(bytes)?).ok()
+    forwardable_text(field(bytes)?).ok()
 }
 
 fn pair<'a>(name: &'a [u8], value: &'a [u8]) -> Option<Value<'a>> {

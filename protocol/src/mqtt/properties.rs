@@ -1,7 +1,7 @@
 //! The properties of version 5: their types, the packets that may carry them, and their encoding.
 
 use super::Violation;
-use super::wire::{Reader, put_field, put_varint};
+use super::wire::{Reader, forwardable_text, put_field, put_varint};
 
 pub const PAYLOAD_FORMAT: u8 = 0x01;
 pub const MESSAGE_EXPIRY: u8 = 0x02;
@@ -52,6 +52,10 @@ impl Allowed {
     pub const UNSUBSCRIBE: Allowed = Allowed::of(&[]);
     pub const DISCONNECT: Allowed = Allowed::of(&[SESSION_EXPIRY, REASON_STRING, SERVER_REFERENCE]);
 
+    fn is_of_message(self) -> bool {
+        self.0 & Allowed::MESSAGE.0 == Allowed::MESSAGE.0
+    }
+
     const fn of(ids: &[u8]) -> Allowed {
         match ids {
             [] => Allowed(1 << USER_PROPERTY),
@@ -101,6 +105,14 @@ impl<'a> Properties<'a> {
                     | (RECEIVE_MAXIMUM, Value::Short(0))
                     | (MAXIMUM_PACKET_SIZE, Value::Long(0))
             ))?;
+            match value {
+                Value::Text(text) if allowed.is_of_message() => _ = forwardable_text(text.as_bytes())?,
+                Value::Pair(name, text) if allowed.is_of_message() => {
+                    forwardable_text(name.as_bytes())?;
+                    forwardable_text(text.as_bytes())?;
+                }
+                _ => {}
+            }
         }
         Ok(())
     }

@@ -4,10 +4,10 @@
 //! |---|---|
 //! | empty | `/` |
 //! | with a dot | `//` for each dot |
-//! | with a space or a control character, or just `*` or `>` | `/` and two hex digits for each |
+//! | with a space, a control character in a filter, or just `*` or `>` | `/` and two hex digits for each |
 //! | `+` and `#` in a filter | `*` and `>` |
 
-use super::wire::text;
+use super::wire::forwardable_text;
 use super::{Reason, Violation};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -16,7 +16,7 @@ const SHARED: &str = "$share/";
 
 /// Replaces the contents of `out` with the subject of a topic name.
 pub fn subject_of(topic: &[u8], out: &mut String) -> Result<(), Violation> {
-    let topic = text(topic)?;
+    let topic = forwardable_text(topic)?;
     Violation::protocol("a topic name is empty").when(topic.is_empty())?;
     Violation::new(Reason::INVALID_TOPIC, "a topic name contains a wildcard")
         .when(topic.contains(['+', '#']))?;
@@ -51,7 +51,7 @@ fn needs_escape(byte: u8) -> bool {
 }
 
 /// Replaces the contents of `out` with the topic of a subject. Returns false if there is none: the subject
-/// has an MQTT wildcard or a control character, a `/` that starts no escape, or 64 KiB.
+/// has an MQTT wildcard, a control character, a noncharacter, a `/` that starts no escape, or 64 KiB.
 #[inline]
 pub fn topic_of(subject: &[u8], out: &mut Vec<u8>) -> bool {
     out.clear();

@@ -2,6 +2,7 @@
 
 use super::{VARINT_MAX, Violation};
 
+const NOT_UTF8: Violation = Violation::malformed("a string is not valid UTF-8");
 const TRUNCATED: Violation = Violation::malformed("the packet ends within a field");
 
 /// Reads a variable byte integer, and returns it with its length. `None` if it is incomplete.
@@ -45,7 +46,20 @@ pub fn put_field(bytes: &[u8], out: &mut Vec<u8>) {
 /// Checks the rules for strings (1.5.4-1, 1.5.4-2).
 pub fn text(bytes: &[u8]) -> Result<&str, Violation> {
     Violation::malformed("a string contains a null character").when(bytes.contains(&0))?;
-    str::from_utf8(bytes).map_err(|_| Violation::malformed("a string is not valid UTF-8"))
+    str::from_utf8(bytes).map_err(|_| NOT_UTF8)
+}
+
+/// Checks a string that reaches other clients, which may close their connections at a control character or a
+/// noncharacter (section 1.5.4).
+pub(super) fn forwardable_text(bytes: &[u8]) -> Result<&str, Violation> {
+    let text = str::from_utf8(bytes).map_err(|_| NOT_UTF8)?;
+    let is_disallowed = |letter: char| {
+        letter.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&letter) || letter as u32 & 0xfffe == 0xfffe
+    };
+    let is_plain = bytes.iter().all(|byte| (b' '..0x7f).contains(byte));
+    Violation::malformed("a topic or a property contains a control character or a noncharacter")
+        .when(!is_plain && text.contains(is_disallowed))?;
+    Ok(text)
 }
 
 /// The unread part of a packet.

@@ -30,12 +30,13 @@ fn retry_later(cause: &str) -> Denial {
 }
 
 impl AuthService {
-    pub(super) fn login(&mut self, VerifiedLogin { login, user, has_seed }: VerifiedLogin, now: u64) {
-        let (trust, credentials) = (&self.registry.trust, &login.credentials);
+    pub(super) fn login(&mut self, VerifiedLogin { mut login, user, has_seed }: VerifiedLogin, now: u64) {
+        let trust = &self.registry.trust;
         let identity = if !self.waiting.has_capacity_for(&login) {
             Err(retry_later("too many pending logins"))
         } else if !trust.operators.is_empty() {
-            let user = if credentials.jwt.is_empty() && !trust.sentinel.is_empty() {
+            let user = if user.is_err() && !trust.sentinel.is_empty() {
+                login.credentials.jwt.clone_from(&trust.sentinel);
                 Token::decode(&trust.sentinel)
             } else {
                 user
@@ -46,6 +47,7 @@ impl AuthService {
         } else if self.keys.is_empty() {
             Err(retry_later("no OIDC signing key is loaded: check oidc.jwks"))
         } else {
+            let credentials = &login.credentials;
             let token = if credentials.jwt.is_empty() { &credentials.auth_token } else { &credentials.jwt };
             self.keys.verify(token).map(|claims| Some(Identity::Oidc(claims))).map_err(Denial::from)
         };

@@ -70,6 +70,11 @@ pub enum Input {
     Peers(Peers),
     /// Send this at [`AuthService::due`].
     Tick,
+    /// The will of a closed MQTT connection begins or ceases to wait.
+    DelayedWill {
+        at: PublisherId,
+        is_waiting: bool,
+    },
 }
 
 pub struct Settings {
@@ -89,6 +94,8 @@ pub struct AuthService {
     system_account: Option<AccountId>,
     timeout_nanos: u64,
     logins: u64,
+    /// The time of the previous input.
+    last_time: u64,
     /// Account lookups in flight: the start time, and the client's address if a login caused the lookup.
     fetching: BTreeMap<String, (u64, Option<Source>)>,
     /// When accounts are next looked up on other nodes, and how many this round has covered.
@@ -116,6 +123,7 @@ impl AuthService {
             system_account: None,
             timeout_nanos: 0,
             logins: 0,
+            last_time: 0,
             fetching,
             refresh: None,
             sync: None,
@@ -129,13 +137,20 @@ impl AuthService {
     /// The only entry point. `now` is Unix time in nanoseconds. Commands must reach each shard in the order
     /// returned.
     pub fn handle(&mut self, now: u64, input: Input) -> Vec<Output> {
+        if std::mem::replace(&mut self.last_time, now) > now + jwt::token::SECOND {
+            self.on_step_back(now);
+        }
         self.registry.run_timers(now);
         self.expire_logins(now);
         self.refresh_accounts(now);
         match input {
             Input::Settings(settings) => self.apply_settings(*settings, now),
             Input::Login(checked) => self.login(*checked, now),
-            Input::Left(at) => self.sessions.end(at),
+            Input::Left(at) => self.sessions.leave(at),
+            Input::DelayedWill { at, is_waiting: true } => {
+                self.registry.outputs.extend(self.sessions.keep_for_will(at))
+            }
+            Input::DelayedWill { at, is_waiting: false } => self.sessions.end(at),
             Input::Seat { at, seat, is_login } => {
                 self.registry.outputs.extend(self.seats.claim(at, seat, is_login));
             }
@@ -153,6 +168,24 @@ impl AuthService {
         }
         self.set_barrier();
         std::mem::take(&mut self.registry.outputs)
+    }
+
+    /// Restarts the timers and restores the imports that a time in the future has set or ended. A node whose
+    /// clock is ahead steps back when it learns the majority's time.
+    fn on_step_back(&mut self, now: u64) {
+        if let Some((due, _)) = &mut self.refresh {
+            *due = now;
+        }
+        if let Some(sync) = &mut self.sync {
+            sync.started = sync.started.map(|started| started.min(now));
+            sync.pass = None;
+            sync.pass_due = Some(now);
+        }
+        if !self.registry.trust.operators.is_empty() {
+            for key in self.registry.entries.keys().cloned().collect::<Vec<String>>() {
+                self.registry.link(&key, now);
+            }
+        }
     }
 
     /// The next deadline.

@@ -25,10 +25,19 @@ pub struct VerifiedLogin {
 }
 
 impl VerifiedLogin {
-    pub fn new(login: Login) -> VerifiedLogin {
-        let credentials = &login.credentials;
+    pub fn new(mut login: Login) -> VerifiedLogin {
+        let credentials = &mut login.credentials;
+        if login.is_mqtt {
+            // MQTT has one secret. As in nats-server, it is the password, the token and, if valid, the JWT.
+            credentials.pass = format!("{}{}{}", credentials.pass, credentials.auth_token, credentials.jwt);
+            credentials.auth_token.clone_from(&credentials.pass);
+            credentials.jwt.clone_from(&credentials.pass);
+        }
         let user =
             if credentials.jwt.is_empty() { Err("no JWT") } else { Token::<User>::decode(&credentials.jwt) };
+        if login.is_mqtt && user.is_err() {
+            credentials.jwt.clear();
+        }
         let has_seed =
             user.as_ref().is_ok_and(|user| is_signed(&user.sub, &login.challenge, &credentials.sig));
         VerifiedLogin { login, user, has_seed }

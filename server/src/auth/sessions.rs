@@ -19,6 +19,8 @@ struct Session {
     identity: Identity,
     account: u16,
     is_leaf: bool,
+    /// False if only a delayed MQTT will remains, which counts towards no limit.
+    is_connected: bool,
     /// The order of login.
     serial: u64,
     time_window_end: Option<u64>,
@@ -61,6 +63,7 @@ impl Sessions {
                 identity,
                 account: grant.account,
                 is_leaf,
+                is_connected: true,
                 serial: self.serial,
                 time_window_end,
                 digest: digest(grant),
@@ -69,9 +72,25 @@ impl Sessions {
     }
 
     pub fn end(&mut self, at: PublisherId) {
-        if let Some(session) = self.all.remove(&at) {
-            *self.counts.get_mut(&(session.account, session.is_leaf)).expect("every session is counted") -= 1;
+        if let Some(mut session) = self.all.remove(&at) {
+            session.disconnect(&mut self.counts);
         }
+    }
+
+    /// Ends the session of a closed connection, unless its will waits.
+    pub fn leave(&mut self, at: PublisherId) {
+        if self.all.get(&at).is_some_and(|session| session.is_connected) {
+            self.end(at);
+        }
+    }
+
+    /// Keeps a closed connection's session under review. Returns the command for one that has ended already.
+    pub fn keep_for_will(&mut self, at: PublisherId) -> Option<Output> {
+        let Some(session) = self.all.get_mut(&at) else {
+            return Some(Output::To(at.shard, ControlCommand::Dismiss(at.connection, CloseReason::Expired)));
+        };
+        session.disconnect(&mut self.counts);
+        None
     }
 
     /// Revalidates sessions, oldest first: those that depend on the account whose old JWT is `before`, or
@@ -113,6 +132,12 @@ impl Sessions {
 }
 
 impl Session {
+    fn disconnect(&mut self, counts: &mut BTreeMap<(u16, bool), usize>) {
+        if std::mem::take(&mut self.is_connected) {
+            *counts.get_mut(&(self.account, self.is_leaf)).expect("every connection is counted") -= 1;
+        }
+    }
+
     /// `staying` counts the account's older sessions that remain connected.
     fn revalidate(
         &self,
@@ -138,10 +163,10 @@ impl Session {
         if grant.account != self.account || self.identity.uses_callout(registry) {
             return Err(CloseReason::Disowned);
         }
-        if *staying >= connections_max(&self.identity, self.is_leaf, registry) {
+        if self.is_connected && *staying >= connections_max(&self.identity, self.is_leaf, registry) {
             return Err(CloseReason::AccountConnectionsMax);
         }
-        *staying += 1;
+        *staying += usize::from(self.is_connected);
         grant.end_by(self.time_window_end, CloseReason::Expired);
         Ok(grant)
     }

@@ -105,14 +105,8 @@ impl Config {
 
     /// A leaf node on the WebSocket listener must not get around the checks of either listener.
     fn accepts_websocket_leaves(&self) -> bool {
-        let [leaf, websocket] = [Listener::Leaf, Listener::WebSocket].map(|listener| {
-            self.tls
-                .get(&listener)
-                .filter(|tls| tls.clients.are_required())
-                .map(|tls| (&tls.ca_file, &tls.crl_file, &tls.pinned_keys))
-        });
-        if leaf.is_some() {
-            return leaf == websocket;
+        if let Some(is_alike) = self.websocket_verifies_like(Listener::Leaf) {
+            return is_alike;
         }
         let has_own_users =
             self.access.asks_everyone(Transport::WebSocket) || self.access.websocket_no_auth_user.is_some();

@@ -5,7 +5,7 @@ use super::parse::Reader;
 use super::sections::Section;
 use super::{ClientCertificates, Config, HandshakeFirst, Listener, TlsSettings, TlsVersion};
 use crate::auth::trust::Trust;
-use ringbolt_shard::auth::{Access, Transports};
+use ringbolt_shard::auth::{Access, ConnectionType, Transports};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -33,10 +33,30 @@ impl Config {
             websocket: maps(Listener::WebSocket),
             plain: maps(Listener::Nats) || maps(Listener::Native),
             mqtt: maps(Listener::Mqtt),
-            mqtt_websocket: maps(Listener::WebSocket),
+            mqtt_websocket: maps(Listener::Mqtt),
         };
+        self.access.refuses_mqtt_websocket = self.refuses_mqtt_websocket();
         self.add_implicit_system_account();
         self.reserve_certificate_users_for_leaves();
+    }
+
+    /// The WebSocket listener must not be a way around a certificate that names an MQTT client's user, or is
+    /// its only proof.
+    fn refuses_mqtt_websocket(&self) -> bool {
+        let needs_certificate =
+            self.access.by_certificate.mqtt || !self.access.asks_everyone(ConnectionType::MQTT_WEBSOCKET);
+        needs_certificate && self.websocket_verifies_like(Listener::Mqtt) == Some(false)
+    }
+
+    /// Whether the WebSocket listener requires the same client certificates. `None` if `listener` needs none.
+    pub(super) fn websocket_verifies_like(&self, listener: Listener) -> Option<bool> {
+        let [own, websocket] = [listener, Listener::WebSocket].map(|listener| {
+            self.tls
+                .get(&listener)
+                .filter(|tls| tls.clients.are_required())
+                .map(|tls| (&tls.ca_file, &tls.crl_file, &tls.pinned_keys))
+        });
+        own.is_some().then(|| own == websocket)
     }
 }
 

@@ -44,6 +44,10 @@ impl Platform for Linux {
         unix_nanos().saturating_sub(self.clock.now().0)
     }
 
+    fn share_agreed_time(&self, now: Nanos, unix_nanos: u64) {
+        self.clock.share_agreed_time(now, unix_nanos);
+    }
+
     fn thread_times(&self) -> ThreadTimes {
         self.thread.read()
     }

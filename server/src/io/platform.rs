@@ -26,6 +26,9 @@ pub trait Platform {
     /// The Unix time at which the monotonic clock started, according to the current wall clock.
     fn unix_epoch_nanos(&self) -> u64;
 
+    /// Tells the control plane the shard's Unix time, which may be that of a cluster's majority.
+    fn share_agreed_time(&self, _now: Nanos, _unix_nanos: u64) {}
+
     /// The scheduler's statistics of the loop's thread.
     fn thread_times(&self) -> ThreadTimes {
         ThreadTimes::default()

@@ -3,6 +3,7 @@
 mod clients;
 mod configuration;
 mod differential;
+mod grants;
 mod operations;
 
 use crate::harness::server::{Server, program, scratch};

@@ -38,9 +38,9 @@ pub struct Access {
     users: Vec<User>,
     /// The user for clients that present no credentials.
     pub no_auth_user: Option<u32>,
-    /// Overrides `no_auth_user` for WebSocket clients.
+    /// Overrides `no_auth_user` for WebSocket clients that do not speak MQTT.
     pub websocket_no_auth_user: Option<u32>,
-    /// Overrides both for MQTT clients.
+    /// Overrides `no_auth_user` for MQTT clients, also over WebSocket.
     #[serde(default)]
     pub mqtt_no_auth_user: Option<u32>,
     /// The connection types that need no login, because all users are reserved for others.
@@ -50,6 +50,10 @@ pub struct Access {
     pub links: Vec<AccountLink>,
     /// The transports on which certificates are mapped to users.
     pub by_certificate: Transports,
+    /// MQTT clients are identified by certificates that the WebSocket listener does not check.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub refuses_mqtt_websocket: bool,
     pub delegation: Delegation,
     /// The account whose clients monitor and administer the server.
     pub system_account: Option<u16>,
@@ -176,6 +180,7 @@ impl Default for Access {
             mqtt_no_auth_user: None,
             open: Transports::NONE,
             by_certificate: Transports::NONE,
+            refuses_mqtt_websocket: false,
             delegation: Delegation::None,
             system_account: None,
             has_default_system_account: false,
@@ -213,7 +218,8 @@ impl Access {
     pub fn unnamed(&self, how: impl Into<ConnectionType>) -> Option<u32> {
         let ConnectionType { transport, is_mqtt } = how.into();
         let of_websocket = self.websocket_no_auth_user.filter(|_| transport == Transport::WebSocket);
-        self.mqtt_no_auth_user.filter(|_| is_mqtt).or(of_websocket).or(self.no_auth_user)
+        let of_listener = if is_mqtt { self.mqtt_no_auth_user } else { of_websocket };
+        of_listener.or(self.no_auth_user)
     }
 
     /// Whether all clients on this transport must present credentials.
@@ -233,9 +239,11 @@ impl Access {
             && (self.delegation == Delegation::None || self.accounts == other.accounts)
     }
 
-    /// Adds the only WebSocket user, who cannot use other transports.
+    /// Adds the only WebSocket user, who cannot use other transports. MQTT clients keep their users, and need
+    /// this one only if they would otherwise get in without a login.
     pub fn reserve_websocket_for(&mut self, user: User) {
-        self.reserve(|how| how.transport == Transport::WebSocket, user);
+        let is_mqtt_open = !self.required(ConnectionType::MQTT);
+        self.reserve(|how| how.transport == Transport::WebSocket && (!how.is_mqtt || is_mqtt_open), user);
     }
 
     /// Adds the only MQTT user, who cannot use other dialects.

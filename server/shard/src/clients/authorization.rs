@@ -305,7 +305,7 @@ impl Sender {
         self.set_rights(permissions, bus);
     }
 
-    fn set_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus) {
+    pub(super) fn set_rights(&mut self, permissions: Option<Rc<Permissions>>, bus: &mut Bus) {
         self.principal.rights = permissions.map(|permissions| {
             let (name, links) =
                 (bus.stream_hooks.as_ref().map_or("", |hooks| &hooks.domain), &bus.sinks.links);

@@ -97,6 +97,10 @@ pub enum ControlEvent {
     Seat { id: ConnectionId, seat: Option<Seat>, is_login: bool },
     /// A span that ends now.
     Span(Box<Span>),
+    /// The will of a closed MQTT connection begins or ceases to wait. Meanwhile its grant outlasts
+    /// [`ControlEvent::Left`], so that a revocation reaches the will.
+    #[doc(hidden)]
+    DelayedWill { id: ConnectionId, is_waiting: bool },
 }
 
 /// A place among the limited connections of an account.

@@ -2,6 +2,7 @@
 
 mod backpressure;
 pub(crate) mod buffer_pool;
+pub(crate) mod clock;
 mod deadline_queue;
 mod deliver;
 mod deliver_run;
@@ -113,6 +114,7 @@ pub(crate) struct Delivery {
     mqtt_scratch: MqttScratch,
     /// The Unix time at which the shards' clock started.
     pub unix_epoch_nanos: u64,
+    pub(crate) clock: clock::ClockStatus,
     pub latency: Latency,
 }
 
@@ -145,9 +147,15 @@ impl Delivery {
             encoded: Encoded::default(),
             mqtt_scratch: MqttScratch::default(),
             unix_epoch_nanos: 0,
+            clock: clock::ClockStatus::default(),
             latency: Latency::new(seed),
             limits,
         }
+    }
+
+    /// The Unix time at which the shards' clock started, by the uncorrected system clock.
+    pub fn system_epoch_nanos(&self) -> u64 {
+        self.unix_epoch_nanos.wrapping_sub(self.clock.correction as u64)
     }
 
     pub fn lane_shares(&self) -> Shares {

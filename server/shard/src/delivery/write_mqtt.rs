@@ -60,11 +60,13 @@ impl MqttScratch {
         message: &MqttMessage<'_>,
         id: u16,
         unix_millis: u64,
+        is_time_unknown: bool,
     ) -> Result<PublishHead<'_>, Counter> {
         let MqttMessage { qos, retain, is_duplicate, whole, header_bytes, .. } = *message;
         // A delivery that has started must be completed (4.3.3-7).
+        let is_kept = is_duplicate || is_time_unknown;
         let seconds =
-            |at| seconds_left(at, unix_millis).or(is_duplicate.then_some(1)).ok_or(Counter::DropsExpired);
+            |at| seconds_left(at, unix_millis).or(is_kept.then_some(1)).ok_or(Counter::DropsExpired);
         let expiry = message.headers.expires_unix_millis.map(seconds).transpose()?;
         self.properties.clear();
         if output.version == Version::V5 {
@@ -308,7 +310,7 @@ impl Delivery {
         let Some(output) = receiver.mqtt.as_deref_mut() else { return Offered::Done };
         let Some(id) = output.next_id(message.qos, origin) else { return Offered::AwaitsAck };
         let unix_millis = (self.unix_epoch_nanos + turn.now.0) / 1_000_000;
-        let head = match self.mqtt_scratch.head(output, message, id, unix_millis) {
+        let head = match self.mqtt_scratch.head(output, message, id, unix_millis, self.clock.is_unknown) {
             Ok(head) => head,
             Err(counter) => {
                 turn.counters.add(counter, 1);

@@ -3,6 +3,7 @@
 mod channels;
 mod client_status;
 mod client_sweep;
+mod clock;
 mod control_commands;
 mod departed;
 mod drain;
@@ -30,7 +31,7 @@ use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::step_check;
 use crate::bus::stream_hooks::StreamHooks;
 use crate::bus::{Bus, ServerIdentity};
-use crate::clients::mqtt::MqttClient;
+use crate::clients::mqtt::{MqttClient, Withdrawals};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -84,6 +85,7 @@ pub(crate) struct ShardState {
     pending_rechecks: VecDeque<ConnectionId>,
     closed: ClosedConnections,
     departed: Departed,
+    withdrawals: Withdrawals,
     /// The next connection that opens speaks MQTT.
     expects_mqtt: bool,
     /// Most handshakes have equal results, which their connections share.
@@ -121,6 +123,7 @@ impl Shard {
                 pending_rechecks: VecDeque::new(),
                 closed: ClosedConnections::default(),
                 departed: Departed::default(),
+                withdrawals: Withdrawals::default(),
                 expects_mqtt: false,
                 last_tls: Rc::default(),
                 scanned_at: Nanos(0),
@@ -196,9 +199,12 @@ impl Shard {
             Event::Verified(id, verdict) => state.apply_and_resume(turn, |clients, bus, turn| {
                 control_commands::verified(id, verdict, clients, bus, turn)
             }),
-            Event::Decree(command) => state.apply_and_resume(turn, |clients, bus, turn| {
-                control_commands::apply(command, clients, bus, turn)
-            }),
+            Event::Decree(command) => {
+                state.apply_to_delayed_will(command, turn);
+                state.apply_and_resume(turn, |clients, bus, turn| {
+                    control_commands::apply(command, clients, bus, turn)
+                });
+            }
             Event::Sent(id) => state.bus.sinks.sent(id, turn),
             Event::SentPart(id) => state.bus.sinks.delivery.sent_part(id, now),
             Event::Mesh(from, batch) => state.on_mesh_batch(from, batch, turn),
@@ -230,10 +236,7 @@ impl Shard {
             Event::PurgeLetters(numbers) => {
                 state.bus.for_each_dead_letter(numbers, Bus::purge_dead_letter, turn);
             }
-            Event::ClockSet(epoch) => {
-                (state.bus.identity.unix_epoch_nanos, state.bus.sinks.delivery.unix_epoch_nanos) =
-                    (epoch, epoch);
-            }
+            Event::ClockSet(epoch) => state.on_clock_set(epoch, turn),
             Event::Turns(length) => state.change_turns(length),
             Event::Brief(id) => state.budget.expect_brief(now, id),
             Event::Streams(event) => state.serve_streams(event, turn),
@@ -373,9 +376,9 @@ impl Shard {
         self.state.bus.sinks.delivery.discarded.bytes()
     }
 
-    /// The Unix time at which the shards' clock started.
+    /// The Unix time at which the shards' clock started, by the system clock.
     pub fn unix_epoch_nanos(&self) -> u64 {
-        self.state.bus.identity.unix_epoch_nanos
+        self.state.bus.sinks.delivery.system_epoch_nanos()
     }
 
     /// The deferred input of one connection, for the simulator's checks.
@@ -504,6 +507,7 @@ impl ShardState {
             &mut self.bus,
             turn,
         );
+        self.update_time(self.bus.sinks.delivery.system_epoch_nanos(), turn);
         self.update_memory_pressure(turn);
         self.continue_shutdown(turn);
         self.check_drained(turn);
@@ -612,7 +616,8 @@ impl ShardState {
     fn check(&self) {
         self.bus.check();
         self.closed.check();
-        self.streams.iter().for_each(|bridge| bridge.streams.check());
+        self.streams.iter().for_each(|bridge| bridge.check());
+        self.check_mqtt();
         self.check_deferred();
         self.check_teardowns();
         let natives = self.clients.iter().filter_map(|client| match client {

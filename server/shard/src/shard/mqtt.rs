@@ -6,7 +6,8 @@ use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, PullEvent, Settlement, StoreAnswer, StoreRequest};
 use crate::clients::Client;
-use crate::clients::mqtt::MqttClient;
+use crate::clients::mqtt::{MqttClient, Withdrawals};
+use crate::control::ControlCommand;
 use crate::event::turn::{Turn, UNBOUNDED};
 
 const TIMERS_PER_TURN: usize = 256;
@@ -32,6 +33,9 @@ impl ShardState {
             // A client continues once, after all deliveries of a pull.
             let is_last = left == 0 || self.bus.mqtt.ready.front().is_none_or(|&(next, _)| next != id);
             turn.allow(self.budget.share());
+            if let Some((_, answer)) = answer.take_if(|_| id == Withdrawals::CLIENT) {
+                self.withdrawals.on_store_answer(answer, &mut self.bus, turn);
+            }
             self.with_mqtt_client(id, turn, |client, bus, turn| {
                 if let Some((_, answer)) = answer.take() {
                     client.on_store_answer(answer, bus, turn);
@@ -58,16 +62,50 @@ impl ShardState {
         act: impl FnOnce(&mut MqttClient, &mut Bus, &mut Turn<'_>),
     ) {
         if let Some(Client::Mqtt(client)) = self.clients.get_mut(id) {
-            return act(client, &mut self.bus, turn);
+            act(client, &mut self.bus, turn);
+            return client.end_will_review(turn);
         }
         let Some((client, _)) = self.departed.clients.get_mut(&id) else { return };
         act(client, &mut self.bus, turn);
+        client.end_will_review(turn);
         if client.is_finished() {
             let (mut client, bytes) = self.departed.clients.remove(&id).expect("the client has departed");
             self.departed.bytes -= bytes;
             self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
             client.release(&mut self.bus);
         }
+    }
+
+    /// Applies a change of a grant to the delayed will of its closed connection.
+    pub(super) fn apply_to_delayed_will(&mut self, command: &ControlCommand, turn: &mut Turn<'_>) {
+        match *command {
+            ControlCommand::Amend(id, ref grant) => {
+                self.with_mqtt_client(id, turn, |client, bus, turn| client.amend_will(grant, bus, turn));
+            }
+            ControlCommand::Dismiss(id, reason) => {
+                self.with_mqtt_client(id, turn, |client, bus, _| client.dismiss_will(reason, bus));
+            }
+            _ => {}
+        }
+    }
+
+    /// Recounts the totals of all MQTT clients.
+    pub(super) fn check_mqtt(&self) {
+        let connected = || {
+            self.clients
+                .iter()
+                .filter_map(|client| if let Client::Mqtt(client) = client { Some(client) } else { None })
+        };
+        let departed = || self.departed.clients.values();
+        let clients = connected().chain(departed().map(|(client, _)| client));
+        let pending_bytes: usize = clients.map(|client| client.check(&self.bus)).sum();
+        assert_eq!(self.bus.mqtt.pending_bytes, pending_bytes, "bytes that wait for the MQTT store");
+        assert_eq!(self.bus.mqtt.connections, connected().count() as u64, "MQTT connections");
+        assert_eq!(
+            self.departed.bytes,
+            departed().map(|(_, bytes)| bytes).sum::<usize>(),
+            "departed MQTT clients"
+        );
     }
 
     /// Keeps a client whose connection is gone for as long as it has work.

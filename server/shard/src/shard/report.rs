@@ -159,7 +159,7 @@ impl ShardState {
         let client = self.clients.get(id)?;
         let receiver = self.bus.sinks.delivery.receivers.get(id)?;
         let (sender, access) = (client.sender(), self.bus.accounts.access());
-        let epoch = self.bus.identity.unix_epoch_nanos;
+        let epoch = self.bus.sinks.delivery.system_epoch_nanos();
         let nats = match client {
             Client::Native(_) | Client::Mqtt(_) | Client::Link(_) => None,
             Client::Nats(client) => Some(&**client),
@@ -263,7 +263,7 @@ impl ShardState {
         if most == 0 || report.dialect != Dialect::Nats {
             return;
         }
-        let unix_nanos = self.bus.identity.unix_epoch_nanos + now.0;
+        let unix_nanos = self.bus.sinks.delivery.system_epoch_nanos() + now.0;
         report.ended = Some(Ended { unix_nanos, reason: text });
         self.closed.keep(Box::new(report), most);
     }

@@ -20,7 +20,7 @@ impl Shard {
     #[doc(hidden)]
     pub fn report_replicas(&self, query: &ReplicaQuery, from: &ReplicaCursor, now: Nanos) -> ReplicaPage {
         let Some(bridge) = &self.state.streams else { return ReplicaPage::default() };
-        let clock = Clock { now: now.0, unix: self.state.bus.identity.unix_epoch_nanos + now.0 };
+        let clock = Clock { now: now.0, unix: self.state.bus.sinks.delivery.system_epoch_nanos() + now.0 };
         bridge.streams.replica_reports(query, from, clock)
     }
 

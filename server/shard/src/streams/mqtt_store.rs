@@ -119,6 +119,16 @@ impl MqttStore {
             .min()
     }
 
+    /// Recounts the totals of the requests that are under way.
+    pub fn check(&self) {
+        let sent = || self.sent.values().map(|(_, entry)| entry);
+        assert_eq!(self.calls, sent().filter(|entry| entry.is_call()).count(), "MQTT store calls");
+        assert_eq!(self.widened, sent().filter(|entry| entry.is_widened).count(), "widened MQTT pulls");
+        assert_eq!(self.bytes, sent().map(Entry::weight).sum::<usize>(), "bytes of MQTT store requests");
+        let timeouts: BTreeSet<_> = self.sent.iter().map(|(&ticket, &(at, _))| (at, ticket)).collect();
+        assert_eq!(self.timeouts, timeouts, "timeouts of MQTT store requests");
+    }
+
     /// Handles one output, timeout or new request. Returns false if there is none.
     pub fn receive(&mut self, host: &mut ShardHost<'_, '_>) -> bool {
         let now = host.turn.now;

@@ -9,7 +9,7 @@ use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::auth::{ServerKeys, omit_empty};
 use crate::io::channels::control::QueueReceiver;
-use crate::io::os::clock::unix_nanos;
+use crate::io::os::clock::{agreed_unix_nanos, unix_nanos};
 use ringbolt_shard::auth::{Rule, Rules};
 use ringbolt_shard::cluster::Role;
 use ringbolt_shard::control::{ControlCommand, Request, Service};
@@ -329,7 +329,8 @@ fn user(request: &Request, state: &AdminState) -> Value {
     let client = &request.client;
     let mut data = json!({
         "user": client.user, "account": client.account, "account_name": state.account_name(&client.account),
-        "permissions": permissions, "expires": client.expires.map(|at| at.saturating_sub(unix_nanos())),
+        "permissions": permissions,
+        "expires": client.expires.map(|at| at.saturating_sub(agreed_unix_nanos())),
     });
     omit_empty(&mut data);
     json!({ "data": data })

@@ -343,6 +343,10 @@ impl ControlEndpoint {
             ControlEvent::Left(connection) => {
                 control.auth.put((Input::Left(PublisherId { shard: self.own, connection }), None));
             }
+            ControlEvent::DelayedWill { id, is_waiting } => {
+                let at = PublisherId { shard: self.own, connection: id };
+                control.auth.put((Input::DelayedWill { at, is_waiting }, None));
+            }
             ControlEvent::Reached(barrier) => {
                 control.auth.put((Input::Reached(self.own, barrier), None));
             }

@@ -5,7 +5,7 @@ use crate::audit::Event;
 use crate::auth::{AuthService, Change, Input, Output};
 use crate::io::admin::AdminState;
 use crate::io::channels::control::{AuthRequest, QueueReceiver};
-use crate::io::os::clock::unix_nanos;
+use crate::io::os::clock::agreed_unix_nanos;
 use crate::io::telemetry::log::LogLimiter;
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_shard::{CloseReason, ShardId};
@@ -24,7 +24,7 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
         (Fetcher::new(control), [const { LogLimiter::new(POLL_INTERVAL) }; WARNINGS]);
     let mut failed_fetches = Vec::new();
     loop {
-        let due = auth.due().map(|due| Duration::from_nanos(due.saturating_sub(unix_nanos())));
+        let due = auth.due().map(|due| Duration::from_nanos(due.saturating_sub(agreed_unix_nanos())));
         let (input, _done) = failed_fetches
             .pop()
             .map(|input| (input, None))
@@ -33,7 +33,7 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
         if let Input::Settings(settings) = &input {
             fetcher.watch_keys(settings.trust.oidc.clone());
         }
-        for output in auth.handle(unix_nanos(), input) {
+        for output in auth.handle(agreed_unix_nanos(), input) {
             match output {
                 Output::To(shard, command) => {
                     if let ControlCommand::Verdict(_, Err(denial)) = &command

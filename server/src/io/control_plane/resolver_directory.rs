@@ -4,7 +4,7 @@ use crate::auth::jwt::token::{SECOND, is_key};
 use crate::auth::trust::Directory;
 use crate::auth::{AccountJwt, Store};
 use crate::config::text;
-use crate::io::os::clock::unix_nanos;
+use crate::io::os::clock::agreed_unix_nanos;
 use crate::io::os::files::{self, named};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -37,7 +37,7 @@ impl ResolverDirectory {
         }
         let has_expired = |key: &&String| {
             let account_jwt = self.load(key).ok().flatten().and_then(|jwt| AccountJwt::read(jwt.trim()).ok());
-            account_jwt.is_some_and(|account_jwt| account_jwt.token.has_expired(unix_nanos()))
+            account_jwt.is_some_and(|account_jwt| account_jwt.token.has_expired(agreed_unix_nanos()))
         };
         let pruned = if self.0.is_cache {
             keys.iter().max_by_key(|key| self.age(key))

@@ -1,7 +1,14 @@
 //! The clocks of the data plane.
 
 use ringbolt_shard::Nanos;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The system clock is right if it is this close to the shards' time.
+const TOLERANCE_NANOS: u64 = 5_000_000_000;
+
+/// The last reading of the shards' Unix time, and when it was taken.
+static AGREED_TIME: Mutex<Option<(u64, Instant)>> = Mutex::new(None);
 
 /// Monotonic nanoseconds since this clock was made.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +25,22 @@ impl Clock {
     pub fn now(&self) -> Nanos {
         Nanos(self.start.elapsed().as_nanos() as u64)
     }
+
+    /// Tells the other threads the shards' Unix time at `now`. A shard waits for no lock, so it may skip
+    /// that.
+    pub fn share_agreed_time(&self, now: Nanos, unix_nanos: u64) {
+        if let Ok(mut reading) = AGREED_TIME.try_lock() {
+            *reading = Some((unix_nanos, self.start + Duration::from_nanos(now.0)));
+        }
+    }
+}
+
+/// The Unix time that decides on expiries: the majority's, if the system clock differs from that.
+pub fn agreed_unix_nanos() -> u64 {
+    let reading = *AGREED_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let system = unix_nanos();
+    let agreed = reading.map_or(system, |(unix_nanos, at)| unix_nanos + at.elapsed().as_nanos() as u64);
+    if agreed.abs_diff(system) > TOLERANCE_NANOS { agreed } else { system }
 }
 
 /// Unix time now.

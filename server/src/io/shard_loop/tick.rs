@@ -49,6 +49,9 @@ impl<P: Platform> ShardLoop<P> {
         if epoch.abs_diff(self.shard.unix_epoch_nanos()) > CLOCK_NANOS_MAX {
             self.handle(now, Event::ClockSet(epoch))?;
         }
+        if self.shard.id() == 0 {
+            self.platform.share_agreed_time(now, self.shard.agreed_unix_nanos(now));
+        }
         Ok(())
     }
 

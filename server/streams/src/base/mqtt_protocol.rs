@@ -24,6 +24,10 @@ pub const QUEUED_MAX: &str = "ringbolt.queued_max";
 /// body of a deletion is that sequence too.
 pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
 
+/// After a forward step of the time, nothing expires for this long, so that connected clients can renew their
+/// records.
+pub const RENEWAL_NANOS: u64 = 60_000_000_000;
+
 /// The header of a record with new subscriptions, which a full store refuses.
 pub const GROWS: &str = "Ringbolt-Grows";
 

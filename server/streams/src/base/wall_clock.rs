@@ -38,6 +38,8 @@ pub struct WallClock {
     /// The system clock differs from the majority's.
     is_wrong: bool,
     step_back: Option<StepBack>,
+    /// The monotonic time of the last forward step.
+    stepped_forward_at: Option<u64>,
 }
 
 /// A backward step of the clock that may still be reversed.
@@ -104,12 +106,19 @@ impl WallClock {
             let until = system.now.saturating_add(RETURN_NANOS_MAX);
             self.step_back = Some(StepBack { epoch: highest, until });
         }
+        if is_behind(old, new) {
+            self.stepped_forward_at = Some(system.now);
+        }
         let has_stepped = new.abs_diff(old) > CLOCK_TOLERANCE;
         has_stepped || self.is_unknown != before.is_unknown || self.is_unconfirmed != before.is_unconfirmed
     }
 
     fn epoch(&self) -> Option<i64> {
         self.system_epoch.map(|epoch| epoch.saturating_add(self.correction))
+    }
+
+    pub fn stepped_forward_at(&self) -> Option<u64> {
+        self.stepped_forward_at
     }
 
     pub fn has_started(&self) -> bool {

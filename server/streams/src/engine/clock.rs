@@ -1,10 +1,25 @@
 //! Keeps a shard's wall clock up to date, and notifies the streams when the clock steps.
 
+use super::entry_points::Streams;
 use super::state::Engine;
 use crate::base::time::{Clock, SECOND, duration_text};
+use crate::base::wall_clock::WallClock;
 use crate::context::host::StreamId;
 use crate::context::turn::Turn;
 use crate::stream::clock_steps::ClockEvent;
+
+impl Streams {
+    /// The wall clock that the streams have after this reading of the system clock.
+    #[doc(hidden)]
+    #[inline]
+    pub fn wall_clock(&self, system: Clock) -> WallClock {
+        let mut clock = self.common.wall_clock;
+        if clock.read(system).is_none() {
+            clock.update(system, self.common.network.is_enabled, self.common.network.view.clock);
+        }
+        clock
+    }
+}
 
 impl Engine {
     /// Corrects the wall clock after the system clock was set or the view has changed.

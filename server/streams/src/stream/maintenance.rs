@@ -3,6 +3,7 @@
 use super::conditions::Conditions;
 use super::state::Stream;
 use super::waiters::Waiter;
+use crate::base::mqtt_protocol::RENEWAL_NANOS;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::metadata_records::Phase;
@@ -47,7 +48,10 @@ impl Stream {
         let may_expire = self.log.has_applied(self.expiry_command) && !turn.common.wall_clock.is_unknown();
         // The wait is at most a minute, because the wall clock may be set in the meantime.
         let expiry = self.machine.expiry().filter(|_| may_expire);
-        let not_before = self.expiry_proposed_at + EXPIRY_NANOS;
+        let mut not_before = self.expiry_proposed_at + EXPIRY_NANOS;
+        if let Some(step) = turn.common.wall_clock.stepped_forward_at().filter(|_| self.is_mqtt()) {
+            not_before = not_before.max(step + RENEWAL_NANOS);
+        }
         let mut expiry =
             expiry.map(|time| (now + time.saturating_sub(unix).min(60 * SECOND)).max(not_before));
         if expiry.take_if(|due| *due <= now).is_some() {

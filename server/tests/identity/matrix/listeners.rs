@@ -24,6 +24,7 @@ pub struct Attempt<'a> {
     pub address: &'a str,
     pub tls: Option<&'a Arc<ClientConfig>>,
     pub login: &'a Login,
+    pub is_nats_server: bool,
 }
 
 pub struct Listener {
@@ -71,12 +72,12 @@ pub const LISTENERS: &[Listener] = &[
     Listener {
         like: "local",
         lacks_keys: true,
-        ..listener("MQTT", ["mqtt", "mqtt", "mqtt", ""], |to| mqtt(secured(to), to))
+        ..listener("MQTT", ["mqtt", "mqtt", "mqtt", "MQTT"], |to| mqtt(secured(to), to))
     },
     Listener {
         like: "ws",
         lacks_keys: true,
-        ..listener("WebSocket MQTT", ["ws-mqtt", "websocket", "websocket", ""], |to| {
+        ..listener("WebSocket MQTT", ["ws-mqtt", "mqtt-websocket", "websocket", "WebSocket MQTT"], |to| {
             mqtt(websocket(secured(to), "/mqtt", "Sec-WebSocket-Protocol: mqtt\r\n")?, to)
         })
     },
@@ -198,11 +199,17 @@ fn mqtt(mut stream: Stream, to: &Attempt<'_>) -> Outcome {
     let options = to.login.options(b"");
     let text = |name: &str| options[name].as_str().map(str::to_owned);
     let (user, password) = (text("user"), text("pass").or(text("auth_token")).or(text("jwt")));
-    stream
-        .write_all(
-            &mqtt_client::Login { user, password, ..mqtt_client::Login::new(Version::V5, "") }.packet(),
-        )
-        .ok()?;
+    let mut login = mqtt_client::Login { user, password, ..mqtt_client::Login::new(Version::V5, "") };
+    if to.is_nats_server {
+        // It speaks only version 3.1.1, in which a password needs a user name, and refuses an empty name.
+        login.version = Version::V3_1_1;
+        login.user.take_if(|user| user.is_empty());
+        login.password.take_if(|password| password.is_empty());
+        if login.password.is_some() {
+            login.user.get_or_insert("anyone".to_owned());
+        }
+    }
+    stream.write_all(&login.packet()).ok()?;
     let mut connack = [0; 256];
     read(&mut stream, &mut connack)?;
     (connack[0] == 0x20 && connack[3] == 0).then(String::new)

@@ -70,6 +70,7 @@ impl Secrets {
                 "tls {{ cert_file: {own:?}, key_file: {own:?}, ca_file: {ca:?}, timeout: 20\n{options} }}"
             )
         };
+        let streams = json!({ "limits": { "disk_storage": -1, "streams": -1, "consumer": -1 } });
         let placeholders = vec![
             ("<tls>", tls("")),
             ("<verify>", tls("verify: true")),
@@ -80,7 +81,7 @@ impl Secrets {
             ("<lee>", "user: lee, pass: other".to_owned()),
             ("<nkey>", format!("nkey: {}", key.public_key())),
             ("<hash>", format!("{hash:?}")),
-            ("<operator>", operator.file(&json!({}), "MEMORY", &[operator.account(&account, &json!({}))])),
+            ("<operator>", operator.file(&json!({}), "MEMORY", &[operator.account(&account, &streams)])),
             ("<callout>", callout::file(&callout_issuer, "")),
         ];
         let logins = [secret_logins(&hash), signed_logins(&key, &account), certificate_logins(&key)].concat();

@@ -25,6 +25,7 @@ const BLOCKS: [(&str, &str); 5] = [
     ("cluster", "name: test, compression: off"),
     ("gateway", "name: test"),
 ];
+const ANY_PORT: (&str, i32) = ("127.0.0.1", -1);
 const FLAGS: &str = "--native-unix socket --websocket-demo yes --trusted-addresses * --hello-timeout 30s \
                      --leaf-hello-timeout 30s --cluster-hello-timeout 30s --gateway-hello-timeout 30s";
 
@@ -58,25 +59,27 @@ struct Target<'a> {
     setup: &'a Setup,
     secrets: &'a Secrets,
     ports: Value,
+    is_nats_server: bool,
 }
 
 impl<'a> Target<'a> {
-    fn new(server: &Server, ports: Value, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
+    fn new(servers: &[&Server], ports: Value, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
         if setup.block("users") == "<callout>" {
-            serve_callout(server, secrets.callout_issuer.clone());
+            servers.iter().for_each(|server| serve_callout(server, secrets.callout_issuer.clone()));
         }
-        Target { setup, secrets, ports }
+        Target { setup, secrets, ports, is_nats_server: false }
     }
 
     fn of_ringbolt(server: &Server, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
         let file = std::fs::read(server.folder.path().join("ports")).expect("a ports file");
         let mut ports: Value = serde_json::from_slice(&file).expect("JSON");
         ports["socket"] = json!(server.folder.path().join("socket"));
-        Target::new(server, ports, setup, secrets)
+        ports["mqtt-websocket"] = ports["websocket"].clone();
+        Target::new(&[server], ports, setup, secrets)
     }
 
     fn of_nats_server(
-        [node, with_gateway]: &[Node; 2],
+        [node, with_gateway, with_mqtt]: &[Node; 3],
         setup: &'a Setup,
         secrets: &'a Secrets,
     ) -> Target<'a> {
@@ -84,32 +87,28 @@ impl<'a> Target<'a> {
             "nats": node.nats, "websocket": node.websocket,
             "leaf": node.leaf_address(), "cluster": node.route_address(),
             "gateway": with_gateway.gateway_address(),
+            "mqtt": with_mqtt.mqtt_address(), "mqtt-websocket": with_mqtt.websocket,
         });
-        Target::new(node, ports, setup, secrets)
+        Target { is_nats_server: true, ..Target::new(&[node, with_mqtt], ports, setup, secrets) }
     }
 
     fn log_in(&self, listener: &Listener, login: &Login) -> Outcome {
         let address = self.ports[listener.port].as_str().expect("an address");
         let tls = has_tls(self.setup.block(listener.block)).then(|| &self.secrets.tls[login.certificate]);
-        (listener.log_in)(&Attempt { address, tls, login })
+        (listener.log_in)(&Attempt { address, tls, login, is_nats_server: self.is_nats_server })
     }
 }
 
 fn check(setups: &[Setup]) {
     let (secrets, mut faults) = (&Secrets::new(), Vec::new());
     for setup in setups {
-        let (file, host) = (secrets.expand(&nats_conf(setup, &[])), ("127.0.0.1", -1));
-        // nats-server has both of these listeners only with a system account, and MQTT only with JetStream.
-        let [peer, with_gateway] = ["gateway", "leafnodes"].map(|omitted| {
-            let file = secrets.expand(&nats_conf(setup, &[omitted, "mqtt"]));
-            Some(Node::start_with(ringbolt_testkit::nats_server()?, host, &file))
-        });
-        let peer = peer.zip(with_gateway).map(<[Node; 2]>::from);
+        let file = secrets.expand(&nats_conf(setup, &[]));
+        let peer = start_nats_servers(setup, secrets);
         let reference = peer.as_ref().map(|nodes| Target::of_nats_server(nodes, setup, secrets));
         let mut command = nats_mode(2);
         command.args(FLAGS.split(' ')).args(["--native", "127.0.0.1:0", "--ports-file", "ports"]);
         command.args(["--admin-token-file", &secrets.files.path("token")]);
-        let node = Node::start_with(command, host, &file);
+        let node = Node::start_with(command, ANY_PORT, &file);
         let own = setup.own.map(|settings| start_with_own_settings(setup, settings, secrets));
         for (mode, server) in [("nats.conf", Some(&*node)), ("own settings", own.as_ref())] {
             let Some(server) = server else { continue };
@@ -121,6 +120,22 @@ fn check(setups: &[Setup]) {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// nats-server has leaf nodes beside gateways only with a system account. MQTT needs JetStream, which a
+/// cluster of one cannot start.
+fn start_nats_servers(setup: &Setup, secrets: &Secrets) -> Option<[Node; 3]> {
+    let without = |omitted: &[&str]| secrets.expand(&nats_conf(setup, omitted));
+    let start = |file: &str| Some(Node::start_with(ringbolt_testkit::nats_server()?, ANY_PORT, file));
+    let mut with_mqtt = without(&["leafnodes", "cluster", "gateway"]) + "jetstream { store_dir: store }";
+    for account in [" A {", " B {", " APP {"] {
+        with_mqtt = with_mqtt.replace(account, &format!("{account} jetstream: enabled\n"));
+    }
+    Some([
+        start(&without(&["gateway", "mqtt"]))?,
+        start(&without(&["leafnodes", "mqtt"]))?,
+        start(&with_mqtt)?,
+    ])
 }
 
 fn compare_all(target: &Target<'_>, reference: Option<&Target<'_>>) -> Vec<String> {
@@ -139,6 +154,7 @@ fn compare(target: &Target<'_>, reference: Option<&Target<'_>>, listener: &Liste
         listed(listener.group).or(listed(listener.like)).map_or(listener.by_default, |(_, logins)| logins);
     let verifies = verifies(setup.block(listener.block));
     let reference = reference.zip(LISTENERS.iter().find(|other| other.name == listener.reference));
+    let differs = setup.differs_on.split(' ').any(|group| group == listener.group);
     let mut faults = Vec::new();
     let applies = |login: &&Login| {
         (verifies || login.certificate.is_empty()) && !(listener.lacks_keys && login.has_key())
@@ -152,9 +168,7 @@ fn compare(target: &Target<'_>, reference: Option<&Target<'_>>, listener: &Liste
             let verdict = if is_right { "refuses" } else { "admits" };
             faults.push(format!("{} {verdict} {}", listener.name, login.name));
         }
-        let Some((reference, other)) =
-            reference.filter(|_| outcome.is_some() && setup.differs_on != listener.group)
-        else {
+        let Some((reference, other)) = reference.filter(|_| outcome.is_some() && !differs) else {
             continue;
         };
         // A local socket has no TLS, and its file mode takes the place of a client certificate.

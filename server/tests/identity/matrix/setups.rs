@@ -9,7 +9,7 @@ pub struct Setup {
     pub admits: &'static [(&'static str, &'static str)],
     /// The equivalent settings of ringbolt, if they are tested too. `users` is then the access file.
     pub own: Option<&'static str>,
-    /// A group of listeners that is not compared with nats-server, because of a documented difference.
+    /// Groups of listeners that are not compared with nats-server, because of a documented difference.
     pub differs_on: &'static str,
 }
 
@@ -56,7 +56,9 @@ pub const SHARED_USERS: &[Setup] = &[
         &[(ALL, "pam lee nkey")],
     ),
     setup(&[WITH_SITE], &[(ALL, "pam nkey site-name")]).or_own(""),
-    setup(&[("users", "accounts { \"$SYS\" { users: [{ <pam> }] } }")], &[(ALL, "absent empty pam")]),
+    // nats-server serves MQTT only to accounts with JetStream, which the system account cannot have.
+    setup(&[("users", "accounts { \"$SYS\" { users: [{ <pam> }] } }")], &[(ALL, "absent empty pam")])
+        .unlike_nats_server_on(MQTT),
     setup(
         &[(
             "users",
@@ -134,13 +136,17 @@ pub const NO_AUTH_USERS: &[Setup] = &[
         &[("users", "authorization { users: [{ <pam> }, { <lee> }] }"), ("mqtt", "no_auth_user: lee")],
         &[(MQTT, "absent empty pam lee"), (ALL, "pam lee")],
     ),
+    setup(
+        &[("users", "authorization { users: [{ <pam> }, { <lee> }] }"), ("websocket", "no_auth_user: lee")],
+        &[("ws", "absent empty pam lee"), ("tcp local leaf ws-leaf ws-mqtt", "pam lee")],
+    ),
 ];
 
 pub const USERS_OF_ONE_LISTENER: &[Setup] = &[
     setup(&[("websocket", "authorization { <lee> }")], &[("tcp local leaf", "*"), ("ws", "lee")]),
     setup(
         &[PAM, ("websocket", "authorization { token: secret }")],
-        &[("tcp local leaf ws-leaf", "pam"), ("ws", "token"), ("ws-mqtt", WITH_TOKEN)],
+        &[("tcp local leaf ws-leaf ws-mqtt", "pam"), ("ws", "token")],
     ),
     setup(&[("mqtt", "authorization { <lee> }")], &[(ALL, "*"), (MQTT, "lee")]),
     setup(&[PAM, ("mqtt", "authorization { <lee> }")], &[(ALL, "pam"), (MQTT, "lee")]),
@@ -178,14 +184,27 @@ pub const CERTIFICATES: &[Setup] = &[
         &[WITH_SITE, ("tls", "<map>")],
         &[("tcp", "site stranger+nkey"), ("ws leaf ws-leaf mqtt", "pam nkey")],
     ),
-    setup(&[WITH_SITE, ("mqtt", "<map>")], &[("mqtt", "site"), (ALL, "pam nkey")])
+    setup(&[("mqtt", "<verify>")], &[("mqtt", "certified"), ("ws-mqtt", ""), (ALL, "*")]),
+    setup(&[PAM, ("mqtt", "<verify>")], &[("mqtt", "stranger+pam"), (ALL, "pam")]),
+    setup(
+        &[
+            ("users", "authorization { users: [{ user: site }, { <lee> }] }\nno_auth_user: lee"),
+            ("mqtt", "<map>"),
+        ],
+        &[("mqtt", "site"), ("ws-mqtt", ""), (ALL, "absent empty lee")],
+    ),
+    setup(
+        &[WITH_SITE, ("mqtt", "<map>"), ("websocket", "<verify>")],
+        &[(MQTT, "site"), ("tcp local leaf", "pam nkey"), ("ws ws-leaf", "stranger+pam stranger+nkey")],
+    ),
+    setup(&[WITH_SITE, ("mqtt", "<map>")], &[("mqtt", "site"), ("ws-mqtt", ""), (ALL, "pam nkey")])
         .or_own("[mqtt_tls]\ncert_file = <own>\nkey_file = <own>\nca_file = <ca>\nverify = 'map'"),
     setup(
         &[WITH_SITE, ("websocket", "<map>")],
         &[
             ("ws", "site stranger+nkey"),
             ("tcp local leaf", "pam nkey"),
-            ("ws-leaf", "stranger+pam stranger+nkey"),
+            ("ws-leaf ws-mqtt", "stranger+pam stranger+nkey"),
         ],
     ),
     setup(&[WITH_SITE, ("leafnodes", "<map>")], &[("leaf", "site stranger+nkey"), (CLIENTS, "pam nkey")])

@@ -233,6 +233,7 @@ impl World {
                 }
                 ControlEvent::Happened(..)
                 | ControlEvent::Span(_)
+                | ControlEvent::DelayedWill { .. }
                 | ControlEvent::StreamAccount(_)
                 | ControlEvent::RemoteStream(..) => {}
             },

@@ -56,8 +56,7 @@ impl Bus {
     /// Asks other servers for the replies to one stream's consumers. They need not send those of all streams.
     pub fn announce_stream(&mut self, account: AccountId, name: &str, exists: bool, turn: &mut Turn<'_>) {
         if name == mqtt_protocol::STREAM {
-            self.mqtt.stores.remove(&account);
-            self.mqtt.stores.extend(exists.then_some(account));
+            self.set_mqtt_store(account, exists, turn);
         }
         for prefix in CONSUMER_REPLIES {
             self.record_stream(account, &format!("{prefix}{name}.>"), (StreamTarget::Api, exists), turn);

@@ -19,11 +19,19 @@ pub struct Mqtt {
     /// The accepted messages of all clients that wait for the store.
     pub pending_bytes: usize,
     pub connections: u64,
+    /// The places of the configured users, sorted by account and name. Empty until it is needed.
+    pub users_by_name: Vec<usize>,
     /// A buffer for the subject of a topic.
     pub subject: String,
 }
 
 impl Mqtt {
+    /// Has all clients continue, and returns their number.
+    pub fn wake_all(&mut self) -> usize {
+        self.ready.extend(self.owners.values().map(|&id| (id, None)));
+        self.owners.len()
+    }
+
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
         self.timers.first().map(|&(at, _)| at)

@@ -1,11 +1,13 @@
 //! Which accounts have an MQTT store, and how a client waits for the other shards.
 
+use super::store_requests::StoreAnswer;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::base::random::stable_hash;
 use crate::bus::Bus;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::SlowConsumerCause;
 use std::borrow::Cow;
+use std::rc::Rc;
 
 impl Bus {
     /// Whether the account may have a store. The first write creates it.
@@ -19,6 +21,19 @@ impl Bus {
     pub fn has_mqtt_store(&self, account: AccountId) -> bool {
         (self.sinks.links.channels.node.is_some() || self.mqtt.stores.contains(&account))
             && self.may_store_mqtt(account)
+    }
+
+    /// Notes whether the account has a store. Its clients are notified of a deletion.
+    pub fn set_mqtt_store(&mut self, account: AccountId, exists: bool, turn: &mut Turn<'_>) {
+        if exists {
+            self.mqtt.stores.insert(account);
+        } else if self.mqtt.stores.remove(&account) {
+            let owners = self.mqtt.owners.range((account, Rc::default())..);
+            for (_, &id) in owners.take_while(|((own, _), _)| *own == account) {
+                turn.charge(1);
+                self.mqtt.ready.push_back((id, Some((account, StoreAnswer::Deleted))));
+            }
+        }
     }
 
     /// A number that is equal on all servers that share the account's store.

@@ -74,6 +74,8 @@ pub enum StoreAnswer {
     Missing(StoreKey),
     Pulled(StoreKey, u32, PullEvent),
     Failed(Failure),
+    /// The store was deleted, as a restore does before it replaces one. This answers no request.
+    Deleted,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -23,7 +23,7 @@ impl Bus {
             self.accounts.namespace(publication.account).match_set(publication.subject);
         Some(Box::new(Span {
             parent,
-            start_unix_nanos: self.identity.unix_epoch_nanos + turn.received.0,
+            start_unix_nanos: self.sinks.delivery.system_epoch_nanos() + turn.received.0,
             shard: self.sinks.own,
             source: match publication.source().link {
                 Some(link) if link.is_route() => "route",

@@ -55,6 +55,7 @@ impl MqttClient {
                     session.on_pulled(serial, event, turn.now);
                 }
             }
+            StoreAnswer::Deleted => self.on_store_deleted(bus, turn),
             StoreAnswer::Failed(failure) => self.on_failure(failure, bus, turn),
         }
     }
@@ -145,7 +146,9 @@ impl MqttClient {
     fn run_timers(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.publish_due_will(bus, turn);
         self.expire_claim(turn.now);
-        if let Some(session) = self.session.as_mut().filter(|session| session.refresh_at <= turn.now) {
+        if self.refresh_due(bus).is_some_and(|at| at <= turn.now)
+            && let Some(session) = &mut self.session
+        {
             (session.is_dirty, session.has_new_lifetime, session.refresh_at) = (true, true, Nanos(u64::MAX));
         }
         if self.login_deadline(bus).is_some_and(|at| at <= turn.now) {
@@ -161,7 +164,8 @@ impl MqttClient {
             .as_ref()
             .is_some_and(|change| change.stage != ChangeStage::Waiting || !change.reasons.is_empty());
         let has_stored = self.session.is_some() || !self.replays.all.is_empty() || !self.members.is_empty();
-        if has_stored && !is_changing {
+        // A client whose user was removed would drop all messages as denied until it is disconnected.
+        if has_stored && !is_changing && self.sender.may_stay(bus) {
             self.send_queued(bus, turn);
             while self.send_retained(bus, turn) {
                 self.send_queued(bus, turn);
@@ -208,7 +212,7 @@ impl MqttClient {
             self.will.as_ref().and_then(|will| will.due).filter(|_| self.phase == Phase::Closed),
             self.login_deadline(bus),
             self.awaits_answers_until(),
-            session.map(|session| session.refresh_at).filter(|at| at.0 < u64::MAX),
+            session.and_then(|_| self.refresh_due(bus)),
             session.filter(|session| !session.wanted.is_empty()).and_then(|session| session.queue.retry_at),
         ];
         let members = self.members.iter().filter(|_| self.change.is_none()).filter_map(|member| member.due());

@@ -1,7 +1,8 @@
 //! The state of an MQTT client.
 
 use super::id_set::IdSet;
-use super::state::{Change, Defining, Member, Pipeline, Replays, Session};
+use super::record::Subscriber;
+use super::state::{Change, Defining, Member, Pipeline, Replays, Session, Step};
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
@@ -80,6 +81,8 @@ pub struct MqttClient {
     pub(super) nonce: u64,
     pub(super) store_id: u64,
     pub(super) will: Option<Box<Will>>,
+    /// The auth service keeps the grant of this closed connection under review, for its delayed will.
+    pub(super) is_will_reviewed: bool,
     /// The topics by alias, from 1.
     pub(super) aliases: Vec<Box<[u8]>>,
     /// The subject last published to: most clients stay with one.
@@ -89,6 +92,8 @@ pub struct MqttClient {
     pub(super) pipeline: Pipeline,
     pub(super) change: Option<Box<Change>>,
     pub(super) session: Option<Box<Session>>,
+    /// The user of a client that may have a stored session, as of its login.
+    pub(super) subscriber: Option<Subscriber>,
     pub(super) replays: Replays,
     pub(super) members: Vec<Member>,
     pub(super) defining: Option<Defining>,
@@ -123,12 +128,14 @@ impl MqttClient {
             nonce: opening.nonce as u64,
             store_id: 0,
             will: None,
+            is_will_reviewed: false,
             aliases: Vec::new(),
             last_subject: SubjectId::NONE,
             received: IdSet::default(),
             pipeline: Pipeline::default(),
             change: None,
             session: None,
+            subscriber: None,
             replays: Replays::default(),
             members: Vec::new(),
             defining: None,
@@ -143,6 +150,21 @@ impl MqttClient {
     /// Approximate memory use.
     pub fn own_bytes(&self) -> usize {
         CONNECTION_BYTES + self.sender.own_bytes() + self.counted_bytes
+    }
+
+    /// Recounts the memory of the pipeline, and returns it.
+    pub fn check(&self, bus: &Bus) -> usize {
+        let Pipeline { steps, done, writing, bytes } = &self.pipeline;
+        assert_eq!(*bytes, steps.iter().map(Step::bytes).sum::<usize>(), "bytes of an MQTT pipeline");
+        assert!(
+            done + writing.map_or(0, |writing| writing.steps) <= steps.len(),
+            "steps of an MQTT pipeline"
+        );
+        assert!(self.timer.is_none_or(|at| bus.mqtt.timers.contains(&(at, self.sender.id))), "an MQTT timer");
+        self.replays.page.check();
+        self.members.iter().for_each(|member| member.inbox.check());
+        self.session.iter().for_each(|session| session.queue.inbox.check());
+        *bytes
     }
 
     pub(super) fn next_serial(&mut self) -> u32 {
@@ -190,6 +212,12 @@ impl MqttClient {
 
 pub(super) fn unix_millis(bus: &Bus, turn: &Turn<'_>) -> u64 {
     (bus.identity.unix_epoch_nanos + turn.now.0) / 1_000_000
+}
+
+/// The latest that the time can be. What is stored ages from it, so that no correction of the clock ends it
+/// early. The store's own TTL still applies.
+pub(super) fn latest_unix_millis(bus: &Bus, turn: &Turn<'_>) -> u64 {
+    unix_millis(bus, turn) + bus.sinks.delivery.clock.lag_max / 1_000_000
 }
 
 pub(super) fn after_seconds(seconds: u32, turn: &Turn<'_>) -> Nanos {

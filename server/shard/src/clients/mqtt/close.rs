@@ -1,13 +1,17 @@
 //! Ends a connection, and publishes its will.
 
 use super::client::{MqttClient, Phase, after_seconds};
+use crate::auth::Grant;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::Nanos;
+use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
+use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::decode::Publish;
 use ringbolt_protocol::mqtt::properties::{self, Properties, Value};
 use ringbolt_protocol::mqtt::{Reason, Version, Violation, encode};
+use std::rc::Rc;
 
 /// What a CONNACK or DISCONNECT takes beyond its reason string.
 const ENDING_BYTES: usize = 10;
@@ -97,15 +101,11 @@ impl MqttClient {
         turn: &mut Turn<'_>,
     ) -> Result<(), Violation> {
         if let Some(seconds) = expiry_seconds {
-            let record = self
-                .session
-                .as_mut()
-                .map(|session| &mut session.record)
-                .filter(|record| record.expiry_seconds > 0);
+            let session = self.session.as_mut().filter(|session| session.record.expiry_seconds > 0);
             Violation::protocol("a session without an expiry cannot get one at DISCONNECT")
-                .when(seconds > 0 && record.is_none())?;
-            if let Some(record) = record {
-                record.expiry_seconds = seconds.min(bus.limits().mqtt.session_expiry_seconds_max);
+                .when(seconds > 0 && session.is_none())?;
+            if let Some(session) = session {
+                session.set_expiry(seconds.min(bus.limits().mqtt.session_expiry_seconds_max));
             }
         }
         self.will.take_if(|_| reason == Reason::SUCCESS);
@@ -119,15 +119,20 @@ impl MqttClient {
             Phase::Closed => return,
             phase => phase == Phase::Online,
         };
-        let has_lost_access = self.sender.principal.is_dismissed
-            && matches!(reason, CloseReason::Authorization | CloseReason::Revoked | CloseReason::Disowned);
+        // The I/O layer closes the connection of a revoked certificate without a dismissal.
+        let has_lost_access =
+            reason == CloseReason::Authorization || self.sender.principal.is_dismissed && ends_access(reason);
         self.will.take_if(|_| !was_online || has_lost_access);
         // The will is published while the client's credentials are valid.
         let expiry = self.sender.principal.expires().unwrap_or(u64::MAX);
         let due = after_seconds(self.will_delay_seconds(), turn)
             .min(Nanos(expiry.saturating_sub(bus.identity.unix_epoch_nanos)));
-        if let Some(will) = &mut self.will {
-            will.due.get_or_insert(due);
+        if let Some(will) = &mut self.will
+            && *will.due.get_or_insert(due) > turn.now
+            && self.sender.principal.grant.is_some()
+        {
+            self.is_will_reviewed = true;
+            turn.effects.notices.push(ControlEvent::DelayedWill { id: self.sender.id, is_waiting: true });
         }
         self.change = None;
         self.leave_all_groups(bus);
@@ -149,6 +154,33 @@ impl MqttClient {
             will.due = Some(Nanos(0));
         }
         self.wake(bus);
+    }
+
+    /// Gives a delayed will the permissions and the expiry of a changed grant.
+    pub fn amend_will(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(will) = self.will.as_mut().filter(|_| self.is_will_reviewed) else { return };
+        if let Some((expiry, _)) = grant.expiry {
+            will.due = will.due.min(Some(Nanos(expiry.saturating_sub(bus.identity.unix_epoch_nanos))));
+        }
+        turn.charge(steps_of_text(grant.own_bytes()));
+        self.sender.set_rights(grant.permissions.clone().map(Rc::new), bus);
+        self.wake(bus);
+    }
+
+    /// Drops a delayed will whose user has lost access. If the grant ends for another reason, no later
+    /// revocation would reach the will, so it is published now.
+    pub fn dismiss_will(&mut self, reason: CloseReason, bus: &mut Bus) {
+        if self.is_will_reviewed {
+            self.will.take_if(|_| ends_access(reason));
+            self.hurry_will(bus);
+        }
+    }
+
+    /// Releases the grant once the delayed will is published or dropped.
+    pub fn end_will_review(&mut self, turn: &mut Turn<'_>) {
+        if self.will.is_none() && std::mem::take(&mut self.is_will_reviewed) {
+            turn.effects.notices.push(ControlEvent::DelayedWill { id: self.sender.id, is_waiting: false });
+        }
     }
 
     pub(super) fn publish_due_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -177,6 +209,10 @@ impl MqttClient {
         bus.release_client_id(self.sender.id, self.sender.account, &self.client_id);
         self.set_timer(None, bus);
     }
+}
+
+fn ends_access(dismissal: CloseReason) -> bool {
+    matches!(dismissal, CloseReason::Authorization | CloseReason::Revoked | CloseReason::Disowned)
 }
 
 fn reason_code(reason: CloseReason) -> Reason {

@@ -18,6 +18,9 @@ const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// The part of the payload limit that the server's headers may take.
 const HEADERS_BYTES: usize = 128;
 
+const UNCHECKED_CERTIFICATE: &str = "MQTT over WebSocket needs a client certificate: give the WebSocket \
+                                     listener the verification settings of the MQTT listener";
+
 pub(super) const NO_RETAIN: Violation = Violation::new(
     Reason::RETAIN_NOT_SUPPORTED,
     "retained messages need streams: set streams_directory, and enable them for the account",
@@ -48,8 +51,13 @@ impl MqttClient {
             protocol: 0,
         };
         let request = AuthRequest { credentials: &credentials, challenge: b"", program };
-        // A password is binary, so two different ones could have the same text.
+        let is_websocket = self.sender.connection_type() == ConnectionType::MQTT_WEBSOCKET;
         let auth_result = match connect.password.map(str::from_utf8) {
+            _ if is_websocket && bus.accounts.access().refuses_mqtt_websocket => {
+                self.report(|| UNCHECKED_CERTIFICATE.to_owned(), bus, turn);
+                Some(Err(UNCHECKED_CERTIFICATE.into()))
+            }
+            // A password is binary, so two different ones could have the same text.
             Some(Err(_)) if bus.accounts.access().required(self.sender.connection_type()) => {
                 Some(Err("the password is not UTF-8".into()))
             }
@@ -144,6 +152,7 @@ impl MqttClient {
         bus.own_client_id(id, account, &self.client_id);
         self.phase = Phase::Claiming;
         if needs_record {
+            self.subscriber = self.describe_subscriber(bus, turn);
             self.read_record(bus);
         }
         Ok(())
@@ -161,6 +170,7 @@ impl MqttClient {
             || self.awaits_answers_until().is_some()
             || !is_claimed
             || !self.is_stored()
+            || !self.sender.may_stay(bus)
         {
             return;
         }
@@ -176,8 +186,9 @@ impl MqttClient {
         if login.is_id_assigned {
             put(property::ASSIGNED_CLIENT_ID, Value::Text(&self.client_id));
         }
-        if login.expiry_seconds > limits.session_expiry_seconds_max {
-            put(property::SESSION_EXPIRY, Value::Long(limits.session_expiry_seconds_max));
+        let expiry_seconds = self.session.as_ref().map_or(0, |session| session.record.expiry_seconds);
+        if expiry_seconds != login.expiry_seconds {
+            put(property::SESSION_EXPIRY, Value::Long(expiry_seconds));
         }
         if !limits.publishes_qos2 {
             put(property::MAXIMUM_QOS, Value::Flag(1));

@@ -20,6 +20,9 @@ mod shared;
 mod state;
 mod stored;
 mod subscribe;
+mod subscribers;
 mod takeover;
+mod withdrawals;
 
 pub use client::MqttClient;
+pub use withdrawals::Withdrawals;

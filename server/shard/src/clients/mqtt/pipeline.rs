@@ -32,7 +32,7 @@ pub(super) const DELETION_SECONDS: u32 = 1;
 /// A write that is being put together.
 #[derive(Default)]
 pub(super) struct Batch {
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// Header lines for the first message.
     conditions: String,
     subject: String,
@@ -262,6 +262,7 @@ impl MqttClient {
         }
         for (subject, message) in retained {
             encode(message, &mut body);
+            body.extend_from_slice(&message.author);
             let has_payload = message.whole().len() > message.header_bytes;
             batch.replace(
                 (RETAINED, subject),

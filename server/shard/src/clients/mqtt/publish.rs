@@ -1,6 +1,6 @@
 //! PUBLISH from a client: aliases, permissions, headers, and runs, which are checked and matched once.
 
-use super::client::{ALIASES_MAX, MqttClient, Phase, unix_millis};
+use super::client::{ALIASES_MAX, MqttClient, Phase, latest_unix_millis, unix_millis};
 use super::connect::{NO_QOS2, NO_RETAIN};
 use super::state::{Accepted, Step};
 use crate::base::ids::PublisherId;
@@ -140,12 +140,17 @@ impl MqttClient {
             || retain
             || properties.iter().any(|(id, _)| !matches!(id, TOPIC_ALIAS | RESPONSE_TOPIC))
         {
-            write_block(publish, unix_millis(bus, turn), &mut bytes);
+            let may_be_stored = qos > Qos::AtMostOnce || retain;
+            let time = if may_be_stored { latest_unix_millis(bus, turn) } else { unix_millis(bus, turn) };
+            write_block(publish, time, &mut bytes);
         }
         turn.charge(8 + 4 * steps_of_text(bytes.len()));
         if !properties.is_empty() {
             if let Some(cleaned) = headers::without_owned(&bytes[subject.len()..]) {
                 bytes.splice(subject.len().., cleaned);
+            }
+            if let Some(mapped) = bus.map_result_subject(self.sender.account, &bytes[subject.len()..], turn) {
+                bytes.splice(subject.len().., mapped);
             }
             if let Some(denied) = self.denied_header(subject, &bytes[subject.len()..], turn) {
                 self.deny("Subject", denied, publish, bus, turn);
@@ -172,6 +177,7 @@ impl MqttClient {
             id,
             is_queued,
             is_retained: retain,
+            author: if retain { self.encode_author(subject, bus, turn) } else { Box::default() },
             is_will: self.phase == Phase::Closed,
             expiry_seconds: properties.number(MESSAGE_EXPIRY).unwrap_or(0),
         };

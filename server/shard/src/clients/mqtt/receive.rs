@@ -130,7 +130,8 @@ impl MqttClient {
         let (load, may_drop) = match decode::packet(packet[0], &packet[frame.body..], self.version) {
             // A dropped alias would send later messages to the wrong topic.
             Ok(Packet::Publish(publish)) => {
-                (Load::of(1, publish.payload.len()), publish.qos == Qos::AtMostOnce && !sets_alias(&publish))
+                let bytes = publish.properties.0.len() + publish.payload.len();
+                (Load::of(1, bytes), publish.qos == Qos::AtMostOnce && !sets_alias(&publish))
             }
             Ok(Packet::Subscribe(..) | Packet::Unsubscribe(..)) => (Load::CHANGE, false),
             _ => return Screened::Pass,

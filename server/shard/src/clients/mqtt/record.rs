@@ -1,5 +1,5 @@
 //! The formats in which sessions and messages are stored. postcard writes fields by position, so a change
-//! needs a new format number.
+//! needs a new format number. Optional values may follow the first, and earlier versions ignore them.
 
 use super::id_set::IdSet;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, StoreKey};
@@ -33,8 +33,15 @@ pub fn encode(value: &impl Serialize, out: &mut Vec<u8>) {
     postcard::to_io(&(FORMAT, value), out).expect("a vector takes everything");
 }
 
-pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
-    postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
+/// Appends an optional value to an encoded one.
+pub fn append(value: &impl Serialize, out: &mut Vec<u8>) {
+    postcard::to_io(value, out).expect("a vector takes everything");
+}
+
+/// Returns a value, and the optional one that follows it.
+fn decode<'a, T: Deserialize<'a>, U: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Option<U>)> {
+    let (value, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
+    Some((value, postcard::from_bytes(rest).ok()))
 }
 
 /// A queued or retained message. Its headers are in its body, so that the stream acts on none of them.
@@ -46,6 +53,22 @@ pub struct StoredMessage<'a> {
     pub header_bytes: u32,
     #[serde(with = "serde_bytes")]
     pub whole: &'a [u8],
+}
+
+/// The configured user that published a retained message. It follows the message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Author<'a> {
+    pub user: &'a str,
+    /// Only a response permission allowed the message.
+    pub is_response: bool,
+}
+
+impl StoredMessage<'_> {
+    /// Returns `None` for the empty body that deletes a retained message.
+    pub fn decode(bytes: &[u8]) -> Option<(StoredMessage<'_>, Option<Author<'_>>)> {
+        let (message, author): (StoredMessage<'_>, _) = decode(bytes)?;
+        (message.header_bytes as usize <= message.whole.len()).then_some((message, author))
+    }
 }
 
 /// All state of a session except its queued messages.
@@ -82,6 +105,16 @@ pub struct StoredSubscription {
     /// The sequences to which it applies. One that was removed or replaced lasts until those are delivered.
     pub from: u64,
     pub until: Option<u64>,
+    /// `None` for a client without a user. The subscribers follow the record, as a list.
+    #[serde(skip)]
+    pub subscriber: Option<Subscriber>,
+}
+
+/// The user that made a subscription, as hashes of its name and of its rules for subscribing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Subscriber {
+    pub name: u32,
+    pub rules: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -97,6 +130,23 @@ pub struct ReplayRange {
 }
 
 impl Record {
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode(self, out);
+        let subscribers = || self.subscriptions.iter().map(|subscription| subscription.subscriber);
+        if subscribers().any(|subscriber| subscriber.is_some()) {
+            append(&subscribers().collect::<Vec<_>>(), out);
+        }
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Record> {
+        let (mut record, subscribers): (Record, Option<Vec<_>>) = decode(bytes)?;
+        for (subscription, subscriber) in record.subscriptions.iter_mut().zip(subscribers.unwrap_or_default())
+        {
+            subscription.subscriber = subscriber;
+        }
+        Some(record)
+    }
+
     pub fn has_expired(&self, unix_millis: u64) -> bool {
         let millis = 1000 * u64::from(self.expiry_seconds);
         millis == 0 || self.closed.is_some_and(|closed| closed.unix_millis + millis <= unix_millis)
@@ -127,7 +177,7 @@ mod tests {
         };
         let mut received = IdSet::default();
         received.insert(17);
-        let record = Record {
+        let mut record = Record {
             client_id: "c".into(),
             writer: (1, 2),
             expiry_seconds: 3,
@@ -137,6 +187,7 @@ mod tests {
                 options,
                 from: 6,
                 until: Some(7),
+                subscriber: None,
             }],
             floor: 8,
             released: [(Origin::Queued(10), 11), (Origin::Retained(12, 13), 0)].into(),
@@ -152,9 +203,16 @@ mod tests {
         };
         let bytes = b"\x01\x01c\x01\x02\x03\x01\x04\x05\x01\x01>\x01\x03g.#\x02\x01\0\x09\x06\x01\x07\x08\
             \x02\x01\x0a\x0b\x02\x0c\x0d\0\x01\x0c\x03a.>\x01\x02\x01\0\x09\x0d\x0e\x02\x01\x02";
-        assert_eq!(decode(bytes), Some(record));
+        assert_eq!(Record::decode(bytes), Some(record.clone()));
+        record.subscriptions[0].subscriber = Some(Subscriber { name: 15, rules: 16 });
+        let mut with_subscribers = Vec::new();
+        record.encode(&mut with_subscribers);
+        assert_eq!(with_subscribers, [&bytes[..], b"\x01\x01\x0f\x10"].concat());
+        assert_eq!(Record::decode(&with_subscribers), Some(record));
         let message = StoredMessage { publisher: 1, reply: Some("r"), header_bytes: 0, whole: b"body" };
-        assert_eq!(decode(b"\x01\x01\x01\x01r\0\x04body"), Some(message));
+        assert_eq!(StoredMessage::decode(b"\x01\x01\x01\x01r\0\x04body"), Some((message, None)));
+        let author = Some(Author { user: "u", is_response: false });
+        assert_eq!(StoredMessage::decode(b"\x01\x01\x01\x01r\0\x04body\x01u\0"), Some((message, author)));
         assert_eq!(&*session_key(""), "s47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU");
     }
 }

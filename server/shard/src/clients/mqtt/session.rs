@@ -1,8 +1,8 @@
 //! Loads, changes and saves a persistent session.
 
-use super::client::{MqttClient, Phase, after_seconds, unix_millis};
+use super::client::{MqttClient, Phase, after_seconds, latest_unix_millis, unix_millis};
 use super::pipeline::{Batch, EXPECTED_SEQUENCE};
-use super::record::{self, Closed, OWN_SEQUENCE, Record, StoredSubscription, group_key, session_key};
+use super::record::{Closed, OWN_SEQUENCE, Record, StoredSubscription, Subscriber, group_key, session_key};
 use super::state::{Defining, Queue, Session};
 use crate::base::ids::Nanos;
 use crate::budget::steps::{steps_of, steps_of_text};
@@ -13,7 +13,7 @@ use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::topic::Filter;
 use ringbolt_protocol::mqtt::{Qos, Reason, SubscriptionOptions, Violation};
 use ringbolt_protocol::subject::{covers, is_literal};
-use ringbolt_streams::mqtt_protocol::{GROWS, QUEUED, RECORDS};
+use ringbolt_streams::mqtt_protocol::{GROWS, QUEUED, RECORDS, RENEWAL_NANOS};
 use std::collections::BTreeSet;
 
 /// The limits of a consumer's filters: their length, and that times the number of those with wildcards.
@@ -42,7 +42,9 @@ impl Session {
             is_ending: false,
             has_new_lifetime: true,
             left_groups: Vec::new(),
+            refreshed_at: Nanos(0),
             refresh_at: Nanos(u64::MAX),
+            is_borrowed: false,
             wanted: Vec::new(),
             defined: None,
             has_queued: false,
@@ -68,9 +70,18 @@ impl Session {
     }
 
     /// Adds a subscription, or replaces that of the same filter from now on.
-    pub(super) fn subscribe(&mut self, filter: &Filter, options: SubscriptionOptions) {
-        let is_same =
-            |own: &StoredSubscription| own.until.is_none() && own.filter == *filter && own.options == options;
+    pub(super) fn subscribe(
+        &mut self,
+        filter: &Filter,
+        options: SubscriptionOptions,
+        subscriber: Option<Subscriber>,
+    ) {
+        let is_same = |own: &StoredSubscription| {
+            own.until.is_none()
+                && own.filter == *filter
+                && own.options == options
+                && own.belongs_to(subscriber)
+        };
         if !self.record.subscriptions.iter().any(is_same) {
             self.unsubscribe(filter);
             self.record.subscriptions.push(StoredSubscription {
@@ -78,6 +89,7 @@ impl Session {
                 options,
                 from: OWN_SEQUENCE,
                 until: None,
+                subscriber,
             });
             (self.is_dirty, self.has_grown) = (true, true);
             self.has_new_lifetime |= filter.group.is_some();
@@ -157,7 +169,7 @@ impl MqttClient {
         turn: &mut Turn<'_>,
     ) -> Result<(), Violation> {
         turn.charge(steps_of_text(bytes.len()));
-        let old: Option<Record> = record::decode(bytes);
+        let old = Record::decode(bytes);
         Violation::new(Reason::UNAVAILABLE, "the stored session has a format that this version cannot read")
             .when(old.is_none() && !bytes.is_empty() && !self.starts_clean)?;
         self.phase = Phase::Claiming;
@@ -166,7 +178,8 @@ impl MqttClient {
             return Ok(());
         };
         old.resolve(sequence);
-        let is_over = self.starts_clean || old.has_expired(unix_millis(bus, turn));
+        let time = if bus.sinks.delivery.clock.is_unknown { 0 } else { unix_millis(bus, turn) };
+        let is_over = self.starts_clean || old.has_expired(time);
         let mut session = Session::new(old, sequence);
         if is_over {
             self.start_session(sequence, Some(&session), bus);
@@ -177,7 +190,8 @@ impl MqttClient {
         // The consumer may already have lost the patterns of an ended subscription.
         session.defined = all.iter().all(|own| own.until.is_none()).then(|| session.wanted.clone());
         session.queue.duplicates_through = session.record.closed.take().map(|closed| closed.sent_through);
-        session.record.expiry_seconds = self.requested_expiry_seconds(bus);
+        self.adopt(&mut session, turn);
+        session.set_expiry(self.requested_expiry_seconds(bus));
         self.session = Some(Box::new(session));
         self.set_has_session(true);
         Ok(())
@@ -246,6 +260,15 @@ impl MqttClient {
         );
     }
 
+    /// Closes a connection whose session was in a store that is deleted. Its will would create the store
+    /// again, where a restore is about to.
+    pub(super) fn on_store_deleted(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(session) = &mut self.session else { return };
+        session.is_lost = true;
+        self.will = None;
+        self.refuse(Violation::new(Reason::UNAVAILABLE, "the stored session was deleted"), bus, turn);
+    }
+
     /// Gives the consumer the patterns of the subscriptions. That precedes the record, so that no stored
     /// subscription misses a message.
     pub(super) fn define_queue(&mut self, bus: &mut Bus) {
@@ -256,6 +279,15 @@ impl MqttClient {
         let record_sequence = Some(session.sequence);
         self.defining = Some(Defining::Session(patterns.clone()));
         self.ask(StoreRequest::Define { key, patterns, must_exist, record_sequence }, bus);
+    }
+
+    /// When the record's lifetime must be renewed. A forward step of the time may have used it up. Clients
+    /// then wait until the store's leader has seen the step too, and spread their writes.
+    pub(super) fn refresh_due(&self, bus: &Bus) -> Option<Nanos> {
+        let session = self.session.as_ref().filter(|session| session.refresh_at.0 < u64::MAX)?;
+        let Some(step) = bus.sinks.delivery.clock.stepped_at else { return Some(session.refresh_at) };
+        let due = Nanos(step.0 + RENEWAL_NANOS / 6 + self.nonce % (RENEWAL_NANOS / 3));
+        Some(if due > session.refreshed_at { due.min(session.refresh_at) } else { session.refresh_at })
     }
 
     /// Adds the record to a write, on condition that no other connection has written it.
@@ -278,13 +310,14 @@ impl MqttClient {
         record.writer = (self.claim_token, record.writer.1 + 1);
         let mut bytes = Vec::new();
         if !session.is_ending {
-            record::encode(record, &mut bytes);
+            record.encode(&mut bytes);
         }
         // While the client is connected, the record is renewed before its expiry could have begun.
         let period = record.expiry_seconds.clamp(60, 6 * 3600);
         let seconds =
             record.expiry_seconds.saturating_add(if record.closed.is_some() { 1 } else { period + 60 });
         if std::mem::take(&mut session.has_new_lifetime) {
+            session.refreshed_at = turn.now;
             session.refresh_at = after_seconds(period, turn);
             for group in session.groups() {
                 batch.replace(
@@ -347,7 +380,7 @@ impl MqttClient {
                 .collect();
             session.drop_ended(|own, until| until != OWN_SEQUENCE && !active.contains(&own.filter), turn);
         }
-        session.record.closed = Some(Closed { unix_millis: unix_millis(bus, turn), sent_through });
+        session.record.closed = Some(Closed { unix_millis: latest_unix_millis(bus, turn), sent_through });
         session.is_ending = session.record.expiry_seconds == 0;
         (session.is_dirty, session.has_new_lifetime) = (true, true);
     }

@@ -60,6 +60,8 @@ pub struct Accepted {
     pub id: u16,
     pub is_queued: bool,
     pub is_retained: bool,
+    /// The encoded [`Author`](super::record::Author) of a retained message, if it has one.
+    pub author: Box<[u8]>,
     pub is_will: bool,
     /// 0 if the message does not expire.
     pub expiry_seconds: u32,
@@ -78,8 +80,9 @@ impl Accepted {
 impl Step {
     pub fn bytes(&self) -> usize {
         let Step::Publish(message) = self else { return 2 * size_of::<Step>() };
+        let reply_bytes = message.reply.as_deref().map_or(0, str::len);
         // A write holds a copy.
-        2 * (size_of::<Step>() + message.bytes.len() + message.reply.as_deref().map_or(0, str::len))
+        2 * (size_of::<Step>() + message.bytes.len() + message.author.len() + reply_bytes)
     }
 }
 
@@ -121,8 +124,11 @@ pub struct Session {
     /// The next write renews the memberships in shared subscriptions, and ends those in `left_groups`.
     pub has_new_lifetime: bool,
     pub left_groups: Vec<StoreKey>,
-    /// When the record's lifetime must be renewed.
+    /// When the record's lifetime was renewed, and when it must be again.
+    pub refreshed_at: Nanos,
     pub refresh_at: Nanos,
+    /// The session has subscriptions of another user that this connection may not have in full.
+    pub is_borrowed: bool,
     /// The patterns that the consumer should have, and those that it has, if they are known.
     pub wanted: Vec<String>,
     pub defined: Option<Vec<String>>,
@@ -161,6 +167,11 @@ impl Inbox {
         }
     }
 
+    pub fn check(&self) {
+        let bytes: usize = self.deliveries.iter().map(|(delivery, _)| delivery.own_bytes()).sum();
+        assert_eq!(self.bytes, bytes, "bytes of an MQTT inbox");
+    }
+
     pub fn sequences(&self) -> impl ExactSizeIterator<Item = u64> {
         self.deliveries.iter().map(|(delivery, _)| delivery.sequence)
     }
@@ -177,6 +188,8 @@ pub struct Queue {
     pub inbox: Inbox,
     /// The sequences above the floor that have left the inbox, and whether each is finished.
     pub open: VecDeque<(u64, bool)>,
+    /// The first message that stays open, because it waits for another user.
+    pub first_withheld: Option<u64>,
     pub last_seen: u64,
     /// The consumer is to be told that all messages up to this sequence are finished.
     pub unsettled: Option<u64>,
@@ -210,6 +223,8 @@ pub struct Replay {
     pub has_sent: bool,
     /// It continues the replay of an earlier connection.
     pub is_resumed: bool,
+    /// A message stays open, because it waits for another user.
+    pub has_withheld: bool,
     pub open: BTreeSet<u64>,
 }
 

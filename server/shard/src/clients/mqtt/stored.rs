@@ -1,7 +1,8 @@
 //! Offers a message from the store to the client.
 
 use super::client::MqttClient;
-use super::record::{self, StoredMessage};
+use super::record::StoredMessage;
+use super::withdrawals::is_withdrawn;
 use crate::base::ids::Nanos;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
@@ -32,12 +33,13 @@ impl MqttClient {
         turn: &mut Turn<'_>,
     ) -> Offered {
         turn.charge(8 + steps_of(delivery.bytes.len()));
-        // A deleted retained message is empty.
-        let stored = record::decode(&delivery.bytes)
-            .filter(|own: &StoredMessage<'_>| own.header_bytes as usize <= own.whole.len());
-        let Some(StoredMessage { publisher, reply, header_bytes, whole }) = stored else {
+        let Some((stored, author)) = StoredMessage::decode(&delivery.bytes) else { return Offered::Done };
+        if author
+            .is_some_and(|author| is_withdrawn(self.sender.account, &delivery.subject, author, bus, turn))
+        {
             return Offered::Done;
-        };
+        }
+        let StoredMessage { publisher, reply, header_bytes, whole } = stored;
         let (subject, header_bytes, is_retained) =
             (&*delivery.subject, header_bytes as usize, matches!(origin, Origin::Retained(..)));
         let (mut qos, mut keeps_flag, mut identifiers) = (None, false, SmallVec::<[u32; 4]>::new());
@@ -48,9 +50,7 @@ impl MqttClient {
             keeps_flag |= options.retain_as_published;
             identifiers.push(options.identifier);
         }
-        let is_permitted = self.sender.may_subscribe(subject, group, turn)
-            && self.sender.principal.permissions().is_none_or(|own| own.may_receive(subject, group));
-        let Some(qos) = qos.filter(|_| is_permitted) else { return Offered::Done };
+        let Some(qos) = qos.filter(|_| self.may_receive(subject, group, turn)) else { return Offered::Done };
         turn.charge(2 * steps_of_text(header_bytes));
         let headers = DeliveryHeaders::read(&whole[..header_bytes]);
         let qos = qos.min(headers.qos);

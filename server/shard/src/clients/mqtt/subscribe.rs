@@ -184,7 +184,7 @@ impl MqttClient {
             let rules = self.sender.filter_of(pattern);
             // A stored message that one member may not have would be lost to all.
             let is_partial = rules.is_some() && live.is_stored && group.is_some();
-            if is_partial || !self.sender.may_subscribe(text, group, turn) {
+            if is_partial || !self.may_subscribe(text, group, turn) {
                 if index > 0 {
                     continue;
                 }
@@ -238,7 +238,7 @@ impl MqttClient {
             if let Some(session) = &mut self.session {
                 turn.charge(session.record.subscriptions.len() / 8);
                 if change.is_subscribe {
-                    session.subscribe(filter, options);
+                    session.subscribe(filter, options, self.subscriber);
                 } else {
                     session.unsubscribe(filter);
                 }
@@ -284,7 +284,7 @@ impl MqttClient {
         self.send(|out| encode(self.version, change.id, &change.reasons, out), bus, turn);
     }
 
-    /// Puts a resumed session into effect. It loses the subscriptions that its user may not have.
+    /// Puts a resumed session into effect. A denied subscription ends, unless it is that of another user.
     pub(super) fn restore_subscriptions(
         &mut self,
         bus: &mut Bus,
@@ -311,6 +311,7 @@ impl MqttClient {
                         .iter()
                         .for_each(|group| self.join_group(&own.filter, group, own.options));
                 }
+                Err(DENIED) if !own.belongs_to(self.subscriber) => {}
                 Err(DENIED) => self.session.iter_mut().for_each(|session| session.unsubscribe(&own.filter)),
                 Err(violation) => return Err(violation),
             }

@@ -1,22 +1,39 @@
 //! Accounts and permissions.
 
 use super::device::{Device, Site, VERSIONS, v5};
-use crate::simulation::cluster::world::{SECOND, World, accounts, denying, hub, publish};
+use crate::simulation::cluster::world::{SECOND, World, accounts, denying, hub, member, publish};
 use ringbolt_protocol::mqtt::AckKind;
 use ringbolt_protocol::mqtt::properties::{Value, WILL_DELAY};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
-use ringbolt_shard::auth::{AccountLink, Credential, LinkKind, Mapping, Permissions, Secret, User};
+use ringbolt_shard::auth::{
+    Access, AccountLink, Credential, LinkKind, Mapping, Permissions, Rule, Rules, Secret, User,
+};
 use ringbolt_streams::AccountLimits;
 
 /// The accounts A and B. The user `limited` of A may not use `t.secret`.
 pub fn with_users(world: &mut World) {
-    world.access = accounts(&["A", "B"]);
-    (0..3).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
-    let rules = || denying("t.secret");
-    let permissions = Some(Permissions { publish: rules(), subscribe: rules(), ..Permissions::default() });
-    world
-        .access
-        .add_user(User { permissions, ..User::new("limited", Credential::Password(Secret::new("p")), 1) });
+    world.access = users(&[("limited", denying("t.secret"))]);
+}
+
+/// The accounts A and B, and further users of A with their rules for publishing and subscribing.
+fn users(more: &[(&str, Rules)]) -> Access {
+    let mut access = accounts(&["A", "B"]);
+    (0..3).for_each(|account| access.allow_streams(account, Some(AccountLimits::NONE)));
+    for (name, rules) in more {
+        let permissions =
+            Some(Permissions { publish: rules.clone(), subscribe: rules.clone(), responses: None });
+        access.add_user(User { permissions, ..User::new(name, Credential::Password(Secret::new("p")), 1) });
+    }
+    access
+}
+
+fn reload(site: Site, mut access: Access, world: &mut World) {
+    access.succeed(&world.access).unwrap();
+    for &host in site.hosts() {
+        let settings = if site == Site::Single { hub(host) } else { member(host, "c", site.hosts()) };
+        world.reload(host, &access, &settings);
+    }
+    world.access = access;
 }
 
 #[test]
@@ -87,9 +104,7 @@ fn a_delayed_will_obeys_the_permissions_of_the_time_of_its_publication() {
             world.close(device.socket);
         }
         world.run(SECOND);
-        let mut access = accounts(&["A", "B"]);
-        (0..3).for_each(|account| access.allow_streams(account, Some(AccountLimits::NONE)));
-        world.reload(0, &access, &hub(0));
+        reload(Site::Single, users(&[]), world);
         world.run(10 * SECOND);
         watcher.expect(world, "A");
     }
@@ -143,5 +158,105 @@ fn a_nats_client_neither_sees_nor_forges_the_traffic_of_the_store() {
         assert!(text.contains("Permissions Violation") && !text.contains("real"), "{text}");
         device.listen(world, "t", 1);
         device.expect(world, "real");
+    }
+}
+
+#[test]
+fn a_filter_that_exceeds_the_allow_list_is_refused() {
+    let rules = Rules { allow: Rule::parse("a.*").map(|rule| vec![rule]), deny: Vec::new() };
+    let prepare = |world: &mut World| world.access = users(&[("narrow", rules.clone())]);
+    for (_, mut world) in Site::worlds(&[Site::Bare, Site::Single], 1, prepare) {
+        let mut device = Device::connect(&mut world, v5("").as_user("narrow", "p"));
+        for (filter, reason) in [("a/#", 0x87), ("$share/g/a/#", 0x87), ("a/+", 1), ("$share/g/a/+", 1)] {
+            assert_eq!(device.listen(&mut world, filter, 1), reason, "{filter}");
+        }
+    }
+}
+
+#[test]
+fn a_user_who_resumes_the_session_of_another_leaves_it_the_denied_subscriptions_and_messages() {
+    for (_, mut world) in Site::worlds(&Site::STORING, 1, with_users) {
+        let world = &mut world;
+        let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
+        for (filter, expiry_seconds) in [("t/secret", 600), ("t/+", 0), ("$share/g/t/secret", 1)] {
+            let mut owner = Device::connect(world, v5(filter).persistent(600).as_user("A", "p"));
+            owner.listen(world, filter, 1);
+            owner.leave(world);
+            publisher.send(world, Message::new("t/secret", "queued", 1));
+            let mut other =
+                Device::connect(world, v5(filter).persistent(expiry_seconds).as_user("limited", "p"));
+            other.listen(world, filter, 1);
+            other.expect(world, "");
+            other.leave(world);
+            world.run(3 * SECOND);
+            publisher.send(world, Message::new("t/secret", "later", 1));
+            assert!(owner.resume(world), "{filter}");
+            owner.expect(world, "queued later");
+            owner.leave(world);
+        }
+    }
+}
+
+#[test]
+fn denied_messages_fill_the_window_of_a_session_only_if_they_wait_for_another_user() {
+    let secret = || denying("t.secret");
+    let prepare = |world: &mut World| {
+        world.access = users(&[("limited", secret()), ("alike", secret()), ("narrowed", Rules::default())]);
+    };
+    for (site, mut world) in Site::worlds(&[Site::Single], 1, prepare) {
+        let world = &mut world;
+        let login = |client_id, user| v5(client_id).persistent(600).as_user(user, "p");
+        for user in ["A", "alike", "narrowed"] {
+            let mut device = Device::connect(world, login(user, user));
+            device.listen(world, "t/+", 1);
+            device.leave(world);
+        }
+        let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
+        (0..1000).for_each(|_| publisher.publish(Message::new("t/secret", "s", 1)));
+        publisher.send(world, Message::new("t/open", "open", 1));
+        reload(site, users(&[("limited", secret()), ("narrowed", secret())]), world);
+        Device::connect(world, login("narrowed", "narrowed")).expect(world, "open");
+        Device::connect(world, login("alike", "limited")).expect(world, "open");
+        assert_eq!(Device::connect(world, login("A", "limited")).ending(world), Some(0x87));
+        Device::connect(world, login("A", "A")).exactly(world, 1001);
+    }
+}
+
+#[test]
+fn a_reload_withdraws_the_retained_messages_that_their_users_may_no_longer_publish() {
+    let before = || users(&[("removed", Rules::default()), ("narrowed", Rules::default())]);
+    for (site, mut world) in Site::worlds(&Site::STORING, 1, |world| world.access = before()) {
+        let world = &mut world;
+        let mut removed = Device::connect(world, v5("").as_user("removed", "p"));
+        (0..300).for_each(|number| removed.publish(Message::new(&format!("t/{number}"), "x", 1).retained()));
+        removed.finish(world);
+        let mut narrowed = Device::connect(world, v5("").as_user("narrowed", "p"));
+        for name in ["secret", "7"] {
+            narrowed.send(world, Message::new(&format!("t/{name}"), name, 1).retained());
+        }
+        // The messages stay withdrawn when their users return.
+        for access in [users(&[("narrowed", denying("t.secret"))]), before()] {
+            reload(site, access, world);
+            let mut device = Device::connect(world, v5("").as_user("A", "p"));
+            device.listen(world, "t/+", 1);
+            device.expect(world, "7");
+            world.run(2 * SECOND);
+        }
+    }
+}
+
+#[test]
+fn a_server_that_starts_without_a_user_sends_none_of_its_retained_messages() {
+    for (site, mut world) in Site::worlds(&[Site::Single], 1, with_users) {
+        let world = &mut world;
+        for user in ["limited", "A"] {
+            Device::connect(world, v5("").as_user(user, "p"))
+                .send(world, Message::new(user, user, 1).retained());
+        }
+        world.access = users(&[]);
+        site.restart(world);
+        let mut device = Device::connect(world, v5("").as_user("A", "p"));
+        device.listen(world, "+", 1);
+        device.expect(world, "A");
     }
 }

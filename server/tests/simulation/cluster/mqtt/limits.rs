@@ -230,3 +230,20 @@ fn a_shutdown_tells_the_clients_and_keeps_their_sessions() {
         device.expect(world, "queued");
     }
 }
+
+#[test]
+fn properties_count_towards_the_byte_rate() {
+    let limited = |world: &mut World| {
+        world.rates.bytes.connection = 1000;
+        world.rates.burst_nanos = SECOND;
+    };
+    for (_, mut world) in Site::worlds(&[Site::Bare], 1, limited) {
+        let mut device = Device::connect(&mut world, v5(""));
+        let message =
+            Message::new("t", "", 1).with(property::USER_PROPERTY, Value::Pair("k", &"v".repeat(500)));
+        let start = world.now;
+        (0..10).for_each(|_| device.publish(message.clone()));
+        device.finish(&mut world);
+        assert!(world.now.since(start) > 3 * SECOND);
+    }
+}

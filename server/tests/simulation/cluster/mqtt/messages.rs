@@ -45,7 +45,7 @@ fn properties_survive_routes_and_the_store() {
             .with(property::CONTENT_TYPE, Value::Text("text/plain"))
             .with(property::CORRELATION_DATA, Value::Binary(b"\0\r\n\xff"))
             .with(property::USER_PROPERTY, Value::Pair("b", "1"))
-            .with(property::USER_PROPERTY, Value::Pair("a: b", "\r\nNats-Rollup: all"))
+            .with(property::USER_PROPERTY, Value::Pair("a: b", " Nats-Rollup: all"))
             .with(property::USER_PROPERTY, Value::Pair("Nats-Rollup", "all"))
             .with(property::USER_PROPERTY, Value::Pair("b", "2"));
         let mut devices =
@@ -271,5 +271,41 @@ fn packets_split_at_any_byte_have_the_same_effect() {
             device.until(world, "PINGRESP", |own, _| own.answers.contains(&Heard::Pong));
             device.expect(world, &format!("a b c d {}", "e".repeat(130)));
         }
+    }
+}
+
+/// Section 1.5.4 lets a client close its connection at these code points.
+#[test]
+fn control_characters_and_noncharacters_are_neither_accepted_nor_sent() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| {}) {
+        let world = &mut world;
+        let mut watcher = Device::connect(world, v5("w").persistent(60));
+        watcher.listen(world, "#", 1);
+        for text in ["a\u{1}", "a\tb", "\u{7f}", "\u{9f}", "\u{fdd0}", "\u{1ffff}"] {
+            let with = |id, value| Message::new("t", "x", 1).with(id, value);
+            for message in [
+                Message::new(text, "x", 1),
+                with(property::RESPONSE_TOPIC, Value::Text(text)),
+                with(property::CONTENT_TYPE, Value::Text(text)),
+                with(property::USER_PROPERTY, Value::Pair(text, "v")),
+                with(property::USER_PROPERTY, Value::Pair("k", text)),
+            ] {
+                assert_eq!(Device::refusal(world, v5("").with_will(message.clone())), 0x81, "{message:?}");
+                let mut publisher = Device::connect(world, v5(""));
+                publisher.publish(message);
+                assert_eq!(publisher.ending(world), Some(0x81));
+            }
+        }
+        let nats = world.client(0, "", "");
+        for subject in ["a/01", "a\u{ffff}"] {
+            world.say(nats, &publish(subject, "", "hidden"));
+        }
+        let headers = "Tab: a\tb\r\nMqtt-Content-Type: %01\r\nMqtt-Property: k=%0A\r\nKept: é";
+        world.say(nats, &publish("t reply/01", headers, "x"));
+        let message = watcher.exactly(world, 1).remove(0);
+        assert_eq!(
+            message,
+            Message::new("t", "x", 0).with(property::USER_PROPERTY, Value::Pair("Kept", "é"))
+        );
     }
 }
