@@ -1,11 +1,12 @@
 //! Several servers on a simulated network. Each runs the production core, and every receive, send, mesh batch
-//! and dial takes a seeded random time.
+//! and dial takes a seeded random time. Links can be cut, disks broken and clocks set.
 
 use ringbolt_shard::auth::{Access, Verdict};
 use ringbolt_shard::cluster::{
     ClusterStatus, Dial, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings,
 };
 use ringbolt_shard::control::{ControlCommand, RegistrySettings};
+use ringbolt_shard::internal::mesh::{Read, Record};
 use ringbolt_shard::internal::random::Random;
 use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::internal::step_check;
@@ -15,7 +16,7 @@ use ringbolt_shard::{
     Close, ConnectionId, Departure, Dialect, Effects, Event, Nanos, Opening, Receive, ServerIdentity, Shard,
     ShardId, StreamsEvent, TICK_NANOS,
 };
-use ringbolt_streams::sim::{Dice, Disk};
+use ringbolt_streams::sim::{Dice, Disk, Fault};
 use ringbolt_streams::{ClusterSettings, Done, Files, Mode, Operation, Recovered, Settings, Sizes, Streams};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,6 +26,7 @@ pub const CLIENT_PORT: u16 = 4222;
 pub const ROUTE_PORT: u16 = 6222;
 pub const GATEWAY_PORT: u16 = 7222;
 pub const LEAF_PORT: u16 = 7422;
+pub const NATIVE_PORT: u16 = 7600;
 
 /// A send completes once the receiver has no more than this unread.
 const WINDOW_BYTES: usize = 16 << 10;
@@ -38,6 +40,17 @@ pub type Socket = usize;
 
 pub fn address(host: Host) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, host)
+}
+
+/// A lasting fault of a host's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiskFault {
+    /// The files cannot grow beyond their present total. Writes into allocated space succeed.
+    Full,
+    /// Every operation other than a read meets this fault.
+    Failing(Fault),
+    /// No operation completes.
+    Stalled,
 }
 
 /// A shard of one run of a server.
@@ -93,11 +106,21 @@ pub struct Network {
     pub verdict: Verdict,
     /// A host with a disk runs clustered streams.
     pub disks: BTreeMap<Host, Disk>,
+    /// The sizes of the files and buffers of servers that start later.
+    pub store_sizes: Sizes,
+    /// The number of times that a disk operation has failed or was held back.
+    pub disk_faults_hit: u64,
+    /// The number of blocks that have passed from a client's shard to another.
+    pub blocks_passed: u64,
+    /// The right Unix time at which [`Network::now`] was 0. Set it before the first server starts.
+    pub unix_epoch_nanos: u64,
     /// The time that each receive on a link from or to a host takes in addition.
     pub delays: BTreeMap<Host, u64>,
     /// The gateways' ends that receive interest, and whether they stop reading.
     interest_ends: BTreeSet<Socket>,
     is_interest_stalled: bool,
+    disk_faults: BTreeMap<Host, DiskFault>,
+    clock_offsets: BTreeMap<Host, i64>,
     operations: BTreeMap<Core, VecDeque<Operation>>,
     random: Random,
     servers: Vec<Server>,
@@ -121,6 +144,12 @@ impl Network {
             verdict: Verdict::Proven,
             random: Random::new(seed),
             disks: BTreeMap::new(),
+            store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
+            disk_faults_hit: 0,
+            blocks_passed: 0,
+            unix_epoch_nanos: 0,
+            disk_faults: BTreeMap::new(),
+            clock_offsets: BTreeMap::new(),
             delays: BTreeMap::new(),
             interest_ends: BTreeSet::new(),
             is_interest_stalled: false,
@@ -144,7 +173,7 @@ impl Network {
             server_name: format!("n{host}"),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             reply_key: [seed; 4],
-            unix_epoch_nanos: 0,
+            unix_epoch_nanos: self.epoch_of(host),
             nats: None,
             websocket: None,
         };
@@ -153,7 +182,8 @@ impl Network {
         let interest = SharedIndex::new(seed);
         shards.iter_mut().for_each(|shard| shard.share_interest(&interest));
         if let Some(disk) = self.disks.get_mut(&host) {
-            start_streams(&mut shards, disk, [&identity.server_name, &settings.cluster_name], seed);
+            let names = [identity.server_name.as_str(), &settings.cluster_name];
+            start_streams(&mut shards, disk, self.store_sizes, names, seed);
         }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
@@ -198,7 +228,40 @@ impl Network {
         self.cores(host).for_each(|core| self.handle(core, Event::Drain));
     }
 
+    /// Makes a host's clock differ from the right time by `offset_nanos`, also after restarts.
+    pub fn set_clock(&mut self, host: Host, offset_nanos: i64) {
+        self.clock_offsets.insert(host, offset_nanos);
+        if self.is_running(host) {
+            let epoch = self.epoch_of(host);
+            self.cores(host).for_each(|core| self.handle(core, Event::ClockSet(epoch)));
+        }
+    }
+
+    fn epoch_of(&self, host: Host) -> u64 {
+        let offset = self.clock_offsets.get(&host).copied().unwrap_or(0);
+        self.unix_epoch_nanos.checked_add_signed(offset).expect("a clock that is behind needs a later epoch")
+    }
+
+    /// Gives the disk of a running server a fault, until [`Network::mend_disk`] or the server's end.
+    pub fn break_disk(&mut self, host: Host, fault: DiskFault) {
+        self.mend_disk(host);
+        let disk = self.disks.get_mut(&host).expect("the host has a disk");
+        disk.capacity = (fault == DiskFault::Full).then(|| disk.used());
+        self.disk_faults.insert(host, fault);
+    }
+
+    /// Ends a disk's fault. A volume that has met an I/O error stays read-only until its server restarts.
+    pub fn mend_disk(&mut self, host: Host) {
+        if self.disk_faults.remove(&host).is_some() {
+            let disk = self.disks.get_mut(&host).expect("the host has a disk");
+            disk.capacity = None;
+            disk.fault = None;
+            self.cores(host).for_each(|core| self.soon(Step::Disk(core)));
+        }
+    }
+
     pub fn kill(&mut self, host: Host) {
+        self.mend_disk(host);
         let server = self.running.remove(&host).expect("the host runs a server");
         self.servers[server].shards.clear();
         if let Some(disk) = self.disks.get_mut(&host) {
@@ -331,6 +394,9 @@ impl Network {
             Step::Continue(core) | Step::Timer(core, _) => self.handle(core, Event::Continue),
             Step::Batch(core, shard) => {
                 if let Some(batch) = self.shard(core)?.take_batch(shard) {
+                    let blocks =
+                        batch.records().filter(|read| matches!(read, Read::Control(Record::Block { .. })));
+                    self.blocks_passed += blocks.count() as u64;
                     self.handle(Core { shard, ..core }, Event::Mesh(core.shard, &batch));
                 }
                 self.handle(core, Event::MeshRoom(shard));
@@ -347,20 +413,14 @@ impl Network {
                 };
                 let socket = self.pair();
                 self.interest_ends.extend((dial.endpoint.port == GATEWAY_PORT).then_some(socket));
-                self.open(socket, core, Some(LinkOpening::Dialled(ticket)), host);
+                self.open(socket, core, Dialect::Nats, Some(LinkOpening::Dialled(ticket)), host);
                 self.accept(socket ^ 1, (host, dial.endpoint.port), self.servers[core.server].host);
             }
             Step::Streams(core) | Step::StreamsTimer(core, _) => {
                 self.shard(core)?.streams_due().filter(|&due| due <= self.now)?;
                 self.handle(core, Event::Streams(StreamsEvent::Turn));
             }
-            Step::Disk(core) => {
-                self.shard(core)?;
-                let Operation { tag, file, action } = self.operations.get_mut(&core)?.pop_front()?;
-                let result = self.disks.get_mut(&self.servers[core.server].host)?.run(file, action);
-                self.handle(core, Event::Streams(StreamsEvent::Disk(&mut Done { tag, result })));
-                self.soon(step);
-            }
+            Step::Disk(core) => self.run_disk_operation(core)?,
             Step::Send(socket) => self.send(socket)?,
             Step::Receive(socket) if self.is_interest_stalled && self.interest_ends.contains(&socket) => {}
             Step::Receive(socket) => self.receive(socket)?,
@@ -369,6 +429,27 @@ impl Network {
                 self.handle(core, Event::Verified(id, self.verdict));
             }
         }
+        Some(())
+    }
+
+    fn run_disk_operation(&mut self, core: Core) -> Option<()> {
+        self.shard(core)?;
+        let host = self.servers[core.server].host;
+        let disk = self.disks.get_mut(&host)?;
+        let operations = self.operations.get_mut(&core).filter(|operations| !operations.is_empty())?;
+        match self.disk_faults.get(&host) {
+            Some(DiskFault::Stalled) => {
+                self.disk_faults_hit += 1;
+                return None;
+            }
+            Some(&DiskFault::Failing(fault)) => disk.fault = Some((0, fault)),
+            Some(DiskFault::Full) | None => {}
+        }
+        let Operation { tag, file, action } = operations.pop_front()?;
+        let result = disk.run(file, action);
+        self.disk_faults_hit += u64::from(result.is_err());
+        self.handle(core, Event::Streams(StreamsEvent::Disk(&mut Done { tag, result })));
+        self.soon(Step::Disk(core));
         Some(())
     }
 
@@ -396,20 +477,18 @@ impl Network {
         if port == MQTT_PORT {
             self.servers[server].shards[usize::from(shard)].expect_mqtt();
         }
-        self.open(socket, Core { server, shard }, link, from);
+        let dialect = if port == NATIVE_PORT { Dialect::Native } else { Dialect::Nats };
+        self.open(socket, Core { server, shard }, dialect, link, from);
     }
 
-    fn open(&mut self, socket: Socket, core: Core, link: Option<LinkOpening>, peer: Host) {
+    fn open(&mut self, socket: Socket, core: Core, dialect: Dialect, link: Option<LinkOpening>, peer: Host) {
         let used = self.sockets.range((core, 0)..=(core, u32::MAX));
         let slot = used.zip(0..).take_while(|(((_, slot), _), next)| slot == next).count() as u32;
         let id = ConnectionId { slot, generation: socket as u32 + 1 };
         self.sockets.insert((core, slot), socket);
         self.ends[socket].owner = Some((core, id));
-        let opening = Opening {
-            dialect: Dialect::Nats,
-            peer: Some(SocketAddr::from((address(peer), 1))),
-            ..Opening::NATIVE
-        };
+        let opening =
+            Opening { dialect, peer: Some(SocketAddr::from((address(peer), 1))), ..Opening::NATIVE };
         self.handle(
             core,
             link.map_or(Event::Opened(id, opening), |link| Event::LinkOpened(id, opening, link)),
@@ -471,6 +550,9 @@ impl Network {
                 incident.words
             ));
         }
+        for (_, line) in &effects.stream_lines {
+            self.log.push(format!("{} ms n{}: {line}", self.now.0 / 1_000_000, server.host));
+        }
         server.drained.extend(effects.drained.then_some(core.shard));
         let (is_behind, due, host) = (shard.is_behind(), shard.due(), server.host);
         let streams_due = shard.streams_due();
@@ -527,9 +609,8 @@ impl Network {
 }
 
 /// A server without a cluster's name stands alone.
-fn start_streams(shards: &mut [Shard], disk: &mut Disk, [server, name]: [&str; 2], seed: u64) {
+fn start_streams(shards: &mut [Shard], disk: &mut Disk, sizes: Sizes, [server, name]: [&str; 2], seed: u64) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
-    let sizes = Sizes { wal_bytes: 64 << 10, ..Sizes::default() };
     let settings = Settings {
         server_name: server.to_owned(),
         memory_bytes_max: 256 << 20,

@@ -97,7 +97,6 @@ impl InternalClient {
         if let Some((ticket, answer)) =
             host.state.answers.pop_front().or(late.map(|(&ticket, _)| (ticket, Vec::new())))
         {
-            debug_assert!(ticket <= self.tickets, "unknown ticket");
             host.turn.charge(steps_of_text(8 * answer.len()));
             if let Some((_, account, pending)) = self.outstanding.remove(&ticket) {
                 self.on_response(
@@ -139,8 +138,12 @@ impl InternalClient {
         self.ask(account, request, Pending::Read(replay), host);
     }
 
-    fn begin(&mut self, account: AccountId, pending: Pending, host: &ShardHost<'_, '_>) -> u64 {
+    fn begin(&mut self, account: AccountId, pending: Pending, host: &mut ShardHost<'_, '_>) -> u64 {
         debug_assert!(self.request.is_none(), "the previous request was not dispatched");
+        if self.tickets == 0 {
+            // Other nodes may still answer requests of this server's previous run.
+            self.tickets = host.turn.random.number() >> 1;
+        }
         self.tickets += 1;
         let timeout = host.bus.sinks.links.channels.node.map_or(TIMEOUT_NANOS, |_| CLUSTER_TIMEOUT_NANOS);
         self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + timeout), account, pending));
@@ -152,7 +155,7 @@ impl InternalClient {
         account: AccountId,
         (subject, body): (String, Value),
         pending: Pending,
-        host: &ShardHost<'_, '_>,
+        host: &mut ShardHost<'_, '_>,
     ) {
         let (ticket, payload) = (self.begin(account, pending, host), body.to_string().into_bytes());
         self.request = Some(Request { ticket, account, subject, payload, ..Request::default() });
@@ -290,7 +293,7 @@ impl InternalClient {
         }
     }
 
-    fn file(&mut self, number: u64, prepares: bool, streams: &Streams, host: &ShardHost<'_, '_>) {
+    fn file(&mut self, number: u64, prepares: bool, streams: &Streams, host: &mut ShardHost<'_, '_>) {
         debug_assert!(number <= self.filed, "the dead letter would be stored twice");
         let Some(letter) = host.bus.sinks.ack_groups.dead_letters.get(number) else { return };
         let (task, account) = (&letter.task, letter.task.account);
@@ -309,8 +312,8 @@ impl InternalClient {
                 &without_headers(&block, &["Nats-"]),
                 &mut headers,
             );
-            let (ticket, payload) =
-                (self.begin(account, Pending::File(number), host), task.parts().1.to_vec());
+            let payload = task.parts().1.to_vec();
+            let ticket = self.begin(account, Pending::File(number), host);
             self.request = Some(Request { ticket, account, stream, subject, reply: None, headers, payload });
         } else if prepares {
             let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);

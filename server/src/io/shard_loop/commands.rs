@@ -102,7 +102,8 @@ impl<P: Platform> ShardLoop<P> {
                     let _ = answer.send(self.shard.report_patterns(is_wanted, from, max));
                 }
                 ShardQuery::Streams { account, subject, payload, answer } => {
-                    let (ticket, payload) = (self.stream_io.ticket(answer), payload.as_slice());
+                    let ticket = self.stream_io.ticket(answer, self.platform.unix_epoch_nanos() + now.0);
+                    let payload = payload.as_slice();
                     let event = StreamsEvent::Ask { ticket, account: &account, subject: &subject, payload };
                     self.handle(now, Event::Streams(event))?;
                 }

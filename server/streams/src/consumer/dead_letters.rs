@@ -8,6 +8,7 @@ use super::state::Consumer;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::time::{MILLISECOND, SECOND, Time};
 use crate::context::content::Content;
+use crate::context::host::Incident;
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
@@ -72,6 +73,19 @@ impl Consumer {
         }
     }
 
+    /// The dead-letter stream may have been deleted, or may refuse messages.
+    fn on_unconfirmed_dead_letter(&self, sequence: u64, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
+        turn.host.prepare_dead_letters(origin.account, origin.config.num_replicas as u8);
+        turn.host.report(
+            Incident::Refused,
+            format_args!(
+                "stream {:?} of account {:?}: no stream has stored the dead letter of message {sequence}, \
+                 which stays pending; if this repeats, check the subjects and limits of DEAD_LETTERS",
+                origin.name, origin.account
+            ),
+        );
+    }
+
     /// Publishes a dead letter. Returns the nanoseconds to wait before the next attempt.
     #[cold]
     pub(super) fn send_dead_letter(
@@ -83,8 +97,8 @@ impl Consumer {
     ) -> u64 {
         let pending = self.progress.pending[&sequence];
         let mut reply = Vec::new();
-        if pending.next != Next::Unknown {
-            self.prepare_dead_letters(origin, turn);
+        if pending.next != Next::Unknown && self.times.watched_dead_letter == sequence {
+            self.on_unconfirmed_dead_letter(sequence, origin, turn);
         }
         let message = match origin.messages.read(sequence, false) {
             Ok(message) => message,
@@ -115,6 +129,14 @@ impl Consumer {
         turn.compose(Destination::new(origin.account, &subject), &reply, Content::DeadLetter, |out| {
             write_dead_letter(message, &id, &cause, out)
         });
+        if self
+            .progress
+            .pending
+            .get(&self.times.watched_dead_letter)
+            .is_none_or(|watched| watched.death.is_none())
+        {
+            self.times.watched_dead_letter = sequence;
+        }
         // The retry interval grows with the number of unconfirmed dead letters.
         5 * SECOND + self.progress.dead_letters as u64 * 10 * MILLISECOND
     }

@@ -96,6 +96,8 @@ pub struct Times {
     /// The monotonic time of the last check for receivers.
     pub looked: u64,
     pub replayed: Option<Replayed>,
+    /// The sequence of one dead letter that was sent, or 0. Its timeouts stand for those of all.
+    pub watched_dead_letter: u64,
 }
 
 /// The last message that was delivered for the first time. The replay policy `original` times the next

@@ -1,6 +1,8 @@
-//! A durable group under random joins, leaves, disconnects, cuts, restarts and leader changes.
+//! A durable group under random joins, leaves, disconnects, cuts, restarts and leader changes, and with
+//! broken disks and a wrong clock.
 
 use super::durable_groups::Site;
+use super::machine_faults::{MachineFaults, note};
 use super::world::{MILLISECOND, Message, SECOND, World, publish};
 use ringbolt_server::sim::cluster::{Host, Socket};
 use ringbolt_shard::metrics::Counter;
@@ -22,8 +24,14 @@ struct Run {
     options: String,
     is_ordered: bool,
     workers: Vec<Worker>,
-    /// The clients that wait for the acknowledgement of a job, with its number.
+    /// The clients that wait for the acknowledgements of jobs, and how many are missing.
     submitters: Vec<(Socket, usize)>,
+    /// The jobs that name no result subject. Only those can be part of a block.
+    plain: BTreeSet<usize>,
+    /// The number of answers so far. Each result consists of the number of its answer.
+    answers: usize,
+    /// For each job whose result the server has confirmed: the number of answers until then.
+    confirmed: BTreeMap<usize, usize>,
     accepted: BTreeSet<usize>,
     /// The bodies of the jobs that some worker has completed or rejected.
     ended: BTreeSet<String>,
@@ -36,10 +44,15 @@ struct Run {
     victim: Option<Host>,
 }
 
+/// The number of the job that an acknowledgement, a confirmation or an outcome belongs to.
+fn last_token(message: &Message) -> usize {
+    message.subject.rsplit('.').next().and_then(|text| text.parse().ok()).expect("a number")
+}
+
 impl Run {
-    fn new(world: World) -> Run {
+    fn new(world: World, layouts: [(Host, usize); 3]) -> Run {
         let is_ordered = world.seed % 2 == 1;
-        let (nodes, shards_max) = [(1, 16), (3, 4), (5, 2)][world.seed as usize % 3];
+        let (nodes, shards_max) = layouts[world.seed as usize % 3];
         let mut site = Site::new(world, nodes, shards_max);
         let order = if is_ordered { ";ordered=header:Key" } else { "" };
         let options = format!("prefetch={PREFETCH};wait=1h;max=999;breaker=off;backoff=10ms..50ms{order}");
@@ -52,6 +65,9 @@ impl Run {
             is_ordered,
             workers: Vec::new(),
             submitters: Vec::new(),
+            plain: BTreeSet::new(),
+            answers: 0,
+            confirmed: BTreeMap::new(),
             accepted: BTreeSet::new(),
             ended: BTreeSet::new(),
             keys: Vec::new(),
@@ -73,33 +89,55 @@ impl Run {
         let Some(host) = self.serving_host() else { return };
         let text = self.site.subscription(&self.options);
         let socket = self.site.client(host, "A", &text);
+        self.site.say(socket, &format!("SUB confirmed.{socket}.* 2\r\n"));
         self.workers.push(Worker { host, socket, held: Vec::new(), is_subscribed: true });
     }
 
-    fn submit(&mut self, key: usize) {
+    /// Sends a job for each key, in one write.
+    fn submit(&mut self, keys: &[usize]) {
         let Some(host) = self.serving_host() else { return };
-        let number = self.keys.len();
-        self.keys.push(key);
-        let priority = self.site.pick(&["low", "normal", "critical"]);
-        let headers =
-            format!("Key: {key}\r\nRingbolt-Priority: {priority}\r\nRingbolt-Result: results.{number}");
-        let job = publish(&format!("jobs.a stored.{number}"), &headers, &number.to_string());
-        let submitter = self.site.client(host, "A", &format!("SUB stored.{number} 1\r\n{job}"));
-        self.submitters.push((submitter, number));
+        let first = self.keys.len();
+        let is_plain = keys.len() > 1 && self.site.below(2) == 0;
+        let mut text = format!("SUB stored.{first}.* 1\r\n");
+        for (number, key) in (first..).zip(keys) {
+            let priority = self.site.pick(&["low", "normal", "critical"]);
+            let headers = if is_plain {
+                self.plain.insert(number);
+                format!("Key: {key}")
+            } else {
+                format!("Key: {key}\r\nRingbolt-Priority: {priority}\r\nRingbolt-Result: results.{number}")
+            };
+            text += &publish(&format!("jobs.a stored.{first}.{number}"), &headers, &number.to_string());
+        }
+        self.keys.extend(keys);
+        let submitter = self.site.client(host, "A", &text);
+        self.submitters.push((submitter, keys.len()));
     }
 
     /// Lets time pass, and checks each delivery.
     fn pass(&mut self, nanos: u64) {
         self.site.run(nanos);
-        self.submitters.retain(|&(socket, number)| {
-            let answer = self.site.messages(socket).pop();
-            if answer.as_ref().is_some_and(|ack| ack.body.contains("seq") && !ack.body.contains("error")) {
-                self.accepted.insert(number);
+        self.submitters.retain_mut(|(socket, missing)| {
+            for ack in self.site.messages(*socket) {
+                *missing -= 1;
+                if ack.body.contains("seq") && !ack.body.contains("error") {
+                    self.accepted.insert(last_token(&ack));
+                }
             }
-            answer.inspect(|_| self.site.close(socket)).is_none()
+            if *missing == 0 {
+                self.site.close(*socket);
+            }
+            *missing > 0 && !self.site.is_closed(*socket)
         });
         for place in 0..self.workers.len() {
             for job in self.site.messages(self.workers[place].socket) {
+                if job.sid == "2" {
+                    // A refusal has a status in its headers.
+                    if job.headers.is_empty() {
+                        self.confirmed.entry(last_token(&job)).or_insert(self.answers);
+                    }
+                    continue;
+                }
                 let number: usize = job.body.parse().expect("a number");
                 let sequence = job.reply.split('.').nth(5).and_then(|text| text.parse().ok()).expect("a job");
                 self.sequences.insert(number, sequence);
@@ -120,7 +158,17 @@ impl Run {
 
     fn answer(&mut self, place: usize, words: &str) {
         if let Some(job) = self.workers[place].held.pop() {
-            self.site.say(self.workers[place].socket, &publish(&job.reply, "", words));
+            let socket = self.workers[place].socket;
+            self.answers += 1;
+            let text = match words {
+                "result" => publish(
+                    &format!("{} confirmed.{socket}.{}", job.reply, job.body),
+                    "",
+                    &self.answers.to_string(),
+                ),
+                _ => publish(&job.reply, "", words),
+            };
+            self.site.say(socket, &text);
             self.ended.extend((words != "-NAK").then_some(job.body));
         }
     }
@@ -128,6 +176,7 @@ impl Run {
     fn break_or_mend(&mut self) {
         let nodes = self.site.nodes;
         if let Some(victim) = self.victim.take() {
+            note(&mut self.site, &format!("{victim} returns"));
             self.site.heal();
             if !self.site.is_running(victim) {
                 self.site.start_node(victim);
@@ -136,6 +185,7 @@ impl Run {
         }
         let victim = self.site.below(nodes as usize) as Host;
         self.victim = Some(victim);
+        note(&mut self.site, &format!("{victim} is stopped or cut off"));
         if nodes == 1 || self.site.below(2) == 0 {
             self.site.kill(victim);
             return self.workers.retain(|worker| worker.host != victim);
@@ -143,6 +193,13 @@ impl Run {
         for host in 0..nodes {
             self.site.cut(host, victim);
             self.site.cut(victim, host);
+        }
+    }
+
+    fn mend_disks(&mut self, faults: &mut MachineFaults) {
+        for host in faults.mend(&mut self.site) {
+            self.site.start_node(host);
+            self.workers.retain(|worker| worker.host != host);
         }
     }
 
@@ -173,8 +230,9 @@ impl Run {
                 self.pass(seconds * SECOND);
             }
             8..18 => {
-                let key = self.site.below(KEYS);
-                self.submit(key);
+                let count = self.site.pick(&[1, 1, 1, 4]);
+                let keys = Vec::from_iter((0..count).map(|_| self.site.below(KEYS)));
+                self.submit(&keys);
             }
             _ if count > 0 => {
                 let words = self.site.pick(&["result", "result", "+ACK", "-NAK", "+TERM"]);
@@ -186,12 +244,15 @@ impl Run {
         self.pass(millis * MILLISECOND);
     }
 
-    /// With more jobs and keys than slots, every slot must be taken once the system is quiet.
-    fn fill_all_slots(&mut self) {
+    fn end_faults(&mut self) {
         if self.victim.is_some() {
             self.break_or_mend();
         }
         self.site.await_cluster();
+    }
+
+    /// With more jobs and keys than slots, every slot must be taken once the system is quiet.
+    fn fill_all_slots(&mut self) {
         self.pass(10 * SECOND);
         let held = Vec::from_iter(self.workers.iter().flat_map(|worker| &worker.held));
         if self.workers.iter().any(|worker| worker.is_subscribed && worker.held.len() < PREFETCH) {
@@ -203,7 +264,7 @@ impl Run {
         }
         self.add_worker();
         self.pass(3 * SECOND);
-        (0..PREFETCH * self.workers.len().max(3)).for_each(|key| self.submit(KEYS + key));
+        (0..PREFETCH * self.workers.len().max(3)).for_each(|key| self.submit(&[KEYS + key]));
         self.pass(8 * SECOND);
         for worker in self.workers.iter().filter(|worker| worker.is_subscribed) {
             assert!(worker.held.len() >= PREFETCH, "a slot is free on node {}", worker.host);
@@ -220,15 +281,12 @@ impl Run {
             (0..self.workers.len()).for_each(|place| self.answer(place, "result"));
             self.pass(if has_jobs { 50 } else { 500 } * MILLISECOND);
         }
-        let count = self.site.stored("R") as usize;
-        let reader = self.site.client(0, "A", "SUB outcomes 1\r\n");
-        self.site.api(
-            "CONSUMER.CREATE.R",
-            &json!({ "stream_name": "R", "config": { "deliver_subject": "outcomes" } }),
-        );
         let (mut finished, mut latest) = (BTreeSet::new(), BTreeMap::new());
-        for outcome in self.site.exactly(count, reader) {
-            let number: usize = outcome.subject["results.".len()..].parse().expect("a number");
+        for outcome in self.site.contents("R") {
+            let number = last_token(&outcome);
+            if let (Ok(answer), Some(&last)) = (outcome.body.parse::<usize>(), self.confirmed.get(&number)) {
+                assert!(answer <= last, "the confirmed result of job {number} is lost");
+            }
             assert!(finished.insert(number), "job {number} has two outcomes");
             let before = latest.insert(self.keys[number], self.sequences[&number]);
             assert!(
@@ -236,16 +294,48 @@ impl Run {
                 "job {number} is out of order"
             );
         }
-        assert!(self.accepted.len() > 5 && self.accepted.is_subset(&finished), "{:?}", self.accepted);
+        finished.extend(self.plain.iter().filter(|number| self.ended.contains(&number.to_string())));
+        let lost = Vec::from_iter(self.accepted.difference(&finished));
+        assert!(lost.is_empty(), "{lost:?} of {:?} are lost", self.accepted);
     }
 }
 
 #[test]
 fn jobs_keep_their_guarantees_through_faults() {
     for world in World::each(3) {
-        let mut run = Run::new(world);
+        let mut run = Run::new(world, [(1, 16), (3, 4), (5, 2)]);
         (0..120).for_each(|_| run.step());
+        run.end_faults();
         run.fill_all_slots();
         run.finish_and_check_outcomes();
+        assert!(run.accepted.len() > 5);
     }
+}
+
+#[test]
+fn acknowledged_jobs_and_results_outlast_machine_faults() {
+    let mut hits = 0;
+    let mut jobs = 0;
+    let mut results = 0;
+    for mut world in World::each(6) {
+        MachineFaults::prepare(&mut world);
+        let mut run = Run::new(world, [(1, 2), (3, 1), (3, 2)]);
+        let nodes = run.site.nodes;
+        let mut faults = MachineFaults::new(&mut run.site, nodes);
+        for _ in 0..4 {
+            (0..8).for_each(|_| run.step());
+            faults.strike(&mut run.site);
+            (0..8).for_each(|_| run.step());
+            run.mend_disks(&mut faults);
+            run.pass(SECOND);
+        }
+        run.end_faults();
+        run.add_worker();
+        run.finish_and_check_outcomes();
+        hits += run.site.disk_faults_hit;
+        jobs += run.accepted.len();
+        results += run.confirmed.len();
+    }
+    println!("{jobs} acknowledged jobs, {results} confirmed results, {hits} disk faults");
+    assert!(hits > 0 && results > 0);
 }

@@ -2,7 +2,7 @@
 //! many shards and on a cluster, and its clients land anywhere.
 
 use super::world::{MILLISECOND, Message, SECOND, World, accounts, denying, member, publish};
-use ringbolt_server::sim::cluster::{Host, Socket};
+use ringbolt_server::sim::cluster::{DiskFault, Host, Socket};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
@@ -110,6 +110,15 @@ impl Site {
 
     pub fn stored(&mut self, stream: &str) -> u64 {
         self.info((0, "A"), stream)["state"]["messages"].as_u64().expect("a count")
+    }
+
+    /// Reads all messages of a stream through a new consumer.
+    pub fn contents(&mut self, stream: &str) -> Vec<Message> {
+        let count = self.stored(stream) as usize;
+        let reader = self.client(0, "A", "SUB contents 1\r\n");
+        let request = json!({ "stream_name": stream, "config": { "deliver_subject": "contents" } });
+        self.api(&format!("CONSUMER.CREATE.{stream}"), &request);
+        self.exactly(count, reader)
     }
 
     fn submit(&mut self, header: &str, body: &str) {
@@ -534,5 +543,53 @@ fn a_half_open_breaker_is_probed_with_a_job_that_has_not_failed() {
         }
         site.submit("", "good");
         assert_eq!(site.next_of(&[member]).1.body, "good");
+    }
+}
+
+#[test]
+fn a_deleted_dead_letter_stream_is_created_again_and_the_key_goes_on() {
+    for mut site in Site::each() {
+        let member = site.join("ordered=subject;wait=10m");
+        site.api("STREAM.DELETE.DEAD_LETTERS", &json!({}));
+        site.submit("", "bad");
+        site.submit("", "next");
+        let job = site.one(member);
+        site.answer(member, &job, "+TERM");
+        assert_eq!(site.one(member).body, "next");
+        let letters = site.info((0, "A"), "DEAD_LETTERS");
+        assert_eq!(letters["state"]["messages"], 1);
+        assert_eq!(letters["config"]["num_replicas"], site.replicas());
+    }
+}
+
+#[test]
+fn a_dead_letter_that_no_stream_takes_is_logged() {
+    for mut site in Site::each() {
+        let member = site.join("ordered=subject;wait=10m");
+        let mut config = site.info((0, "A"), "DEAD_LETTERS")["config"].take();
+        config["subjects"] = json!(["other"]);
+        site.api("STREAM.UPDATE.DEAD_LETTERS", &config);
+        site.submit("", "bad");
+        let job = site.one(member);
+        site.answer(member, &job, "+TERM");
+        site.until("the warning", |world| world.logged("dead letter of message 1") > 0);
+    }
+}
+
+#[test]
+fn a_restarted_node_ignores_the_answers_to_its_previous_run() {
+    for restarted in 0..3 {
+        let mut site = Site::new(World::new(2), 3, 1);
+        let subscription = site.subscription("prefetch=1");
+        (0..3).for_each(|host| site.break_disk(host, DiskFault::Stalled));
+        site.client(restarted, "A", &subscription);
+        site.kill(restarted);
+        site.start_node(restarted);
+        site.run(300 * MILLISECOND);
+        (0..3).for_each(|host| site.mend_disk(host));
+        site.await_cluster();
+        let member = site.join("prefetch=1");
+        site.submit("", "job");
+        assert_eq!(site.one(member).body, "job");
     }
 }

@@ -20,11 +20,12 @@ pub struct StreamIo {
 }
 
 impl StreamIo {
-    pub fn ticket(&mut self, requester: Sender<Vec<u8>>) -> u64 {
+    /// Tickets follow the Unix time, because other nodes may still answer those of an earlier run.
+    pub fn ticket(&mut self, requester: Sender<Vec<u8>>, unix_nanos: u64) -> u64 {
         if self.requesters.len() == REQUESTS_MAX {
             self.requesters.pop_first();
         }
-        self.tickets += 1;
+        self.tickets = unix_nanos.max(self.tickets + 1);
         self.requesters.insert(self.tickets, requester);
         self.tickets
     }

@@ -1,6 +1,8 @@
-//! Cuts, crashes and leader changes between the packets of QoS 1 and 2 exchanges.
+//! Cuts, crashes, leader changes, broken disks and a wrong clock between the packets of QoS 1 and 2
+//! exchanges.
 
 use super::device::{Device, Site, VERSIONS};
+use crate::simulation::cluster::machine_faults::{MachineFaults, note};
 use crate::simulation::cluster::streams::leader_of;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, publish};
 use ringbolt_server::sim::cluster::Host;
@@ -93,8 +95,7 @@ impl Pair {
     }
 
     fn suffer(&mut self, fault: Fault, world: &mut World) {
-        let millis = world.now.0 / MILLISECOND;
-        world.log.push(format!("{millis} ms: {fault:?}"));
+        note(world, &format!("{fault:?}"));
         match fault {
             Fault::Cut(index) => {
                 self.is_online[index] = false;
@@ -119,6 +120,18 @@ impl Pair {
                 }
                 self.heals_at = world.now.0 + world.pick(&[SECOND, 8 * SECOND]);
             }
+        }
+    }
+
+    /// Takes steps, and publishes several messages in one write now and then.
+    fn run_pipelined(&mut self, world: &mut World, steps: usize) {
+        for _ in 0..steps {
+            if self.is_online[0] && self.devices[0].in_flight() < 12 && world.below(12) == 0 {
+                (0..=world.below(5)).for_each(|_| self.publish());
+                self.devices[0].transfer(world);
+            }
+            let idle_nanos = world.pick(&[50_000, 200_000, MILLISECOND, 150 * MILLISECOND]);
+            self.step(world, idle_nanos);
         }
     }
 
@@ -221,4 +234,39 @@ fn random_faults_with_many_messages_in_flight_keep_the_guarantees() {
         }
         pair.finish(world);
     }
+}
+
+#[test]
+fn acknowledged_messages_outlast_machine_faults() {
+    let prepare = |world: &mut World| {
+        MachineFaults::prepare(world);
+        world.events_per_check = 256;
+        world.shards_max = 2;
+    };
+    let mut hits = 0;
+    let mut messages = 0;
+    for (site, mut world) in Site::worlds(&Site::STORING, 4, prepare) {
+        let world = &mut world;
+        let qos = world.pick(&[1, 2]);
+        let mut pair = Pair::new(world, site, "machine", qos);
+        let mut machines = MachineFaults::new(world, site.hosts().len() as Host);
+        pair.publish();
+        for _ in 0..4 {
+            pair.run_pipelined(world, 80);
+            machines.strike(world);
+            let steps = world.pick(&[10, 40, 160]);
+            pair.run_pipelined(world, steps);
+            if world.below(2) == 0 {
+                let fault = world.pick(faults(site));
+                pair.suffer(fault, world);
+                pair.run_pipelined(world, 20);
+            }
+            machines.mend(world).into_iter().for_each(|host| site.start(host, world));
+        }
+        messages += pair.published;
+        pair.finish(world);
+        hits += world.disk_faults_hit;
+    }
+    println!("{messages} messages, {hits} disk faults");
+    assert!(hits > 0);
 }
