@@ -3,8 +3,10 @@
 
 use super::AckGroups;
 use super::members::Member;
+use super::offers::Target;
 use crate::accounts::Accounts;
 use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::budget::steps::RETAIN_STEPS;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::OfferAnswer;
@@ -14,6 +16,8 @@ use std::ops::Bound;
 
 /// Groups with failing members that are probed per tick.
 const PROBES_PER_TICK: usize = 32;
+/// Limit on the backoffs that a stopping shard ends per tick.
+const BACKOFFS_PER_TICK: usize = 2048;
 /// The budget for one increment of hand-overs.
 pub const STEPS_AT_ONCE: usize = 1 << 13;
 
@@ -25,7 +29,7 @@ pub const PLACES_AT_ONCE: usize = 64;
 pub enum Taker {
     /// A local member that does not acknowledge took the message.
     Here,
-    Shard(ShardId),
+    Elsewhere(Target),
     Nobody,
     /// No destination is available at the moment.
     Later,
@@ -35,7 +39,7 @@ pub enum Taker {
 
 impl Taker {
     pub fn took(self) -> bool {
-        matches!(self, Taker::Here | Taker::Shard(_) | Taker::Gone)
+        matches!(self, Taker::Here | Taker::Elsewhere(_) | Taker::Gone)
     }
 }
 
@@ -116,7 +120,7 @@ impl AckGroups {
         if able.iter().any(|&(shard, _)| is_preferred(shard)) {
             able.retain(|&(shard, _)| is_preferred(shard));
         }
-        able.retain(|&(shard, _)| self.offers.admits(shard, task.group));
+        able.retain(|&(shard, _)| self.offers.admits(Target::Shard(shard), task.group));
         let members: u32 = able.iter().map(|&(_, count)| count).sum();
         if members == 0 {
             return Taker::Later;
@@ -127,7 +131,7 @@ impl AckGroups {
             number = number.saturating_sub(count);
             found
         });
-        chosen.map_or(Taker::Later, |(shard, _)| Taker::Shard(shard))
+        chosen.map_or(Taker::Later, |(shard, _)| Taker::Elsewhere(Target::Shard(shard)))
     }
 
     /// Schedules the search for stranded messages to resume at this one.
@@ -138,26 +142,22 @@ impl AckGroups {
     }
 
     /// Marks a message as offered. It is retained but not delivered until the answer arrives.
-    pub fn offered(&mut self, id: TaskId, shard: ShardId) {
+    pub fn offered(&mut self, id: TaskId, target: Target) {
         self.detach(id);
         let Some(task) = self.tasks.get_mut(&id) else { return };
-        self.offers.opened(shard, task.group);
+        self.offers.opened(target, task.group);
         debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
-        task.state = State::Offered(shard);
+        task.state = State::Offered(target.shard());
         // Messages behind it may now be within the look-ahead.
         let group = task.group;
         self.wake(group);
     }
 
     /// Handles the answer to an offer. The message may have been acknowledged meanwhile.
-    pub fn offer_answered(&mut self, from: ShardId, id: TaskId, answer: OfferAnswer) {
-        let group = self.tasks.get(&id).map(|task| task.group);
+    pub fn offer_answered(&mut self, from: Target, id: TaskId, answer: OfferAnswer) {
         self.close_open_offer(id, answer == OfferAnswer::Taken);
-        if self.offers.answered(from, group, answer) {
-            self.stranded.tick();
-            self.unsettled |= !self.stranded.is_settled();
-        }
-        let offered = self.tasks.get_mut(&id).filter(|task| task.state == State::Offered(from));
+        self.return_credit(from, id, answer);
+        let offered = self.tasks.get_mut(&id).filter(|task| task.state == State::Offered(from.shard()));
         let Some(task) = offered else { return };
         match answer {
             OfferAnswer::Taken => {
@@ -169,11 +169,51 @@ impl AckGroups {
                     task.declined.clear();
                     task.declined_at = changes;
                 }
-                debug_assert!(!task.declined.contains(&from), "the shard already declined");
-                task.declined.push(from);
+                debug_assert!(!task.declined.contains(&from.shard()), "the shard already declined");
+                task.declined.push(from.shard());
                 self.wait(id);
             }
             OfferAnswer::Full | OfferAnswer::Busy => self.wait(id),
+        }
+    }
+
+    fn return_credit(&mut self, from: Target, id: TaskId, answer: OfferAnswer) {
+        let group = self.tasks.get(&id).map(|task| task.group);
+        if self.offers.answered(from, group, answer) {
+            self.stranded.tick();
+            self.unsettled |= !self.stranded.is_settled();
+        }
+    }
+
+    /// Returns an offered message to the backlog, although the answer has not come.
+    pub fn recall(&mut self, from: Target, id: TaskId) {
+        self.close_open_offer(id, false);
+        if self.tasks.get(&id).is_some_and(|task| task.state == State::Offered(from.shard())) {
+            self.wait(id);
+        }
+    }
+
+    /// Handles the answer to a recalled offer. The message may be on offer elsewhere by now.
+    pub fn recalled_offer_answered(&mut self, from: Target, id: TaskId, answer: OfferAnswer) {
+        self.return_credit(from, id, answer);
+        if answer == OfferAnswer::Taken {
+            self.finish(id);
+        } else if let Some(task) = self.tasks.get(&id) {
+            self.search_stranded(task.group);
+        }
+    }
+
+    pub fn has_backoffs(&self) -> bool {
+        !self.in_backoff.is_empty()
+    }
+
+    /// Returns some of the messages that wait for a retry to their backlogs, from where they can move.
+    pub fn end_backoffs(&mut self, turn: &mut Turn<'_>) {
+        for _ in 0..BACKOFFS_PER_TICK {
+            let Some(&(_, id)) = self.in_backoff.first() else { return };
+            turn.charge(RETAIN_STEPS);
+            self.detach(id);
+            self.wait(id);
         }
     }
 

@@ -1,64 +1,84 @@
-//! Flow control for messages offered to other shards.
+//! Flow control for messages offered to other shards and servers.
 
 use crate::base::ids::ShardId;
+use crate::cluster::link::LinkId;
 use crate::collections::slot_map::Key;
+use crate::limits::SHARDS_MAX;
 use crate::message::mesh_batch::OfferAnswer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Limit on unanswered offers per shard.
+/// Limit on unanswered offers per target.
 const OPEN_MAX: u32 = 256;
+
+/// The state of a message names all other servers as this one shard.
+const PEERS: ShardId = SHARDS_MAX as ShardId;
+
+/// The receiver of an offer. Each has its own limits, so one that is paused or full delays no other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Target {
+    Shard(ShardId),
+    Peer(LinkId),
+}
+
+impl Target {
+    /// The shard in the state of a message that is offered to this target.
+    pub fn shard(self) -> ShardId {
+        match self {
+            Target::Shard(shard) => shard,
+            Target::Peer(_) => PEERS,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Offers {
-    /// Unanswered offers, by shard.
-    open: Vec<u32>,
-    /// Credit for groups that a shard reported as full: `None` until the next tick, then one, plus two per
+    /// Unanswered offers, by target.
+    open: BTreeMap<Target, u32>,
+    /// Credit for groups that a target reported as full: `None` until the next tick, then one, plus two per
     /// accepted offer.
-    narrow: BTreeMap<(Key, ShardId), Option<u32>>,
+    narrow: BTreeMap<(Key, Target), Option<u32>>,
     /// The entries without credit.
-    spent: BTreeSet<(Key, ShardId)>,
+    spent: BTreeSet<(Key, Target)>,
 }
 
 impl Offers {
-    /// Whether a group may send an offer to a shard.
-    pub fn admits(&self, shard: ShardId, group: Key) -> bool {
-        let credit = self.narrow.get(&(group, shard));
-        self.open_at(shard) < OPEN_MAX && credit.is_none_or(|credit| credit.is_some_and(|credit| credit > 0))
+    /// Whether a group may send an offer to a target.
+    pub fn admits(&self, target: Target, group: Key) -> bool {
+        let credit = self.narrow.get(&(group, target));
+        !self.is_saturated(target) && credit.is_none_or(|credit| credit.is_some_and(|credit| credit > 0))
     }
 
-    pub fn opened(&mut self, shard: ShardId, group: Key) {
-        debug_assert!(self.admits(shard, group), "no credit for the offer");
-        let place = usize::from(shard);
-        if place >= self.open.len() {
-            self.open.resize(place + 1, 0);
-        }
-        self.open[place] += 1;
-        if let Some(Some(credit)) = self.narrow.get_mut(&(group, shard)) {
+    pub fn opened(&mut self, target: Target, group: Key) {
+        debug_assert!(self.admits(target, group), "no credit for the offer");
+        *self.open.entry(target).or_default() += 1;
+        if let Some(Some(credit)) = self.narrow.get_mut(&(group, target)) {
             *credit -= 1;
             if *credit == 0 {
-                self.spent.insert((group, shard));
+                self.spent.insert((group, target));
             }
         }
     }
 
     /// Records an answer. `group` is `None` if the message is already gone. Returns whether blocked offers
     /// can resume.
-    pub fn answered(&mut self, shard: ShardId, group: Option<Key>, answer: OfferAnswer) -> bool {
-        let open = &mut self.open[usize::from(shard)];
-        assert!(*open > 0, "an offer is answered once");
+    pub fn answered(&mut self, target: Target, group: Option<Key>, answer: OfferAnswer) -> bool {
+        let open = self.open.get_mut(&target).expect("an offer is answered once");
         *open -= 1;
         let mut resumes = *open == OPEN_MAX - 1;
+        if *open == 0 {
+            self.open.remove(&target);
+        }
         let Some(group) = group else { return resumes };
-        match (answer, self.narrow.get_mut(&(group, shard))) {
+        match (answer, self.narrow.get_mut(&(group, target))) {
             (OfferAnswer::Full, _) => {
-                self.narrow.insert((group, shard), None);
-                self.spent.insert((group, shard));
+                self.narrow.insert((group, target), None);
+                self.spent.insert((group, target));
             }
             (OfferAnswer::Taken | OfferAnswer::Unwanted | OfferAnswer::Busy, Some(Some(credit))) => {
                 resumes |= *credit == 0;
                 *credit += if answer == OfferAnswer::Taken { 2 } else { 1 };
                 if *credit >= OPEN_MAX {
-                    self.narrow.remove(&(group, shard));
+                    self.narrow.remove(&(group, target));
                 }
             }
             _ => {}
@@ -76,23 +96,33 @@ impl Offers {
 
     /// Removes a group's entries.
     pub fn forget(&mut self, group: Key) {
-        while let Some((&place, _)) = self.narrow.range((group, 0)..=(group, ShardId::MAX)).next() {
+        while let Some((&place, _)) = self.narrow.range((group, Target::Shard(0))..).next()
+            && place.0 == group
+        {
             self.narrow.remove(&place);
         }
     }
 
-    fn open_at(&self, shard: ShardId) -> u32 {
-        self.open.get(usize::from(shard)).copied().unwrap_or_default()
+    /// Removes the entries of a link that has closed. Returns the number of entries that it has visited.
+    pub fn forget_peer(&mut self, link: LinkId) -> usize {
+        let visited = self.narrow.len();
+        self.narrow.retain(|&(_, target), _| target != Target::Peer(link));
+        visited
     }
 
-    /// Whether a shard has an offer to answer.
+    /// Whether a target must answer an offer before it gets another.
+    pub fn is_saturated(&self, target: Target) -> bool {
+        self.open.get(&target).is_some_and(|&open| open >= OPEN_MAX)
+    }
+
+    /// Whether the shard in a message's state has an offer to answer.
     pub fn is_open(&self, shard: ShardId) -> bool {
-        self.open_at(shard) > 0
+        self.open.keys().any(|target| target.shard() == shard)
     }
 
     /// The number of unanswered offers.
     pub fn open(&self) -> usize {
-        self.open.iter().map(|&open| open as usize).sum()
+        self.open.values().map(|&open| open as usize).sum()
     }
 }
 
@@ -105,28 +135,33 @@ mod tests {
     fn a_full_shard_gets_one_offer_per_tick_and_more_as_it_accepts() {
         let mut table = SlotMap::<_>::default();
         let (group, other) = (table.insert(()), table.insert(()));
+        let shard = Target::Shard(3);
         let mut offers = Offers::default();
-        assert!(offers.admits(3, group) && !offers.is_open(3));
-        (0..OPEN_MAX).for_each(|_| offers.opened(3, group));
-        assert!(!offers.admits(3, other) && offers.admits(2, group) && offers.open() == OPEN_MAX as usize);
-        let answer = |offers: &mut Offers, answer| offers.answered(3, Some(group), answer);
+        assert!(offers.admits(shard, group) && !offers.is_open(3));
+        (0..OPEN_MAX).for_each(|_| offers.opened(shard, group));
+        assert!(
+            !offers.admits(shard, other)
+                && offers.admits(Target::Shard(2), group)
+                && offers.open() == OPEN_MAX as usize
+        );
+        let answer = |offers: &mut Offers, answer| offers.answered(shard, Some(group), answer);
         assert!(answer(&mut offers, OfferAnswer::Unwanted), "one more may be open");
         assert!(!answer(&mut offers, OfferAnswer::Full));
         let resumed = (2..OPEN_MAX).filter(|_| answer(&mut offers, OfferAnswer::Taken)).count();
         assert_eq!(
-            (resumed, offers.admits(3, group), offers.is_open(3)),
+            (resumed, offers.admits(shard, group), offers.is_open(3)),
             (0, false, false),
             "the shard was full"
         );
-        assert!(offers.admits(3, other), "other groups are unaffected");
+        assert!(offers.admits(shard, other), "other groups are unaffected");
         offers.tick();
         for window in [1, 2, 4, 8] {
-            (0..window).for_each(|_| offers.opened(3, group));
-            assert!(!offers.admits(3, group), "{window}");
+            (0..window).for_each(|_| offers.opened(shard, group));
+            assert!(!offers.admits(shard, group), "{window}");
             let resumed = (0..window).filter(|_| answer(&mut offers, OfferAnswer::Taken)).count();
             assert_eq!(resumed, 1, "resumption is reported once");
         }
         offers.forget(group);
-        assert!(offers.admits(3, group) && offers.narrow.is_empty());
+        assert!(offers.admits(shard, group) && offers.narrow.is_empty());
     }
 }

@@ -109,6 +109,11 @@ impl Stranded {
         self.groups.is_empty() && self.messages.is_empty()
     }
 
+    /// Whether a search is under way, even if it waits for a tick.
+    pub fn is_searching(&self) -> bool {
+        !self.is_settled() || !self.groups_later.is_empty()
+    }
+
     /// Takes the scheduled groups, in rotation, and the scheduled messages.
     pub fn take(&mut self) -> (Vec<Key>, Vec<TaskId>) {
         let mut before = std::mem::take(&mut self.groups);

@@ -3,6 +3,7 @@
 use super::Bus;
 use super::fan_out::{FanOut, PlainMember};
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
+use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::RETAIN_STEPS;
 use crate::collections::slot_map::Key;
@@ -86,7 +87,7 @@ impl Bus {
         let ack_groups = &mut self.sinks.ack_groups;
         ack_groups.tasks.insert(id, task);
         match taker {
-            Taker::Shard(shard) => ack_groups.offered(id, shard),
+            Taker::Elsewhere(target) => ack_groups.offered(id, target),
             Taker::Here => {
                 ack_groups.finish(id);
             }
@@ -122,7 +123,7 @@ impl Bus {
         let home = fan_out.home(group, &publication, turn);
         let taker = fan_out.sinks.ack_groups.taker(group, (task, changes), |shard| Some(shard) == home, turn);
         let shard = match taker {
-            Taker::Shard(shard) => shard,
+            Taker::Elsewhere(Target::Shard(shard)) => shard,
             Taker::Nobody if plain == PlainMember::Later => return Taker::Later,
             Taker::Nobody => return fan_out.offer_to_peer(peers, (id, task.group, None), &message, turn),
             _ => return taker,

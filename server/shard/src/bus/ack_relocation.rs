@@ -9,6 +9,7 @@ use super::fan_out::{FanOut, balancing_key};
 use super::sinks::Sinks;
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::members::Member;
+use crate::ack_groups::offers::Target;
 use crate::base::ids::{ConnectionId, Nanos, ShardId, TICK_NANOS};
 use crate::budget::steps::RETAIN_STEPS;
 use crate::event::turn::Turn;
@@ -98,13 +99,13 @@ impl Bus {
             taker == Taker::Later && cause == Cause::Retry && task.postponements < POSTPONEMENTS_MAX;
         if is_postponed {
             task.postponements += 1;
-        } else if !matches!(taker, Taker::Shard(_)) {
+        } else if !matches!(taker, Taker::Elsewhere(_)) {
             task.set_relocation(None);
         }
         let ack_groups = &mut self.sinks.ack_groups;
         ack_groups.tasks.insert(id, task);
-        if let Taker::Shard(shard) = taker {
-            ack_groups.offered(id, shard);
+        if let Taker::Elsewhere(target) = taker {
+            ack_groups.offered(id, target);
         } else if is_postponed {
             ack_groups.detach(id);
             ack_groups.rest(id, Nanos(turn.now.0 + TICK_NANOS));
@@ -148,7 +149,7 @@ impl Bus {
             let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
             return fan_out.offer_to_peer(peers, (id, task.group, Some(cause)), &message, turn);
         }
-        let Taker::Shard(shard) = taker else { return taker };
+        let Taker::Elsewhere(Target::Shard(shard)) = taker else { return taker };
         if self.sinks.offer_to_shard(shard, (id, task), cause, turn) { taker } else { Taker::Later }
     }
 
@@ -179,7 +180,7 @@ impl Bus {
                     Some(task) => ack_groups.relocations.record_move(id, task, (from, new_id), limits),
                     None => self.sinks.forward_ack((from, new_id), true, turn),
                 }
-                self.sinks.ack_groups.offer_answered(from, id, OfferAnswer::Taken);
+                self.sinks.ack_groups.offer_answered(Target::Shard(from), id, OfferAnswer::Taken);
             }
             Request::Acknowledged { id, has_outcome } => match self.sinks.ack_groups.finish(id) {
                 Some(task) if task.owes_outcome && !has_outcome => {

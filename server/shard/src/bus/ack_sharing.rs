@@ -5,9 +5,9 @@
 
 use super::Bus;
 use super::fan_out::FanOut;
-use super::links::offers::PEERS;
 use crate::ack_groups::AckGroups;
 use crate::ack_groups::directory::{GroupId, Site, SiteId};
+use crate::ack_groups::offers::Target;
 use crate::ack_groups::sharing::DECLINED_MAX;
 use crate::ack_groups::sharing_state::OpenOffer;
 use crate::base::ids::{ShardId, TICK_NANOS};
@@ -42,7 +42,7 @@ impl Bus {
             let sites = ack_groups.sharing.directory.get_mut(group).expect("the site was just chosen");
             sites.at_mut(sites.find(&site).expect("the site was just chosen")).offers += 1;
             // This wakes the group, whose next review continues the work.
-            ack_groups.offered(id, site.link.map_or(site.shard, |_| PEERS));
+            ack_groups.offered(id, target_of(&site));
             ack_groups.sharing.offers.insert(id, OpenOffer { group: group.clone(), site, serial });
             if turn.left() <= until {
                 return;
@@ -65,7 +65,7 @@ impl Bus {
             found.retain(|&mut index| {
                 let site = &sites.all()[index];
                 let has_slot = has_slot(site, task, &name.1, own);
-                let is_open = offers.admits(site.id.link.map_or(site.id.shard, |_| PEERS), key)
+                let is_open = offers.admits(target_of(&site.id), key)
                     && site.link.as_ref().is_none_or(|link| !link.is_congested.get());
                 is_blocked |= has_slot && !is_open;
                 has_slot && is_open
@@ -107,6 +107,10 @@ impl Bus {
         self.sinks.ack_groups.tasks.insert(choice.id, task);
         is_sent
     }
+}
+
+fn target_of(site: &SiteId) -> Target {
+    site.link.map_or(Target::Shard(site.shard), Target::Peer)
 }
 
 fn takes_offers(site: &Site, own: ShardId) -> bool {

@@ -1,6 +1,7 @@
 //! Handles batches from other shards: messages, interest and flow control.
 
 use super::Bus;
+use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::{MEMBER_STEPS, RETAIN_STEPS, steps_of};
 use crate::event::follow_up::{FollowUp, ServerReply};
@@ -100,7 +101,7 @@ impl Bus {
             }
             Record::OfferAnswered { number, answer } => {
                 turn.charge(RETAIN_STEPS);
-                self.sinks.ack_groups.offer_answered(from, number, answer);
+                self.sinks.ack_groups.offer_answered(Target::Shard(from), number, answer);
             }
             Record::MembersChanged { account, group } => {
                 self.sinks.ack_groups.members_elsewhere(account, group);

@@ -15,6 +15,7 @@ use crate::clients::Client;
 use crate::control::ConnectionEvent;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
+use crate::monitoring::incidents::{Incident, Severity};
 
 /// The longest gap between two closes in lame duck mode, so that a few clients do not take minutes.
 const LEAVING_NANOS_EACH_MAX: u64 = 1_000_000_000;
@@ -281,6 +282,18 @@ impl ShardState {
         }
     }
 
+    fn log_lost_messages(&self, turn: &mut Turn<'_>) {
+        let (retained, _) = self.bus.sinks.ack_groups.counts();
+        if retained > 0 {
+            let words = format!(
+                "Shutdown discards {retained} ack group messages of shard {} that no member has acknowledged \
+                 and no other server has taken; a durable group keeps its messages",
+                self.bus.sinks.own
+            );
+            turn.effects.incidents.push(Incident { connection: None, severity: Severity::Warning, words });
+        }
+    }
+
     fn close_everyone_if_quiet(&mut self, turn: &mut Turn<'_>) {
         let quiet = self.drain.is_fenced() && self.bus.fan_outs.is_empty();
         if !self.bus.draining || self.drain.closing || !quiet {
@@ -290,6 +303,7 @@ impl ShardState {
             return;
         }
         self.drain.closing = true;
+        self.log_lost_messages(turn);
         let everyone: Vec<ConnectionId> = self.clients.ids().collect();
         everyone.into_iter().for_each(|id| self.close_client(id, CloseReason::Shutdown, turn));
         self.check_drained(turn);

@@ -6,6 +6,7 @@
 
 use super::outbound::Relay;
 use crate::ack_groups::hand_over::Taker;
+use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::RETAIN_STEPS;
 use crate::bus::Bus;
@@ -15,7 +16,6 @@ use crate::cluster::link::{Link, LinkId};
 use crate::cluster::notes::Note;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
-use crate::limits::SHARDS_MAX;
 use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
 use crate::message::result_address::Origin;
 use crate::message::retained::{Cause, TaskId};
@@ -32,11 +32,10 @@ const IDLE: &str = "$RB.idle";
 const TAKEN: &str = "$RB.taken";
 const REFUSED: &str = "$RB.refused";
 
-/// Ack groups treat all other servers as this one shard.
-pub const PEERS: ShardId = SHARDS_MAX as ShardId;
-
 /// An offer or its answer can be dropped under overload. After this time the offer counts as refused.
 const ANSWER_NANOS_MAX: u64 = 30_000_000_000;
+/// A stopping server recalls an offer after this fraction of its drain time. A hand-over may take a quarter.
+const RECALL_DIVISOR: u64 = 16;
 
 impl FanOut<'_> {
     /// Offers a retained message to one of the servers that have `members` of its group.
@@ -55,20 +54,51 @@ impl FanOut<'_> {
                 && !peer.link.is_gateway()
                 && (is_direct || is_passed_on)
                 && Source::LOCAL.reaches(peer, message.subject)
+                && !self.sinks.links.offers.contains(peer.link.id, task)
         };
         let able: Vec<&PeerInterest> = members.iter().filter(is_able).collect();
         let name = members.first().and_then(|peer| peer.group.as_deref()).unwrap_or_default();
-        let Some(link) = self.draw(0, &able, super::choice::balancing_key(name, message, turn), turn) else {
+        if able.is_empty() {
             return Taker::Nobody;
-        };
+        }
+        let key = super::choice::balancing_key(name, message, turn);
+        let Some(link) = self.choose_peer(able, group, key, turn) else { return Taker::Later };
         let verb = cause.map_or(OFFER, |cause| if cause == Cause::Retry { RETRY } else { BACKLOG });
         let queues = format!("{verb} {}.{task} {} {name}", self.sinks.own, message.publication.deliveries);
-        let is_open = !link.is_congested.get() && self.sinks.ack_groups.offers.admits(PEERS, group);
-        if is_open && self.send_offer(link, (task, &queues), message, turn) {
-            Taker::Shard(PEERS)
+        if self.send_offer(link, (task, &queues), message, turn) {
+            Taker::Elsewhere(Target::Peer(link.id))
         } else {
             Taker::Later
         }
+    }
+
+    /// Chooses a server that can get an offer now. A message with a key waits for the server of that key,
+    /// unless this one is stopping and that one is overdue, full or congested.
+    fn choose_peer<'p>(
+        &self,
+        mut able: Vec<&'p PeerInterest>,
+        group: Key,
+        key: Option<&[u8]>,
+        turn: &mut Turn<'_>,
+    ) -> Option<&'p Link> {
+        let ack_groups = &self.sinks.ack_groups;
+        let is_prompt = |peer: &&PeerInterest| !self.sinks.links.offers.is_overdue(peer.link.id);
+        let is_open =
+            |link: &Link| !link.is_congested.get() && ack_groups.offers.admits(Target::Peer(link.id), group);
+        let has_prompt = able.iter().any(is_prompt);
+        if has_prompt {
+            able.retain(is_prompt);
+        }
+        let first = self.draw(0, &able, key, turn)?;
+        if is_open(first) {
+            return Some(first);
+        }
+        let opens_soon = has_prompt && ack_groups.offers.is_saturated(Target::Peer(first.id));
+        if key.is_some() && (ack_groups.accepts_acks || opens_soon) {
+            return None;
+        }
+        able.retain(|peer| is_open(&peer.link));
+        self.draw(0, &able, key, turn)
     }
 
     /// Offers a retained message to a shard of another server. Returns whether the offer was sent.
@@ -95,7 +125,7 @@ impl FanOut<'_> {
         let message = Message { publication: &Publication { publisher, ..*message.publication }, ..*message };
         let is_sent = self.send_on(link, queues.as_bytes(), &message, turn);
         if is_sent {
-            self.sinks.links.offers.insert(task, (link.id, turn.now));
+            self.sinks.links.offers.insert(link.id, task, turn.now);
         }
         is_sent
     }
@@ -103,29 +133,64 @@ impl FanOut<'_> {
 
 impl Sinks {
     pub(super) fn close_offer(&mut self, link: LinkId, task: TaskId, is_taken: bool) {
-        if self.links.offers.get(&task).is_some_and(|&(asked, _)| asked == link) {
-            self.links.offers.remove(&task);
-            let ack_groups = &mut self.ack_groups;
-            if let Some(moved) =
-                ack_groups.tasks.get(&task).filter(|own| is_taken && own.relocation == Some(Cause::Backlog))
-            {
-                ack_groups.relocations.probes.push(moved.group);
-                ack_groups.unsettled = true;
+        let Some(offer) = self.links.offers.remove(link, task) else { return };
+        let ack_groups = &mut self.ack_groups;
+        let was_idle = ack_groups.sharing.offers.contains_key(&task);
+        let refusal = if was_idle { OfferAnswer::Busy } else { OfferAnswer::Full };
+        let answer = if is_taken { OfferAnswer::Taken } else { refusal };
+        if offer.is_recalled {
+            return ack_groups.recalled_offer_answered(Target::Peer(link), task, answer);
+        }
+        if let Some(moved) =
+            ack_groups.tasks.get(&task).filter(|own| is_taken && own.relocation == Some(Cause::Backlog))
+        {
+            ack_groups.relocations.probes.push(moved.group);
+            ack_groups.unsettled = true;
+        }
+        ack_groups.offer_answered(Target::Peer(link), task, answer);
+    }
+
+    /// Takes back the offers that will get no answer, or none before this server has stopped.
+    pub fn expire_offers(&mut self, turn: &mut Turn<'_>) {
+        for link in self.links.offers.links() {
+            turn.charge(1);
+            let is_closed = !self.links.directory.contains_key(&link);
+            let nanos = if is_closed { 0 } else { ANSWER_NANOS_MAX };
+            for task in self.links.offers.open_for(link, nanos, turn) {
+                self.close_offer(link, task, false);
             }
-            let was_idle = ack_groups.sharing.offers.contains_key(&task);
-            let refusal = if was_idle { OfferAnswer::Busy } else { OfferAnswer::Full };
-            ack_groups.offer_answered(PEERS, task, if is_taken { OfferAnswer::Taken } else { refusal });
+            if is_closed {
+                self.links.offers.forget(link);
+                turn.charge(self.ack_groups.offers.forget_peer(link));
+            } else if !self.ack_groups.accepts_acks {
+                self.recall_offers(link, turn);
+            }
+        }
+        if self.must_end_backoffs() {
+            self.ack_groups.end_backoffs(turn);
         }
     }
 
-    /// Takes back the offers that will get no answer.
-    pub fn expire_offers(&mut self, turn: &mut Turn<'_>) {
-        for (task, (link, since)) in self.links.offers.clone() {
-            turn.charge(1);
-            if !self.links.directory.contains_key(&link) || turn.now.since(since) > ANSWER_NANOS_MAX {
-                self.close_offer(link, task, false);
+    fn recall_offers(&mut self, link: LinkId, turn: &mut Turn<'_>) {
+        for task in self.links.offers.open_for(link, self.limits.drain_nanos_max / RECALL_DIVISOR, turn) {
+            if self.links.offers.recall(link, task) {
+                self.ack_groups.recall(Target::Peer(link), task);
             }
         }
+    }
+
+    /// A retry that comes early on another server is better than one that is lost with this server.
+    fn must_end_backoffs(&self) -> bool {
+        !self.ack_groups.accepts_acks && self.ack_groups.has_backoffs() && self.has_peer_for_offers()
+    }
+
+    pub fn has_peer_for_offers(&self) -> bool {
+        self.links.directory.values().any(|link| link.is_ringbolt && !link.is_gateway())
+    }
+
+    /// Whether messages of ack groups may still move to other servers.
+    pub fn is_handing_over(&self) -> bool {
+        !self.links.offers.is_empty() || self.ack_groups.stranded.is_searching() || self.must_end_backoffs()
     }
 }
 

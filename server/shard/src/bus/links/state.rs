@@ -1,5 +1,6 @@
 //! A shard's state about links: all links of the server, its own in more detail, and background work.
 
+use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::cluster::channels::Channels;
 use crate::cluster::gateway::{NameHash, RecentInterest, ReplyPrefix};
@@ -8,7 +9,6 @@ use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
 use crate::cluster::remote_streams::RemoteStreams;
 use crate::cluster::{LinkSettings, Role};
-use crate::message::retained::TaskId;
 use crate::metrics::{Counter, Counters};
 use ringbolt_protocol::nats::link::{is_word, pool_index};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -63,8 +63,8 @@ pub struct Links {
     /// Jobs that wait for an outbox or for other shards, and when they are tried again.
     pub waiting: Vec<Job>,
     pub retry_at: Option<Nanos>,
-    /// Ack group messages on offer to a peer, with the time of the offer.
-    pub offers: BTreeMap<TaskId, (LinkId, Nanos)>,
+    /// Ack group messages on offer to a peer.
+    pub offers: PeerOffers,
     /// The entries and memory of all ports' interest.
     pub interest_count: usize,
     pub interest_bytes: usize,
@@ -234,6 +234,7 @@ impl Links {
 
     pub fn check(&self) {
         self.ledger.check();
+        self.offers.check();
         let sum = |of: fn(&Port) -> usize| self.ports.values().map(of).sum::<usize>();
         assert_eq!(self.interest_count, sum(|port| port.interest.len()), "interest of peers");
         assert_eq!(self.interest_bytes, sum(|port| port.bytes), "memory of peers' interest");
