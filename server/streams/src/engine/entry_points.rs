@@ -363,6 +363,7 @@ impl Streams {
             && self.common.is_shutting_down
             && self.engine.scheduler.due() == Some(0);
         is_transferring
+            || !self.engine.cluster.ended_controllers.is_empty()
             || self.engine.cluster.forwarder.has_requests()
             || self.engine.usage.all.here[Amount::Busy] > 0
             || self.engine.catalogue.has_work()

@@ -30,6 +30,11 @@ pub enum Waiter {
     },
     /// The stream's message schedules, of which one has fired.
     Scheduler,
+    /// The controller of this tenure, which has proposed the metadata record with this sequence.
+    Controller {
+        tenure: u64,
+        sequence: u64,
+    },
 }
 
 /// The publisher of an atomic batch.

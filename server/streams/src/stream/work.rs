@@ -3,6 +3,7 @@
 
 use super::conditions::Conditions;
 use super::reads::describe;
+use super::replica::clustered::DecidedRecord;
 use super::state::{Step, Stream};
 use super::waiters::{Waiter, Waiters};
 use crate::api::backup::{Answer, answer};
@@ -249,6 +250,10 @@ impl Stream {
                 let result =
                     if let Outcome::Refused(error) = outcome { Err(error) } else { Ok(Answer::Done) };
                 answer(reply.within(self.account()), result, turn);
+            }
+            (Waiter::Controller { tenure, sequence }, outcome) => {
+                let is_committed = !matches!(outcome, Outcome::Refused(_));
+                self.clustered().decided_records.push(DecidedRecord { tenure, sequence, is_committed });
             }
             (Waiter::Assigner, _) => {
                 self.configured();

@@ -11,7 +11,7 @@
 use super::known::Known;
 use super::replicated::{as_standalone, extra_rest, with_replicas};
 use super::view::{Difference, difference, view};
-use crate::harness::server::{Server, await_some};
+use crate::harness::server::Server;
 use crate::streams::wire::{INBOX, Nats};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -31,11 +31,8 @@ impl Play {
     pub fn new(servers: [&Server; 2], is_replicated: bool, user: &str, rest: Duration) -> Play {
         let clients = servers.map(|server| {
             let mut client = Nats::connect(server, user);
-            // A cluster may lose a request with its metadata leader, so each deletion is repeated as a client
-            // would.
             for name in ["M", "S", "T"] {
-                let what = format!("the answer of {} to a deletion of {user}", server.nats);
-                await_some(&what, || client.try_api(&format!("STREAM.DELETE.{name}"), ""));
+                client.api(&format!("STREAM.DELETE.{name}"), "");
             }
             client.drain();
             assert_eq!(client.api("STREAM.NAMES", "")["total"], 0);

@@ -2,7 +2,7 @@
 //! flow-control credit to the nodes that forward to it.
 
 use crate::api::subjects::{self, RequestKind};
-use crate::base::error::{Error, NO_LEADER, OFFLINE, TOO_MANY_REQUESTS};
+use crate::base::error::{Error, NO_LEADER, NO_STREAM, OFFLINE, TOO_MANY_REQUESTS};
 use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::mqtt_protocol;
@@ -150,6 +150,8 @@ impl Engine {
                 call.answer(Err(OFFLINE), turn);
             }
             Request::Call(call, 0) => call.answer(Err(error), turn),
+            // The stream was deleted before it could answer the change that preceded the deletion.
+            Request::Call(call, _) if error == NO_STREAM => call.answer(Err(error), turn),
             Request::Fetch(fetch) => fetch.answer(Err(error), turn),
             Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
         }

@@ -4,7 +4,6 @@ use super::controller::{Controller, ControllerState};
 use super::state::METADATA_ID;
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
-use crate::base::error::NO_LEADER;
 use crate::base::json;
 use crate::base::members::METADATA;
 use crate::cluster::wire::Request;
@@ -39,7 +38,7 @@ impl Engine {
     pub(super) fn control(&mut self, request: Request<'_>, turn: &mut Turn<'_>) {
         let has_controller = self.update_controller(turn);
         match request {
-            Request::Call(call, _) if !has_controller => call.answer(Err(NO_LEADER), turn),
+            Request::Call(call, _) if !has_controller => Request::Call(call, 0).submit(METADATA, turn),
             Request::Call(call, _) if call.verb == Verb::Operate && call.stream == "STEPDOWN" => {
                 let request = json::parse_optional(&call.payload, turn.common.settings.strict);
                 let result = self.update_and_wake(METADATA_ID, |stream| stream.step_down(request?, turn));
@@ -57,7 +56,7 @@ impl Engine {
     pub fn begin_change(&mut self, id: StreamId, call: Call, is_new: bool, turn: &mut Turn<'_>) {
         if !self.update_controller(turn) {
             self.catalogue.settled(&call);
-            return call.answer(Err(NO_LEADER), turn);
+            return Request::Call(Box::new(call), 0).submit(METADATA, turn);
         }
         if let Some(request) =
             self.with_controller(|controller| controller.begin_change(id, call, is_new, turn))
@@ -71,7 +70,23 @@ impl Engine {
         self.forget_tombstones();
         let has_more =
             self.update_controller(turn) && self.with_controller(|controller| controller.work(turn));
+        self.wind_up_controllers(turn);
         has_more.then_some(0)
+    }
+
+    /// Tells each controller what has become of its records, and completes the changes of ended tenures.
+    fn wind_up_controllers(&mut self, turn: &mut Turn<'_>) {
+        let cluster = &mut self.cluster;
+        if let Some((stream, _)) = self.streams.get_mut(&METADATA_ID) {
+            for record in std::mem::take(&mut stream.clustered().decided_records) {
+                for state in cluster.controller.iter_mut().chain(&mut cluster.ended_controllers) {
+                    state.on_decided(record);
+                }
+            }
+        }
+        cluster.ended_controllers.retain_mut(|state| {
+            state.wind_up(&cluster.metadata, &cluster.nodes.peers, &mut self.catalogue, turn)
+        });
     }
 
     pub fn check_controller(&self) {
@@ -87,7 +102,8 @@ impl Engine {
     fn update_controller(&mut self, turn: &mut Turn<'_>) -> bool {
         let tenure = self.tenure(METADATA);
         if let Some(ended) = self.cluster.controller.take_if(|state| Some(state.tenure()) != tenure) {
-            ended.end(&self.cluster.metadata, &mut self.catalogue, turn);
+            self.cluster.ended_controllers.push(ended);
+            self.wind_up_controllers(turn);
             self.cluster.nodes.is_view_stale = true;
         }
         if let Some(tenure) = tenure

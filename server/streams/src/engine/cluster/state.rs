@@ -96,4 +96,6 @@ pub struct ClusterState {
     pub metadata: Metadata,
     /// `Some` while this node leads the metadata and has read all of it.
     pub controller: Option<ControllerState>,
+    /// The controllers of earlier tenures that have unanswered changes.
+    pub ended_controllers: Vec<ControllerState>,
 }

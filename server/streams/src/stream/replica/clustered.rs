@@ -38,6 +38,14 @@ pub struct EarlyCall {
     pub deadline: u64,
 }
 
+/// A metadata record that this node has proposed, and that is either committed or never will be.
+#[derive(Clone, Copy, Debug)]
+pub struct DecidedRecord {
+    pub tenure: u64,
+    pub sequence: u64,
+    pub is_committed: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct Clustered {
     /// The stream's id in the cluster.
@@ -50,6 +58,8 @@ pub struct Clustered {
     pub tenure: Option<u64>,
     /// The requests that the last tenure has yet to return.
     pub handback: Option<Handback>,
+    /// For the metadata stream: the records that were decided since the controller's last turn.
+    pub decided_records: Vec<DecidedRecord>,
     /// When the tenure began, in Unix time.
     pub serving_since: Time,
     /// The names of the streams that mirror this one, as of the last request for its info.

@@ -227,3 +227,65 @@ fn a_waiting_pull_ends_when_its_leader_fails_but_not_when_it_pauses() {
         assert!(cluster.env.now - start < limit, "after {} ns", cluster.env.now - start);
     });
 }
+
+/// Makes one call for each of eight streams, and has the metadata leader step down among them.
+fn change_during_step_down(cluster: &mut Cluster, verb: &str) {
+    let step_down_at = cluster.env.dice.below(8);
+    let mut inboxes = Vec::new();
+    for number in 0..8 {
+        let node = cluster.any_node();
+        let name = format!("S{number}");
+        let body = match verb {
+            "DELETE" => json!({}),
+            _ => json!({ "name": name, "description": verb, "num_replicas": 1 + number % 2 * 2 }),
+        };
+        inboxes.push(cluster.call(node, &format!("STREAM.{verb}.{name}"), body));
+        if number == step_down_at {
+            cluster.call(node, "$CLUSTER.STEPDOWN", json!({}));
+        }
+        let nanos = cluster.env.dice.below(3 * MILLISECOND as usize);
+        cluster.pass(nanos as u64);
+    }
+    cluster.pass(3 * SECOND);
+    for (number, inbox) in inboxes.iter().enumerate() {
+        let answers = Vec::from_iter(cluster.take(inbox).iter().map(|sent| sent.json()));
+        assert!(matches!(&answers[..], [only] if is_success(only)), "{verb} S{number}: {answers:?}");
+    }
+}
+
+#[test]
+fn each_change_succeeds_once_while_the_metadata_leader_steps_down() {
+    each_seed(12, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        for (verb, streams) in [("CREATE", 8), ("UPDATE", 8), ("DELETE", 0)] {
+            change_during_step_down(&mut cluster, verb);
+            assert_eq!(cluster.must(0, "STREAM.NAMES", json!({}))["total"], streams);
+        }
+    });
+}
+
+#[test]
+fn racing_changes_of_one_stream_are_all_answered_while_the_metadata_leader_steps_down() {
+    each_seed(12, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        let mut calls = Vec::new();
+        for _ in 0..24 {
+            let node = cluster.any_node();
+            let words = cluster.env.dice.pick(&[
+                "STREAM.CREATE.S",
+                "STREAM.UPDATE.S",
+                "STREAM.DELETE.S",
+                "$CLUSTER.STEPDOWN",
+            ]);
+            let has_config = words.contains("CREATE") || words.contains("UPDATE");
+            let body = if has_config { json!({ "name": "S", "num_replicas": 3 }) } else { json!({}) };
+            calls.push((words, cluster.call(node, words, body)));
+            let millis = cluster.env.dice.pick(&[0, 2, 10, 40]);
+            cluster.pass(millis * MILLISECOND);
+        }
+        cluster.pass(5 * SECOND);
+        for (words, inbox) in calls {
+            assert_eq!(cluster.take(&inbox).len(), 1, "the answers to {words} on {inbox}");
+        }
+    });
+}

@@ -2,7 +2,7 @@
 //!
 //! Each change takes effect with one record. It is answered once all reachable nodes have that record.
 
-use super::state::{Change, Controller, ControllerState, Stage};
+use super::state::{Change, Controller, Stage};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, Result};
@@ -23,6 +23,7 @@ use crate::engine::catalogue::{Catalogue, is_allowed};
 use crate::engine::cluster::metadata_copy::Metadata;
 use crate::shard_message::{ClusterMessage, ShardMessage};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const PLACING_NANOS: u64 = SECOND;
 /// Each step of a creation needs a sync, which a busy disk can make slow.
@@ -183,13 +184,7 @@ impl Controller<'_> {
                 }
             }
             Stage::Publishing(sequence) => {
-                let lacks_record = |peer: &Peer| {
-                    let is_stuck = |problem| {
-                        matches!(problem, Problem::DiskFailed | Problem::DiskStalled | Problem::BrokenLinks)
-                    };
-                    peer.is_reachable && peer.beat.applied < sequence && !peer.problems().iter().any(is_stuck)
-                };
-                if self.metadata.applied >= sequence && (is_late || !self.peers.values().any(lacks_record)) {
+                if is_published(sequence, is_late, self.metadata, self.peers) {
                     release(&change.call, self.catalogue);
                     let record = self.stream_record(change.group);
                     return change.answer_success(record, turn);
@@ -339,31 +334,24 @@ impl Controller<'_> {
     }
 }
 
-impl ControllerState {
-    /// The tenure is over. A change that has had no effect goes to the next leader.
-    pub fn end(self, metadata: &Metadata, catalogue: &mut Catalogue, turn: &mut Turn<'_>) {
-        for change in self.changes {
-            if change.stage != Stage::Loading {
-                release(&change.call, catalogue);
-            }
-            match change.stage {
-                Stage::Publishing(sequence) if sequence <= metadata.applied => {
-                    let record = metadata.streams.get(&change.group);
-                    change.answer_success(record, turn);
-                }
-                // The record may or may not commit, so the call gets no answer.
-                Stage::Publishing(_) => {}
-                Stage::Loading | Stage::Placing | Stage::Preparing(_) | Stage::Prepared(..) => {
-                    Request::Call(Box::new(change.call), 0).submit(METADATA, turn);
-                }
-            }
-        }
-    }
+/// Whether this node has a committed record, and the other nodes either have it too or are not waited for.
+pub(super) fn is_published(
+    sequence: u64,
+    is_late: bool,
+    metadata: &Metadata,
+    peers: &BTreeMap<NodeId, Peer>,
+) -> bool {
+    let is_stuck =
+        |problem| matches!(problem, Problem::DiskFailed | Problem::DiskStalled | Problem::BrokenLinks);
+    let lacks_record = |peer: &Peer| {
+        peer.is_reachable && peer.beat.applied < sequence && !peer.problems().iter().any(is_stuck)
+    };
+    metadata.applied >= sequence && (is_late || !peers.values().any(lacks_record))
 }
 
 impl Change {
     /// The stream's leader answers a create or an update, with the stream's info.
-    fn answer_success(self, record: Option<&StreamRecord>, turn: &mut Turn<'_>) {
+    pub(super) fn answer_success(self, record: Option<&StreamRecord>, turn: &mut Turn<'_>) {
         let Change { call, group, .. } = self;
         if call.kind.is_empty() {
             return;
@@ -382,7 +370,7 @@ impl Change {
 }
 
 /// Lets the catalogue pass on the next change of the call's stream.
-fn release(call: &Call, catalogue: &mut Catalogue) {
+pub(super) fn release(call: &Call, catalogue: &mut Catalogue) {
     if call.verb.is_change() {
         catalogue.settled(call);
     }

@@ -4,6 +4,7 @@
 //! decision is one record. The nodes act on a record when they read it from their copy of the metadata.
 
 mod changes;
+mod ended;
 mod membership;
 mod placement;
 mod quota;

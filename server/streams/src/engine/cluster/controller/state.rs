@@ -56,12 +56,16 @@ pub(super) struct ExpectedUsage {
     pub until: u64,
 }
 
-/// Exists for one tenure of the metadata leader.
+/// Exists for one tenure of the metadata leader, and afterwards until its changes are answered.
 #[derive(Debug, Default)]
 pub struct ControllerState {
     tenure: u64,
     /// The sequence that the last proposed record will have in the metadata stream.
     last_sequence: u64,
+    /// The sequence of this tenure's last committed record.
+    pub(super) committed_sequence: u64,
+    /// The sequence of this tenure's first record that will never be committed.
+    pub(super) abandoned_sequence: Option<u64>,
     /// The sequence of the last proposed record about a node.
     pub(super) last_node_sequence: u64,
     pub(super) proposed: BTreeMap<GroupId, Proposed>,
@@ -164,9 +168,10 @@ impl Controller<'_> {
     pub(super) fn write(&mut self, record: &MetadataRecord, turn: &mut Turn<'_>) -> u64 {
         assert!(self.stream.is_serving(), "the controller runs only on the metadata leader");
         let message = Message { subject: &record.key(), headers: b"", payload: &frame::encode(record) };
-        self.stream.log.propose(turn.clock.unix, &Command::Publish(message), Waiter::Nobody);
-        turn.budget.charge(32);
         self.state.last_sequence += 1;
+        let waiter = Waiter::Controller { tenure: self.state.tenure, sequence: self.state.last_sequence };
+        self.stream.log.propose(turn.clock.unix, &Command::Publish(message), waiter);
+        turn.budget.charge(32);
         self.state.last_sequence
     }
 
