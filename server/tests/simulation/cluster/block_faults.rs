@@ -4,6 +4,7 @@ use super::durable_groups::Site;
 use super::machine_faults::{MachineFaults, note};
 use super::world::{MILLISECOND, SECOND, World, publish};
 use ringbolt_server::sim::cluster::{Host, Socket};
+use ringbolt_streams::FileKind;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,4 +139,15 @@ fn acknowledged_blocks_outlast_machine_faults() {
     }
     println!("{acknowledged} acknowledged messages, {blocks} blocks between shards, {hits} disk faults");
     assert!(blocks > 0 && hits > 0 && acknowledged > 0);
+}
+
+#[test]
+#[should_panic(expected = "is lost")]
+fn the_check_notices_a_disk_that_ignores_syncs() {
+    let mut run = Run::new(World::new(0));
+    run.site.disks.entry(0).or_default().lies.insert(Some(FileKind::Wal));
+    run.publish_many();
+    run.read_acks();
+    run.site.disks.entry(0).or_default().keep_sectors(|_, _| false);
+    run.check_stream();
 }
