@@ -56,6 +56,8 @@ impl Dice {
             let list: Vec<String> = (0..count)
                 .map(rule)
                 .map(|rule| if has_groups { rule } else { rule.replace("*.*", "*.red") })
+                // Under the allow rule `*.*`, nats-server delivers `b.red.c` to a subscription to `b.>`.
+                .map(|rule| if name == "allow" { rule.replace("*.*", "*.>") } else { rule })
                 .collect();
             if count > 0 && !self.one_in(3) {
                 rules[name] = json!(list);

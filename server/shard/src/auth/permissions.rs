@@ -1,7 +1,7 @@
 //! Publish and subscribe permissions.
 
 use crate::base::reserved::{DEAD_LETTERS, denies_subject_or_original};
-use ringbolt_protocol::subject::{Pattern, Subject, overlap};
+use ringbolt_protocol::subject::{Pattern, Subject, covers, overlap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -63,6 +63,11 @@ impl Rule {
 
     fn matches(&self, text: &str) -> bool {
         matches(&self.pattern, text)
+    }
+
+    /// Whether the rule, as an allow rule, applies to a plain subscription or to a member of this group.
+    fn admits(&self, group: Option<GroupName<'_>>) -> bool {
+        self.group.as_ref().is_none_or(|wanted| group.is_some_and(|name| matches(wanted, name.whole)))
     }
 
     /// Whether some subject matches both, or `pattern` matches a dead letter of one of the rule's subjects.
@@ -161,9 +166,28 @@ impl Permissions {
             && self.may_receive(pattern, group.map(|name| name.own))
     }
 
-    /// Whether deliveries must be filtered, because the wildcard overlaps a deny rule.
+    /// Whether an allow rule covers a subject, or every subject of a pattern.
+    pub(crate) fn allows_all_of(&self, pattern: &str, group: Option<GroupName<'_>>) -> bool {
+        let allows = |rule: &Rule| covers(&rule.pattern, pattern) && rule.admits(group);
+        self.subscribe.allow.as_ref().is_none_or(|rules| rules.iter().any(allows))
+    }
+
+    /// Whether deliveries must be filtered, because the wildcard overlaps a deny rule or exceeds an allow
+    /// rule.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
-        pattern.has_wildcard() && self.subscribe.deny.iter().any(|rule| rule.overlaps(pattern.as_str()))
+        let text = pattern.as_str();
+        pattern.has_wildcard()
+            && (self.subscribe.deny.iter().any(|rule| rule.overlaps(text)) || self.exceeds_allow_rule(text))
+    }
+
+    /// A subscription is matched like a subject, so the rule `a.*` admits the wider `a.>`.
+    fn exceeds_allow_rule(&self, pattern: &str) -> bool {
+        let mut admitting = self.subscribe.allow.iter().flatten().filter(|rule| rule.matches(pattern));
+        pattern.ends_with('>')
+            && admitting.any(|rule| {
+                !covers(&rule.pattern, pattern)
+                    && !self.allows_all_of(pattern, rule.group.as_deref().map(GroupName::plain))
+            })
     }
 
     /// Whether no deny rule matches a subscription or a delivery, or the original subject of a dead letter.

@@ -100,7 +100,7 @@ impl HashSeed {
 }
 
 /// A set of shards, one bit each.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ShardSet(u128);
 
 const _: () = assert!(SHARDS_MAX <= u128::BITS as usize);

@@ -28,6 +28,11 @@ pub fn split_api_prefix(subject: &str) -> Option<(&str, &str)> {
     Some((name, rest.strip_prefix("API.")?))
 }
 
+/// Whether a subject belongs to the JetStream API of any domain.
+pub fn is_api_request(subject: &str) -> bool {
+    subject.starts_with("$JS.API.") || split_api_prefix(subject).is_some()
+}
+
 /// Whether the streams of some server would take a message for a request.
 pub fn is_stream_request(subject: &str) -> bool {
     let Some(rest) = subject.strip_prefix("$JS.") else { return false };

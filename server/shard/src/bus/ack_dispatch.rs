@@ -17,6 +17,7 @@ use crate::event::turn::Turn;
 use crate::limits::Limits;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::mesh_batch::Record;
+use crate::message::origin::{Origin, private_reply};
 use crate::message::retained::{Envelope, State, Task, TaskId};
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
@@ -148,7 +149,10 @@ impl Sinks {
         duplicate: bool,
         turn: &mut Turn<'_>,
     ) {
-        let Some((reply, group)) = confirm else { return };
+        let Some((mut reply, group)) = confirm else { return };
+        if let Some(origin) = Origin::of(publication.parts().0).filter(|origin| origin.is_private) {
+            reply = private_reply(origin, &reply).into();
+        }
         let mut words = json!({ "stream": "ringbolt", "group": group });
         match kept {
             Some(number) => words["seq"] = number.into(),

@@ -147,7 +147,7 @@ impl FanOut<'_> {
             taken |= self.streams(match_set, message, turn);
         }
         for group in &match_set.groups {
-            taken |= self.member(group, message, turn);
+            taken |= self.member((match_set, group), message, turn);
         }
         taken
     }
@@ -270,7 +270,12 @@ impl FanOut<'_> {
 
     /// Sends to one member of a queue group. The shard is chosen uniformly by member or, for an ack group, by
     /// capacity.
-    pub fn member(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
+    pub fn member(
+        &mut self,
+        (match_set, group): (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
         turn.charge(MEMBER_STEPS);
         let mut home = None;
         if let Some(message) = message.published()
@@ -300,20 +305,47 @@ impl FanOut<'_> {
             }
         };
         match shard {
-            Some(shard) => message.forward(self, shard, Some(&group.name), turn),
-            None => self.local_member(group, choice, message, turn),
+            Some(shard) => self.forward_to_group(shard, (match_set, group), message, turn),
+            None => {
+                let taken = self.local_member(group, choice, message, turn);
+                taken.unwrap_or_else(|| self.pass_on((match_set, group), message, turn))
+            }
         }
     }
 
+    #[inline]
+    fn forward_to_group(
+        &mut self,
+        shard: ShardId,
+        (match_set, group): (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if let Some(published) = message.published()
+            && published.publication.header_options.requester.is_private()
+            && let Some(taken) = self.forward_private_request(shard, (match_set, group), published, turn)
+        {
+            return taken;
+        }
+        message.forward(self, shard, Some(&group.name), turn)
+    }
+
     /// Delivers a queue group message for which another shard chose this one.
-    pub fn chosen(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) {
+    pub fn chosen(
+        &mut self,
+        (match_set, group): (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) {
         let late = message.published().is_some_and(|message| {
             message.publication.header_bytes > 0 && self.drops_expired_for(group, message, turn)
         });
         if !late {
             let members = group.local.len() as u32;
             let choice = if members > 0 { turn.random.below(members) } else { 0 };
-            self.local_member(group, choice, message, turn);
+            if self.local_member(group, choice, message, turn).is_none() {
+                self.pass_on((match_set, group), message, turn);
+            }
         }
     }
 
@@ -343,14 +375,15 @@ impl FanOut<'_> {
         Some(group.home(self.sinks.own, &state, state.hash_one(id)))
     }
 
-    /// Tries local members starting at `choice`. If none takes the message, forwards it to another shard.
+    /// Tries local members starting at `choice`. Returns `None` if none takes the message, and `Some(false)`
+    /// if an ack group has dropped it.
     pub fn local_member(
         &mut self,
         group: &GroupMatch,
         choice: u32,
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
-    ) -> bool {
+    ) -> Option<bool> {
         let (local, members) = (&group.local[..], group.local.len());
         debug_assert!(members == 0 || (choice as usize) < members, "member out of range");
         debug_assert!(self.hops <= HOPS_MAX, "too many hops");
@@ -364,8 +397,10 @@ impl FanOut<'_> {
                 if refused != Some(ack_group)
                     && self.sinks.has_member_for(ack_group, published, self.foreign, turn)
                 {
-                    return !message.enters_ack_group(self, target, turn)
-                        || self.sinks.add_to_ack_group(ack_group, published, turn);
+                    return Some(
+                        !message.enters_ack_group(self, target, turn)
+                            || self.sinks.add_to_ack_group(ack_group, published, turn),
+                    );
                 }
                 refused = Some(ack_group);
                 continue;
@@ -375,7 +410,7 @@ impl FanOut<'_> {
             }
             if message.deliver(self, target, turn) {
                 turn.charge(step / MEMBERS_PER_STEP);
-                return true;
+                return Some(true);
             }
             // One connection may have tens of thousands of members.
             let publisher =
@@ -385,7 +420,7 @@ impl FanOut<'_> {
             }
         }
         turn.charge(members / MEMBERS_PER_STEP);
-        self.pass_on(group, message, turn)
+        None
     }
 
     /// Offers a retained message to a bounded number of local members that do not acknowledge.
@@ -420,7 +455,18 @@ impl FanOut<'_> {
     }
 
     /// Forwards to a member on another shard, if there is one.
-    fn pass_on(&mut self, group: &GroupMatch, message: &impl Deliverable, turn: &mut Turn<'_>) -> bool {
+    #[inline(never)]
+    fn pass_on(
+        &mut self,
+        (match_set, group): (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if let Some(published) = message.published()
+            && let Some(taken) = self.start_search((match_set, group), published, turn)
+        {
+            return taken;
+        }
         let members = group.local.len();
         let remote: u32 = group.remote.iter().map(|&(_, count)| count).sum();
         debug_assert_eq!(remote + members as u32, group.members(), "member count");
@@ -434,12 +480,35 @@ impl FanOut<'_> {
         let number = members as u32 + turn.random.below(remote);
         let shard = group.remote_shard(number).expect("the remote members come after the local ones");
         let on = &mut FanOut { sinks: self.sinks, hops: self.hops + 1, ..*self };
-        message.forward(on, shard, Some(&group.name), turn)
+        on.forward_to_group(shard, (match_set, group), message, turn)
     }
 
     /// Sends to every stream that stores the subject, and to the JetStream API.
     #[inline(never)]
     pub fn streams(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let options = message.publication.header_options;
+        if options.is_stored {
+            return true;
+        }
+        let private_reply =
+            (!options.requester.behind.is_empty()).then(|| self.sinks.private_reply_of(message.publication));
+        match private_reply.flatten() {
+            None => self.forward_to_streams(match_set, message, turn),
+            Some(reply) => {
+                let reply = Some(&reply[..]).filter(|reply| !reply.is_empty());
+                let publication = &Publication { reply, ..*message.publication };
+                self.forward_to_streams(match_set, &Message { publication, ..*message }, turn)
+            }
+        }
+    }
+
+    #[inline]
+    fn forward_to_streams(
+        &mut self,
+        match_set: &MatchSet,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
         let mut taken = false;
         self.sinks.may_have_block = true;
         for &target in match_set.streams() {

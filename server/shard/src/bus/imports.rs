@@ -10,8 +10,9 @@ use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_rules, steps_of_text};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::TEXT_BYTES_MAX;
+use crate::message::origin::{Requester, split_reply};
 use crate::message::source::{ImportingGroups, Source};
-use crate::message::{HeaderOptions, Payload, Publication, steps_of_header_parsing};
+use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_header_parsing};
 use crate::router::MatchSet;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -25,7 +26,8 @@ use std::rc::Rc;
 const FORWARDING_SERVICES_MAX: usize = 16;
 
 impl Bus {
-    /// Publishes on behalf of the server. Returns whether a subscriber took the message.
+    /// Publishes on behalf of the server, or answers the origin that a reply subject includes. Returns
+    /// whether a subscriber took the message.
     #[cold]
     pub fn publish_as_server(
         &mut self,
@@ -34,7 +36,13 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> bool {
         let publisher = PublisherId { shard: self.sinks.own, connection: ConnectionId::NOBODY };
-        self.publish_as(publisher, subject, publication, turn)
+        let (origin, subject) = split_reply(subject);
+        if origin.is_empty() {
+            return self.publish_as(publisher, subject, publication, turn);
+        }
+        let publication = &Publication { publisher, ..*publication };
+        self.answer_privately(origin, &Message { subject, publication }, turn);
+        true
     }
 
     /// Publishes on behalf of `publisher`. Returns whether a subscriber took the message.
@@ -80,7 +88,8 @@ impl Bus {
                 true => self.sinks.links.is_enabled.then_some(&imported),
                 false => publication.header_options.source.filter(|_| hop.depth == 0),
             };
-            let header_options = &HeaderOptions { source, ..*publication.header_options };
+            let is_stored = publication.header_options.is_stored && hop.depth == 0;
+            let header_options = &HeaderOptions { source, is_stored, ..*publication.header_options };
             let mut there =
                 Publication { account: hop.account, subject, reply, foreign, header_options, ..*publication };
             let header_options;
@@ -114,13 +123,9 @@ impl Bus {
                     ..there
                 };
             }
-            taken |= match hop.depth > 0 && publication.header_bytes > 0 {
-                true => {
-                    let copy = without_result_headers(&there, turn);
-                    let there = copy.as_ref().map_or(there, |copy| copy.of(&there));
-                    self.publish_imported(&hop, &there, trace, turn)
-                }
-                false => self.publish_in_account(&there, None, turn),
+            taken |= match hop.depth {
+                0 => self.publish_in_account(&there, None, turn),
+                _ => self.enter_account(&hop, (&there, requester_after(&hop, publication)), trace, turn),
             };
             if passed_on == FORWARDING_SERVICES_MAX {
                 continue;
@@ -130,6 +135,26 @@ impl Bus {
             hops.extend(next.into_iter().rev());
         }
         taken
+    }
+
+    /// Delivers a message in an account that it has reached through an import.
+    fn enter_account(
+        &mut self,
+        hop: &Hop,
+        (publication, requester): (&Publication<'_>, Requester<'_>),
+        trace: Option<&Recording>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let has_headers = publication.header_bytes > 0;
+        let copy = has_headers.then(|| without_result_headers(publication, turn)).flatten();
+        let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
+        let marked = requester.is_private().then(|| self.mark(publication, requester, turn));
+        let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
+        if has_headers {
+            self.publish_imported(hop, publication, trace, turn)
+        } else {
+            self.publish_in_account(publication, None, turn)
+        }
     }
 
     /// Looks up a hop's subject. The mappings of a service's account apply to its requests.
@@ -212,4 +237,12 @@ impl Bus {
         }
         groups
     }
+}
+
+/// Only a service import leads an answer back to the publisher's account. After any other, the publisher
+/// would choose a subject of an account that is not its own.
+fn requester_after<'a>(hop: &Hop, publication: &Publication<'a>) -> Requester<'a> {
+    let is_chosen = publication.reply.is_some_and(|reply| !reply.starts_with(reserved::ACKNOWLEDGEMENTS));
+    let leads_back = hop.is_request && hop.asker == publication.account;
+    if is_chosen && !leads_back { Requester::NOBODY } else { publication.header_options.requester }
 }

@@ -279,9 +279,9 @@ fn deliver_to_groups(
     for name in names {
         match (match_set.group(name), to) {
             (Some(group), Audience::Everyone(_)) => {
-                fan_out.member(group, message, turn);
+                fan_out.member((match_set, group), message, turn);
             }
-            (Some(group), Audience::FromShard { .. }) => fan_out.chosen(group, message, turn),
+            (Some(group), Audience::FromShard { .. }) => fan_out.chosen((match_set, group), message, turn),
             (None, Audience::Everyone(_) | Audience::FromShard { .. })
                 if fan_out.sinks.keep_in_transit(match_set.peers.of(Some(name)), message, turn) => {}
             (None, _) | (_, Audience::Nobody) => turn.counters.add(Counter::DropsNoQueueMember, 1),

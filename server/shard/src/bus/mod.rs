@@ -17,10 +17,12 @@ mod imports;
 mod large_fan_out;
 pub mod links;
 pub mod mappings;
+mod member_search;
 pub mod mesh_input;
 mod mesh_runs;
 pub mod mqtt;
 mod pending_traces;
+pub mod private_answers;
 mod publish;
 pub mod rate_limit_buckets;
 mod registry;
@@ -131,7 +133,7 @@ impl Bus {
         seed: HashSeed,
     ) -> Bus {
         let accounts = Accounts::new(access, identity.reply_key, seed, &limits);
-        let mut sinks = Sinks::new(own, limits, seed);
+        let mut sinks = Sinks::new(own, &identity.server_id, limits, seed);
         sinks.delivery.unix_epoch_nanos = identity.unix_epoch_nanos;
         Bus {
             accounts,

@@ -373,7 +373,7 @@ impl Bus {
         let Some(name) = way.group() else { return false };
         turn.charge(match_set.search_steps());
         match match_set.group(name) {
-            Some(group) => fan_out.chosen(group, &message, turn),
+            Some(group) => fan_out.chosen((match_set, group), &message, turn),
             None if self.sinks.keep_in_transit(match_set.peers.of(Some(name)), &message, turn) => {}
             None => turn.count_drops(Counter::DropsNoQueueMember, 1, &message),
         }

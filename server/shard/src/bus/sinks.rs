@@ -12,6 +12,7 @@ use std::rc::Rc;
 #[derive(Debug)]
 pub struct Sinks {
     pub own: ShardId,
+    pub server_id: Rc<str>,
     pub limits: Rc<Limits>,
     pub seed: HashSeed,
     pub delivery: Delivery,
@@ -24,11 +25,12 @@ pub struct Sinks {
 }
 
 impl Sinks {
-    pub fn new(own: ShardId, limits: Rc<Limits>, seed: HashSeed) -> Sinks {
+    pub fn new(own: ShardId, server_id: &str, limits: Rc<Limits>, seed: HashSeed) -> Sinks {
         let mut ack_groups = AckGroups::new(seed);
         ack_groups.unpublished.bytes_max = limits.mesh_pending_bytes_max;
         Sinks {
             own,
+            server_id: server_id.into(),
             seed,
             delivery: Delivery::new(own, Rc::clone(&limits), seed),
             mesh: Mesh::new(own, Rc::clone(&limits)),

@@ -6,8 +6,9 @@ use crate::ack_groups::acks::AckSender;
 use crate::base::ids::PublisherId;
 use crate::base::reserved::ACKNOWLEDGEMENTS;
 use crate::bus::Bus;
-use crate::bus::tracing::recording::Rewritten;
+use crate::bus::private_answers::Marked;
 use crate::event::turn::Turn;
+use crate::message::origin::Requester;
 use crate::message::result_address::is_result_subject;
 use crate::message::retained::TaskId;
 use crate::message::{Payload, Publication, SanitizedMessage};
@@ -70,7 +71,7 @@ impl Sender {
         denied_result(subject, block, |named| self.may_publish_to(named, turn))
     }
 
-    /// Whether the groups that receive a message may need to know its publisher.
+    /// Whether the groups and servers that receive a message may need to know its publisher.
     #[inline]
     pub fn may_need_origin(&self, publish: &Publish<'_>, has_echo: bool, bus: &Bus) -> bool {
         let has_links = || bus.sinks.links.is_enabled;
@@ -80,22 +81,28 @@ impl Sender {
         !has_echo && has_links() && bus.sinks.ack_groups.are_known()
     }
 
-    /// Copies a message with its origin, if it goes to an ack group and either this client may not publish to
-    /// its reply subject, or must not receive it back from another server.
+    /// Who may receive a server's answer on this reply subject.
+    pub fn requester(&self, reply: Option<&[u8]>, turn: &mut Turn<'_>) -> Requester<'static> {
+        let is_private = reply.is_some_and(|reply| !self.may_publish_to(reply, turn));
+        if is_private { Requester::PUBLISHER } else { Requester::ANYONE }
+    }
+
+    /// Marks a message with its origin, if this client may not publish to its reply subject, or must not
+    /// receive it back from an ack group on another server.
     #[cold]
-    pub fn with_origin(
+    pub fn with_origin<'a>(
         &self,
-        publication: &Publication<'_>,
+        publication: &Publication<'a>,
         has_echo: bool,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
-    ) -> Option<Rewritten> {
-        if !bus.leads_to_ack_group(publication.account, publication.subject, turn) {
+    ) -> Option<Marked<'a>> {
+        if !bus.is_answered_elsewhere(publication.account, publication.subject, turn) {
             return None;
         }
-        let is_private = publication.reply.is_some_and(|reply| !self.may_publish_to(reply, turn));
-        (is_private || !has_echo && bus.sinks.links.is_enabled)
-            .then(|| bus.with_origin(publication, is_private, turn))
+        let requester = self.requester(publication.reply, turn);
+        (requester.is_private() || !has_echo && bus.sinks.links.is_enabled)
+            .then(|| bus.mark(publication, requester, turn))
     }
 }
 

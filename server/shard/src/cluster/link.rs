@@ -72,6 +72,11 @@ pub fn shares_work(version: &str) -> bool {
     !version.is_empty() && !version.starts_with("0.1.") && !version.starts_with("0.2.")
 }
 
+/// Whether a peer with this version of ringbolt keeps answers private, and searches for permitted members.
+pub fn shares_guards(version: &str) -> bool {
+    shares_work(version) && !version.starts_with("0.3.")
+}
+
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -110,6 +115,8 @@ pub struct Link {
     pub is_ringbolt: bool,
     /// See [`shares_work`].
     pub shares_work: bool,
+    /// See [`shares_guards`].
+    pub shares_guards: bool,
     /// The peer has an MQTT listener, and this is the first route to it.
     pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
@@ -160,6 +167,7 @@ impl Link {
             remote_account: String::new(),
             is_ringbolt: false,
             shares_work: false,
+            shares_guards: false,
             takes_mqtt_claims: false,
             shares_streams: false,
             streams_group: None,

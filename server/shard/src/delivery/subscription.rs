@@ -198,13 +198,15 @@ impl Subscription {
             turn.charge(steps_of_id);
             return true;
         };
-        turn.charge(steps_of_id + steps_of_rules(filter.subscribe.deny.len(), subject.len()));
+        turn.charge(steps_of_id + steps_of_rules(filter.subscribe.count(), subject.len()));
         self.reaches(subject, filter)
     }
 
     /// Whether these permissions allow receiving a matching subject.
     pub fn reaches(&self, subject: &str, permissions: &Permissions) -> bool {
-        permissions.may_receive(subject, self.details.group.as_deref().map(base_name))
+        let group = self.details.group.as_deref().map(|whole| GroupName { own: base_name(whole), whole });
+        permissions.may_receive(subject, group.map(|name| name.own))
+            && (!self.details.pattern.ends_with('>') || permissions.allows_all_of(subject, group))
     }
 
     /// Whether these permissions allow the subscription.

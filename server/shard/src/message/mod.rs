@@ -3,6 +3,7 @@
 pub mod dead_letter_reason;
 pub mod mesh_batch;
 pub mod mesh_run;
+pub mod origin;
 pub mod result_address;
 pub mod retained;
 pub mod source;
@@ -14,6 +15,7 @@ use crate::budget::steps::steps_of_text;
 use crate::router::Size;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
+use origin::Requester;
 use ringbolt_protocol::command::{Flags, Publish};
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
 use source::Source;
@@ -64,6 +66,10 @@ pub struct HeaderOptions<'a> {
     pub permission_subject: Option<&'a str>,
     /// Set for a message from a link or an import. It is valid only on the shard that routes the message.
     pub source: Option<&'a Source<'a>>,
+    /// Like `source`, this and the next field are valid only on that shard.
+    pub requester: Requester<'a>,
+    /// The stream that listens to the subject has the message already.
+    pub is_stored: bool,
 }
 
 impl HeaderOptions<'static> {
@@ -80,6 +86,8 @@ impl HeaderOptions<'static> {
         has_trace_header: false,
         permission_subject: None,
         source: None,
+        requester: Requester::ANYONE,
+        is_stored: false,
     };
 }
 
@@ -104,6 +112,8 @@ impl<'a> HeaderOptions<'a> {
                 && parsed.trace_only.is_some_and(only),
             permission_subject: None,
             source: None,
+            requester: Requester::ANYONE,
+            is_stored: false,
         }
     }
 

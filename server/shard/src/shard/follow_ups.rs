@@ -8,6 +8,7 @@ use crate::event::Close;
 use crate::event::follow_up::{BreakerChange, FollowUp, ServerReply};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
+use crate::message::origin::split_reply;
 use crate::message::{Payload, Publication};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{Severity, SlowConsumerCause};
@@ -148,11 +149,12 @@ impl ShardState {
         let Some(client) = self.clients.get(answer.client) else { return };
         let Ok(mut subject) = String::from_utf8(answer.reply.to_vec()) else { return };
         let mut account = answer.account;
-        while !client.sender().is_in(account) {
+        let has_origin = !split_reply(&subject).0.is_empty();
+        while !has_origin && !client.sender().is_in(account) {
             let Some(before) = self.bus.accounts.imports.answered(&subject, account) else { return };
             (account, subject) = before;
         }
-        let allowed = client.sender().may_publish_to(subject.as_bytes(), turn);
+        let allowed = has_origin || client.sender().may_publish_to(subject.as_bytes(), turn);
         let payload = Payload::Copied(&answer.words);
         let publication = Publication { account, payload, ..Publication::EMPTY };
         if allowed {

@@ -10,6 +10,7 @@ use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
+use crate::base::reserved::ACKNOWLEDGEMENTS;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
@@ -18,6 +19,9 @@ use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
+use crate::message::origin::split_reply;
+use crate::message::result_address::NO_RESULT_HEADERS;
+use ringbolt_streams::group_protocol::REMOTE_OUTCOME_REPLIES;
 use ringbolt_streams::mqtt_protocol;
 
 use crate::message::mesh_batch::MeshBatch;
@@ -147,7 +151,7 @@ impl Bridge {
     ) {
         // Interest may have changed since.
         self.state.forget_routes();
-        let clock = Clock { now: turn.now.0, unix: bus.identity.unix_epoch_nanos + turn.now.0 };
+        let clock = Clock { now: turn.now.0, unix: bus.sinks.delivery.system_epoch_nanos() + turn.now.0 };
         let host = ShardHost { state: &mut self.state, clients, bus, steps_reported: turn.taken(), turn };
         act(&mut Dispatcher {
             host,
@@ -268,6 +272,11 @@ impl Bridge {
             let host = &mut ShardHost { state: &mut self.state, clients, bus, steps_reported: 0, turn };
             self.orphans.check(&self.streams, host, has_resolver, now);
         }
+    }
+
+    pub fn check(&self) {
+        self.streams.check();
+        self.mqtt.iter().for_each(|store| store.check());
     }
 
     pub fn refresh_gauges(&self, counters: &mut Counters) {
@@ -419,14 +428,16 @@ impl Dispatcher<'_, '_> {
         if target == StreamTarget::Api && publication.publisher.is_server() {
             return;
         }
-        let mut headers = Cow::Borrowed(block);
-        if matches!(target, StreamTarget::Stream(_))
-            && headers::needed(publication.flags, 0)
-            && ServerHeaders::read(block).flags != publication.flags
+        let account = &self.names[usize::from(publication.account.0)];
+        if target == StreamTarget::Api
+            && let Some(address) = subject.strip_prefix(REMOTE_OUTCOME_REPLIES)
         {
-            headers = Vec::new().into();
-            headers::write(publication.flags, 0, block, headers.to_mut());
+            return self.host.on_remote_outcome_answer((account, address), payload, self.streams);
         }
+        let headers = match target {
+            StreamTarget::Stream(_) => headers_to_store(subject, publication),
+            StreamTarget::Api | StreamTarget::Inbox(_) => block.into(),
+        };
         let published = subject;
         let is_mapped = target == StreamTarget::Api && !ringbolt_streams::is_request(subject.as_bytes());
         let Some(subject) = (if is_mapped {
@@ -448,7 +459,10 @@ impl Dispatcher<'_, '_> {
             correlation_id: publication.correlation_id,
             ..asker_of(publication.publisher)
         };
-        let (account, reply) = (&self.names[usize::from(publication.account.0)], reply.unwrap_or_default());
+        let reply = reply.unwrap_or_default();
+        // A copier answers by itself, and a leader of version 0.3.0 would find no interest in such a subject.
+        let keeps_origin = !matches!(target, StreamTarget::Inbox(_)) && self.streams.takes_private_replies();
+        let reply = if keeps_origin { reply } else { split_reply(reply).1 };
         // Dead letters of ack groups stay in memory until the internal client stores them.
         if publication.publisher.is_dead_letter_publisher()
             && Some(target) == self.streams.find(account, DEAD_LETTERS_STREAM).map(StreamTarget::Stream)
@@ -491,6 +505,13 @@ impl Dispatcher<'_, '_> {
             return None;
         }
         if !is_request {
+            let namespace = self.host.bus.accounts.known_namespace(publication.account)?;
+            let subject = namespace.subjects.resolve_relaxed(mapped.as_bytes())?;
+            let (reply, requester) = self.host.requester_of(publication);
+            let publication = &Publication { subject, reply, ..*publication };
+            let marked =
+                requester.is_private().then(|| self.host.bus.mark(publication, requester, self.host.turn));
+            let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
             self.host.bus.publish_as(publication.publisher, &mapped, publication, self.host.turn);
         }
         is_request.then_some(mapped)
@@ -629,4 +650,19 @@ impl Dispatcher<'_, '_> {
         });
         self.host.state.watched = watched;
     }
+}
+
+/// The headers with a native message's flags, and without a result subject that nobody has checked.
+#[inline]
+fn headers_to_store<'a>(subject: &str, publication: &'a Publication<'_>) -> Cow<'a, [u8]> {
+    let mut block = Cow::Borrowed(publication.parts().0);
+    if !block.is_empty() && subject.as_bytes().starts_with(ACKNOWLEDGEMENTS) {
+        let unchecked = std::mem::take(&mut block);
+        headers::with(&unchecked, &NO_RESULT_HEADERS, block.to_mut());
+    }
+    if headers::needed(publication.flags, 0) && ServerHeaders::read(&block).flags != publication.flags {
+        let own = std::mem::take(&mut block);
+        headers::write(publication.flags, 0, &own, block.to_mut());
+    }
+    block
 }

@@ -11,14 +11,17 @@ use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
+use crate::bus::stream_blocks::asker_of;
 use crate::clients::{Client, Clients};
 use crate::cluster::link::{ChannelId, SLOW_GROUP};
 use crate::cluster::remote_streams::pattern_of_stream;
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
+use crate::message::origin::{Requester, split_reply};
 use crate::message::result_address::is_result_subject;
 use crate::message::source::Source;
+use crate::message::{Message, Publication};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::durable_name;
@@ -125,8 +128,12 @@ pub struct Destination<'a> {
     pub subject: Cow<'a, str>,
     /// Restricts delivery to one client, as when a requester may not publish to its own reply subject.
     pub only: Option<ConnectionId>,
+    /// The same for a requester on another server: the text of its origin, or empty.
+    pub origin: &'a str,
     /// The subject is in an account that imports it.
     pub is_imported: bool,
+    /// The subject is in an account that has asked through a service import.
+    pub is_service_reply: bool,
 }
 
 impl<'a> Destination<'a> {
@@ -135,7 +142,14 @@ impl<'a> Destination<'a> {
     }
 
     pub fn new(account: AccountId, subject: &'a str) -> Destination<'a> {
-        Destination { account, subject: subject.into(), only: None, is_imported: false }
+        Destination {
+            account,
+            subject: subject.into(),
+            only: None,
+            origin: "",
+            is_imported: false,
+            is_service_reply: false,
+        }
     }
 }
 
@@ -166,15 +180,19 @@ impl ShardHost<'_, '_> {
 
     /// Follows service reply subjects to their account. Returns `None` if the requester has disconnected.
     pub fn resolve<'a>(&mut self, to: Address<'a>) -> Option<Destination<'a>> {
-        let mut found = Destination::new(*self.state.accounts.get(to.account)?, to.subject);
+        let (origin, subject) = split_reply(to.subject);
+        let mut found =
+            Destination { origin, ..Destination::new(*self.state.accounts.get(to.account)?, subject) };
         while self.bus.accounts.imports.is_own_reply(&found.subject) {
             self.turn.charge(MEMBER_STEPS + steps_of_text(found.subject.len()));
             let (account, subject) = self.bus.accounts.imports.answered(&found.subject, found.account)?;
             (found.account, found.subject) = (account, subject.into());
+            found.is_service_reply = true;
         }
         if let Some(asker) =
             to.asker.map(publisher_of).filter(|asker| asker.shard == self.bus.sinks.own && !asker.is_server())
             && asker.connection != ConnectionId::COPIER
+            && origin.is_empty()
         {
             let sender = self.clients.get(asker.connection)?.sender();
             if !sender.is_in(found.account) {
@@ -197,10 +215,9 @@ impl ShardHost<'_, '_> {
             self.bus.next_hops(&Hop::first(found.account, &found.subject, None), self.turn).into_iter();
         hops.filter(|hop| !hop.is_request)
             .map(|hop| Destination {
-                account: hop.account,
                 subject: hop.subject.into(),
-                only: None,
                 is_imported: true,
+                ..Destination::new(hop.account, "")
             })
             .collect()
     }
@@ -293,6 +310,11 @@ impl ShardHost<'_, '_> {
         {
             return;
         }
+        let mut buffer = Vec::new();
+        let output = &if found.is_service_reply { output.for_another_account(&mut buffer) } else { *output };
+        if !found.origin.is_empty() {
+            return self.answer_privately(&found, output);
+        }
         match (content, to.asker) {
             (Content::NoResponders, Some(asker)) => {
                 let id = publisher_of(asker).connection;
@@ -319,9 +341,38 @@ impl ShardHost<'_, '_> {
         }
         let shared = OnceCell::new();
         self.fan_out(&found, output, &shared, Scope::AllShards);
-        for there in self.importers(&found) {
-            self.fan_out(&there, output, &shared, Scope::AllShards);
+        let importers = self.importers(&found);
+        if importers.is_empty() {
+            return;
         }
+        let mut buffer = Vec::new();
+        let imported = &output.for_another_account(&mut buffer);
+        let shared =
+            if std::ptr::eq(imported.message.whole, output.message.whole) { shared } else { OnceCell::new() };
+        for there in importers {
+            self.fan_out(&there, imported, &shared, Scope::AllShards);
+        }
+    }
+
+    #[inline(never)]
+    fn answer_privately(&mut self, found: &Destination<'_>, output: &Output<'_>) {
+        let options = output.header_options(false);
+        let reply = output.reply_on_links();
+        let publication =
+            &Publication { reply: reply.as_deref(), ..output.publication(found.account, &options) };
+        self.bus.answer_privately(found.origin, &Message { subject: &found.subject, publication }, self.turn);
+    }
+
+    /// Returns a queued request's own reply subject, and who may receive the answer of another server.
+    pub fn requester_of<'a>(&mut self, publication: &Publication<'a>) -> (Option<&'a [u8]>, Requester<'a>) {
+        let Some(whole) = publication.reply.and_then(|reply| str::from_utf8(reply).ok()) else {
+            return (None, Requester::ANYONE);
+        };
+        let (behind, reply) = split_reply(whole);
+        let account = self.bus.accounts.name(publication.account).to_owned();
+        let to = Address { asker: Some(asker_of(publication.publisher)), ..Address::new(&account, whole) };
+        let is_publisher = self.resolve(to).is_none_or(|found| found.only.is_some());
+        (Some(reply.as_bytes()), Requester { is_publisher, behind })
     }
 
     /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
@@ -365,8 +416,8 @@ impl ShardHost<'_, '_> {
                 (_, Scope::AllShards) if !match_set.peers.is_empty() => {
                     message.across_servers(fan_out, match_set, (&Source::LOCAL, None), turn);
                 }
-                (Some(group), Scope::AllShards) => _ = fan_out.member(group, message, turn),
-                (Some(group), Scope::ThisShard) => fan_out.chosen(group, message, turn),
+                (Some(group), Scope::AllShards) => _ = fan_out.member((match_set, group), message, turn),
+                (Some(group), Scope::ThisShard) => fan_out.chosen((match_set, group), message, turn),
                 (None, _) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             }
             return;
@@ -392,7 +443,7 @@ impl ShardHost<'_, '_> {
         } else if scope == Scope::AllShards && found.only.is_none() {
             fan_out.other_shards(match_set, message, turn);
             for group in match_set.groups.iter().take(RECEIVERS_MAX) {
-                fan_out.member(group, message, turn);
+                fan_out.member((match_set, group), message, turn);
             }
         }
     }
@@ -444,7 +495,11 @@ impl Host for ShardHost<'_, '_> {
                 if let (Some(asker), Content::Delivery(_), Some(_)) =
                     (asker, content, self.bus.sinks.links.channels.node)
                 {
-                    self.bus.sinks.check_reader(asker.slot, self.state.accounts[to.account], to.subject);
+                    self.bus.sinks.check_reader(
+                        asker.slot,
+                        self.state.accounts[to.account],
+                        split_reply(to.subject).1,
+                    );
                 }
             }
         }

@@ -34,8 +34,8 @@ impl ShardHost<'_, '_> {
     fn resolve_inbox(&mut self, to: Address<'_>) -> Option<(AccountId, Target)> {
         let own = self.bus.sinks.own;
         let is_plain = |asker: Asker| asker.shard == own && asker.flags == 0 && asker.correlation_id == 0;
-        // Reserved subjects and service replies begin like this.
-        let is_special = matches!(to.subject.as_bytes(), [b'$', ..] | [b'_', b'R' | b'G', ..]);
+        // Reserved subjects, service replies and the replies of private requests begin like this.
+        let is_special = matches!(to.subject.as_bytes(), [b'$' | b' ', ..] | [b'_', b'R' | b'G', ..]);
         if is_special || !to.group.is_empty() || !to.asker.is_none_or(is_plain) {
             return None;
         }

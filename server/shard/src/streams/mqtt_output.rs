@@ -38,12 +38,16 @@ impl StoreOutput {
         let delivery = |sequence, subject: &str| StoredDelivery {
             sequence,
             subject: subject.get(QUEUED.len()..).unwrap_or_default().into(),
+            deliveries: 0,
             bytes: body.to_vec(),
         };
         match content {
             Content::PubAck { sequence, .. } => StoreOutput::PubAck(sequence),
             Content::Delivery(info) => StoreOutput::Delivery {
-                delivery: delivery(info.sequence, message.shown),
+                delivery: StoredDelivery {
+                    deliveries: info.deliveries,
+                    ..delivery(info.sequence, message.shown)
+                },
                 delivery_number: info.consumer_sequence,
                 pending: info.pending,
                 is_repeated: info.deliveries > 1,

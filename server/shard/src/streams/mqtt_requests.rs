@@ -125,6 +125,7 @@ pub fn settle(key: &str, sequence: u64, settlement: Settlement) -> ApiRequest {
     let verb: &[u8] = match settlement {
         Settlement::Done => b"",
         Settlement::Returned => b"-NAK",
+        Settlement::Declined => br#"-NAK {"delay":100000000}"#,
         Settlement::InProgress => b"+WPI",
     };
     (format!("$JS.ACK.{STREAM}.{key}.1.{sequence}.0.0.0"), verb.to_vec())

@@ -12,7 +12,7 @@ use crate::cluster::remote_streams::{
     API_PATTERN, RemotePattern, is_per_cluster, pattern_of_stream, stream_in,
 };
 use crate::event::turn::Turn;
-use crate::message::{Message, Publication};
+use crate::message::{HeaderOptions, Message, Publication};
 use crate::monitoring::incidents::{Incident, Severity, quoted};
 use ringbolt_protocol::subject::overlap;
 use ringbolt_streams::{Incoming, Refusal, Streams, Unresolved};
@@ -90,6 +90,9 @@ impl ShardHost<'_, '_> {
                 Responder::ThisCluster
             }
             Some(Location::Gateway(link)) => {
+                let (reply, requester) = self.requester_of(publication);
+                let header_options = &HeaderOptions { requester, ..*publication.header_options };
+                let publication = &Publication { reply, header_options, ..*publication };
                 let message = &Message { subject, publication };
                 self.bus.sinks.reply_on_link(link.id, STREAMS_GROUP.as_bytes(), message, self.turn);
                 Responder::OtherCluster

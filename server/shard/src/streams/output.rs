@@ -6,13 +6,14 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
 use crate::event::turn::Turn;
+use crate::message::result_address::{NO_RESULT_HEADERS, has_result_headers};
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::{MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::command::{Flags, Priority};
-use ringbolt_protocol::headers::ServerHeaders;
+use ringbolt_protocol::headers::{self, ServerHeaders};
 use ringbolt_protocol::native::streams::StreamAnswer;
 use ringbolt_protocol::subject::{Subject, covers};
 use ringbolt_streams::{Address, Content, DeliveryInfo, GROUPS, Outgoing, Response};
@@ -100,8 +101,7 @@ impl StreamMessage<'_> {
         fan_out.inboxes(match_set, &Message { subject: to.subject, publication }, turn);
     }
 
-    /// Sends to other shards, queue groups and other servers, or `only` to one link. On a link, the stored
-    /// subject follows the reply subject.
+    /// Sends to other shards, queue groups and other servers, or `only` to one link.
     #[inline(never)]
     pub fn across_servers(
         &self,
@@ -114,10 +114,8 @@ impl StreamMessage<'_> {
         turn.charge(steps_of(message.whole.len()));
         let header_options = HeaderOptions { source: Some(source), ..self.output.header_options(false) };
         let mut publication = self.output.publication(self.account, &header_options);
-        let reply = [message.reply, b"@", message.shown.as_bytes()].concat();
-        if !message.shown.is_empty() && !message.reply.is_empty() {
-            publication.reply = Some(&reply);
-        }
+        let reply = self.output.reply_on_links();
+        publication.reply = reply.as_deref().or(publication.reply);
         let framed = &Message { subject: to.subject, publication: &publication };
         if let Some(connection) = only {
             return fan_out.sinks.reply_on_link(
@@ -146,6 +144,31 @@ impl<'a> Output<'a> {
             if with_compression && self.to.subject.starts_with(GROUPS) { stored } else { Flags(asker.flags) };
         let flags = Flags::new(lane.priority(), stored.compression());
         HeaderOptions { flags, correlation_id: asker.correlation_id, ..HeaderOptions::PLAIN }
+    }
+
+    /// On a link, the stored subject of a delivery follows its reply subject.
+    pub fn reply_on_links(&self) -> Option<Vec<u8>> {
+        let Outgoing { shown, reply, .. } = self.message;
+        (!shown.is_empty() && !reply.is_empty()).then(|| [reply, b"@", shown.as_bytes()].concat())
+    }
+
+    /// The output as another account receives it. `buffer` takes the copy, if one is needed.
+    pub fn for_another_account<'b>(&self, buffer: &'b mut Vec<u8>) -> Output<'b>
+    where
+        'a: 'b,
+    {
+        let (block, body) = self.message.whole.split_at(self.message.header_bytes);
+        if !has_result_headers(block) {
+            return *self;
+        }
+        headers::with(block, &NO_RESULT_HEADERS, buffer);
+        let header_bytes = buffer.len();
+        buffer.extend_from_slice(body);
+        let mut content = self.content;
+        if let Content::Stored { own_header_bytes, .. } = &mut content {
+            *own_header_bytes = (*own_header_bytes + header_bytes).saturating_sub(block.len());
+        }
+        Output { to: self.to, message: Outgoing { header_bytes, whole: buffer, ..self.message }, content }
     }
 
     pub fn publication(&self, account: AccountId, header_options: &'a HeaderOptions<'a>) -> Publication<'a> {

@@ -23,14 +23,17 @@ impl Features {
     /// Nodes probe their links. Leaders report lag to followers, compare histories with them, and offer
     /// removed ranges to full ones. A founder completes a stream on a majority of its nodes.
     pub const NODE_HEALTH: Features = Features(1 << 5);
+    /// The reply subject of a forwarded request may include the only client that may receive the answer.
+    pub const PRIVATE_REPLIES: Features = Features(1 << 6);
 
-    const NAMES: [(Features, &str); 6] = [
+    const NAMES: [(Features, &str); 7] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
         (Features::GROUP_MEMBERS, "group_members"),
         (Features::KEY_ORDER, "key_order"),
         (Features::NODE_HEALTH, "node_health"),
+        (Features::PRIVATE_REPLIES, "private_replies"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

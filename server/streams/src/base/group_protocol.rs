@@ -16,8 +16,16 @@ pub const GROUP_CONSUMER: &str = "members";
 pub const GROUP_REQUESTS: &str = "$MEMBERS.";
 /// The reply subject with which an outcome is stored, before the job's stream and sequence.
 pub const OUTCOME_REPLIES: &str = "$GROUP.outcome.";
+/// The same for a stream in another cluster, before the attempt's ticket and the job's stream and sequence.
+pub const REMOTE_OUTCOME_REPLIES: &str = "$RB.outcome.";
 /// The deliveries that one [`MemberReport`] lists.
 pub const REPORTED_MAX: usize = 512;
+
+/// Whether the publish with this reply subject is an outcome. The host may put a requester before the
+/// subject.
+pub fn is_outcome_reply(reply: &str) -> bool {
+    reply.starts_with(OUTCOME_REPLIES) || reply.contains(REMOTE_OUTCOME_REPLIES)
+}
 
 /// A tenure for the consumer that was created at this Unix time. It is never 0.
 pub fn new_tenure(created: u64, random: u64) -> u64 {

@@ -186,7 +186,8 @@ impl Engine {
         let retains_nothing =
             is_known && !input.has_stored_subject && headers::find(input.headers, "Nats-Msg-Id").is_none();
         let admitted = self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn);
-        if admitted.is_err() && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_mqtt_upkeep(&input))
+        if admitted.is_err()
+            && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_mqtt_upkeep(&input, turn))
         {
             return self.admit_to_memory_and_disk(id, 0, true, turn);
         }

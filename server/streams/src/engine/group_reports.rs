@@ -47,6 +47,13 @@ impl Streams {
         self.common.network.has(Features::GROUP_MEMBERS)
     }
 
+    /// Whether the hosts of all nodes understand a reply subject that includes its requester.
+    #[doc(hidden)]
+    #[inline]
+    pub fn takes_private_replies(&self) -> bool {
+        self.common.network.has(Features::PRIVATE_REPLIES)
+    }
+
     /// A page of the durable groups that this shard leads. `after` is `None` for the first page. Also returns
     /// its value for the next page, if there is one. `unix` is the time in nanoseconds.
     #[doc(hidden)]

@@ -6,7 +6,9 @@ use super::waiters::{Committer, Waiter};
 use crate::api::requests::Request;
 use crate::base::error::{Error, Result};
 use crate::base::json;
-use crate::base::mqtt_protocol::{BATCH, KEEPER, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, STREAM};
+use crate::base::mqtt_protocol::{
+    BATCH, BATCH_HEADERS, KEEPER, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, STREAM,
+};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
@@ -18,14 +20,27 @@ impl Stream {
         self.machine.config.name == STREAM
     }
 
-    /// Whether a publish is a batch that a full store takes.
-    pub fn is_mqtt_upkeep(&self, input: &Input<'_>) -> bool {
-        if input.subject != BATCH || !self.is_mqtt() {
-            return false;
-        }
-        let mut messages =
-            std::iter::successors(Message::take(input.payload), |(_, rest)| Message::take(rest));
-        messages.all(|(message, _)| self.machine.is_mqtt_upkeep(message))
+    /// Whether the server has packed a publish's payload. Any client can create a stream with this name and
+    /// subject. The server also publishes outcomes and dead letters for clients, but never with these
+    /// headers.
+    pub(super) fn is_packed_batch(&self, input: &Input<'_>, turn: &Turn<'_>) -> bool {
+        input.subject == BATCH
+            && input.headers == BATCH_HEADERS
+            && self.is_mqtt()
+            && turn.is_internal(input.client)
+    }
+
+    /// Whether a publish is a batch that a full store takes. Deleting a retained message that does not exist
+    /// would only add a marker, under a subject of the client's choice.
+    pub fn is_mqtt_upkeep(&self, input: &Input<'_>, turn: &Turn<'_>) -> bool {
+        let is_upkeep = |message: Message<'_>| {
+            self.machine.is_mqtt_upkeep(message)
+                && (message.subject.starts_with(RECORDS)
+                    || self.machine.messages.subjects.number(message.subject).is_some())
+        };
+        self.is_packed_batch(input, turn)
+            && std::iter::successors(Message::take(input.payload), |(_, rest)| Message::take(rest))
+                .all(|(message, _)| is_upkeep(message))
     }
 
     pub(super) fn publish_packed(

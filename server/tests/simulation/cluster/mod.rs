@@ -1,13 +1,17 @@
 //! Clusters, gateways and leaf nodes on a simulated network.
 
+mod block_faults;
 mod calls;
 mod durable_faults;
 mod durable_groups;
 mod features;
 mod gateway_replies;
 mod gateways;
+mod guards;
+mod hand_over;
 mod job_results;
 mod layouts;
+mod machine_faults;
 mod mappings;
 mod mqtt;
 mod peers;

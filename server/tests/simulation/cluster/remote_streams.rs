@@ -2,7 +2,7 @@
 
 use super::peers::LEAF_LOGIN;
 use super::world::{SECOND, World, accounts, denying, hub, leaf, member, publish, with_gateways};
-use ringbolt_server::sim::cluster::{Host, LEAF_PORT};
+use ringbolt_server::sim::cluster::{Host, LEAF_PORT, Socket};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
@@ -326,4 +326,90 @@ fn clusters_that_share_a_reply_subject_do_not_return_a_reply_to_each_other() {
     world.say(clients[1], &publish("inbox", "", "answer"));
     world.run(SECOND);
     assert_eq!(world.messages(listener).len(), 1);
+}
+
+/// A durable group in the east whose results a stream in the west stores. Returns the worker, which has the
+/// inbox `done`.
+fn start_group_with_remote_results(world: &mut World, config: &Value) -> Socket {
+    world.start_regions();
+    assert_eq!(error_of(&world.add_stream(&WEST, config)), 0);
+    let worker = world.client(0, "", "SUB done 2\r\nSUB jobs w;ack;durable;wait=10m 1\r\n");
+    world.run(2 * SECOND);
+    worker
+}
+
+fn finish_job(world: &mut World, worker: Socket, result_subject: &str) {
+    world.client(1, "", &publish("jobs", &format!("Ringbolt-Result: {result_subject}"), ""));
+    let job = world.exactly(1, worker).remove(0);
+    world.say(worker, &publish(&format!("{} done", job.reply), "", "result"));
+}
+
+#[test]
+fn a_job_stays_until_another_region_has_stored_its_outcome() {
+    for mut world in World::each(1) {
+        let config = json!({ "name": "R", "subjects": ["results.*"], "max_msgs": 1, "discard": "new" });
+        let worker = start_group_with_remote_results(&mut world, &config);
+        let waiting = |world: &mut World| world.describe(&EAST, "GROUP_w")["state"]["messages"].clone();
+        world.call((3, ""), "results.0", "");
+        let readers = [1, 3, 4, 5].map(|host| world.client(host, "", "SUB results.1 1\r\n"));
+        finish_job(&mut world, worker, "results.1");
+        world.run(5 * SECOND);
+        assert_eq!(waiting(&mut world), 1, "the stream is full");
+        readers.into_iter().chain([worker]).for_each(|client| drop(world.exactly(0, client)));
+        world.api(&WEST, "STREAM.PURGE.R", &json!({}));
+        readers.into_iter().chain([worker]).for_each(|client| drop(world.exactly(1, client)));
+
+        world.api(&WEST, "STREAM.PURGE.R", &json!({}));
+        world.separate();
+        finish_job(&mut world, worker, "results.2");
+        world.run(5 * SECOND);
+        assert_eq!(waiting(&mut world), 1, "the region is unreachable");
+        world.exactly(0, worker);
+        world.heal();
+        world.exactly(1, worker);
+        assert_eq!(waiting(&mut world), 0);
+        assert_eq!(world.describe(&WEST, "R")["state"]["last_seq"], 3);
+    }
+}
+
+#[test]
+fn a_job_ends_if_another_region_has_an_earlier_outcome_and_sends_no_acks() {
+    for mut world in World::each(1) {
+        let config = json!({
+            "name": "R", "subjects": ["results.*"], "no_ack": true,
+            "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
+        });
+        let worker = start_group_with_remote_results(&mut world, &config);
+        let reader = world.client(1, "", "SUB results.1 1\r\n");
+        for _ in 0..2 {
+            finish_job(&mut world, worker, "results.1");
+            world.exactly(1, worker);
+        }
+        world.exactly(1, reader);
+    }
+}
+
+#[test]
+fn a_get_from_another_region_does_not_write_to_a_denied_reply_subject() {
+    for mut world in World::each(1) {
+        let permissions = Some(Permissions { publish: denying("$KV.b.secret"), ..Permissions::default() });
+        let user = |name| User::new(name, Credential::Password(Secret::new("p")), 0);
+        world.access.add_user(user("admin"));
+        world.access.add_user(User { permissions, ..user("reader") });
+        world.start_regions();
+        let config = json!({ "name": "KV_b", "subjects": ["$KV.b.*"], "allow_direct": true });
+        world.call((3, "admin"), "$JS.API.STREAM.CREATE.KV_b", &config.to_string());
+        let reader = world.client(0, "reader", "SUB $KV.b.secret 1\r\n");
+        for subject in [
+            "$KV.b.open",
+            "$JS.east.API.$KV.b.open",
+            "$JS.west.API.$KV.b.open",
+            "$JS.API.DIRECT.GET.KV_b.$KV.b.open",
+            "$JS.west.API.DIRECT.GET.KV_b.$KV.b.open",
+        ] {
+            world.say(reader, &publish(&format!("{subject} $KV.b.secret"), "", ""));
+            world.exactly(1, reader);
+        }
+        assert_eq!(world.info((3, "admin"), "KV_b")["state"]["messages"], 3);
+    }
 }

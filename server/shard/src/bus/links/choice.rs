@@ -55,7 +55,7 @@ impl FanOut<'_> {
         for group in &match_set.groups {
             turn.charge(steps_of_text(source.queues.len()));
             if peers.of(Some(&group.name)).is_empty() && source.serves(&group.name) {
-                taken |= self.member(group, local, turn);
+                taken |= self.member((match_set, group), local, turn);
             }
         }
         match peers.all() {
@@ -92,7 +92,8 @@ impl FanOut<'_> {
                 continue;
             }
             // Local streams come before the cluster's, but a hub stores messages independently.
-            let is_stored = name == STREAMS_GROUP && !match_set.streams().is_empty();
+            let is_stored = name == STREAMS_GROUP
+                && (!match_set.streams().is_empty() || message.publication.header_options.is_stored);
             let able: SmallVec<[_; 8]> =
                 reached.filter(|peer| !is_stored || peer.link.role == Role::Spoke).collect();
             let (group, key) = (match_set.group(name), balancing_key(name, message, turn));
@@ -107,7 +108,7 @@ impl FanOut<'_> {
                 link = self.steer_to_server((group, &able), link, message, turn);
             }
             if let (None, Some(group)) = (link, group) {
-                if self.member(group, local, turn) {
+                if self.member((match_set, group), local, turn) {
                     taken = true;
                 } else {
                     link = self.draw(0, &able, key, turn);
@@ -140,7 +141,7 @@ impl FanOut<'_> {
             |peer: &&PeerInterest| !peer.link.is_congested.get() && source.reaches(peer, message.subject);
         let able: SmallVec<[_; 8]> = peers.iter().filter(is_able).collect();
         let link = self.draw(group.map_or(0, GroupMatch::members), &able, None, turn);
-        if link.is_none() && group.is_some_and(|group| self.member(group, local, turn)) {
+        if link.is_none() && group.is_some_and(|group| self.member((match_set, group), local, turn)) {
             return;
         }
         match link.or_else(|| self.draw(0, &able, None, turn)) {
@@ -178,7 +179,7 @@ impl FanOut<'_> {
     /// Chooses a peer by weight, or `None` for this server with its `members`. Members in the cluster come
     /// first, then those behind this server's leaf links, then those behind the leaf links of others, and
     /// last those of the nearest other cluster.
-    pub(super) fn draw<'p>(
+    pub(in crate::bus) fn draw<'p>(
         &self,
         members: u32,
         able: &[&'p PeerInterest],
@@ -217,7 +218,11 @@ impl FanOut<'_> {
 
 /// The value by which all servers choose the same one. For streams it is constant, so that a client's
 /// requests and acknowledgements stay together.
-pub(super) fn balancing_key<'a>(group: &str, message: &Message<'a>, turn: &mut Turn<'_>) -> Option<&'a [u8]> {
+pub(in crate::bus) fn balancing_key<'a>(
+    group: &str,
+    message: &Message<'a>,
+    turn: &mut Turn<'_>,
+) -> Option<&'a [u8]> {
     let publication = message.publication;
     if is_streams_group(group) || publication.header_bytes == 0 {
         return is_streams_group(group).then_some(b"");

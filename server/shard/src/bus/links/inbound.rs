@@ -2,14 +2,16 @@
 
 use super::outbound::Relay;
 use crate::accounts::imports::Hop;
-use crate::base::ids::{PublisherId, ShardId};
+use crate::base::ids::{ConnectionId, ShardId};
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
+use crate::bus::ack_results::without_result_headers;
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
 use crate::bus::stream_hooks::StreamHooks;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, Reader, Routing, TEXT_BYTES_MAX};
+use crate::message::origin::Requester;
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
@@ -26,6 +28,16 @@ struct StreamDelivery<'a> {
     routed: Message<'a>,
     shown: Message<'a>,
     hooks: Option<&'a StreamHooks>,
+}
+
+/// The receivers of a delivery.
+#[derive(Clone, Copy)]
+enum Audience<'a> {
+    Everyone,
+    /// Another shard has chosen them.
+    Routed(Routing<'a>),
+    /// The plain subscriptions of one client of this shard.
+    Client(ConnectionId),
 }
 
 /// Encodes a delivery for a native inbox. Its position in the stream is read from the ack subject.
@@ -97,11 +109,13 @@ impl Bus {
     #[inline(never)]
     pub fn publish_delivery(&mut self, subject: &str, publication: &Publication<'_>, turn: &mut Turn<'_>) {
         let source = *publication.source();
-        self.route_delivery(subject, publication, source, None, turn);
+        self.route_delivery(subject, publication, source, Audience::Everyone, turn);
         if !self.accounts.imports.involves(publication.account) || subject.starts_with(GROUPS) {
             return;
         }
         let mut hops = self.next_hops(&Hop::first(publication.account, subject, None), turn);
+        let copy = (!hops.is_empty()).then(|| without_result_headers(publication, turn)).flatten();
+        let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
         while let Some(hop) = hops.pop() {
             if !hop.is_request && hop.subject.len() <= TEXT_BYTES_MAX {
                 let source =
@@ -110,7 +124,7 @@ impl Bus {
                     &hop.subject,
                     &Publication { account: hop.account, ..*publication },
                     source,
-                    None,
+                    Audience::Everyone,
                     turn,
                 );
                 hops.extend(self.next_hops(&hop, turn));
@@ -118,13 +132,28 @@ impl Bus {
         }
     }
 
-    /// `way` is set if another shard has already chosen the recipients.
+    /// Like [`Bus::publish_delivery`], for one client of this shard.
+    pub(in crate::bus) fn deliver_to_client(
+        &mut self,
+        client: ConnectionId,
+        delivery: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.route_delivery(
+            delivery.subject,
+            delivery.publication,
+            Source::LOCAL,
+            Audience::Client(client),
+            turn,
+        );
+    }
+
     fn route_delivery(
         &mut self,
         subject: &str,
         publication: &Publication<'_>,
         source: Source<'_>,
-        way: Option<Routing<'_>>,
+        audience: Audience<'_>,
         turn: &mut Turn<'_>,
     ) {
         let (ack, stored) = publication.reply.and_then(split_delivery_reply).expect("the reply was checked");
@@ -161,10 +190,17 @@ impl Bus {
                 publication: &Publication { reply: Some(ack), ..routed },
             },
         };
+        let way = if let Audience::Routed(way) = audience { Some(way) } else { None };
         let hops = way.map_or(0, |way| way.hops);
         let fan_out = &mut FanOut { sinks: &mut self.sinks, subject_hash, hops, foreign: false };
+        if let Audience::Client(client) = audience {
+            turn.charge(match_set.plain.len() / 16);
+            let targets = match_set.plain.iter().filter(|target| target.slot == client.slot);
+            targets.for_each(|&target| _ = message.deliver(fan_out, target, turn));
+            return fan_out.sinks.check_reader(client.slot, publication.account, subject);
+        }
         match way.and_then(|way| way.group()).map(|name| match_set.group(name)) {
-            Some(Some(group)) => fan_out.chosen(group, message, turn),
+            Some(Some(group)) => fan_out.chosen((match_set, group), message, turn),
             Some(None) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             None if subject.starts_with(GROUPS) => {
                 let name = str::from_utf8(source.queues).unwrap_or_default();
@@ -197,18 +233,21 @@ impl Bus {
             Relay::Frames(frames) => {
                 _ = self.sinks.queue_frames(&frames, &Message { subject, publication }, turn);
             }
-            Relay::Delivery => self.route_delivery(subject, publication, Source::LOCAL, Some(*way), turn),
+            Relay::Delivery => {
+                self.route_delivery(subject, publication, Source::LOCAL, Audience::Routed(*way), turn);
+            }
             Relay::Traced(ticket) => self.receive_traced(ticket, publish, turn),
-            Relay::Result(connection) => {
+            Relay::PrivateAnswer(connection, behind) => {
                 let header_options =
                     &HeaderOptions::read(publication.parts().0, self.identity.unix_epoch_nanos);
-                let client = PublisherId { shard: self.sinks.own, connection };
-                self.deliver_private_result(
-                    client,
-                    subject,
-                    &Publication { header_options, ..*publication },
-                    turn,
-                );
+                let publication = &Publication { header_options, ..*publication };
+                self.deliver_private_answer((connection, behind), &Message { subject, publication }, turn);
+            }
+            Relay::Search(search, origin) => {
+                let read = HeaderOptions::read(publication.parts().0, self.identity.unix_epoch_nanos);
+                let header_options = &HeaderOptions { requester: Requester::named(origin), ..read };
+                let publication = &Publication { header_options, ..*publication };
+                self.continue_search(search, &Message { subject, publication }, turn);
             }
             Relay::Offer(ticket, cause) => self.answer_offer((ticket, cause), publish, turn),
         }

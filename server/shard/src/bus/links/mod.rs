@@ -10,6 +10,7 @@ mod jobs;
 mod notes;
 pub mod offers;
 pub mod outbound;
+mod outcomes;
 mod peer_interest;
 pub mod remote_streams;
 mod slow_readers;

@@ -1,13 +1,14 @@
 //! Encodes messages for a link, and passes them to its outbox on this shard or another.
 
 use super::state::Job;
-use crate::base::ids::{ConnectionId, ShardId};
+use crate::base::ids::{ConnectionId, ShardId, ShardSet};
+use crate::base::reserved;
 use crate::budget::steps::steps_of;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
 use crate::bus::tracing::recording::{DISABLED, Rewritten};
 use crate::cluster::Role;
-use crate::cluster::gateway::ReplyPrefix;
+use crate::cluster::gateway::{PREFIX_BYTES, ReplyPrefix};
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::Note;
 use crate::delivery::run::Run;
@@ -16,6 +17,7 @@ use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
+use crate::message::origin::{PRIVATE_ANSWER, PRIVATE_REQUEST};
 use crate::message::retained::Cause;
 use crate::message::{Message, Payload, Publication, TRACE_DESTINATION, TRACE_DISABLED};
 use crate::metrics::Counter;
@@ -40,8 +42,22 @@ pub enum Relay<'a> {
     Offer(&'a str, Option<Cause>),
     /// Deliver it, and report its recipients.
     Traced(Ticket),
-    /// Deliver it only to this client, as the result of its job.
-    Result(ConnectionId),
+    /// Deliver it only to this client, or over this link to the origin behind it.
+    PrivateAnswer(ConnectionId, &'a str),
+    /// Find a permitted member of its group. The text is the origin of a private request, or empty.
+    Search(#[serde(borrow)] Search<'a>, &'a str),
+}
+
+/// The progress of one message's search for a permitted member.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+pub struct Search<'a> {
+    pub group: &'a str,
+    /// The hashes of the servers that the message has left, in order and separated by spaces.
+    pub visited: &'a str,
+    /// The shards of this server whose members have not taken it.
+    pub tried: ShardSet,
+    /// The shard whose members are next, if one has been chosen.
+    pub next: Option<ShardId>,
 }
 
 impl FanOut<'_> {
@@ -90,10 +106,7 @@ impl FanOut<'_> {
         let lacks_headers = headers::needed(flags, correlation_id)
             && (header_options.flags, header_options.correlation_id)
                 != (flags.without_layout_bits(), correlation_id);
-        // The subjects of clients have passed a parser, but those of the server may come from JSON.
-        if publisher.is_server()
-            && !(is_word(message.subject.as_bytes()) && message.publication.reply.is_none_or(is_word))
-        {
+        if publisher.is_server() && !server_may_send(message, queues) {
             turn.counters.add(Counter::DropsLink, 1);
             return false;
         }
@@ -130,7 +143,9 @@ impl FanOut<'_> {
         let (mut line, bytes) =
             (std::mem::take(&mut self.sinks.links.line), message.publication.payload.bytes().len());
         line.clear();
-        let head = &Head { queues, ..self.head(link, message) };
+        let is_private = message.publication.header_options.requester.is_private() && link.shares_guards;
+        let with_origin = is_private.then(|| self.queues_with_origin(queues, message.publication));
+        let head = &Head { queues: with_origin.as_deref().unwrap_or(queues), ..self.head(link, message) };
         if head.reply.is_empty() || !link.gateway.is_in_supercluster {
             encode::message_line(&mut line, link.framing, head, bytes);
         } else {
@@ -150,6 +165,13 @@ impl FanOut<'_> {
         let taken = fits && self.send_frames(link.id.shard, &frames, message, turn);
         self.sinks.links.line = line;
         taken
+    }
+
+    #[inline(never)]
+    fn queues_with_origin(&self, queues: &[u8], publication: &Publication<'_>) -> Vec<u8> {
+        let separator = if queues.is_empty() { "" } else { " " };
+        let origin = self.sinks.origin_of(publication);
+        [queues, separator.as_bytes(), PRIVATE_REQUEST.as_bytes(), origin.as_bytes()].concat()
     }
 
     /// Writes the line of a request, whose reply subject gets a prefix if its interest may be unknown there.
@@ -270,6 +292,17 @@ impl FanOut<'_> {
             forwarded => self.apply_mesh_backpressure(forwarded, message.publication, turn),
         }
     }
+}
+
+/// The subjects of clients have passed a parser, but those of the server may come from JSON. The peer also
+/// cannot tell that the server has published a message, and would take it for a client's request.
+#[inline(never)]
+fn server_may_send(message: &Message<'_>, queues: &[u8]) -> bool {
+    let prefix_bytes = ReplyPrefix::split(message.subject.as_bytes()).map_or(0, |_| PREFIX_BYTES);
+    is_word(message.subject.as_bytes())
+        && message.publication.reply.is_none_or(is_word)
+        && (!reserved::is_api_request(&message.subject[prefix_bytes..])
+            || queues.starts_with(PRIVATE_ANSWER.as_bytes()))
 }
 
 impl Sinks {

@@ -55,6 +55,8 @@ pub enum Settlement {
     Done,
     /// Another member of the shared subscription may have the message.
     Returned,
+    /// The same after a delay, because this member would get the message again at once.
+    Declined,
     InProgress,
 }
 
@@ -104,6 +106,8 @@ pub struct Page {
 pub struct StoredDelivery {
     pub sequence: u64,
     pub subject: Box<str>,
+    /// How often a consumer has delivered it. 0 for the result of a read.
+    pub deliveries: u64,
     /// The encoded message.
     pub bytes: Vec<u8>,
 }

@@ -7,6 +7,7 @@ use crate::budget::steps::{TRACK_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::event::turn::Turn;
 use crate::message::Publication;
+use crate::message::origin::split_reply;
 use crate::metrics::Counter;
 use crate::registry::api::SECOND;
 use crate::registry::notes::{Asker, Choice, Input, Loss};
@@ -34,7 +35,7 @@ impl Bus {
         publication: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> Option<u64> {
-        let reply = Pattern::relaxed(asker.reply.as_ref()?.as_bytes()).ok()?;
+        let reply = Pattern::relaxed(split_reply(asker.reply.as_ref()?).1.as_bytes()).ok()?;
         if publication.publisher.is_server() || reply.has_wildcard() {
             return None;
         }

@@ -7,6 +7,7 @@ use crate::bus::Bus;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::Record;
+use crate::message::origin::{PRIVATE_ANSWER, Requester, private_reply, split_reply};
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::registry::api::{Answer, Operation, PREFIX, REQUEST_BYTES_MAX, refuse};
@@ -65,20 +66,29 @@ impl Bus {
         let Publication { publisher: client, account, correlation_id, .. } = *publication;
         let subject = self.accounts.namespace(account).subjects.text(publication.subject).to_owned();
         // The options of a request must not take effect on the copy for observers.
+        let requester =
+            Requester { is_publisher: !may_publish_reply, ..publication.header_options.requester };
         let header_options = &HeaderOptions {
             dead_letter_if_unroutable: false,
             deadline: None,
             gather: 0,
             ..*publication.header_options
         };
-        self.publish(&Publication { header_options, ..*publication }, turn);
+        let observed = &Publication { header_options, ..*publication };
+        let marked = (requester.is_private() && observed.reply.is_some())
+            .then(|| self.mark(observed, requester, turn));
+        self.publish(&marked.as_ref().map_or(*observed, |marked| marked.of(observed)), turn);
         if header_options.is_trace {
             return;
         }
         turn.counters.add(Counter::RegistryRequests, 1);
         // A client that has its answer must not find its agent busy with that call.
         self.report_ended_calls(turn);
-        let reply = publication.reply.and_then(|reply| String::from_utf8(reply.to_vec()).ok());
+        let reply = publication.reply.map(|reply| match requester.behind {
+            "" => reply.to_vec(),
+            behind => private_reply(behind, reply),
+        });
+        let reply = reply.and_then(|reply| String::from_utf8(reply).ok());
         let asker = Asker { client, account, reply, may_publish_reply, correlation_id };
         let (operation, bytes) =
             (Operation::of(subject.as_bytes()), PENDING_BYTES + publication.size(&subject).sent_bytes());
@@ -196,7 +206,7 @@ impl Bus {
             flags,
             timestamp_nanos,
             correlation_id: asker.correlation_id,
-            reply: asker.reply.as_deref().map(str::as_bytes),
+            reply: asker.reply.as_deref().map(|reply| split_reply(reply).1.as_bytes()),
             header_options: &options,
             header_bytes,
             payload: Payload::Copied(payload),
@@ -233,14 +243,17 @@ impl Bus {
         // An observer would take the call of an agent that has just gone.
         let is_listening = self.has_named_interest(asker.account, &choice.subject, turn);
         let number = if is_listening { self.follow_call(asker, choice, publication, turn) } else { None };
-        // The agent may be an ack group, which forwards its result with the caller's permissions.
-        let is_private = is_listening
-            && asker.reply.is_some()
-            && !asker.may_publish_reply
-            && (self.accounts.namespace(asker.account).subjects.resolve_relaxed(choice.subject.as_bytes()))
-                .is_some_and(|subject| self.leads_to_ack_group(asker.account, subject, turn));
-        let copy = is_private.then(|| self.with_origin(publication, true, turn));
-        let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
+        // The agent may be an ack group, which forwards its result with the caller's permissions. The result
+        // returns through the caller's connection, whose shard follows the call.
+        let behind = asker.reply.as_deref().map(|reply| split_reply(reply).0);
+        let behind = behind.filter(|behind| is_listening && !(asker.may_publish_reply && behind.is_empty()));
+        let marked = behind.and_then(|behind| {
+            let subjects = &mut self.accounts.namespace(asker.account).subjects;
+            let subject = subjects.resolve_relaxed(choice.subject.as_bytes())?;
+            let requester = Requester { is_publisher: true, behind };
+            Some(self.mark(&Publication { subject, ..*publication }, requester, turn))
+        });
+        let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
         let is_taken =
             is_listening && self.publish_as(publication.publisher, &choice.subject, publication, turn);
         match number {
@@ -286,7 +299,16 @@ impl Bus {
             payload: Payload::Copied(whole.as_bytes()),
             ..Publication::EMPTY
         };
-        if asker.may_publish_reply {
+        let (behind, subject) = split_reply(reply);
+        if !behind.is_empty() {
+            let queues = format!("{PRIVATE_ANSWER}{behind}");
+            self.sinks.reply_on_link(
+                asker.client,
+                queues.as_bytes(),
+                &Message { subject, publication },
+                turn,
+            );
+        } else if asker.may_publish_reply {
             self.requests.calls.ignores_replies = true;
             self.publish_as_server(reply, publication, turn);
             self.requests.calls.ignores_replies = false;

@@ -296,7 +296,7 @@ impl Bus {
                 taken |= traced.store(fan_out, match_set, turn);
                 taken |= fan_out.groups_and_peers(match_set, traced, &message, turn);
             }
-            Some(Some(Some(group))) => fan_out.chosen(group, traced, turn),
+            Some(Some(Some(group))) => fan_out.chosen((match_set, group), traced, turn),
             Some(Some(None)) => turn.counters.add(Counter::DropsNoQueueMember, 1),
             Some(None) => {}
         }

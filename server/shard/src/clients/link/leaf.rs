@@ -236,6 +236,7 @@ impl LinkClient {
             remote_account: info.remote_account.clone(),
             is_ringbolt,
             shares_work: shares_work(&info.ringbolt),
+            shares_guards: false,
             shares_streams: false,
             takes_mqtt_claims: false,
             streams_group: is_one_of_many

@@ -12,12 +12,14 @@ use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, REGISTRY_GROUP, RESERVED_GROUPS};
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
+use crate::message::origin::{Origin, Requester, split_queues};
 use crate::message::source::Source;
-use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage};
+use crate::message::{HeaderOptions, Message, Payload, Publication, SanitizedMessage};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::quoted;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
+use ringbolt_protocol::headers::{self, PUBLISHER};
 use ringbolt_protocol::nats::link::{Head, split_delivery_reply};
 use ringbolt_protocol::nats::{ParseLimits, SPAN_END_BYTES, scan_run};
 use ringbolt_protocol::swar;
@@ -101,10 +103,11 @@ impl LinkClient {
         turn: &mut Turn<'_>,
     ) -> usize {
         let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
+        let (queues, behind) = split_queues(head.queues);
         let source = &Source {
             link: Some(link).filter(|_| sender != Sender::ThisServer),
             origin,
-            queues: head.queues,
+            queues,
             serves_all_groups: sender == Sender::WithoutChoice,
             is_returned: sender == Sender::ThisServer,
             reply_prefix,
@@ -125,9 +128,10 @@ impl LinkClient {
         };
         if head.header_bytes > 0
             || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
-            || needs_origin(link, head, bus)
+            || !behind.is_empty()
+            || is_denied_reply(link, head.reply)
         {
-            publish_unusual(link, head, publication, bus, turn);
+            publish_unusual((link, behind), head, publication, bus, turn);
             return 0;
         }
         bus.publish(publication, turn);
@@ -282,20 +286,47 @@ fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
             .is_some_and(|(_, shown)| reserved::is_server_only(shown) || !is_permitted(link, shown))
 }
 
-/// Whether a leaf node may not publish to the reply subject of a message that an ack group may receive.
+/// Whether a leaf node may not publish to the reply subject of its message.
 #[inline]
-fn needs_origin(link: &Link, head: &Head<'_>, bus: &Bus) -> bool {
-    !link.is_trusted
-        && !head.reply.is_empty()
-        && !head.queues.is_empty()
-        && bus.sinks.ack_groups.are_known()
-        && !str::from_utf8(head.reply).is_ok_and(|reply| link.may_receive(reply))
+fn is_denied_reply(link: &Link, reply: &[u8]) -> bool {
+    !link.is_trusted && !reply.is_empty() && !str::from_utf8(reply).is_ok_and(|reply| link.may_receive(reply))
 }
 
-/// Handles headers, offers, stream deliveries and requests to the server.
+/// Who may receive the answer to a message. A job that has been in an ack group has its origin in a header.
+/// An origin only narrows the receivers, so that of any peer counts.
+fn requester_of<'a>((link, behind): (&Link, &'a str), reply: &[u8], block: &'a [u8]) -> Requester<'a> {
+    if reply.is_empty() || reply.starts_with(reserved::ACKNOWLEDGEMENTS) {
+        return Requester::ANYONE;
+    }
+    let is_private = |text: &&[u8]| Origin::parse(text).is_some_and(|origin| origin.is_private);
+    let behind = match behind {
+        "" => headers::find(block, PUBLISHER).filter(is_private).map_or("", Origin::checked),
+        named => named,
+    };
+    let is_publisher = is_denied_reply(link, reply) || link.is_gateway() && !behind.is_empty();
+    Requester { is_publisher, behind }
+}
+
+/// Handles a frame if it is one that ringbolt servers send among themselves.
+fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    let publication = message.publication;
+    let queues = publication.source().queues;
+    let whole = publication.payload.bytes();
+    link.is_ringbolt
+        && queues.starts_with(RESERVED_GROUPS.as_bytes())
+        && (bus.receive_private_answer(message, turn)
+            || bus.receive_search(message, turn)
+            || !link.is_leaf() && bus.receive_outcome(message, turn)
+            || !link.is_gateway()
+                && (bus.receive_registry_frame(link, queues, whole, turn)
+                    || bus.receive_claim(link, queues, whole, turn)
+                    || bus.receive_offer(publication, turn).is_some()))
+}
+
+/// Handles headers, private requests, reserved frames, stream deliveries and requests to the server.
 #[inline(never)]
 fn publish_unusual(
-    link: &Link,
+    (link, behind): (&Link, &str),
     head: &Head<'_>,
     publication: &Publication<'_>,
     bus: &mut Bus,
@@ -318,26 +349,18 @@ fn publish_unusual(
         correlation_id: options.correlation_id,
         ..message.of(publication, &options)
     };
-    let is_private = needs_origin(link, head, bus)
-        && bus.leads_to_ack_group(publication.account, publication.subject, turn);
-    let copy = is_private.then(|| bus.with_origin(publication, true, turn));
-    let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
-    if link.is_ringbolt
-        && !link.is_gateway()
-        && head.queues.starts_with(RESERVED_GROUPS.as_bytes())
-        && (bus.receive_registry_frame(link, head.queues, whole, turn)
-            || bus.receive_claim(link, head.queues, whole, turn)
-            || bus.receive_private_result(publication, turn)
-            || bus.receive_offer(publication, turn).is_some())
+    let requester = requester_of((link, behind), head.reply, &whole[..head.header_bytes]);
+    let marked = requester.is_private().then(|| bus.mark(publication, requester, turn));
+    let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
+    let subject = str::from_utf8(head.subject).expect("the subject is valid");
+    let message = &Message { subject, publication };
+    if !link.is_leaf() && bus.receive_outcome_answer(message, turn)
+        || receive_reserved(link, message, bus, turn)
     {
         return;
     }
     if split_delivery_reply(head.reply).is_some() {
-        return bus.publish_delivery(
-            str::from_utf8(head.subject).expect("the subject is valid"),
-            publication,
-            turn,
-        );
+        return bus.publish_delivery(subject, publication, turn);
     }
     if !options.is_trace
         && head.subject.starts_with(b"$R")
@@ -349,7 +372,9 @@ fn publish_unusual(
     }
     if reserved::is_special(head.subject) && !options.is_trace {
         let asker = (link.id.connection, publication.account);
-        system_requests::submit(bus, asker, head.subject, publication.reply, publication.parts().1, turn);
+        let private_reply = bus.sinks.private_reply_of(publication);
+        let reply = private_reply.as_deref().or(publication.reply);
+        system_requests::submit(bus, asker, head.subject, reply, publication.parts().1, turn);
     }
     if bus.observes(publication) {
         bus.publish_observed(publication, None, turn);

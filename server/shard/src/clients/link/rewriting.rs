@@ -6,6 +6,7 @@ use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
+use crate::bus::mappings::Mappable;
 use crate::cluster::link::{Link, RESERVED_GROUPS};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
@@ -27,8 +28,11 @@ impl LinkClient {
         if !link.is_leaf() {
             return false;
         }
-        bus.with_mapping(account, head.subject, turn, |mapped, bus, turn| {
-            let Some(subject) = mapped else { return };
+        let message =
+            Mappable { subject: head.subject, header_bytes: head.header_bytes, payload: arrival.payload };
+        bus.with_mapping(account, message, turn, |mapped, bus, turn| {
+            let Some(mapped @ Mappable { subject, header_bytes, payload }) = mapped else { return };
+            let backing = arrival.backing.filter(|_| mapped.has_payload(arrival.payload));
             let is_changed = subject != head.subject;
             if is_changed && !link.is_trusted && !may_map(link, head.subject, subject, turn) {
                 turn.counters.add(Counter::DropsLink, 1);
@@ -45,10 +49,10 @@ impl LinkClient {
             let serves_all_groups =
                 is_changed && words(head.queues).all(|name| name.starts_with(RESERVED_GROUPS.as_bytes()));
             let (head, sender) = (
-                &Head { subject, ..*head },
+                &Head { subject, header_bytes, ..*head },
                 if serves_all_groups { Sender::WithoutChoice } else { Sender::Peer },
             );
-            self.publish_rewritten(Arrival { head, sender, ..arrival }, account, bus, turn);
+            self.publish_rewritten(Arrival { head, payload, backing, sender, ..arrival }, account, bus, turn);
         })
     }
 

@@ -18,6 +18,9 @@ use ringbolt_protocol::mqtt::topic::Filter;
 const HELD_MESSAGES_MAX: usize = 64;
 /// The interval at which a member reports the messages that it holds, so that no other member gets them.
 const REPORT_SECONDS: u32 = 4;
+/// Members that may not receive a message return it so often, which takes ten seconds or more. It is then
+/// dropped, so that such messages cannot stop a group that has no member for them.
+const DECLINES_MAX: u64 = 100;
 
 impl Member {
     fn held(&self) -> impl Iterator<Item = u64> {
@@ -143,6 +146,13 @@ impl MqttClient {
             && let Some(first) = member.inbox.first()
         {
             let (number, sequence) = (*number, first.0.sequence);
+            if first.0.deliveries <= DECLINES_MAX
+                && !self.may_receive(&first.0.subject, filter.group.as_deref(), turn)
+            {
+                self.ask(StoreRequest::Settle(member.key.clone(), sequence, Settlement::Declined), bus);
+                self.members[index].inbox.pop();
+                continue;
+            }
             let options = filter.matches(&first.0.subject).then_some(&member.options).into_iter();
             let offered = self.offer(
                 first,

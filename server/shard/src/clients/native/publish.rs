@@ -7,6 +7,7 @@ use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
+use crate::bus::mappings::Mappable;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
@@ -78,10 +79,16 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let Some(text) = self.mapped_source(publish.subject, bus, turn) else { return false };
-        bus.with_mapping(self.sender.account, text.as_bytes(), turn, |mapped, bus, turn| {
-            match mapped.map(SubjectRef::Literal) {
-                Some(subject) => self.publish(&Publish { subject, ..*publish }, backing, bus, turn),
+        let Some(text) = self.mappable_subject(publish.subject, bus) else { return false };
+        bus.with_mapping(
+            self.sender.account,
+            Mappable::new(text.as_bytes(), publish),
+            turn,
+            |mapped, bus, turn| match mapped {
+                Some(mapped) => {
+                    let backing = backing.filter(|_| mapped.has_payload(publish.payload));
+                    self.publish(&mapped.of(publish), backing, bus, turn);
+                }
                 None => {
                     self.sender.count(1, publish.payload.len(), turn);
                     if publish.reply.is_some() {
@@ -89,14 +96,12 @@ impl NativeClient {
                         self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
                     }
                 }
-            }
-        })
+            },
+        )
     }
 
-    /// The text of a subject that a mapping matches.
-    #[cold]
-    #[inline(never)]
-    fn mapped_source(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Option<String> {
+    /// The text of a subject, if the account has mappings.
+    fn mappable_subject(&self, subject: SubjectRef<'_>, bus: &mut Bus) -> Option<String> {
         let account = self.sender.account;
         bus.accounts.mappings.of(account)?;
         let text = match subject {
@@ -105,7 +110,15 @@ impl NativeClient {
                 bus.accounts.namespace(account).subjects.text(self.subject(number)?)
             }
         };
-        let (text, table) = (text.to_owned(), bus.accounts.mappings.of(account)?);
+        Some(text.to_owned())
+    }
+
+    /// The text of a subject that a mapping matches.
+    #[cold]
+    #[inline(never)]
+    fn mapped_source(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Option<String> {
+        let text = self.mappable_subject(subject, bus)?;
+        let table = bus.accounts.mappings.of(self.sender.account)?;
         turn.charge(table.steps(&text));
         table.find(&text).and(Some(text))
     }

@@ -5,6 +5,7 @@ use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
+use crate::bus::mappings::Mappable;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
@@ -88,9 +89,10 @@ impl NatsClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         let SubjectRef::Literal(text) = publish.subject else { return false };
-        bus.with_mapping(self.sender.account, text, turn, |mapped, bus, turn| {
-            if let Some(subject) = mapped.map(SubjectRef::Literal) {
-                self.publish(&Publish { subject, ..*publish }, backing, bus, turn);
+        bus.with_mapping(self.sender.account, Mappable::new(text, publish), turn, |mapped, bus, turn| {
+            if let Some(mapped) = mapped {
+                let backing = backing.filter(|_| mapped.has_payload(publish.payload));
+                self.publish(&mapped.of(publish), backing, bus, turn);
             } else {
                 self.sender.count(1, publish.payload.len(), turn);
                 self.answer_ok(bus, turn);
@@ -192,7 +194,9 @@ impl NatsClient {
         self.answer_ok(bus, turn);
         self.last_subject = SubjectId::NONE;
         let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
-        let publication = sanitized.of(&self.publication(SubjectId::NONE, bus), &HeaderOptions::PLAIN);
+        let options =
+            HeaderOptions { requester: self.sender.requester(publish.reply, turn), ..HeaderOptions::PLAIN };
+        let publication = sanitized.of(&self.publication(SubjectId::NONE, bus), &options);
         if !bus.take_detour(hop, &publication, turn) && publish.reply.is_some() {
             self.no_responders(publish, bus, turn);
         }

@@ -7,7 +7,6 @@ use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::features::Features;
 use crate::base::headers::put;
-use crate::base::mqtt_protocol;
 use crate::base::scheduler::earliest;
 use crate::context::content::Content;
 use crate::context::input::Input;
@@ -64,7 +63,7 @@ impl Stream {
             return self.publish_fast(input, checked, turn);
         }
         match (headers::find(input.headers, "Nats-Batch-Id").filter(|id| !id.is_empty()), checked) {
-            (Some(_), checked) if input.subject == mqtt_protocol::BATCH && self.is_mqtt() => {
+            (Some(_), checked) if self.is_packed_batch(input, turn) => {
                 self.publish_packed(input, checked, turn);
             }
             (Some(id), checked) => self.publish_atomic(id, input, checked, turn),

@@ -2,7 +2,7 @@
 
 use crate::base::codes;
 use crate::base::error::{Error, RESTORING, Result, TOO_MANY_REQUESTS};
-use crate::base::group_protocol::OUTCOME_REPLIES;
+use crate::base::group_protocol::is_outcome_reply;
 use crate::base::headers::{put, without_headers};
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
@@ -94,7 +94,7 @@ impl Stream {
     #[inline]
     pub(super) fn reply_subject<'a>(&self, input: &Input<'a>) -> &'a str {
         // A durable group repeats an outcome until it is acknowledged.
-        let is_silent = self.machine.config.no_ack && !input.reply.starts_with(OUTCOME_REPLIES);
+        let is_silent = self.machine.config.no_ack && !is_outcome_reply(input.reply);
         if is_silent { "" } else { input.reply }
     }
 
@@ -122,7 +122,7 @@ impl Stream {
     /// outcome then counts as a duplicate of sequence 0.
     #[cold]
     fn has_earlier_outcome(&self, reply: &Reply, error: &Error) -> bool {
-        reply.subject.starts_with(OUTCOME_REPLIES)
+        is_outcome_reply(&reply.subject)
             && self.machine.config.max_msgs_per_subject == 1
             && error.description == "maximum messages per subject exceeded"
     }

@@ -57,7 +57,15 @@ fn a_feature_is_used_only_while_every_node_has_it() {
         restart_as(&mut cluster, 2, false);
         assert_eq!(
             status(&mut cluster, 0)["features"],
-            json!(["clocks", "current_replicas", "local_zone", "group_members", "key_order", "node_health"])
+            json!([
+                "clocks",
+                "current_replicas",
+                "local_zone",
+                "group_members",
+                "key_order",
+                "node_health",
+                "private_replies"
+            ])
         );
         restart_as(&mut cluster, 2, true);
         assert_eq!(status(&mut cluster, 0)["features"], json!([]));

@@ -1,0 +1,125 @@
+//! Subscribe permissions hold for each delivery, and cost no other member of a queue group a message.
+
+use super::site::{A, FAR, Hop, Site, add_user, rules};
+use crate::simulation::cluster::mqtt::device::{Device, v5};
+use crate::simulation::cluster::world::{SECOND, World, denying, publish};
+use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::auth::{Permissions, Rules};
+use ringbolt_shard::metrics::Counter;
+
+fn add_denied_user(world: &mut World) {
+    add_user(world, "denied", A, Permissions { subscribe: denying("j.hidden"), ..Permissions::default() });
+}
+
+#[test]
+fn a_wider_subscription_receives_only_the_allowed_subjects() {
+    let prepare = |world: &mut World| {
+        let subscribe = Rules { allow: Some(rules(&["a.*", "a.open.>"])), deny: Vec::new() };
+        add_user(world, "reader", A, Permissions { subscribe, ..Permissions::default() });
+    };
+    for mut site in Site::each(&[Hop::Shard, Hop::Leaf], prepare) {
+        let readers =
+            ["", "q", "w;ack"].map(|group| site.near_client("reader", &format!("SUB a.> {group} 1\r\n")));
+        let subjects = ["a.x", "a.x.y", "a.x.y", "a.x.y", "a.open.y"];
+        site.client(FAR, "A", &subjects.map(|subject| publish(subject, "", subject)).concat());
+        for reader in readers {
+            assert_eq!(site.bodies(reader), ["a.x", "a.open.y"]);
+        }
+    }
+}
+
+#[test]
+fn a_permitted_member_gets_all_messages_that_other_members_are_denied() {
+    for mut site in Site::each(&Hop::ALL, add_denied_user) {
+        let ends = [site.near, FAR];
+        for group in ["plain", "acks;ack;prefetch=64", "keyed;ack;prefetch=64;key=Key"] {
+            let subscription = format!("SUB j.* {group} 1\r\n");
+            let denied: Vec<_> =
+                (0..8).map(|index| site.client(ends[index % 2], "denied", &subscription)).collect();
+            for host in ends {
+                site.log.push(format!("{group} on n{host}"));
+                let permitted = site.client(host, "A", &subscription);
+                let observer = site.client(host, "A", "SUB j.* 1\r\n");
+                let messages: String =
+                    (0..10).map(|key| publish("j.hidden", &format!("Key: {key}"), "")).collect();
+                ends.into_iter().for_each(|end| _ = site.client(end, "A", &messages));
+                for job in site.exactly(20, permitted).iter().filter(|job| !job.reply.is_empty()) {
+                    site.say(permitted, &publish(&job.reply, "", ""));
+                }
+                site.exactly(20, observer);
+                [permitted, observer].into_iter().for_each(|client| site.close(client));
+            }
+            for client in denied {
+                assert!(site.messages(client).is_empty());
+                site.close(client);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_permitted_device_gets_all_messages_of_a_shared_subscription() {
+    // With streams, a device cannot join for a filter that it is denied a part of.
+    let prepare = |world: &mut World| {
+        add_denied_user(world);
+        world.access.allow_streams(A, None);
+    };
+    for mut site in Site::each(&[Hop::Shard, Hop::Route], prepare) {
+        let [mut denied, mut permitted] = [(site.near, "denied"), (FAR, "A")].map(|(host, user)| {
+            let mut device = Device::connect_to(&mut site, host, v5(user).as_user(user, "p"));
+            assert_eq!(device.listen(&mut site, "$share/g/j/+", 0), 0);
+            device
+        });
+        site.client(FAR, "A", &publish("j.hidden", "", "").repeat(20));
+        permitted.exactly(&mut site, 20);
+        denied.exactly(&mut site, 0);
+    }
+}
+
+#[test]
+fn a_device_leaves_the_stored_messages_of_a_denied_parent_level_to_the_others() {
+    for mut site in Site::each(&[Hop::Shard], add_denied_user) {
+        let [mut denied, mut permitted] = ["denied", "A"].map(|user| {
+            let mut device = Device::connect_to(&mut site, FAR, v5(user).as_user(user, "p"));
+            assert_eq!(device.listen(&mut site, "$share/g/j/hidden/#", 1), 1);
+            device
+        });
+        let mut publisher = Device::connect_to(&mut site, FAR, v5("publisher").as_user("A", "p"));
+        (0..20).for_each(|_| publisher.send(&mut site, Message::new("j/hidden", "x", 1)));
+        permitted.exactly(&mut site, 20);
+        permitted.leave(&mut site);
+        publisher.send(&mut site, Message::new("j/hidden", "x", 1));
+        site.run(20 * SECOND);
+        denied.exactly(&mut site, 0);
+        assert_eq!(site.state("A", "$MQTT", "messages"), 0, "a message without a member is dropped");
+    }
+}
+
+#[test]
+fn a_message_that_all_members_are_denied_is_dropped_once() {
+    for mut site in Site::each(&[Hop::Route, Hop::Leaf], add_denied_user) {
+        let ends = [site.near, FAR];
+        for host in ends.repeat(3) {
+            site.client(host, "denied", "SUB j.* q 1\r\n");
+        }
+        site.near_client("A", &publish("j.hidden", "", "").repeat(10));
+        site.run(SECOND);
+        assert_eq!(ends.map(|host| site.count(host, Counter::DropsNoQueueMember)).iter().sum::<u64>(), 10);
+    }
+}
+
+#[test]
+fn a_job_that_passes_a_denied_member_keeps_its_result_private() {
+    for mut site in Site::each(&Hop::ALL, add_denied_user) {
+        site.near_client("denied", "SUB j.* w 1\r\n");
+        let worker = site.client(FAR, "A", "SUB j.* w;ack 1\r\n");
+        let other = site.client(FAR, "A", "SUB inbox.* 1\r\n");
+        for _ in 0..4 {
+            let requester = site.near_client("a", "SUB inbox.1 1\r\n");
+            site.say(requester, &publish("j.hidden inbox.1", "", ""));
+            site.echo_jobs(worker, SECOND / 10);
+            site.exactly(1, requester);
+        }
+        assert!(site.messages(other).is_empty());
+    }
+}

@@ -1,0 +1,204 @@
+//! The ways by which a restricted user at the near end gets a message onto a subject `t.NAME` of the account
+//! `A`, which the stream `T` at the far end stores.
+
+use super::site::{A, B, FAR, Hop, Site, add_import};
+use crate::simulation::cluster::mqtt::device::{Device, v5};
+use crate::simulation::cluster::world::{SECOND, World, publish};
+use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
+use ringbolt_protocol::native::control::{Control, Hello, Proof, SlowConsumer};
+use ringbolt_server::sim::cluster::{NATIVE_PORT, Socket};
+use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_server::sim::{Received, SimClient};
+use ringbolt_shard::auth::LinkKind;
+use serde_json::json;
+
+/// The time that the servers get for the messages of one attempt.
+pub const ATTEMPT_NANOS: u64 = SECOND / 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Way {
+    Nats,
+    Native,
+    Mqtt,
+    /// Pipelined publishes. They form blocks on a server with streams, and runs on any other.
+    Block,
+    /// The result of a durable job.
+    Result,
+    Will,
+    Republish,
+    Source,
+    /// A service import of the account `B`.
+    Import,
+}
+
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The last token of each message's subject.
+    pub names: &'a [&'a str],
+    /// The sender subscribes to it.
+    pub reply: Option<&'a str>,
+    pub body: &'a str,
+}
+
+/// A site that is set up for one way.
+pub struct Path {
+    pub site: Site,
+    way: Way,
+    worker: Socket,
+}
+
+impl Way {
+    pub const ALL: [Way; 9] = [
+        Way::Nats,
+        Way::Native,
+        Way::Mqtt,
+        Way::Block,
+        Way::Result,
+        Way::Will,
+        Way::Republish,
+        Way::Source,
+        Way::Import,
+    ];
+
+    /// The unrestricted user of the sender's account.
+    pub fn account(self) -> &'static str {
+        if self == Way::Import { "B" } else { "A" }
+    }
+
+    /// A path over each hop.
+    pub fn paths(self, prepare: impl Fn(&mut World)) -> impl Iterator<Item = Path> {
+        let sites = Site::each(&Hop::ALL, move |world| {
+            if self == Way::Import {
+                add_import(world, LinkKind::Service, (B, "in.*"), (A, "t.*"));
+            }
+            prepare(world);
+        });
+        sites.map(move |site| self.set_up(site))
+    }
+
+    fn set_up(self, mut site: Site) -> Path {
+        site.log.push(format!("{self:?}"));
+        // Only `T` is in memory, so that a quota applies to it alone.
+        let mut target = json!({ "subjects": ["t.*"], "storage": "memory" });
+        let mut origin = json!({ "subjects": ["in.*"] });
+        let transform = json!({ "src": "in.>", "dest": "t.>" });
+        match self {
+            Way::Republish => origin["republish"] = transform,
+            Way::Source => target["sources"] = json!([{ "name": "IN", "subject_transforms": [transform] }]),
+            _ => {}
+        }
+        if matches!(self, Way::Republish | Way::Source) {
+            site.create_stream("A", "IN", origin);
+        }
+        site.create_stream("A", "T", target);
+        let subscription = if self == Way::Result { "SUB jobs w;ack;durable;prefetch=64 1\r\n" } else { "" };
+        let worker = site.client(FAR, "A", subscription);
+        site.run(SECOND);
+        Path { site, way: self, worker }
+    }
+}
+
+impl Path {
+    /// The number of messages in `T`.
+    pub fn stored(&mut self) -> u64 {
+        self.site.state("A", "T", "messages")
+    }
+
+    /// Sends the messages on a new connection. Returns the number of answers that the sender has received, or
+    /// `None` if it is no longer connected.
+    pub fn send(&mut self, attempt: Attempt<'_>) -> Option<usize> {
+        match self.way {
+            Way::Native => Some(self.send_native(attempt)),
+            Way::Mqtt => Some(self.send_mqtt(attempt)),
+            Way::Will => {
+                self.leave_wills(attempt);
+                None
+            }
+            _ => Some(self.send_nats(attempt)),
+        }
+    }
+
+    fn send_nats(&mut self, Attempt { names, reply, body }: Attempt<'_>) -> usize {
+        let Path { site, way, worker } = self;
+        let subscription = reply.map(|reply| format!("SUB {reply} 1\r\n")).unwrap_or_default();
+        let client = site.near_client(&way.account().to_lowercase(), &subscription);
+        for name in names {
+            let (subject, header) = match way {
+                Way::Result => ("jobs".to_owned(), format!("Ringbolt-Result: t.{name}")),
+                Way::Republish | Way::Source | Way::Import => (format!("in.{name}"), String::new()),
+                _ => (format!("t.{name}"), String::new()),
+            };
+            let subjects = reply.map_or(subject.clone(), |reply| format!("{subject} {reply}"));
+            site.write(client, publish(&subjects, &header, body).as_bytes());
+            if *way != Way::Block {
+                site.settle();
+            }
+        }
+        site.echo_jobs(*worker, ATTEMPT_NANOS);
+        site.text(client).matches("MSG ").count()
+    }
+
+    fn send_native(&mut self, Attempt { names, reply, body }: Attempt<'_>) -> usize {
+        let near = self.site.near;
+        let socket = self.site.connect(near, NATIVE_PORT);
+        let mut client = SimClient::default();
+        client.say(&Control::Hello(Hello { authenticate: true, ..Hello::PLAIN }));
+        self.exchange(socket, &mut client);
+        client.say(&Control::Proof(Proof { user: "a", password: "p", ..Proof::default() }));
+        self.exchange(socket, &mut client);
+        assert_eq!(client.received, [Received::Challenge, Received::Welcome]);
+        if let Some(reply) = reply {
+            client.subscribe(1, reply, None, SlowConsumer::Disconnect);
+        }
+        self.exchange(socket, &mut client);
+        for name in names {
+            client.publish_with_headers(&format!("t.{name}"), reply, "", body.as_bytes());
+        }
+        self.exchange(socket, &mut client);
+        self.site.run(ATTEMPT_NANOS);
+        self.exchange(socket, &mut client);
+        client.payloads(1).len()
+    }
+
+    fn exchange(&mut self, socket: Socket, client: &mut SimClient) {
+        self.site.write(socket, &client.take_written());
+        self.site.settle();
+        client.read(&self.site.read(socket));
+    }
+
+    fn send_mqtt(&mut self, attempt: Attempt<'_>) -> usize {
+        let near = self.site.near;
+        let world = &mut *self.site;
+        let mut device = Device::connect_to(world, near, v5("").as_user("a", "p"));
+        if let Some(reply) = attempt.reply {
+            device.listen(world, &reply.replace('.', "/"), 0);
+        }
+        attempt.names.iter().for_each(|name| device.publish(attempt.mqtt_message(name)));
+        device.exchange(world);
+        world.run(ATTEMPT_NANOS);
+        device.exchange(world);
+        device.messages.len()
+    }
+
+    fn leave_wills(&mut self, attempt: Attempt<'_>) {
+        let near = self.site.near;
+        let world = &mut *self.site;
+        for name in attempt.names {
+            let login = v5("").as_user("a", "p").with_will(attempt.mqtt_message(name));
+            let mut device = Device::open(world, near, login);
+            device.answer(world);
+            world.close(device.socket);
+        }
+        world.run(ATTEMPT_NANOS);
+    }
+}
+
+impl Attempt<'_> {
+    fn mqtt_message(&self, name: &str) -> Message {
+        let message = Message::new(&format!("t/{name}"), self.body, 0);
+        match self.reply {
+            Some(reply) => message.with(RESPONSE_TOPIC, Value::Text(&reply.replace('.', "/"))),
+            None => message,
+        }
+    }
+}
