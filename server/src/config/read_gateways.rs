@@ -67,6 +67,7 @@ impl Reader<'_> {
             connect_retries: self.count("gateway_connect_retries", 0, u32::MAX as usize) as u32,
             connect_backoff: self.is_yes("gateway_connect_backoff"),
             liveness,
+            ..GatewaySettings::default()
         });
     }
 

@@ -286,3 +286,50 @@ fn a_leaf_node_reaches_the_streams_of_all_clusters_through_one_domain() {
     assert_eq!(info["state"]["messages"], 1, "{info}");
     assert!(client.request("$JS.far.API.STREAM.INFO.S", "").headers.contains("503"));
 }
+
+fn await_both_directions(one: &Node, other: &Node) {
+    await_interest(one, other, "");
+    await_interest(other, one, "");
+}
+
+/// Waits until a node has gateways to and from exactly these clusters.
+fn await_clusters(node: &Node, expected: &[&str]) {
+    let is_expected = || {
+        let page = node.page("/gatewayz");
+        ["outbound_gateways", "inbound_gateways"].iter().all(|direction| {
+            page[direction].as_object().into_iter().flat_map(|clusters| clusters.keys()).eq(expected)
+        })
+    };
+    await_some("the expected gateways", || is_expected().then_some(()));
+}
+
+#[test]
+fn a_reload_cuts_off_a_removed_region_until_it_is_listed_again() {
+    let west = site(RINGBOLT, "west", &[], ["connect_retries: 100", ""]).expect("ringbolt");
+    let north = site(RINGBOLT, "north", &[("west", &west)], ["", ""]).expect("ringbolt");
+    let both = [("north", &north), ("west", &west)];
+    let east = site(RINGBOLT, "east", &both, ["", ""]).expect("ringbolt");
+    await_both_directions(&east, &west);
+    for options in ["", "connect_retries: 1", "reject_unknown: true"] {
+        assert!(east.reload(&gateway_block("east", &both[..1], options)));
+        let refusals = || west.log().matches("not in the list of gateways").count();
+        let before = refusals();
+        await_some("a refused gateway", || (refusals() > before).then_some(()));
+        await_clusters(&east, &["north"]);
+    }
+    await_both_directions(&east, &north);
+    assert!(east.reload(&gateway_block("east", &both, "")));
+    await_both_directions(&east, &west);
+}
+
+#[test]
+fn a_reload_cuts_off_a_region_that_lacks_the_new_password() {
+    let login = |password: &str| format!("authorization {{ user: g, password: {password} }}");
+    let west = site(RINGBOLT, "west", &[], [&login("old"), ""]).expect("ringbolt");
+    let east = site(RINGBOLT, "east", &[("west", &west)], [&login("old"), ""]).expect("ringbolt");
+    await_both_directions(&east, &west);
+    assert!(east.reload(&gateway_block("east", &[("west", &west)], &login("new"))));
+    await_clusters(&east, &[]);
+    assert!(west.reload(&gateway_block("west", &[], &login("new"))));
+    await_both_directions(&east, &west);
+}

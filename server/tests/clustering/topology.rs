@@ -145,3 +145,15 @@ fn reload_changes_the_password_the_name_and_the_pool() {
     assert_connected(&first, &second, "");
     assert_eq!(first.page("/varz")["cluster"]["name"], "renamed");
 }
+
+#[test]
+fn a_reload_cuts_off_a_dialled_node_that_lacks_the_new_password() {
+    let login = |password: &str| format!("authorization {{ user: r, password: {password} }}\n");
+    let first = Node::start(RINGBOLT, &cluster_block(&[], &login("old"))).expect("ringbolt");
+    let second = Node::start(RINGBOLT, &cluster_block(&[&first], &login("old"))).expect("ringbolt");
+    assert_connected(&first, &second, "");
+    assert!(second.reload(&cluster_block(&[&first], &login("new"))));
+    second.await_peers(0);
+    assert!(first.reload(&cluster_block(&[], &login("new"))));
+    assert_connected(&first, &second, "");
+}

@@ -3,6 +3,7 @@
 use crate::auth::{Access, Rules};
 use ringbolt_protocol::nats::link::CompressionMode;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 const SECOND: u64 = 1_000_000_000;
@@ -25,6 +26,23 @@ pub struct LinkSettings {
 }
 
 impl LinkSettings {
+    /// Whether these credentials are configured for dialling another `cluster`, or else routes.
+    pub(crate) fn dials_with(&self, login: &Url, cluster: Option<&str>) -> bool {
+        let has_user = |url: &&Url| !url.user.is_empty();
+        let is_same = |url: &Url| url.user == login.user && url.password == login.password;
+        match (cluster, &self.gateways, &self.routes) {
+            (Some(cluster), Some(gateways), _) => {
+                let remotes = gateways.remotes.iter().filter(|remote| remote.name == cluster);
+                let mut urls = remotes.flat_map(|remote| &remote.urls).filter(has_user);
+                is_same(urls.next().unwrap_or(&gateways.login)) || urls.any(is_same)
+            }
+            (None, _, Some(routes)) => {
+                is_same(&routes.login) || routes.urls.iter().filter(has_user).any(is_same)
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn default_domain(&self, account: &str) -> Option<&str> {
         self.default_domains.iter().find(|(name, _)| name == account).map(|(_, domain)| &**domain)
     }
@@ -179,6 +197,9 @@ pub struct GatewaySettings {
     pub access: Access,
     /// Clusters outside `remotes` are neither accepted nor dialled.
     pub rejects_unknown: bool,
+    /// The clusters that reloads have taken out of `remotes`. Discovery must not bring them back.
+    #[serde(skip)]
+    pub removed: BTreeSet<String>,
     /// Further rounds of attempts to reach a discovered cluster.
     pub connect_retries: u32,
     /// The delay between rounds doubles, up to 30 seconds.
@@ -192,7 +213,13 @@ impl GatewaySettings {
     }
 
     pub(crate) fn allows(&self, cluster: &str) -> bool {
-        !self.rejects_unknown || self.position(cluster).is_some()
+        self.position(cluster).is_some() || !self.rejects_unknown && !self.removed.contains(cluster)
+    }
+
+    /// Notes the clusters that were listed before this reload or an earlier one, and no longer are.
+    pub(crate) fn remember_removed(&mut self, before: &GatewaySettings) {
+        let known = before.remotes.iter().map(|remote| &remote.name).chain(&before.removed);
+        self.removed = known.filter(|cluster| self.position(cluster).is_none()).cloned().collect();
     }
 }
 

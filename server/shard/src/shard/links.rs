@@ -140,7 +140,13 @@ impl ShardState {
     }
 
     fn configure_links(&mut self, settings: &LinkSettings, turn: &mut Turn<'_>) {
-        let settings = Rc::new(settings.clone());
+        let mut settings = settings.clone();
+        if let (Some(gateways), Some(before)) =
+            (&mut settings.gateways, &self.bus.sinks.links.settings.gateways)
+        {
+            gateways.remember_removed(before);
+        }
+        let settings = Rc::new(settings);
         let before = std::mem::replace(&mut self.bus.sinks.links.settings, Rc::clone(&settings));
         if !self.bus.sinks.links.is_enabled {
             self.enable_links(turn);
@@ -366,8 +372,8 @@ impl ShardState {
     #[cold]
     #[inline(never)]
     pub(super) fn hand_over_and_finish(&mut self, turn: &mut Turn<'_>) {
-        let (links, delivery) = (&self.bus.sinks.links, &self.bus.sinks.delivery);
-        if links.directory.values().any(|link| link.is_ringbolt && !link.is_gateway()) {
+        let delivery = &self.bus.sinks.delivery;
+        if self.bus.sinks.has_peer_for_offers() {
             turn.charge(delivery.subscriptions.len());
             let members = delivery.subscriptions.iter().filter(|(_, own)| own.ack_group().is_some());
             let ids = members.filter_map(|(_, own)| delivery.receivers.id_at(own.details.slot));
@@ -397,7 +403,7 @@ impl ShardState {
         // The last clients' messages may still have to cross the mesh or be handed to a peer.
         let waited = turn.now.since(*self.drain.emptied_at.get_or_insert(turn.now));
         let hands_over =
-            !self.bus.sinks.links.offers.is_empty() || !self.teardowns.is_empty() || self.bus.is_behind();
+            self.bus.sinks.is_handing_over() || !self.teardowns.is_empty() || self.bus.is_behind();
         let is_done = waited > 0 && !hands_over || waited > self.bus.limits().drain_nanos_max / 4;
         if is_done && !std::mem::replace(&mut self.drain.is_emptied, true) {
             self.bus.tell_all_shards(Note::Emptied, turn);

@@ -171,12 +171,16 @@ impl LinkClient {
         found.copied().ok_or_else(|| format!("the local account {} does not exist", quoted(name.as_bytes())))
     }
 
-    /// Whether the current settings give the peer what it got at its login.
+    /// Whether the current settings give the peer what it got at its login, or still have the credentials
+    /// with which it was dialled.
     pub(super) fn is_login_valid(&self, before: &LinkSettings, bus: &Bus) -> bool {
         let settings = &*bus.sinks.links.settings;
-        let Some(access) = self.access(settings).filter(|_| self.attempt.is_none()) else {
-            return self.attempt.is_some();
-        };
+        if let Some(attempt) = &self.attempt {
+            // The coordinator closes the link of a leaf remote that has changed.
+            return attempt.remote.is_some()
+                || settings.dials_with(&attempt.login, attempt.cluster.as_deref());
+        }
+        let Some(access) = self.access(settings) else { return false };
         let is_in_account = |user| {
             self.sender.is_route
                 || account_name(settings, user)
