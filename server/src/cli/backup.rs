@@ -43,6 +43,10 @@ pub fn commands() -> [Command; 2] {
         )
         .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing"))
         .arg(
+            arg!(--"replace-existing" "Delete streams that exist, with their messages")
+                .conflicts_with("skip-existing"),
+        )
+        .arg(
             arg!(--replicas <N> "Replicas of each stream [default: as saved; 1 on a standalone server]")
                 .value_parser(value_parser!(u8).range(1..=5)),
         )
@@ -62,6 +66,7 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
         let replaces_placement = matches.contains_id("placement-tag") || matches.get_flag("no-placement");
         let options = RestoreOptions {
             skips_existing: matches.get_flag("skip-existing"),
+            replaces_existing: matches.get_flag("replace-existing"),
             replicas: matches.get_one("replicas").copied(),
             tags: replaces_placement.then(|| names("placement-tag")),
         };

@@ -2,10 +2,13 @@
 
 use super::bus::{consume, create};
 use super::released_data::{assert_recorded_answers, assert_work_resumes, command_in, start, unpack};
+use super::released_fleet::{MQTT_FLAGS, assert_sessions_resume, assert_tasks_resume, device_login, worker};
 use super::wire::{Nats, Store, ours};
 use crate::harness::http;
+use crate::harness::mqtt::Mqtt;
 use crate::harness::server::Server;
-use crate::replication::support::{Cluster, await_replicas};
+use crate::replication::support::{Cluster, RINGBOLT, await_replicas};
+use ringbolt_server::sim::mqtt_client::Message;
 use serde_json::json;
 use std::fs;
 use std::io::Write;
@@ -195,4 +198,81 @@ fn a_stream_that_was_scaled_below_its_consumer_is_restored() {
     assert_eq!(client.api("STREAM.DELETE.S", "")["success"], true);
     assert_run(cluster.node(0), directory, "restore all", 0, "consumers: 1");
     assert_eq!(client.api("CONSUMER.INFO.S.C", "")["config"]["num_replicas"], 1);
+}
+
+fn assert_restores_beside_clients(server: &Server, mqtt_address: &str, directory: &Path, arguments: &str) {
+    let mut worker = worker(server, "A");
+    worker.api("STREAM.CREATE.TASKS", r#"{"name":"TASKS","subjects":["$TASK.state.>"]}"#);
+    let mut devices = ["offline", "receiver"].map(|name| {
+        let will = Message::new("gone", "yes", 1).retained();
+        Mqtt::connect(mqtt_address, device_login(name, "A").with_will(will))
+    });
+    devices[0].listen("A/queue/#", 1);
+    assert_run(server, directory, arguments, 0, "FLEET/$MQTT: messages");
+    assert_tasks_resume(&mut worker, "A");
+    for device in &mut devices {
+        device.until(|own| !own.is_open);
+    }
+    assert_sessions_resume(mqtt_address, "A");
+}
+
+#[test]
+fn a_restore_replaces_the_empty_streams_of_clients_that_have_reconnected() {
+    assert_restores_on_one_server("restore all");
+}
+
+#[test]
+fn skipping_existing_streams_does_not_omit_jobs_and_sessions() {
+    assert_restores_on_one_server("restore all --skip-existing");
+}
+
+fn assert_restores_on_one_server(arguments: &str) {
+    let directory = unpack("0.3.0/backup");
+    let server = start(directory.path(), &format!("{FLAGS} new {MQTT_FLAGS}"));
+    assert_restores_beside_clients(&server, &server.mqtt(), directory.path(), arguments);
+}
+
+#[test]
+fn a_restore_replaces_the_empty_streams_of_clients_on_a_cluster() {
+    let configuration = r#"include access.conf
+        mqtt { listen: "127.0.0.1:-1" }
+        ringbolt { mqtt_session_expiry_max: "1000000h" }"#;
+    let cluster = Cluster::start_in(unpack("0.3.0/backup"), RINGBOLT, 3, configuration);
+    cluster.await_nodes(3);
+    let arguments = "restore all --account FLEET --replicas 3";
+    assert_restores_beside_clients(
+        cluster.node(0),
+        &cluster.mqtt_address(1),
+        cluster.folder.path(),
+        arguments,
+    );
+}
+
+#[test]
+fn a_restore_replaces_new_messages_only_on_request() {
+    let directory = unpack("0.3.0/backup");
+    let directory = directory.path();
+    let server = start(directory, &format!("{FLAGS} new {MQTT_FLAGS}"));
+    let mut device = Mqtt::connect(&server.mqtt(), device_login("offline", "A"));
+    device.send(Message::new("status", "online", 1).retained());
+    assert_run(&server, directory, "restore all", 1, "$MQTT already exists");
+    device.listen("status", 1);
+    assert_eq!(device.payloads(1), ["online"]);
+    assert_run(&server, directory, "restore all --replace-existing", 0, "FLEET/$MQTT: messages");
+    assert_sessions_resume(&server.mqtt(), "A");
+}
+
+#[test]
+fn a_worker_that_joins_during_a_restore_gets_the_restored_jobs() {
+    let directory = unpack("0.3.0/backup");
+    let server = start(directory.path(), &format!("{FLAGS} new"));
+    let unfinished = json!({
+        "name": "GROUP_task-A", "subjects": ["$TASK.job.A"], "metadata": { "_ringbolt.restoring": "true" },
+    });
+    let created = Nats::connect(&server, "fleet").api("STREAM.CREATE.GROUP_task-A", &unfinished.to_string());
+    assert_eq!(created["config"]["metadata"]["_ringbolt.restoring"], "true", "{created}");
+    let mut worker = worker(&server, "A");
+    worker.drain();
+    assert_run(&server, directory.path(), "restore all --account FLEET", 0, "restored");
+    assert_tasks_resume(&mut worker, "A");
 }

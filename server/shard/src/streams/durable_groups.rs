@@ -14,6 +14,8 @@ const NO_CONSUMER: u64 = 10014;
 const NAME_IN_USE: u64 = 10058;
 const NO_STREAM: u64 = 10059;
 const OVERLAP: u64 = 10065;
+/// Among other failures, a stream that is being restored refuses requests with this code.
+const STORE_FAILED: u64 = 10077;
 const CONSUMER_EXISTS: u64 = 10148;
 
 /// The group is looked up first. If it is missing, its parts are created in this order.
@@ -30,6 +32,8 @@ pub enum Stage {
     /// The stages of the option `update`.
     UpdateStream,
     UpdateConsumer,
+    /// A member may join while a restore fills the stream, which then has no consumer to look at.
+    LookAtRestore,
 }
 
 /// What the choice of the next stage needs, and what it reports.
@@ -55,7 +59,9 @@ impl Stage {
         let stream = format!("{GROUP_STREAM}{}", base_name(group));
         match self {
             Stage::Look => (format!("$JS.API.CONSUMER.INFO.{stream}.{GROUP_CONSUMER}"), json!({})),
-            Stage::LookAtStream => (format!("$JS.API.STREAM.INFO.{stream}"), json!({})),
+            Stage::LookAtStream | Stage::LookAtRestore => {
+                (format!("$JS.API.STREAM.INFO.{stream}"), json!({}))
+            }
             Stage::Letters => dead_letters::creation(limits, options.replicas),
             Stage::LookAtLetters => (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({})),
             Stage::ReplicateLetters => {
@@ -150,11 +156,28 @@ impl Stage {
             (Stage::LookAtLetters | Stage::ReplicateLetters, None) => Ok(Some(Stage::Stream)),
             // The account may have its own stream for dead letters.
             (Stage::Letters, None | Some(NAME_IN_USE | OVERLAP)) => Ok(Some(Stage::Stream)),
+            (Stage::Letters, Some(STORE_FAILED)) if is_being_restored(error) => Ok(Some(Stage::Stream)),
+            (Stage::Look | Stage::Stream | Stage::Consumer, Some(STORE_FAILED))
+                if is_being_restored(error) =>
+            {
+                Ok(Some(Stage::LookAtRestore))
+            }
+            (Stage::LookAtRestore, None) if config["subjects"] != json!([durable_join.pattern]) => {
+                Err("a group with this name exists with another pattern".to_owned())
+            }
+            (Stage::LookAtRestore, None) if has_enough && !durable_join.options.updates => Ok(None),
+            (Stage::LookAtRestore, None) => {
+                Err("the group is being restored, so its options and replicas cannot change".to_owned())
+            }
             (Stage::Stream, None) => Ok(Some(Stage::Consumer)),
             (Stage::Consumer, Some(CONSUMER_EXISTS)) => Ok(Some(Stage::Look)),
             _ => Err(error["description"].as_str().unwrap_or_default().to_owned()),
         }
     }
+}
+
+fn is_being_restored(error: &Value) -> bool {
+    error["description"] == "the stream is being restored"
 }
 
 fn stream_update(stream: &str) -> String {

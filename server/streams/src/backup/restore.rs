@@ -6,6 +6,8 @@ use super::session::{Observer, Selection, Server, StreamKey, call, error_message
 use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
+use crate::base::group_protocol::GROUP_STREAM;
+use crate::base::mqtt_protocol::{self, QUEUED, RETAINED};
 use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention};
 use crate::machine::command::Position;
@@ -14,15 +16,25 @@ use serde_json::{Value, json};
 
 const INFO: &str = "$JS.API.STREAM.INFO.";
 const CREATE: &str = "$JS.API.STREAM.CREATE.";
+const UPDATE: &str = "$JS.API.STREAM.UPDATE.";
 const DELETE: &str = "$JS.API.STREAM.DELETE.";
 
 /// How the description of error 10005 begins.
 const NO_PEERS: &str = "no suitable peers";
+/// How the description of error 10058 begins.
+const NAME_IN_USE: &str = "stream name already in use";
+
+/// The streams that exist as soon as a worker or a device has connected, besides those of durable groups.
+const IMPLICIT_STREAMS: [&str; 3] = ["TASKS", "DEAD_LETTERS", mqtt_protocol::STREAM];
+/// How often a stream is deleted, if clients create it again before the restore does.
+const REPLACEMENTS_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct RestoreOptions {
     /// Skips streams that already exist, instead of failing.
     pub skips_existing: bool,
+    /// Deletes streams that already exist, with their messages, instead of failing.
+    pub replaces_existing: bool,
     /// The number of replicas of every stream. By default a cluster keeps each stream's saved number, and a
     /// standalone server uses one.
     pub replicas: Option<u8>,
@@ -57,7 +69,7 @@ pub fn restore(
 ) -> Result<Vec<Section>, String> {
     let (reader, all) = backup;
     let selected = selection.select(all, stream_key)?;
-    let mut sections = missing_streams(server, selected, options.skips_existing, observer)?;
+    let mut sections = missing_streams(server, selected, options, observer)?;
     check_copiers(server, all, &sections)?;
     if let Err(why) = create_and_fill(server, reader, &mut sections, options, observer) {
         return Err(match sections.iter().try_for_each(|section| discard(server, section)) {
@@ -65,7 +77,10 @@ pub fn restore(
             Err(_) => format!("{why}; run the restore again to finish it"),
         });
     }
-    for section in &sections {
+    // A connected worker gets jobs at once, and needs the streams that take their results.
+    let mut groups_last: Vec<&Section> = sections.iter().collect();
+    groups_last.sort_by_key(|section| section.name.starts_with(GROUP_STREAM));
+    for section in groups_last {
         api_request(server, FINISH, section, &section.config.to_json())
             .map_err(|why| format!("{why}; run the restore again to finish it"))?;
     }
@@ -120,11 +135,33 @@ fn is_restoring(info: &Value) -> bool {
     !info["config"]["metadata"][RESTORING_KEY].is_null()
 }
 
-/// The selected streams that do not exist on the server, or whose restore is unfinished.
+/// Whether a stream has stored no message. MQTT sessions without messages do not count, because their clients
+/// reconnect.
+fn is_unused(server: &mut dyn Server, section: &Section) -> Result<bool, String> {
+    if section.name != mqtt_protocol::STREAM {
+        return Ok(api_request(server, INFO, section, &json!({}))?["state"]["last_seq"] == 0);
+    }
+    for prefix in [QUEUED, RETAINED] {
+        let info = api_request(server, INFO, section, &json!({ "subjects_filter": format!("{prefix}>") }))?;
+        if info["state"]["subjects"].as_object().is_some_and(|subjects| !subjects.is_empty()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn already_exists(label: &str) -> String {
+    format!(
+        "{label} already exists: use --replace-existing to discard its messages, or --skip-existing to keep \
+         them and omit the saved ones"
+    )
+}
+
+/// The selected streams that do not exist on the server, or are to be replaced.
 fn missing_streams(
     server: &mut dyn Server,
     selected: Vec<Section>,
-    skips_existing: bool,
+    options: &RestoreOptions,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
     let mut missing = Vec::new();
@@ -133,18 +170,25 @@ fn missing_streams(
     for section in selected {
         let info = api_request(server, INFO, &section, &json!({}))?;
         resumes |= is_restoring(&info);
-        if info.is_null() || is_restoring(&info) {
+        let is_same_stream = info["created"] == json!(Time(section.last.created));
+        let is_implicit =
+            IMPLICIT_STREAMS.contains(&&*section.name) || section.name.starts_with(GROUP_STREAM);
+        let is_kept = is_same_stream || options.skips_existing && !is_implicit;
+        if info.is_null()
+            || is_restoring(&info)
+            || options.replaces_existing
+            || !is_kept && is_unused(server, &section)?
+        {
             missing.push(section);
         } else {
-            let is_same_stream = info["created"] == json!(Time(section.last.created));
             existing.push((section.label(), is_same_stream));
         }
     }
     for (label, is_same_stream) in &existing {
         // An interrupted restore may have finished some of its streams.
         let is_already_restored = resumes && *is_same_stream;
-        if !skips_existing && !is_already_restored {
-            return Err(format!("{label} already exists: delete it, or use --skip-existing or --stream"));
+        if !options.skips_existing && !is_already_restored {
+            return Err(already_exists(label));
         }
     }
     for (label, _) in &existing {
@@ -185,10 +229,10 @@ fn create_with_options(
     options: &RestoreOptions,
 ) -> Result<(), String> {
     options.apply(section);
-    match create(server, section) {
+    match create(server, section, options) {
         Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
             section.config.num_replicas = 1;
-            create(server, section)
+            create(server, section, options)
         }
         Err(why) if why.contains(NO_PEERS) => {
             Err(format!("{why}: use --replicas, --placement-tag or --no-placement"))
@@ -197,9 +241,29 @@ fn create_with_options(
     }
 }
 
-/// Creates an empty stream with the marker, in place of any unfinished restore.
-fn create(server: &mut dyn Server, section: &Section) -> Result<(), String> {
-    discard(server, section)?;
+/// Deletes the stream that has the name of a saved one. Returns false if there is none.
+fn vacate(server: &mut dyn Server, section: &Section, options: &RestoreOptions) -> Result<bool, String> {
+    let info = api_request(server, INFO, section, &json!({}))?;
+    if info.is_null() {
+        return Ok(false);
+    }
+    let takes_publishes = !is_restoring(&info) && info["config"]["mirror"].is_null();
+    if takes_publishes && !options.replaces_existing {
+        // The stream must not acknowledge a message between the check and its deletion.
+        let mut closed = info["config"].clone();
+        closed["max_msg_size"] = 1.into();
+        api_request(server, UPDATE, section, &closed)?;
+        if !is_unused(server, section)? {
+            api_request(server, UPDATE, section, &info["config"])?;
+            return Err(already_exists(&section.label()));
+        }
+    }
+    api_request(server, DELETE, section, &json!({})).map(|_| true)
+}
+
+/// Creates an empty stream with the marker, in place of any that has its name.
+fn create(server: &mut dyn Server, section: &Section, options: &RestoreOptions) -> Result<(), String> {
+    vacate(server, section, options)?;
     // Updates can give these settings values with which the stream could not be created or filled.
     let mut config = section.config.clone();
     config.sealed = false;
@@ -208,6 +272,15 @@ fn create(server: &mut dyn Server, section: &Section) -> Result<(), String> {
     config.max_msg_size = -1;
     let mut config = config.to_json();
     config["metadata"][RESTORING_KEY] = "true".into();
+    for _ in 1..REPLACEMENTS_MAX {
+        let created = api_request(server, CREATE, section, &config);
+        if !created.as_ref().is_err_and(|why| why.contains(NAME_IN_USE)) {
+            return created.map(drop);
+        }
+        if !vacate(server, section, options)? {
+            server.back_off();
+        }
+    }
     api_request(server, CREATE, section, &config).map(drop)
 }
 
