@@ -1,28 +1,30 @@
 //! The global allocator, and functions that release its unused memory.
 #![allow(unsafe_code)]
 
+use crate::node_heap::{THREAD_ARENAS, THREAD_HEAP};
 use libmimalloc_sys as mi;
 use std::alloc::{GlobalAlloc, Layout};
-use std::cell::Cell;
 use std::ffi::c_void;
 use std::ptr;
 
 /// The minimum alignment of every mimalloc block.
 const WORD_BYTES: usize = size_of::<usize>();
 
-thread_local! {
-    /// The heap of the thread's NUMA node, or null for the common heap.
-    pub(crate) static THREAD_HEAP: Cell<*mut mi::mi_heap_t> = const { Cell::new(ptr::null_mut()) };
-}
-
 /// Allocates from the thread's own heap if it has one with space, and otherwise from the common heap.
 #[inline]
 fn allocate(
-    own: impl FnOnce(*mut mi::mi_heap_t) -> *mut c_void,
+    bytes: usize,
+    own: impl Fn(*mut mi::mi_heap_t) -> *mut c_void,
     common: impl FnOnce() -> *mut c_void,
 ) -> *mut u8 {
     let heap = THREAD_HEAP.get();
-    let block = if heap.is_null() { ptr::null_mut() } else { own(heap) };
+    if heap.is_null() {
+        return common().cast();
+    }
+    let mut block = own(heap);
+    if block.is_null() {
+        block = THREAD_ARENAS.get().map_or(ptr::null_mut(), |arenas| arenas.allocate(bytes, own));
+    }
     if block.is_null() { common() } else { block }.cast()
 }
 
@@ -42,10 +44,11 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: mimalloc accepts any size, a layout's alignment is a power of two, and no heap is deleted.
         unsafe {
             if align <= WORD_BYTES {
-                allocate(|heap| mi::mi_heap_malloc(heap, size), || mi::mi_malloc(size))
+                allocate(size, move |heap| mi::mi_heap_malloc(heap, size), || mi::mi_malloc(size))
             } else {
                 allocate(
-                    |heap| mi::mi_heap_malloc_aligned(heap, size, align),
+                    size,
+                    move |heap| mi::mi_heap_malloc_aligned(heap, size, align),
                     || mi::mi_malloc_aligned(size, align),
                 )
             }
@@ -58,7 +61,8 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: as in `alloc`.
         unsafe {
             allocate(
-                |heap| mi::mi_heap_zalloc_aligned(heap, size, align),
+                size,
+                move |heap| mi::mi_heap_zalloc_aligned(heap, size, align),
                 || mi::mi_zalloc_aligned(size, align),
             )
         }
@@ -71,7 +75,8 @@ unsafe impl GlobalAlloc for Allocator {
         // mimalloc's functions already ignore an alignment of up to one word.
         unsafe {
             allocate(
-                |heap| mi::mi_heap_realloc_aligned(heap, block, size, align),
+                size,
+                move |heap| mi::mi_heap_realloc_aligned(heap, block, size, align),
                 || mi::mi_realloc_aligned(block, size, align),
             )
         }
@@ -86,9 +91,13 @@ unsafe impl GlobalAlloc for Allocator {
 
 /// Returns the calling thread's empty pages to the allocator.
 pub fn collect_free_pages() {
-    let heap = THREAD_HEAP.get();
     // SAFETY: any thread may call these functions at any time, and no heap is deleted.
-    unsafe { if heap.is_null() { mi::mi_collect(false) } else { mi::mi_heap_collect(heap, false) } }
+    unsafe {
+        match THREAD_ARENAS.get() {
+            Some(arenas) => arenas.created_heaps().for_each(|heap| mi::mi_heap_collect(heap, false)),
+            None => mi::mi_collect(false),
+        }
+    }
 }
 
 /// Returns pages that no thread owns to the operating system. The time taken grows with their number.

@@ -18,6 +18,8 @@ pub struct Node {
     /// Those of its cores that the process may use.
     pub cores: Vec<usize>,
     heap: Option<NodeHeap>,
+    /// The host has other nodes.
+    needs_heap: bool,
 }
 
 static NODES: LazyLock<Vec<Node>> = LazyLock::new(|| {
@@ -26,11 +28,16 @@ static NODES: LazyLock<Vec<Node>> = LazyLock::new(|| {
     let node = |&number: &usize| {
         let mut cores = read_list(&format!("node{number}/cpulist"));
         cores.retain(|core| allowed.contains(core));
-        let heap = (online.len() > 1 && !cores.is_empty()).then(|| create_heap(number)).flatten();
-        (!cores.is_empty()).then_some(Node { number, cores, heap })
+        let needs_heap = online.len() > 1;
+        let heap = (needs_heap && !cores.is_empty()).then(|| create_heap(number)).flatten();
+        (!cores.is_empty()).then_some(Node { number, cores, heap, needs_heap })
     };
     let nodes: Vec<Node> = online.iter().filter_map(node).collect();
-    if nodes.is_empty() { vec![Node { number: 0, cores: allowed.clone(), heap: None }] } else { nodes }
+    if nodes.is_empty() {
+        vec![Node { number: 0, cores: allowed.clone(), heap: None, needs_heap: false }]
+    } else {
+        nodes
+    }
 });
 
 /// Reads a list such as `0-3,8`. A missing file is an empty list.
@@ -67,6 +74,12 @@ impl Node {
         let _refused = super::affinity::set(&Resources::of_host().cores);
         result
     }
+}
+
+/// For each node, 1 if its shards have had to use the common heap, whose remote pages are not counted.
+pub fn heap_failures() -> Vec<(usize, u64)> {
+    let has_failed = |node: &Node| node.heap.as_ref().map_or(node.needs_heap, NodeHeap::has_overflowed);
+    NODES.iter().map(|node| (node.number, has_failed(node).into())).collect()
 }
 
 /// For each node, the resident bytes of its heap that are on other nodes. The figures may be 30 seconds old.

@@ -166,12 +166,7 @@ impl Collector for ShardCollector {
         }
         let profiles: Vec<_> = self.shards.iter().map(|shared| shared.report().profile).collect();
         profile::encode(&mut encoder, &profiles)?;
-        let help = "Memory of the shards on this NUMA node that lies on other nodes";
-        let mut metric = encoder.encode_descriptor("numa_remote_bytes", help, None, MetricType::Gauge)?;
-        for (node, bytes) in numa::remote_bytes() {
-            ConstGauge::new(bytes as i64)
-                .encode(metric.encode_family(&[("numa_node", node.to_string())])?)?;
-        }
+        encode_numa(&mut encoder)?;
         let gauges = [
             ("start_time_seconds", "Server start time as a Unix timestamp", self.started_unix_seconds),
             ("uptime_seconds", "Time since the server started", self.started.elapsed().as_secs_f64()),
@@ -192,6 +187,22 @@ impl Collector for ShardCollector {
         let labels = [("version", env!("CARGO_PKG_VERSION"))];
         ConstGauge::new(1i64).encode(metric.encode_family(&labels)?)
     }
+}
+
+fn encode_numa(encoder: &mut DescriptorEncoder<'_>) -> std::fmt::Result {
+    let remote = "Memory of the shards on this NUMA node that lies on other nodes";
+    let failed = "1 if the shards on this NUMA node have no heap of their own, or have outgrown it";
+    for (name, help, values) in [
+        ("numa_remote_bytes", remote, numa::remote_bytes()),
+        ("numa_heap_failed", failed, numa::heap_failures()),
+    ] {
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (node, value) in values {
+            ConstGauge::new(value as i64)
+                .encode(metric.encode_family(&[("numa_node", node.to_string())])?)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
