@@ -109,7 +109,7 @@ pub struct ForwardQueue {
     leader: Option<Leader>,
     window: Option<Window>,
     waiting: VecDeque<Waiting>,
-    /// How many requests at the front of `waiting` have come back from a leader.
+    /// How many requests at the front of `waiting` have come back from the last leader that got any.
     returned: usize,
     waiting_bytes: usize,
     /// When to ask the other nodes for the leader next.
@@ -127,8 +127,12 @@ impl ForwardQueue {
 
     /// Queues an encoded request that a leader did not execute, ahead of those that were never sent.
     pub fn push_returned(&mut self, request: Vec<u8>, turn: &Turn<'_>) {
-        self.waiting_bytes += request.len();
-        self.waiting.insert(self.returned, Waiting::new(request, turn));
+        self.insert_returned(Waiting::new(request, turn));
+    }
+
+    fn insert_returned(&mut self, waiting: Waiting) {
+        self.waiting_bytes += waiting.request.len();
+        self.waiting.insert(self.returned, waiting);
         self.returned += 1;
     }
 
@@ -141,7 +145,9 @@ impl ForwardQueue {
     }
 
     pub fn send(&mut self, leader: Leader, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
-        self.window.take_if(|window| window.leader.tenure != leader.tenure);
+        if self.window.as_ref().is_none_or(|window| window.leader.tenure != leader.tenure) {
+            self.close_window();
+        }
         let window = self.window.get_or_insert(Window::new(leader));
         if window.sent == window.confirmed {
             window.probe_at = turn.clock.now + POLL_NANOS;
@@ -159,8 +165,10 @@ impl ForwardQueue {
         }
     }
 
-    /// Call this when a request is served on this node. What an earlier leader returns then is too late.
+    /// Call this when a request goes to a new leader, which may be this node. What an earlier leader returns
+    /// then is too late, and what the new one returns is older than all requests that still wait.
     pub fn close_window(&mut self) {
+        self.returned = 0;
         self.window = None;
     }
 
@@ -297,5 +305,23 @@ impl ForwardQueue {
         if let Some(window) = &self.window {
             assert!(window.confirmed <= window.sent && window.probed <= window.sent, "{window:?}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_two_leaders_return_keeps_its_place() {
+        let mut queue = ForwardQueue::default();
+        for number in 0..3 {
+            queue.insert_returned(Waiting { deadline: 0, request: vec![number] });
+        }
+        let request = queue.pop().expect("three wait");
+        queue.close_window();
+        queue.insert_returned(Waiting { deadline: 0, request });
+        queue.check();
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.pop())), [[0], [1], [2]]);
     }
 }
