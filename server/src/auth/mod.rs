@@ -148,7 +148,7 @@ impl AuthService {
             Input::Login(checked) => self.login(*checked, now),
             Input::Left(at) => self.sessions.leave(at),
             Input::DelayedWill { at, is_waiting: true } => {
-                self.registry.outputs.extend(self.sessions.keep_for_will(at))
+                self.registry.outputs.extend(self.sessions.keep_for_will(at));
             }
             Input::DelayedWill { at, is_waiting: false } => self.sessions.end(at),
             Input::Seat { at, seat, is_login } => {

@@ -218,18 +218,23 @@ fn assert_restores_beside_clients(server: &Server, mqtt_address: &str, directory
 
 #[test]
 fn a_restore_replaces_the_empty_streams_of_clients_that_have_reconnected() {
-    assert_restores_on_one_server("restore all");
+    let directory = unpack("0.3.0/backup");
+    let server = start(directory.path(), &format!("{FLAGS} new {MQTT_FLAGS}"));
+    assert_restores_beside_clients(&server, &server.mqtt(), directory.path(), "restore all");
 }
 
 #[test]
-fn skipping_existing_streams_does_not_omit_jobs_and_sessions() {
-    assert_restores_on_one_server("restore all --skip-existing");
-}
-
-fn assert_restores_on_one_server(arguments: &str) {
+fn skipping_existing_streams_omits_no_jobs_and_deletes_no_sessions() {
     let directory = unpack("0.3.0/backup");
     let server = start(directory.path(), &format!("{FLAGS} new {MQTT_FLAGS}"));
-    assert_restores_beside_clients(&server, &server.mqtt(), directory.path(), arguments);
+    let mut worker = worker(&server, "A");
+    let mut device = Mqtt::connect(&server.mqtt(), device_login("unsaved", "A"));
+    device.listen("news", 1);
+    device.close(true);
+    assert_run(&server, directory.path(), "restore all --skip-existing", 0, "restored");
+    assert_tasks_resume(&mut worker, "A");
+    Mqtt::connect(&server.mqtt(), device_login("other", "A")).send(Message::new("news", "queued", 1));
+    assert_eq!(Mqtt::connect(&server.mqtt(), device_login("unsaved", "A")).payloads(1), ["queued"]);
 }
 
 #[test]
@@ -256,6 +261,13 @@ fn a_restore_replaces_new_messages_only_on_request() {
     let mut device = Mqtt::connect(&server.mqtt(), device_login("offline", "A"));
     device.send(Message::new("status", "online", 1).retained());
     assert_run(&server, directory, "restore all", 1, "$MQTT already exists");
+    assert_run(
+        &server,
+        directory,
+        "restore all --replace-existing --stream $MQTT --replicas 3",
+        1,
+        "replicas",
+    );
     device.listen("status", 1);
     assert_eq!(device.payloads(1), ["online"]);
     assert_run(&server, directory, "restore all --replace-existing", 0, "FLEET/$MQTT: messages");

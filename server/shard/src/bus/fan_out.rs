@@ -62,6 +62,16 @@ pub trait Deliverable {
         true
     }
 
+    /// Called when no local member has taken the message. See [`FanOut::start_search`].
+    fn search(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        group: (&MatchSet, &GroupMatch),
+        turn: &mut Turn<'_>,
+    ) -> Option<bool> {
+        fan_out.start_search(group, self.published()?, turn)
+    }
+
     /// Whether an ack group may retain the message although no member was chosen.
     fn may_be_kept(&self) -> bool {
         false
@@ -462,9 +472,7 @@ impl FanOut<'_> {
         message: &impl Deliverable,
         turn: &mut Turn<'_>,
     ) -> bool {
-        if let Some(published) = message.published()
-            && let Some(taken) = self.start_search((match_set, group), published, turn)
-        {
+        if let Some(taken) = message.search(self, (match_set, group), turn) {
             return taken;
         }
         let members = group.local.len();

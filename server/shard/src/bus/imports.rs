@@ -95,6 +95,7 @@ impl Bus {
             let header_options;
             if hop.is_request {
                 let asker = (publication.publisher.connection, hop.account);
+                let private_reply = self.sinks.private_reply_of(&there);
                 // A responder must not be paused for a system request that another account's reply subject
                 // causes.
                 taken |= hop.asker == publication.account
@@ -103,7 +104,7 @@ impl Bus {
                         self,
                         asker,
                         hop.subject.as_bytes(),
-                        reply,
+                        private_reply.as_deref().or(reply),
                         publication.parts().1,
                         turn,
                     );

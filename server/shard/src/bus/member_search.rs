@@ -5,8 +5,9 @@
 //! SERVER...`, with the servers that it has visited, and reaches no other subscriber.
 
 use super::Bus;
-use super::fan_out::FanOut;
+use super::fan_out::{Deliverable, FanOut};
 use super::links::choice::balancing_key;
+use super::links::inbound::Audience;
 use super::links::outbound::{Relay, Search};
 use crate::base::ids::{ShardId, ShardSet};
 use crate::base::random::stable_hash;
@@ -17,6 +18,8 @@ use crate::message::source::Source;
 use crate::message::{Message, Publication};
 use crate::metrics::Counter;
 use crate::router::{GroupMatch, MatchSet, PeerInterest, Target};
+use ringbolt_protocol::nats::link::split_delivery_reply;
+use ringbolt_streams::GROUPS;
 use std::collections::BTreeSet;
 
 const SEARCH: &str = "$RB.search ";
@@ -31,7 +34,7 @@ impl FanOut<'_> {
     /// Starts a search if a local member may not receive the message. Returns whether the message is on its
     /// way.
     #[cold]
-    pub(super) fn start_search(
+    pub fn start_search(
         &mut self,
         (match_set, group): (&MatchSet, &GroupMatch),
         message: &Message<'_>,
@@ -42,12 +45,14 @@ impl FanOut<'_> {
             let delivery = &mut self.sinks.delivery;
             !delivery.target_may_have(target, message) || self.foreign && delivery.is_native(target)
         };
-        if !has_others || message.publication.header_options.is_trace || !group.local.iter().any(is_denied) {
+        // A durable group chooses its members itself.
+        let may_move = !message.publication.header_options.is_trace && !message.subject.starts_with(GROUPS);
+        if !has_others || !may_move || !group.local.iter().any(is_denied) {
             return None;
         }
         let mut search = Search { group: &group.name, ..Search::default() };
         search.tried.insert(self.sinks.own);
-        Some(self.search(search, match_set, message, turn))
+        Some(self.search(search, match_set, (message, message), turn))
     }
 
     /// Forwards a private request as a search, which keeps its origin, if it may go on from that shard to ack
@@ -65,14 +70,15 @@ impl FanOut<'_> {
             return None;
         }
         let search = Search { group: &group.name, next: Some(shard), ..Search::default() };
-        Some(self.search(search, match_set, message, turn))
+        Some(self.search(search, match_set, (message, message), turn))
     }
 
-    fn search(
+    /// Members on this shard get `local`, and other shards and servers get `message`.
+    pub(super) fn search(
         &mut self,
         mut search: Search<'_>,
         match_set: &MatchSet,
-        message: &Message<'_>,
+        (local, message): (&impl Deliverable, &Message<'_>),
         turn: &mut Turn<'_>,
     ) -> bool {
         let bytes = message.publication.size(message.subject).copied_bytes(&self.sinks.limits);
@@ -92,7 +98,7 @@ impl FanOut<'_> {
                     return self.relay((shard, Some(search.group)), &relay, message, turn);
                 }
                 let choice = turn.random.below(group.local.len().max(1) as u32);
-                if let Some(taken) = self.local_member(group, choice, message, turn) {
+                if let Some(taken) = self.local_member(group, choice, local, turn) {
                     return taken;
                 }
                 search.tried.insert(shard);
@@ -165,6 +171,9 @@ impl Bus {
     }
 
     pub(super) fn continue_search(&mut self, search: Search<'_>, message: &Message<'_>, turn: &mut Turn<'_>) {
+        if message.publication.reply.and_then(split_delivery_reply).is_some() {
+            return self.deliver_to(Audience::Member(search), message, turn);
+        }
         let Some(namespace) = self.accounts.known_namespace(message.publication.account) else { return };
         let Some(subject) = namespace.subjects.resolve_relaxed(message.subject.as_bytes()) else { return };
         let (_, subject_hash, match_set) = namespace.match_set(subject);
@@ -172,6 +181,7 @@ impl Bus {
         let publication = &Publication { subject, ..*message.publication };
         let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
         let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign };
-        fan_out.search(search, match_set, &Message { publication, ..*message }, turn);
+        let message = &Message { publication, ..*message };
+        fan_out.search(search, match_set, (message, message), turn);
     }
 }

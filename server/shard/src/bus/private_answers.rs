@@ -4,6 +4,7 @@
 use super::Bus;
 use super::ack_results::without_result_headers;
 use super::fan_out::FanOut;
+use super::links::inbound::Audience;
 use super::links::outbound::Relay;
 use super::sinks::Sinks;
 use super::tracing::recording::Rewritten;
@@ -242,7 +243,7 @@ impl Bus {
             _ if is_late => {}
             Some(link) => self.return_on_link(&link, behind, answer, turn),
             None if publication.reply.and_then(split_delivery_reply).is_some() => {
-                self.deliver_to_client(connection, answer, turn);
+                self.deliver_to(Audience::Client(connection), answer, turn);
             }
             None => {
                 self.send_to_client(connection, subject, &Publication { reply: None, ..*publication }, turn);

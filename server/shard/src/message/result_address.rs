@@ -4,7 +4,6 @@
 //! shard knows them. That shard therefore refuses a result subject that the publisher may not write. For a
 //! reply subject, see [`super::origin`].
 
-pub use super::origin::Origin;
 use crate::base::ids::AccountId;
 use crate::base::reserved::{self, ACKNOWLEDGEMENTS, DEAD_LETTERS};
 use ringbolt_protocol::headers::{self, PUBLISHER, RESULT};
@@ -20,7 +19,7 @@ pub struct ResultAddress {
     pub correlation_id: u64,
     /// The job named the subject in a header, and so gets an outcome even if no member sends a result.
     pub is_named: bool,
-    /// The [`Origin`] that alone may receive the result.
+    /// The [origin](super::origin::Origin) that alone may receive the result.
     pub private_to: Option<Box<str>>,
 }
 

@@ -1,6 +1,7 @@
 //! A message that an ack group retains until it is acknowledged.
 
-use super::result_address::{Origin, ResultAddress, named_subject};
+use super::origin::Origin;
+use super::result_address::{ResultAddress, named_subject};
 use super::{HeaderOptions, Message, Payload, Publication};
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId};
 use crate::base::lanes::Lane;

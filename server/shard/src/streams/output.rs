@@ -6,11 +6,12 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::bus::fan_out::{Deliverable, FanOut};
 use crate::bus::sinks::Sinks;
 use crate::event::turn::Turn;
+use crate::message::mesh_batch::TEXT_BYTES_MAX;
 use crate::message::result_address::{NO_RESULT_HEADERS, has_result_headers};
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::router::{MatchSet, Target};
+use crate::router::{GroupMatch, MatchSet, Target};
 use bytes::Bytes;
 use ringbolt_protocol::command::{Flags, Priority};
 use ringbolt_protocol::headers::{self, ServerHeaders};
@@ -72,6 +73,20 @@ impl Deliverable for StreamMessage<'_> {
         }
         let message = Message { subject, publication: &publication };
         delivery.deliver_from_stream(target, &message, lane.is_some() || subject != to.subject, memory, turn)
+    }
+
+    fn search(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        group: (&MatchSet, &GroupMatch),
+        turn: &mut Turn<'_>,
+    ) -> Option<bool> {
+        let reply = self.output.reply_on_links().filter(|reply| reply.len() <= TEXT_BYTES_MAX)?;
+        let publication = &Publication {
+            reply: Some(&reply),
+            ..self.output.publication(self.account, &HeaderOptions::PLAIN)
+        };
+        fan_out.start_search(group, &Message { subject: self.output.to.subject, publication }, turn)
     }
 
     fn forward(

@@ -9,7 +9,7 @@ use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
 use crate::base::mqtt_protocol::{self, QUEUED, RETAINED};
 use crate::base::time::Time;
-use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention};
+use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention, StreamConfig};
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
 use serde_json::{Value, json};
@@ -24,8 +24,10 @@ const NO_PEERS: &str = "no suitable peers";
 /// How the description of error 10058 begins.
 const NAME_IN_USE: &str = "stream name already in use";
 
-/// The streams that exist as soon as a worker or a device has connected, besides those of durable groups.
-const IMPLICIT_STREAMS: [&str; 3] = ["TASKS", "DEAD_LETTERS", mqtt_protocol::STREAM];
+/// The streams that exist as soon as a worker has connected, besides those of durable groups.
+const IMPLICIT_STREAMS: [&str; 2] = ["TASKS", "DEAD_LETTERS"];
+/// The empty stream that shows whether the server can place another.
+const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
 /// How often a stream is deleted, if clients create it again before the restore does.
 const REPLACEMENTS_MAX: usize = 20;
 
@@ -71,7 +73,15 @@ pub fn restore(
     let selected = selection.select(all, stream_key)?;
     let mut sections = missing_streams(server, selected, options, observer)?;
     check_copiers(server, all, &sections)?;
-    if let Err(why) = create_and_fill(server, reader, &mut sections, options, observer) {
+    let replaced = check_replacements(server, &sections, options)?;
+    if let Err(mut why) = create_and_fill(server, reader, &mut sections, options, observer) {
+        for section in &replaced {
+            if api_request(server, INFO, section, &json!({}))
+                .is_ok_and(|info| info.is_null() || is_restoring(&info))
+            {
+                why += &format!("; the earlier {} has been deleted", section.label());
+            }
+        }
         return Err(match sections.iter().try_for_each(|section| discard(server, section)) {
             Ok(()) => format!("{why}; no stream was restored"),
             Err(_) => format!("{why}; run the restore again to finish it"),
@@ -214,6 +224,38 @@ fn check_copiers(server: &mut dyn Server, all: &[Section], sections: &[Section])
     Ok(())
 }
 
+/// Returns the streams whose messages the restore will discard. Fails if the server could not place one of
+/// them again.
+fn check_replacements(
+    server: &mut dyn Server,
+    sections: &[Section],
+    options: &RestoreOptions,
+) -> Result<Vec<Section>, String> {
+    let mut replaced = Vec::new();
+    for section in sections.iter().filter(|_| options.replaces_existing) {
+        if api_request(server, INFO, section, &json!({}))?.is_null() {
+            continue;
+        }
+        let mut config = StreamConfig::default();
+        TRIAL_STREAM.clone_into(&mut config.name);
+        config.storage = section.config.storage;
+        config.num_replicas = section.config.num_replicas;
+        config.placement.clone_from(&section.config.placement);
+        config.max_bytes = 1;
+        let mut trial = Section { name: config.name.clone(), config, ..section.clone() };
+        match create_with_options(server, &mut trial, options) {
+            Ok(()) => discard(server, &trial)?,
+            Err(why) if why.contains(NO_PEERS) || why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
+                return Err(why.replace(TRIAL_STREAM, &section.name));
+            }
+            // A limit on streams may leave no room for the trial.
+            Err(_) => {}
+        }
+        replaced.push(section.clone());
+    }
+    Ok(replaced)
+}
+
 /// Deletes a stream if its restore is unfinished.
 fn discard(server: &mut dyn Server, section: &Section) -> Result<(), String> {
     if is_restoring(&api_request(server, INFO, section, &json!({}))?) {
@@ -248,17 +290,21 @@ fn vacate(server: &mut dyn Server, section: &Section, options: &RestoreOptions) 
         return Ok(false);
     }
     let takes_publishes = !is_restoring(&info) && info["config"]["mirror"].is_null();
-    if takes_publishes && !options.replaces_existing {
-        // The stream must not acknowledge a message between the check and its deletion.
-        let mut closed = info["config"].clone();
-        closed["max_msg_size"] = 1.into();
-        api_request(server, UPDATE, section, &closed)?;
-        if !is_unused(server, section)? {
-            api_request(server, UPDATE, section, &info["config"])?;
-            return Err(already_exists(&section.label()));
-        }
+    if !takes_publishes || options.replaces_existing {
+        return api_request(server, DELETE, section, &json!({})).map(|_| true);
     }
-    api_request(server, DELETE, section, &json!({})).map(|_| true)
+    // Between the check and the deletion, the stream refuses every message of more than one byte.
+    let mut closed = info["config"].clone();
+    closed["max_msg_size"] = 1.into();
+    api_request(server, UPDATE, section, &closed)?;
+    let deleted = is_unused(server, section).and_then(|is_unused| match is_unused {
+        true => api_request(server, DELETE, section, &json!({})),
+        false => Err(already_exists(&section.label())),
+    });
+    if deleted.is_err() {
+        api_request(server, UPDATE, section, &info["config"])?;
+    }
+    deleted.map(|_| true)
 }
 
 /// Creates an empty stream with the marker, in place of any that has its name.

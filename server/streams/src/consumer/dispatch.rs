@@ -37,6 +37,8 @@ pub struct Outcome {
     pub is_failure: bool,
     /// Matches the storing stream's answers to this outcome.
     pub ticket: u64,
+    /// When a stream last listened to the subject, in monotonic nanoseconds.
+    pub stream_seen_at: Option<u64>,
     /// The memory that is counted for it.
     pub bytes: usize,
 }

@@ -23,6 +23,8 @@ pub const PAUSING_BYTES: usize = 8 << 20;
 /// Beyond this, the results of the jobs that were still in flight are dropped, and those jobs run again.
 const OUTCOME_BYTES_MAX: usize = 64 << 20;
 const RETRY_NANOS: u64 = 2 * SECOND;
+/// How long an outcome waits for a stream that has disappeared, as it does before a restore.
+const ABSENCE_NANOS_MAX: u64 = 600 * SECOND;
 
 /// The subject for a job's outcome, if it names one. The error explains why the subject is refused.
 pub(super) fn result_subject<'a>(job: Stored<'a>, turn: &Turn<'_>) -> Result<Option<&'a str>, String> {
@@ -127,11 +129,24 @@ impl Consumer {
         });
         turn.budget.charge(16 + turn.host.steps());
         if is_stored {
-            self.progress.reschedule(sequence, Next::Timer(retry_at));
-        } else {
-            publish(outcome, origin.account, turn);
-            self.complete(sequence, origin, turn);
+            outcome.stream_seen_at = Some(now);
+            return self.progress.reschedule(sequence, Next::Timer(retry_at));
         }
+        let Some(seen_at) = outcome.stream_seen_at else {
+            publish(outcome, origin.account, turn);
+            return self.complete(sequence, origin, turn);
+        };
+        let ticket = outcome.ticket;
+        let answer =
+            if now < seen_at + ABSENCE_NANOS_MAX { StoreAnswer::Unavailable } else { StoreAnswer::Refused };
+        self.progress.reschedule(sequence, Next::Timer(retry_at));
+        self.on_store_answer(
+            sequence,
+            ticket,
+            answer("its stream no longer exists".to_owned()),
+            origin,
+            turn,
+        );
     }
 
     pub(super) fn on_store_answer(

@@ -593,3 +593,27 @@ fn a_restarted_node_ignores_the_answers_to_its_previous_run() {
         assert_eq!(site.one(member).body, "job");
     }
 }
+
+#[test]
+fn a_waiting_outcome_outlasts_the_absence_of_its_stream_or_becomes_a_dead_letter() {
+    let mut site = Site::new(World::new(0), 1, 2);
+    let full = json!({ "max_msgs": 1, "discard": "new" });
+    site.create_results(full.clone());
+    site.call((0, "A"), "results.0", "");
+    let member = site.join("max=1");
+    for returns in [true, false] {
+        site.submit("Ringbolt-Result: results.1", "job");
+        let job = site.one(member);
+        site.answer(member, &job, "result");
+        site.api("STREAM.DELETE.R", &json!({}));
+        site.run(60 * SECOND);
+        assert_eq!(site.stored("GROUP_w"), 1);
+        if returns {
+            site.create_results(full.clone());
+            site.run(3 * SECOND);
+            assert_eq!([site.stored("R"), site.stored("GROUP_w")], [1, 0]);
+        }
+    }
+    site.run(600 * SECOND);
+    assert_eq!([site.stored("DEAD_LETTERS"), site.stored("GROUP_w")], [1, 0]);
+}

@@ -1,6 +1,6 @@
 //! Messages from links that need more than a regular publish: stream deliveries, and relays between shards.
 
-use super::outbound::Relay;
+use super::outbound::{Relay, Search};
 use crate::accounts::imports::Hop;
 use crate::base::ids::{ConnectionId, ShardId};
 use crate::budget::steps::steps_of;
@@ -15,8 +15,8 @@ use crate::message::origin::Requester;
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
-use crate::router::Target;
 use crate::router::subjects::SubjectId;
+use crate::router::{GroupMatch, MatchSet, Target};
 use ringbolt_protocol::command::{Flags, Priority};
 use ringbolt_protocol::native::streams::StreamAnswer;
 use ringbolt_protocol::nats::link::split_delivery_reply;
@@ -32,12 +32,14 @@ struct StreamDelivery<'a> {
 
 /// The receivers of a delivery.
 #[derive(Clone, Copy)]
-enum Audience<'a> {
+pub enum Audience<'a> {
     Everyone,
     /// Another shard has chosen them.
     Routed(Routing<'a>),
     /// The plain subscriptions of one client of this shard.
     Client(ConnectionId),
+    /// A permitted member of a queue group.
+    Member(Search<'a>),
 }
 
 /// Encodes a delivery for a native inbox. Its position in the stream is read from the ack subject.
@@ -93,6 +95,15 @@ impl Deliverable for StreamDelivery<'_> {
             && delivery.deliver_from_stream(target, shown, true, memory, turn)
     }
 
+    fn search(
+        &self,
+        fan_out: &mut FanOut<'_>,
+        group: (&MatchSet, &GroupMatch),
+        turn: &mut Turn<'_>,
+    ) -> Option<bool> {
+        fan_out.start_search(group, &self.routed, turn)
+    }
+
     fn forward(
         &self,
         fan_out: &mut FanOut<'_>,
@@ -132,20 +143,14 @@ impl Bus {
         }
     }
 
-    /// Like [`Bus::publish_delivery`], for one client of this shard.
-    pub(in crate::bus) fn deliver_to_client(
+    /// Like [`Bus::publish_delivery`], for some of the receivers in one account.
+    pub(in crate::bus) fn deliver_to(
         &mut self,
-        client: ConnectionId,
+        audience: Audience<'_>,
         delivery: &Message<'_>,
         turn: &mut Turn<'_>,
     ) {
-        self.route_delivery(
-            delivery.subject,
-            delivery.publication,
-            Source::LOCAL,
-            Audience::Client(client),
-            turn,
-        );
+        self.route_delivery(delivery.subject, delivery.publication, Source::LOCAL, audience, turn);
     }
 
     fn route_delivery(
@@ -193,6 +198,10 @@ impl Bus {
         let way = if let Audience::Routed(way) = audience { Some(way) } else { None };
         let hops = way.map_or(0, |way| way.hops);
         let fan_out = &mut FanOut { sinks: &mut self.sinks, subject_hash, hops, foreign: false };
+        if let Audience::Member(search) = audience {
+            fan_out.search(search, match_set, (message, &message.routed), turn);
+            return;
+        }
         if let Audience::Client(client) = audience {
             turn.charge(match_set.plain.len() / 16);
             let targets = match_set.plain.iter().filter(|target| target.slot == client.slot);

@@ -4,7 +4,7 @@ mod announce;
 mod channels;
 pub mod choice;
 mod gateway_replies;
-mod inbound;
+pub mod inbound;
 mod jetstream;
 mod jobs;
 mod notes;

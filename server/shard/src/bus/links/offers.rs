@@ -17,7 +17,7 @@ use crate::cluster::notes::Note;
 use crate::collections::slot_map::Key;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::{MeshPublish, OfferAnswer, Recipient, Routing};
-use crate::message::result_address::Origin;
+use crate::message::origin::Origin;
 use crate::message::retained::{Cause, TaskId};
 use crate::message::source::Source;
 use crate::message::{Message, Publication};

@@ -122,6 +122,10 @@ impl MqttClient {
             is_new && filter.group.is_some() && self.members.len() + joined.count() >= MEMBERSHIPS_MAX,
         )?;
         TOO_MANY.when(self.replays.all.len() + 2 * granted.len() >= 2 * FILTERS_MAX)?;
+        let is_weakened = self.borrowed(&filter, turn).is_some_and(|own| options.qos < own.options.qos);
+        if is_weakened || !self.may_subscribe(&filter.pattern, filter.group.as_deref(), turn) {
+            return Err(self.deny_filter(&filter, bus, turn));
+        }
         self.install(&filter, options, bus, turn)?;
         let wants_retained =
             handling == RetainHandling::Always || handling == RetainHandling::IfNew && is_new;
@@ -137,11 +141,21 @@ impl MqttClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Reason {
+        if self.borrowed(&filter, turn).is_some() {
+            return self.deny_filter(&filter, bus, turn).reason;
+        }
         if !self.uninstall(&filter, bus, turn) {
             return Reason::NO_SUBSCRIPTION;
         }
         removed.push((filter, SubscriptionOptions::default(), false));
         Reason::SUCCESS
+    }
+
+    fn deny_filter(&mut self, filter: &Filter, bus: &mut Bus, turn: &mut Turn<'_>) -> Violation {
+        let group = filter.group.as_deref().map(str::as_bytes);
+        let sid = MqttClient::sid(filter, 0, bus);
+        self.sender.deny_subscription(filter.pattern.as_bytes(), group, sid.as_bytes(), bus, turn);
+        DENIED
     }
 
     /// The id of the bus subscription for one of a filter's patterns.
@@ -184,18 +198,11 @@ impl MqttClient {
             let rules = self.sender.filter_of(pattern);
             // A stored message that one member may not have would be lost to all.
             let is_partial = rules.is_some() && live.is_stored && group.is_some();
-            if is_partial || !self.may_subscribe(text, group, turn) {
+            if is_partial || !self.sender.may_subscribe(text, group, turn) {
                 if index > 0 {
                     continue;
                 }
-                self.sender.deny_subscription(
-                    text.as_bytes(),
-                    group.map(str::as_bytes),
-                    sid.as_bytes(),
-                    bus,
-                    turn,
-                );
-                return Err(DENIED);
+                return Err(self.deny_filter(filter, bus, turn));
             }
             let receiver =
                 bus.sinks.delivery.receivers.get(id).filter(|receiver| receiver.open).ok_or(TOO_MANY)?;
@@ -235,10 +242,11 @@ impl MqttClient {
     /// Applies a change to the session, the groups and the replays.
     fn commit(&mut self, change: &Change, bus: &mut Bus, turn: &mut Turn<'_>) {
         for &(ref filter, options, replays) in &change.granted {
+            let subscriber = self.borrowed(filter, turn).map_or(self.subscriber, |own| own.subscriber);
             if let Some(session) = &mut self.session {
                 turn.charge(session.record.subscriptions.len() / 8);
                 if change.is_subscribe {
-                    session.subscribe(filter, options, self.subscriber);
+                    session.subscribe(filter, options, subscriber);
                 } else {
                     session.unsubscribe(filter);
                 }

@@ -55,7 +55,16 @@ impl MqttClient {
         }
     }
 
-    /// Unlike a NATS client, an MQTT client needs an allow rule that covers the whole pattern.
+    /// Another user's subscription to this filter, if it collects messages that this user may not receive.
+    pub(super) fn borrowed(&self, filter: &Filter, turn: &mut Turn<'_>) -> Option<&StoredSubscription> {
+        let all = &self.session.as_ref().filter(|session| session.is_borrowed)?.record.subscriptions;
+        turn.charge(all.len() / 8);
+        let subscription = all.iter().find(|own| own.until.is_none() && own.filter == *filter)?;
+        (!subscription.belongs_to(self.subscriber) && !self.may_receive_all(filter, turn))
+            .then_some(subscription)
+    }
+
+    /// Unlike that of a NATS client, a new subscription needs an allow rule that covers the whole pattern.
     pub(super) fn may_subscribe(&self, pattern: &str, group: Option<&str>, turn: &mut Turn<'_>) -> bool {
         let Some(permissions) = self.sender.principal.permissions() else { return true };
         turn.charge(steps_of_rules(permissions.subscribe.count(), pattern.len()));

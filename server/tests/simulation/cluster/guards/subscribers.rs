@@ -6,6 +6,7 @@ use crate::simulation::cluster::world::{SECOND, World, denying, publish};
 use ringbolt_server::sim::mqtt_client::Message;
 use ringbolt_shard::auth::{Permissions, Rules};
 use ringbolt_shard::metrics::Counter;
+use serde_json::json;
 
 fn add_denied_user(world: &mut World) {
     add_user(world, "denied", A, Permissions { subscribe: denying("j.hidden"), ..Permissions::default() });
@@ -54,6 +55,27 @@ fn a_permitted_member_gets_all_messages_that_other_members_are_denied() {
                 site.close(client);
             }
         }
+    }
+}
+
+#[test]
+fn a_permitted_member_gets_all_deliveries_of_a_push_consumer() {
+    for mut site in Site::each(&Hop::ALL, add_denied_user) {
+        site.create_stream("A", "S", json!({ "subjects": ["s"] }));
+        let config = json!({
+            "durable_name": "C", "deliver_subject": "j.hidden", "deliver_group": "q", "ack_policy": "none",
+        });
+        let consumer = json!({ "stream_name": "S", "config": config });
+        site.call((FAR, "A"), "$JS.API.CONSUMER.CREATE.S.C", &consumer.to_string());
+        let ends = [site.near, FAR];
+        let denied = ends.map(|host| site.client(host, "denied", "SUB j.* q 1\r\n"));
+        for host in ends {
+            let permitted = site.client(host, "A", "SUB j.hidden q 1\r\n");
+            site.client(FAR, "A", &publish("s", "", "").repeat(20));
+            assert!(site.exactly(20, permitted).iter().all(|message| message.subject == "s"));
+            site.close(permitted);
+        }
+        assert_eq!(denied.map(|client| site.messages(client).len()), [0, 0]);
     }
 }
 

@@ -198,6 +198,49 @@ fn a_user_who_resumes_the_session_of_another_leaves_it_the_denied_subscriptions_
 }
 
 #[test]
+fn a_user_who_subscribes_again_in_the_session_of_another_does_not_take_its_subscription() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, with_users) {
+        let world = &mut world;
+        let mut owner = Device::connect(world, v5("d").persistent(600).as_user("A", "p"));
+        owner.listen(world, "t/+", 1);
+        owner.leave(world);
+        let mut other = Device::connect(world, v5("d").persistent(600).as_user("limited", "p"));
+        let reasons = [1, 0].map(|qos| other.listen(world, "t/+", qos));
+        other.unsubscribe("t/+");
+        let answer = other.answer(world);
+        Device::connect(world, v5("").as_user("A", "p")).send(world, Message::new("t/secret", "kept", 1));
+        other.expect(world, "");
+        other.leave(world);
+        assert!(owner.resume(world));
+        owner.expect(world, "kept");
+        assert_eq!((reasons, answer), ([1, 0x87], Heard::UnsubAck(vec![0x87])));
+    }
+}
+
+#[test]
+fn a_stored_subscription_that_exceeds_the_allow_list_keeps_its_allowed_topics() {
+    let allowing = |pattern| {
+        users(&[(
+            "narrow",
+            Rules { allow: Some(Rule::parse(pattern).into_iter().collect()), deny: Vec::new() },
+        )])
+    };
+    for (site, mut world) in Site::worlds(&[Site::Single], 1, |world| world.access = allowing("a.>")) {
+        let world = &mut world;
+        let mut device = Device::connect(world, v5("d").persistent(600).as_user("narrow", "p"));
+        device.listen(world, "a/#", 1);
+        device.leave(world);
+        reload(site, allowing("a.*"), world);
+        assert!(device.resume(world));
+        let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
+        for (topic, qos) in [("a/x/y", 0), ("a/x/y", 1), ("a/x", 1)] {
+            publisher.send(world, Message::new(topic, topic, qos));
+        }
+        device.expect(world, "a/x");
+    }
+}
+
+#[test]
 fn denied_messages_fill_the_window_of_a_session_only_if_they_wait_for_another_user() {
     let secret = || denying("t.secret");
     let prepare = |world: &mut World| {
