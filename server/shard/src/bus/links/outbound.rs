@@ -165,13 +165,11 @@ impl FanOut<'_> {
         let (mut line, bytes) =
             (std::mem::take(&mut self.sinks.links.line), message.publication.payload.bytes().len());
         line.clear();
-        let is_private = message.publication.header_options.requester.is_private() && link.shares_guards;
-        let with_origin = is_private.then(|| self.queues_with_origin(queues, message.publication));
-        let head = &Head { queues: with_origin.as_deref().unwrap_or(queues), ..self.head(link, message) };
-        if head.reply.is_empty() || !link.gateway.is_in_supercluster {
+        let head = &Head { queues, ..self.head(link, message) };
+        if head.reply.is_empty() {
             encode::message_line(&mut line, link.framing, head, bytes);
         } else {
-            self.line_in_supercluster(&mut line, link, (head, message), turn);
+            self.request_line(&mut line, link, (head, message), turn);
         }
         // An ack group turns an expired message into a dead letter, so it must arrive.
         let deadline = message.publication.header_options.deadline.filter(|_| queues.is_empty());
@@ -187,6 +185,26 @@ impl FanOut<'_> {
         let taken = fits && self.send_frames(link.id.shard, &frames, message, turn);
         self.sinks.links.line = line;
         taken
+    }
+
+    /// Writes the line of a request, with its origin if it is private.
+    #[inline(never)]
+    fn request_line(
+        &self,
+        line: &mut Vec<u8>,
+        link: &Link,
+        (head, message): (&Head<'_>, &Message<'_>),
+        turn: &Turn<'_>,
+    ) {
+        let publication = message.publication;
+        let is_private = publication.header_options.requester.is_private() && link.shares_guards;
+        let with_origin = is_private.then(|| self.queues_with_origin(head.queues, publication));
+        let head = &Head { queues: with_origin.as_deref().unwrap_or(head.queues), ..*head };
+        if link.gateway.is_in_supercluster {
+            self.line_in_supercluster(line, link, (head, message), turn);
+        } else {
+            encode::message_line(line, link.framing, head, publication.payload.bytes().len());
+        }
     }
 
     #[inline(never)]

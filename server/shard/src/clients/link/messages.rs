@@ -103,11 +103,10 @@ impl LinkClient {
         turn: &mut Turn<'_>,
     ) -> usize {
         let origin = if link.is_route() { head.origin } else { link.origin.as_bytes() };
-        let (queues, behind) = split_queues(head.queues);
         let source = &Source {
             link: Some(link).filter(|_| sender != Sender::ThisServer),
             origin,
-            queues,
+            queues: head.queues,
             serves_all_groups: sender == Sender::WithoutChoice,
             is_returned: sender == Sender::ThisServer,
             reply_prefix,
@@ -128,10 +127,9 @@ impl LinkClient {
         };
         if head.header_bytes > 0
             || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
-            || !behind.is_empty()
-            || is_denied_reply(link, head.reply)
+            || reply.is_some() && is_private_request(link, head)
         {
-            publish_unusual((link, behind), head, publication, bus, turn);
+            publish_unusual(link, head, publication, bus, turn);
             return 0;
         }
         bus.publish(publication, turn);
@@ -292,6 +290,11 @@ fn is_denied_reply(link: &Link, reply: &[u8]) -> bool {
     !link.is_trusted && !reply.is_empty() && !str::from_utf8(reply).is_ok_and(|reply| link.may_receive(reply))
 }
 
+#[inline(never)]
+fn is_private_request(link: &Link, head: &Head<'_>) -> bool {
+    !split_queues(head.queues).1.is_empty() || is_denied_reply(link, head.reply)
+}
+
 /// Who may receive the answer to a message. A job that has been in an ack group has its origin in a header.
 /// An origin only narrows the receivers, so that of any peer counts.
 fn requester_of<'a>((link, behind): (&Link, &'a str), reply: &[u8], block: &'a [u8]) -> Requester<'a> {
@@ -326,7 +329,7 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
 /// Handles headers, private requests, reserved frames, stream deliveries and requests to the server.
 #[inline(never)]
 fn publish_unusual(
-    (link, behind): (&Link, &str),
+    link: &Link,
     head: &Head<'_>,
     publication: &Publication<'_>,
     bus: &mut Bus,
@@ -338,9 +341,11 @@ fn publish_unusual(
         true => SanitizedMessage::trusted(whole, header_bytes),
         false => SanitizedMessage::new(whole, header_bytes),
     };
+    let (queues, behind) = split_queues(head.queues);
+    let source = Source { queues, ..*publication.source() };
     // The publisher's server has found a subscriber, so the message is not unroutable.
     let options = HeaderOptions {
-        source: publication.header_options.source,
+        source: Some(&source),
         dead_letter_if_unroutable: false,
         ..message.header_options(bus.identity.unix_epoch_nanos)
     };
