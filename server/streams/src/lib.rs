@@ -54,7 +54,7 @@ pub use base::node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, Node
 pub use base::settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use base::time::{Clock, Time, parse_duration};
 #[doc(hidden)]
-pub use base::{balance, breaker, group_protocol, mqtt_protocol, time::duration_text};
+pub use base::{balance, breaker, group_protocol, mqtt_protocol, task_protocol, time::duration_text};
 #[doc(hidden)]
 pub use config::group_options::{GroupOptions, OrderedBy};
 pub use config::native::NativeBody;

@@ -174,7 +174,7 @@ impl ShardHost<'_, '_> {
                 }
             }
             MemberNotice::Breaker(state) => self.publish_breaker_change(number, &state),
-            MemberNotice::RollCall | MemberNotice::Dismissed => {}
+            MemberNotice::RollCall | MemberNotice::Dismissed | MemberNotice::Stop { .. } => {}
         }
     }
 

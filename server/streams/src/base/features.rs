@@ -25,8 +25,12 @@ impl Features {
     pub const NODE_HEALTH: Features = Features(1 << 5);
     /// The reply subject of a forwarded request may include the only client that may receive the answer.
     pub const PRIVATE_REPLIES: Features = Features(1 << 6);
+    /// Servers answer the requests of tasks, and logs may hold `Command::TaskRecords` and `Command::TaskJob`.
+    pub const TASKS: Features = Features(1 << 7);
+    /// The index pages of a stream of task records may hold the names of its subjects.
+    pub const TASK_PAGES: Features = Features(1 << 8);
 
-    const NAMES: [(Features, &str); 7] = [
+    const NAMES: [(Features, &str); 9] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -34,6 +38,8 @@ impl Features {
         (Features::KEY_ORDER, "key_order"),
         (Features::NODE_HEALTH, "node_health"),
         (Features::PRIVATE_REPLIES, "private_replies"),
+        (Features::TASKS, "tasks"),
+        (Features::TASK_PAGES, "task_pages"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

@@ -46,6 +46,8 @@ pub enum GroupRequest {
         ticket: u64,
         answer: StoreAnswer,
     },
+    /// The report of a member with the option `task`, and its name. Needs `Features::TASKS`.
+    Worker(MemberReport, String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -93,6 +95,9 @@ pub enum MemberNotice {
     Dismissed,
     /// The new state of the member's circuit breaker.
     Breaker(String),
+    /// A member with the option `task` should stop working on this delivery. `reason` is the value of the
+    /// header `Task-Stop`.
+    Stop { sequence: u64, deliveries: u64, reason: String },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

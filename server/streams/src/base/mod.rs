@@ -20,6 +20,7 @@ pub mod mqtt_protocol;
 pub mod node;
 pub mod scheduler;
 pub mod settings;
+pub mod task_protocol;
 pub mod time;
 pub mod transform;
 pub mod varint;

@@ -9,3 +9,4 @@ pub mod positions;
 pub mod shared;
 pub mod source;
 pub mod stream;
+mod tasks;

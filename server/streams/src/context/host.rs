@@ -208,6 +208,17 @@ pub trait Host {
     #[doc(hidden)]
     fn publish_outcome(&mut self, _to: Address<'_>, _outcome: Outgoing<'_>) {}
 
+    /// Requests the queue of a capability, because tasks wait and its stream or consumer seems to be missing.
+    /// The call is repeated every few seconds while that lasts.
+    #[doc(hidden)]
+    fn prepare_task_queue(&mut self, _account: &str, _capability: &str) {}
+
+    /// Whether gateways are configured, so that a job of version 0.3.0 may be in another cluster's queue.
+    #[doc(hidden)]
+    fn has_other_clusters(&self) -> bool {
+        false
+    }
+
     /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
     fn lane_shares(&self) -> [u16; 5] {
         [0; 5]

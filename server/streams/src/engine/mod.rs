@@ -23,6 +23,7 @@ mod replica_details;
 mod replica_reports;
 mod shard_messages;
 mod state;
+mod tasks;
 mod transfers;
 mod usage;
 mod wildcards;

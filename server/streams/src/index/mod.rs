@@ -14,6 +14,7 @@ pub mod duplicates;
 mod erasure;
 pub mod messages;
 pub mod occurrences;
+mod open_tasks;
 pub mod page;
 pub mod pager;
 mod paging;

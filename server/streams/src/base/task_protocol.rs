@@ -1,0 +1,101 @@
+//! The subjects, headers and names of tasks. `docs/reference/tasks.md` describes the protocol.
+
+use serde_json::json;
+
+use crate::base::error::Error;
+
+/// The stream of an account's task records.
+pub const STREAM: &str = "TASKS";
+/// The prefix of requests, before the verb and the capability.
+pub const REQUESTS: &str = "$TASKAPI.";
+/// The prefix of records, before the task's id and the kind of record.
+pub const RECORDS: &str = "$TASK.state.";
+/// The prefix of a queue's subject, before its capability.
+pub const JOBS: &str = "$TASK.job.";
+/// The prefix of the name of a queue's stream.
+pub const QUEUES: &str = "GROUP_task-";
+
+/// The keys of a queue's options in the metadata of its consumer: a range such as `1s..5m`, and a duration.
+pub const BACKOFF_KEY: &str = "ringbolt.task_backoff";
+pub const TIMEOUT_KEY: &str = "ringbolt.task_timeout";
+
+pub const ID: &str = "Task-Id";
+pub const KEY: &str = "Task-Key";
+pub const CAPABILITY: &str = "Task-Capability";
+pub const DEADLINE: &str = "Task-Deadline";
+pub const TIMEOUT: &str = "Task-Timeout";
+pub const LEASE: &str = "Task-Lease";
+pub const ATTEMPT: &str = "Task-Attempt";
+pub const WORKER: &str = "Task-Worker";
+pub const CANCELED: &str = "Task-Canceled";
+pub const GENERATION: &str = "Task-Generation";
+pub const STATE: &str = "Task-State";
+pub const EXISTED: &str = "Task-Existed";
+pub const WAIT: &str = "Task-Wait";
+pub const LIMIT: &str = "Task-Limit";
+pub const CURSOR: &str = "Task-Cursor";
+pub const ERROR_DETAIL: &str = "Task-Error-Detail";
+pub const STOP: &str = "Task-Stop";
+pub const DELIVERY: &str = "Task-Delivery";
+/// A random number that ties a job to one submission of its id. Clients of version 0.3.0 write none.
+pub const TICKET: &str = "Task-Ticket";
+/// Only the server may send this header with `retry`, to replay a dead letter. The payload is then a job: a
+/// header block of the length in this header, and the input. That job stands in for a missing input, and is
+/// submitted if the task has no records any more.
+pub const RETRY_INPUT: &str = "Task-Input-Headers";
+
+/// The longest id or key, in its percent-encoded form.
+pub const TOKEN_BYTES_MAX: usize = 200;
+const CAPABILITY_BYTES_MAX: usize = 47;
+const CAPABILITY_WORDS_MAX: usize = 8;
+
+fn is_word_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'
+}
+
+pub fn is_capability(text: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(is_word_byte);
+    text.len() <= CAPABILITY_BYTES_MAX
+        && text.split('.').all(is_word)
+        && text.split('.').count() <= CAPABILITY_WORDS_MAX
+}
+
+/// Whether the text is an id or a key in the one form that clients may send.
+pub fn is_token(token: &str) -> bool {
+    const ESCAPED: &percent_encoding::AsciiSet =
+        &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    let is_canonical = || {
+        let text = decode(token.as_bytes());
+        !text.contains(char::is_control)
+            && percent_encoding::utf8_percent_encode(&text, ESCAPED).to_string() == token
+    };
+    (1..=TOKEN_BYTES_MAX).contains(&token.len()) && (token.bytes().all(is_word_byte) || is_canonical())
+}
+
+/// Reverses percent-encoding.
+pub fn decode(encoded: &[u8]) -> String {
+    percent_encoding::percent_decode(encoded).decode_utf8_lossy().into_owned()
+}
+
+/// The name of the stream of a capability's queue.
+pub fn queue_stream(capability: &str) -> String {
+    format!("{QUEUES}{}", capability.replace('.', "~"))
+}
+
+/// Splits the subject of a record into the task's id and the kind of record, such as `working.1`.
+pub fn split_record(subject: &str) -> Option<(&str, &str)> {
+    subject.strip_prefix(RECORDS)?.split_once('.')
+}
+
+pub fn record_subject(id: &str, kind: &str) -> String {
+    [RECORDS, id, ".", kind].concat()
+}
+
+/// The answer to a refused request, and the length of its header block. `err_code` is JetStream's, or 0.
+pub fn refusal(status: u16, err_code: u16, description: &str) -> (Vec<u8>, usize) {
+    let code = if err_code == 0 { status } else { Error::new(err_code, "").code };
+    let line: String = description.chars().filter(|letter| matches!(letter, ' '..='~')).take(200).collect();
+    let block = format!("NATS/1.0 {status} {line}\r\n\r\n");
+    let body = json!({ "error": { "code": code, "err_code": err_code, "description": description } });
+    (format!("{block}{body}").into_bytes(), block.len())
+}
