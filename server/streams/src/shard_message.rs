@@ -1,5 +1,9 @@
 //! Messages between the stream engines of different shards.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use crate::api::requests::Call;
 use crate::api::restore::Marker;
 use crate::base::error::Result;
@@ -7,6 +11,7 @@ use crate::base::frame;
 use crate::base::health::Problems;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
+use crate::base::task_relay::Relay;
 use crate::config::metadata_records::StreamRecord;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
@@ -15,8 +20,6 @@ use crate::context::network::View;
 use crate::context::tiers::{StoredByTier, TIERS, Tier};
 use crate::context::turn::Turn;
 use crate::machine::command::Position;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The summary of a stream that every shard keeps in its directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -47,9 +50,17 @@ pub struct Listing {
     pub(crate) config_bytes: usize,
     /// The id of the `STREAM.RESTORE` that is filling the stream.
     pub(crate) restore: Option<String>,
+    /// The stream holds the task records of its own cluster only.
+    pub(crate) stays_in_cluster: bool,
 }
 
 impl Listing {
+    /// The key and value in the metadata of a stream of task records that other clusters are not told of.
+    #[doc(hidden)]
+    pub const SCOPE_KEY: &str = "ringbolt.task_scope";
+    #[doc(hidden)]
+    pub const CLUSTER_SCOPE: &str = "cluster";
+
     pub(crate) fn new(id: StreamId, account: &str, config: &StreamConfig) -> Listing {
         let pattern_of = |origin: &Source| {
             if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
@@ -76,6 +87,11 @@ impl Listing {
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
             tier: Tier::of(config.num_replicas),
             restore: Marker::of(config).map(|marker| marker.id),
+            stays_in_cluster: config.holds_tasks()
+                && config
+                    .metadata
+                    .get(Listing::SCOPE_KEY)
+                    .is_some_and(|scope| scope == Listing::CLUSTER_SCOPE),
             config_bytes: config.to_json().to_string().len(),
         }
     }
@@ -105,6 +121,8 @@ pub struct Footprint {
     pub pending: usize,
     /// Freed by eviction.
     pub cached: usize,
+    /// The number of jobs of tasks, for which the disk must keep space.
+    pub task_jobs: u64,
 }
 
 impl Footprint {
@@ -112,7 +130,7 @@ impl Footprint {
         self.retained + self.pending + self.cached
     }
 
-    /// The sum of the absolute differences of the three amounts.
+    /// The sum of the absolute differences of the three amounts of memory.
     pub fn distance(self, other: Footprint) -> usize {
         self.retained.abs_diff(other.retained)
             + self.pending.abs_diff(other.pending)
@@ -238,6 +256,8 @@ pub enum ShardMessage {
     Fetched(StreamId, u64, Result<Fetched>),
     Cluster(ClusterMessage),
     Inboxes(Inboxes),
+    /// For the records or a queue of tasks on the receiving shard.
+    Relay(StreamId, Relay),
 }
 
 /// The messages between shards that exist only in a cluster.

@@ -1,11 +1,14 @@
 //! Parses the subjects under `$JS` into a kind of request, a stream name and the remaining tokens.
 
+use std::ops::RangeInclusive;
+
+use ringbolt_protocol::decimal;
+use serde::{Deserialize, Serialize};
+
 use super::{backup, restore, unserved};
 use crate::base::delivery::Delivery;
 use crate::base::group_protocol::GROUP_REQUESTS;
-use ringbolt_protocol::decimal;
-use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
+use crate::base::task_protocol;
 
 /// The operation of an API call. [`ENDPOINTS`] lists the subjects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -95,6 +98,8 @@ pub enum RequestKind {
     Transfer,
     /// A shard's request to a durable group.
     Group,
+    /// A request of tasks. `rest` is its verb and its capability.
+    Task,
     /// A call that goes through the catalogue, with the type of its JSON response.
     Call(Verb, &'static str),
 }
@@ -113,9 +118,9 @@ pub struct Target<'a> {
 }
 
 /// Whether a message on this subject is a request for the streams: an API call, an acknowledgement, a flow
-/// control reply or part of a snapshot transfer.
+/// control reply, part of a snapshot transfer, or a request of tasks.
 pub fn is_request(subject: &[u8]) -> bool {
-    [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC.", b"$JS.SNAPSHOT."]
+    [&b"$JS.ACK."[..], b"$JS.API.", b"$JS.FC.", b"$JS.SNAPSHOT.", task_protocol::REQUESTS.as_bytes()]
         .iter()
         .any(|prefix| subject.starts_with(prefix))
 }
@@ -181,6 +186,9 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         if let Some(names) = subject.strip_prefix(prefix) {
             return target(kind, names);
         }
+    }
+    if let Some(rest) = subject.strip_prefix(task_protocol::REQUESTS) {
+        return Some(Target { kind: RequestKind::Task, stream: task_protocol::STREAM, rest });
     }
     // An import of the API under a prefix also receives the prefixed subjects of buckets, which are not API
     // calls.

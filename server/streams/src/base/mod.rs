@@ -21,6 +21,7 @@ pub mod node;
 pub mod scheduler;
 pub mod settings;
 pub mod task_protocol;
+pub mod task_relay;
 pub mod time;
 pub mod transform;
 pub mod varint;

@@ -15,6 +15,13 @@ pub const JOBS: &str = "$TASK.job.";
 /// The prefix of the name of a queue's stream.
 pub const QUEUES: &str = "GROUP_task-";
 
+/// The kinds of records. Those that end with a dot are series, whose records are numbered from 1.
+pub const SUBMITTED: &str = "submitted";
+pub const INPUT: &str = "input";
+pub const RUNS: &str = "working.";
+pub const ERRORS: &str = "error.";
+pub const FINAL: &str = "final";
+
 /// The keys of a queue's options in the metadata of its consumer: a range such as `1s..5m`, and a duration.
 pub const BACKOFF_KEY: &str = "ringbolt.task_backoff";
 pub const TIMEOUT_KEY: &str = "ringbolt.task_timeout";
@@ -98,4 +105,13 @@ pub fn refusal(status: u16, err_code: u16, description: &str) -> (Vec<u8>, usize
     let block = format!("NATS/1.0 {status} {line}\r\n\r\n");
     let body = json!({ "error": { "code": code, "err_code": err_code, "description": description } });
     (format!("{block}{body}").into_bytes(), block.len())
+}
+
+/// Whether the subject is that of a request that may wait for the end of its task.
+pub fn is_waiting_request(subject: &str) -> bool {
+    subject.strip_prefix(REQUESTS).is_some_and(|verb| verb.starts_with("wait") || verb.starts_with("call"))
+}
+
+pub fn is_submission(subject: &str) -> bool {
+    subject.strip_prefix(REQUESTS).is_some_and(|verb| verb.starts_with("submit") || verb.starts_with("call"))
 }

@@ -3,16 +3,18 @@
 //! A request is sent to one *tenure* of a leader. If that tenure has ended, its node returns the request, and
 //! the queue sends it to the next leader ahead of newer requests.
 
+use std::collections::VecDeque;
+
 use super::wire::{Message, Request};
 use crate::api::subjects::PULL_PREFIX;
 use crate::base::frame;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
+use crate::base::task_protocol::is_waiting_request;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::content::Status;
 use crate::context::network::View;
 use crate::context::turn::Turn;
-use std::collections::VecDeque;
 
 /// How long a request waits for a leader, beyond the time of an election.
 const WAIT_NANOS: u64 = 1400 * MILLISECOND;
@@ -157,6 +159,11 @@ impl ForwardQueue {
         {
             window.has_pulls = true;
             turn.common.network.pulls.insert(leader.tenure, input);
+        } else if let Request::Direct(input) = &request
+            && is_waiting_request(input.subject)
+        {
+            window.has_pulls = true;
+            turn.common.network.pulls.insert_wait(leader.tenure, input);
         }
         window.sent += Message::Request(leader.tenure, request).send(leader.node, group, turn);
         turn.common.network.gauges.forwarded += 1;

@@ -2,6 +2,11 @@
 //!
 //! Variants may be appended, and may be sent once a [feature](crate::base::features) allows it.
 
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
+
 use super::clocks::ClockReport;
 use crate::api::requests::Call;
 use crate::base::error::Result;
@@ -10,15 +15,13 @@ use crate::base::frame;
 use crate::base::health::Problems;
 use crate::base::members::{GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::{Lane, NodeId, NodeLoad};
+use crate::base::task_relay::Relay;
 use crate::config::metadata_records::{Profile, StreamRecord};
 use crate::context::input::Input;
 use crate::context::tiers::StoredByTier;
 use crate::context::turn::Turn;
 use crate::machine::command::Birth;
 use crate::shard_message::{ClusterMessage, Fetch, Fetched, ShardMessage, Survey};
-use serde::{Deserialize, Serialize};
-use serde_bytes::Bytes;
-use std::ops::Range;
 
 /// The state of a replica, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -168,6 +171,8 @@ pub enum Request<'a> {
     },
     /// A stream is newer than its record, or has none.
     Adopt(GroupId, NodeId, Box<StreamRecord>),
+    /// For the records or a queue of tasks. Needs `Features::TASKS`.
+    Relay(Box<Relay>),
 }
 
 /// Messages between the replicas of a stream.
@@ -245,6 +250,8 @@ pub enum Message<'a> {
     Conflict(&'a str),
     /// Tests the data lane: the sender's monotonic time, and padding. Needs `Features::NODE_HEALTH`.
     LinkProbe(u64, &'a Bytes),
+    /// The receiver passes this on to the stream's leader. Needs `Features::TASKS`.
+    Detour(Box<Relay>),
 }
 
 impl<'a> Message<'a> {

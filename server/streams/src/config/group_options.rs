@@ -1,12 +1,14 @@
 //! The options of durable groups and of ordered consumers, which are stored in a consumer's metadata.
 
+use std::fmt;
+
 use super::consumer::{AckPolicy, ConsumerConfig, ReplayPolicy};
 use crate::base::balance::Balance;
 use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
+use crate::base::task_protocol::{BACKOFF_KEY, JOBS, TIMEOUT_KEY};
 use crate::base::time::{SECOND, duration_text, parse_duration};
-use std::fmt;
 
 const PREFETCH: &str = "ringbolt.prefetch";
 const BALANCE: &str = "ringbolt.balance";
@@ -130,7 +132,47 @@ impl GroupOptions {
     }
 }
 
+/// The options that only the queue of a capability has. Durations are in nanoseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TaskOptions {
+    /// The delay before the first retry, and the limit to which it doubles.
+    pub backoff: Option<(u64, u64)>,
+    /// The limit on the time of one attempt.
+    pub timeout: Option<u64>,
+}
+
 impl ConsumerConfig {
+    /// Whether the consumer delivers the jobs of a capability.
+    pub fn delivers_tasks(&self) -> bool {
+        self.deliver_subject.starts_with("$GROUP.task-") && self.filter_subject.starts_with(JOBS)
+    }
+
+    pub fn task_options(&self) -> TaskOptions {
+        TaskOptions {
+            backoff: self.metadata.get(BACKOFF_KEY).and_then(|text| parse_backoff(text)),
+            timeout: self
+                .metadata
+                .get(TIMEOUT_KEY)
+                .and_then(|text| parse_duration(text))
+                .filter(|&nanos| nanos > 0),
+        }
+    }
+
+    fn check_task_options(&self) -> Result<()> {
+        let options = self.task_options();
+        let [has_backoff, has_timeout] =
+            [BACKOFF_KEY, TIMEOUT_KEY].map(|key| self.metadata.contains_key(key));
+        refuse! {
+            (has_backoff || has_timeout) && !self.delivers_tasks()
+                => codes::CONSUMER_INVALID, "{BACKOFF_KEY} and {TIMEOUT_KEY} apply only to a queue of tasks";
+            has_backoff && options.backoff.is_none()
+                => codes::CONSUMER_INVALID, "{BACKOFF_KEY} must be a range such as 1s..5m, up to 24h";
+            has_timeout && options.timeout.is_none()
+                => codes::CONSUMER_INVALID, "{TIMEOUT_KEY} must be a duration above 0, such as 10m";
+        }
+        Ok(())
+    }
+
     /// Whether this is the consumer that the members of a durable group have created on this stream.
     pub fn is_group_of(&self, stream: &str) -> bool {
         let name = stream.strip_prefix(GROUP_STREAM);
@@ -161,6 +203,7 @@ impl ConsumerConfig {
 
     pub(super) fn check_group_options(&self, stream: &str) -> Result<()> {
         let options = self.read_group_options().map_err(|text| Error::new(codes::CONSUMER_INVALID, text))?;
+        self.check_task_options()?;
         let is_ordered = options.ordered_by.is_some();
         let key = self.first_group_option().unwrap_or(ORDERED_BY);
         refuse! {

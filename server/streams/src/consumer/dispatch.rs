@@ -1,11 +1,13 @@
 //! What the leader of a durable group knows beyond the log: its members, why jobs have failed, and the
 //! outcomes that are being stored. A new leader starts without any of it.
 
+use std::collections::BTreeMap;
+
 use super::members::Members;
+use super::task_jobs::TaskJobs;
 use crate::base::scheduler::earliest;
 use crate::context::reply::Reply;
 use crate::index::sequences::Sequences;
-use std::collections::BTreeMap;
 
 /// Estimates that cover an error text, or a few reply subjects.
 const HISTORY_BYTES: usize = 1024;
@@ -24,6 +26,8 @@ pub struct History {
     pub is_poison: bool,
     /// The job is dead, and its failure has reached its result subject if it has one.
     pub is_reported: bool,
+    /// Set once the job's task has ended: how often its dead letter has been sent.
+    pub dead_letter_attempts: Option<u8>,
 }
 
 /// A result or a failure on its way to the job's result subject.
@@ -76,6 +80,8 @@ pub struct Dispatch {
     pub confirmed: Vec<Reply>,
     /// The waiting jobs that have gone ahead of the first retry.
     pub overtakes: u8,
+    /// Set in the queue of a capability.
+    pub tasks: Option<Box<TaskJobs>>,
 }
 
 impl Dispatch {
@@ -86,10 +92,17 @@ impl Dispatch {
             + self.histories.len() * HISTORY_BYTES
             + self.unconfirmed.len() * CONFIRMATION_BYTES
             + self.outcome_bytes
+            + self.tasks.as_ref().map_or(0, |tasks| tasks.bytes())
     }
 
     pub fn due(&self) -> Option<u64> {
-        earliest([Some(self.sweep_at), self.members.due(), (!self.confirmed.is_empty()).then_some(0)])
+        let held_until = self.tasks.as_ref().and_then(|tasks| tasks.held_until);
+        earliest([
+            Some(self.sweep_at),
+            held_until,
+            self.members.due(),
+            (!self.confirmed.is_empty()).then_some(0),
+        ])
     }
 
     pub fn is_in_flight(&self, sequence: u64) -> bool {
@@ -116,6 +129,9 @@ impl Dispatch {
         self.members.release(sequence);
         self.orphans.remove(sequence);
         self.histories.remove(&sequence);
+        if let Some(tasks) = &mut self.tasks {
+            tasks.forget(sequence);
+        }
         self.take_outcome(sequence);
         self.confirmed.extend(self.unconfirmed.remove(&sequence).into_iter().flatten());
     }

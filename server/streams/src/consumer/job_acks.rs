@@ -1,5 +1,7 @@
 //! The acknowledgements and results that reach a durable group or an ordered consumer.
 
+use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
+
 use super::delivery::StreamView;
 use super::job_failures::Failure;
 use super::progress::Next;
@@ -7,7 +9,6 @@ use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
 
 /// The confirmations that wait for one job. A member that repeats its result needs only the last.
 const UNCONFIRMED_MAX: usize = 4;
@@ -71,15 +72,22 @@ impl Consumer {
         let sequence = delivery.sequence;
         let verb = job_verb(input.headers, input.payload);
         self.times.active = Some(turn.clock.now);
+        let is_progress = matches!(verb, Some((AckKind::Progress, _)));
+        let is_task = self.tasks().is_some();
+        if is_task && self.on_attempt_message(delivery, is_progress, input, turn) {
+            return false;
+        }
         let members = &mut self.group().members;
         let stray = members.strays_of(sequence).find(|&key| members.is_client(key, input.client, turn));
-        if let Some(key) = stray.filter(|_| !matches!(verb, Some((AckKind::Progress, _)))) {
+        if let Some(key) = stray.filter(|_| !is_progress) {
             members.release_stray(key, sequence);
         }
         let Some(pending) = self.progress.pending.get(&sequence).copied() else {
-            return sequence <= self.progress.delivered.stream_seq && !self.progress.is_open(sequence);
+            return self.has_settled(sequence);
         };
-        let is_superseded = self.is_superseded(delivery);
+        // An interrupted attempt of a task is repeated under its number.
+        let is_repeated = is_task && stray.is_some() && self.group().members.holders.contains_key(&sequence);
+        let is_superseded = is_repeated || self.is_superseded(delivery);
         let is_current = !is_superseded && self.group().is_in_flight(sequence);
         // The member that has the current delivery is still working, so its slot stays taken.
         let is_late = is_superseded || stray.is_some();
@@ -92,13 +100,15 @@ impl Consumer {
             Some((AckKind::Progress, _)) => {
                 self.group().progress_count += 1;
                 let due = turn.clock.now + self.config.wait(pending.deliveries);
-                self.progress.reschedule(sequence, Next::Timer(due));
+                let end = self.attempt_end(sequence, origin).unwrap_or(due);
+                self.progress.reschedule(sequence, Next::Timer(due.min(end)));
             }
             Some((AckKind::Nak(delay), words)) => {
                 self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
                 let reason =
                     nak_reason(input.payload).map_or_else(|| String::from_utf8_lossy(words), Into::into);
                 self.set_error(sequence, &reason);
+                self.note_attempt_error(sequence, ("failed", &reason), input.headers, turn);
                 self.fail(sequence, Failure::Nak(delay), origin, turn);
             }
             // The key must stay blocked while another member works on the job.
@@ -110,6 +120,7 @@ impl Consumer {
                     self.group().members.demote(sequence);
                 }
                 self.group().progress_count += 1;
+                self.note_attempt_error(sequence, ("rejected", &reason), input.headers, turn);
                 self.reject(sequence, &reason);
                 self.advise_terminated(delivery, &reason, origin, turn);
             }
@@ -148,6 +159,7 @@ impl Consumer {
             load.reported_percent = argument.and_then(reported_load).unwrap_or(load.reported_percent);
             group.members.record(key, true, origin.account, turn);
         }
+        self.on_attempt_succeeded(sequence, origin.account, turn);
         if holder.is_some_and(|(_, hold)| !hold.may_want_outcome) {
             self.on_ack(delivery, origin, turn);
             self.forget(sequence);

@@ -1,10 +1,12 @@
 //! The failed deliveries of a durable group that chooses its members: timeouts, backoff and giving up.
 
+use std::task::{Poll, ready};
+
 use super::delivery::StreamView;
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
+use crate::base::time::SECOND;
 use crate::context::turn::Turn;
-use std::task::{Poll, ready};
 
 /// The members that are remembered for a job. This is the largest value of the option `poison`.
 const TRIED_MAX: usize = u8::MAX as usize;
@@ -41,8 +43,14 @@ impl Consumer {
     }
 
     fn on_job_timer(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        if self.has_task_ended(sequence) {
+            return self.settle_task_job(sequence, origin, turn);
+        }
         let pending = self.progress.pending[&sequence];
         let now = turn.clock.now;
+        if pending.death == Some(Death::Expired) {
+            self.stop_expired_attempt(sequence, origin.account, turn);
+        }
         let group = self.group();
         if group.outcomes.contains_key(&sequence) {
             self.send_outcome(sequence, origin, turn);
@@ -52,6 +60,10 @@ impl Consumer {
             if group.histories.get(&sequence).is_some_and(|history| history.is_reported) {
                 let wait = self.send_dead_letter(sequence, death, origin, turn);
                 self.progress.reschedule(sequence, Next::Timer(now + wait));
+                // A shorter wait is for the disk.
+                if wait >= SECOND {
+                    self.on_task_dead_letter(sequence, origin, turn);
+                }
             } else {
                 self.report_failure(sequence, death, origin, turn);
             }
@@ -77,9 +89,20 @@ impl Consumer {
     ) {
         let pending = self.progress.pending.get(&sequence).copied();
         let is_exhausted = self.has_reached_max_deliver(sequence);
+        let task_backoff = self.task_backoff(sequence, turn);
+        let is_unexplained = self.tasks().is_some() && !matches!(failure, Failure::Nak(_));
+        // An orphan has lost its member through the server's own interruption, which costs a task no attempt.
+        if self.has_task_ended(sequence) || is_unexplained && self.group().orphans.contains(sequence) {
+            return self.recall(sequence);
+        }
+        let is_running =
+            is_unexplained && self.explain_attempt(sequence, failure == Failure::MemberGone, turn);
         let group = self.group();
         group.orphans.remove(sequence);
-        let holder = group.members.release(sequence);
+        let holder = match is_running {
+            true => group.members.stop(sequence, "timeout", origin.account, turn),
+            false => group.members.release(sequence),
+        };
         let Some(pending) = pending.filter(|pending| pending.death.is_none()) else { return };
         let history = group.histories.entry(sequence).or_default();
         history.is_overload = matches!(failure, Failure::Nak(Some(_)) | Failure::TimedOut);
@@ -97,8 +120,11 @@ impl Consumer {
         history.is_poison = options.poison.is_some_and(|members| history.tried.len() >= usize::from(members));
         let delay = match (failure, options.backoff) {
             (Failure::Nak(Some(delay)), _) => delay,
-            (Failure::MemberGone, _) | (_, None) => 0,
-            (_, Some(range)) => backoff(range, pending.deliveries, turn.random()),
+            (Failure::MemberGone, _) => 0,
+            (_, None) => task_backoff.unwrap_or(0),
+            (_, Some(range)) => {
+                task_backoff.unwrap_or_else(|| backoff(range, pending.deliveries, turn.random()))
+            }
         };
         if history.is_poison && !is_exhausted {
             self.mark_dead_letter(sequence, Death::Exhausted);
@@ -115,7 +141,9 @@ impl Consumer {
         let group = self.group();
         group.members.release(sequence);
         group.orphans.remove(sequence);
-        if self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_none()) {
+        if self.has_task_ended(sequence) {
+            self.progress.reschedule(sequence, Next::Unknown);
+        } else if self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_none()) {
             self.lanes_mut().unsent.insert(sequence);
             self.progress.queue_redelivery(sequence);
         }

@@ -3,9 +3,13 @@
 //! An ordered delivery is *staged* first: it is logged as pending, and sent only once that is committed. The
 //! same command settles the key's previous message, so that no later leader can deliver that one again.
 
+use std::task::{Poll, ready};
+
+use ringbolt_protocol::headers::{self, DELIVERIES};
+
 use super::delivery::{StopReason, StreamName, StreamView, retry_time, write_ack_subject};
 use super::lanes::urgency_of;
-use super::members::Hold;
+use super::members::{Hold, Member};
 use super::outcomes::{PAUSING_BYTES, result_subject};
 use super::progress::{Next, Pending, Standing};
 use super::pull::Supply;
@@ -18,8 +22,6 @@ use crate::context::host::{Incident, Outgoing, Reach};
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
-use ringbolt_protocol::headers::{self, DELIVERIES};
-use std::task::{Poll, ready};
 
 /// The timer of a staged delivery, which waits for its commit and its receiver instead.
 const NEVER: Next = Next::Timer(1 << 62);
@@ -119,7 +121,12 @@ impl Consumer {
             Err(StopReason::NoMessages) if staged > 0 => return Poll::Ready(Some(StopReason::Blocked)),
             Err(halt) => return Poll::Ready(Some(halt)),
         };
-        if self.has_reached_max_deliver(sequence) && !self.lanes().unsent.contains(sequence) {
+        if self.has_task_ended(sequence) {
+            self.advance_past(sequence);
+            self.settle_task_job(sequence, origin, turn);
+        } else if self.postpone_last_attempt(sequence, turn) {
+            self.has_progress_changed = true;
+        } else if self.has_reached_max_deliver(sequence) && !self.lanes().unsent.contains(sequence) {
             self.redeliver_or_give_up(sequence, origin, turn);
         } else if self.needs_staging(sequence) && self.is_logged && origin.messages.chunks.is_durable {
             self.reserve(sequence);
@@ -141,7 +148,9 @@ impl Consumer {
     /// Whether the receivers can take more than `count` messages.
     fn wants_more_than(&self, count: usize, turn: &mut Turn<'_>) -> bool {
         if let Some(group) = &self.dispatch {
-            group.members.free_slots > count as u64 && group.outcome_bytes < PAUSING_BYTES
+            group.members.free_slots > count as u64
+                && group.outcome_bytes < PAUSING_BYTES
+                && group.tasks.as_ref().is_none_or(|tasks| tasks.may_deliver())
         } else if self.config.is_push() {
             self.is_bound && !self.window.is_closed()
         } else {
@@ -274,6 +283,7 @@ impl Consumer {
         };
         // A lost message stays in the stream, but blocks neither the consumer nor its key.
         let stays_parked = matches!(error, ReadError::Lost) && self.is_durable_group();
+        self.on_removing_job(sequence);
         self.advance_past(sequence);
         self.progress.set(sequence, if stays_parked { Standing::Exhausted } else { Standing::Settled });
         self.forget(sequence);
@@ -368,10 +378,14 @@ impl Consumer {
         let mut info = self.delivery_info(stream.name, job, deliveries);
         info.pending += self.waiting_besides(sequence);
         write_ack_subject(reply, info);
-        let inbox = &self.dispatch.as_ref()?.members.all[key].inbox;
-        let rewritten = self.rewritten(job, deliveries);
+        let Member { inbox, worker, .. } = &self.dispatch.as_ref()?.members.all[key];
+        let rewritten = match worker {
+            Some(_) => self.job_for_worker(job, deliveries),
+            None => self.rewritten(job, deliveries),
+        };
         turn.send(inbox.within(stream.account), outgoing(job, reply, &rewritten), Content::Delivery(info));
         self.record_delivery(sequence, deliveries, turn);
+        self.on_attempt_started(job, deliveries, turn);
         None
     }
 }

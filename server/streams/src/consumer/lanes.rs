@@ -1,6 +1,13 @@
 //! Priority lanes: orders a durable group's waiting messages by priority and deadline. An ordered consumer
 //! uses only the normal lane, for the first message of each key.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::{Poll, ready};
+
+use jiff::Timestamp;
+use ringbolt_protocol::command::Priority;
+use ringbolt_protocol::headers::ServerHeaders;
+
 use super::key_order::KeyOrder;
 use super::progress::Progress;
 use crate::base::budget::Budget;
@@ -9,11 +16,6 @@ use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError};
 use crate::index::page::HAS_HEADERS;
 use crate::index::sequences::Sequences;
-use jiff::Timestamp;
-use ringbolt_protocol::command::Priority;
-use ringbolt_protocol::headers::ServerHeaders;
-use std::collections::{BTreeSet, VecDeque};
-use std::task::{Poll, ready};
 
 /// The prefix of the deliver subjects of durable groups.
 pub const GROUPS: &str = "$GROUP.";
@@ -45,6 +47,8 @@ pub struct Lane {
     /// The deadlines and sequences of the messages that have a deadline. These are delivered first.
     pub by_deadline: BTreeSet<(u64, u64)>,
     without_deadline: Sequences,
+    /// Tasks start in the order of their arrival instead. For them, this has the same entries by sequence.
+    by_arrival: Option<BTreeMap<u64, u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +92,7 @@ struct Choice {
 }
 
 /// Returns Unix time in nanoseconds. A time without an offset is UTC, as elsewhere in the server.
-fn parse_deadline(text: &[u8]) -> Option<u64> {
+pub fn parse_deadline(text: &[u8]) -> Option<u64> {
     let text = str::from_utf8(text).ok()?;
     let time: Timestamp = text.parse().or_else(|_| format!("{text}Z").parse()).ok()?;
     time.as_nanosecond().try_into().ok()
@@ -115,15 +119,36 @@ pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -
 }
 
 impl Lane {
-    /// The sequence and deadline of the lane's next message that has not expired at `unix`.
+    fn new(keeps_arrival_order: bool) -> Lane {
+        Lane { by_arrival: keeps_arrival_order.then(BTreeMap::new), ..Lane::default() }
+    }
+
+    /// The sequence and deadline of the lane's next message. In the order of arrival, it may have expired at
+    /// `unix`.
     fn first(&self, unix: u64) -> Option<(u64, Option<u64>)> {
-        match self.by_deadline.range((unix + 1, 0)..).next() {
-            Some(&(deadline, sequence)) => Some((sequence, Some(deadline))),
-            None => Some((self.without_deadline.at_least(0)?, None)),
+        let without_deadline = || Some((self.without_deadline.at_least(0)?, None));
+        if let Some(by_arrival) = &self.by_arrival {
+            let first = by_arrival.first_key_value().map(|(&sequence, &deadline)| (sequence, Some(deadline)));
+            return first.into_iter().chain(without_deadline()).min();
         }
+        let first = self.by_deadline.range((unix + 1, 0)..).next();
+        first.map(|&(deadline, sequence)| (sequence, Some(deadline))).or_else(without_deadline)
+    }
+
+    fn count(&self) -> usize {
+        self.by_arrival.as_ref().map_or(self.by_deadline.len(), BTreeMap::len)
+            + self.without_deadline.count() as usize
+    }
+
+    fn bytes(&self) -> usize {
+        let entries = self.by_deadline.len() + self.by_arrival.as_ref().map_or(0, BTreeMap::len);
+        entries * DEADLINE_BYTES + self.without_deadline.heap_bytes()
     }
 
     pub fn insert(&mut self, sequence: u64, deadline: Option<u64>) {
+        if let Some((by_arrival, deadline)) = self.by_arrival.as_mut().zip(deadline) {
+            by_arrival.insert(sequence, deadline);
+        }
         match deadline {
             Some(deadline) => _ = self.by_deadline.insert((deadline, sequence)),
             None => self.without_deadline.insert(sequence),
@@ -131,6 +156,9 @@ impl Lane {
     }
 
     fn remove(&mut self, sequence: u64, deadline: Option<u64>) {
+        if let Some(by_arrival) = &mut self.by_arrival {
+            by_arrival.remove(&sequence);
+        }
         match deadline {
             Some(deadline) => self.by_deadline.remove(&(deadline, sequence)),
             None => self.without_deadline.remove(sequence),
@@ -139,8 +167,9 @@ impl Lane {
 }
 
 impl Lanes {
-    pub fn new(has_urgency: bool, ordered_by: Option<OrderedBy>) -> Lanes {
-        Lanes { has_urgency, order: ordered_by.map(KeyOrder::new), ..Lanes::default() }
+    pub fn new(has_urgency: bool, keeps_arrival_order: bool, ordered_by: Option<OrderedBy>) -> Lanes {
+        let parked = std::array::from_fn(|_| Lane::new(keeps_arrival_order));
+        Lanes { parked, has_urgency, order: ordered_by.map(KeyOrder::new), ..Lanes::default() }
     }
 
     /// Takes over the state that cannot be rebuilt from the open messages.
@@ -207,9 +236,7 @@ impl Lanes {
     }
 
     pub fn bytes(&self) -> usize {
-        let bytes =
-            |lane: &Lane| lane.by_deadline.len() * DEADLINE_BYTES + lane.without_deadline.heap_bytes();
-        let parked: usize = self.parked.iter().map(bytes).sum();
+        let parked: usize = self.parked.iter().map(Lane::bytes).sum();
         let keys = self.order.as_ref().map_or(0, KeyOrder::bytes);
         let unsent = self.unsent.heap_bytes() + self.staged.len() * size_of::<u64>();
         size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked + keys + unsent
@@ -236,7 +263,8 @@ impl Lanes {
                 ready!(turn.budget.take(2));
             }
         }
-        let mut heads = self.parked.each_ref().map(|lane| lane.first(unix));
+        let is_live = |&(_, deadline): &(u64, Option<u64>)| deadline.is_none_or(|deadline| deadline > unix);
+        let mut heads = self.parked.each_ref().map(|lane| lane.first(unix).filter(is_live));
         heads[DEFAULT_URGENCY.lane] =
             heads[DEFAULT_URGENCY.lane].or(unparked.map(|sequence| (sequence, None)));
         let mut waiting = heads.iter().enumerate().filter_map(|(lane, head)| Some((lane, (*head)?)));
@@ -268,12 +296,16 @@ impl Lanes {
 
     /// Builds the lanes from the open messages, after a restart or when too many entries are stale.
     pub fn index(&mut self, progress: &Progress, messages: &mut Messages, budget: &mut Budget) -> Poll<()> {
-        let entries =
-            self.parked.iter().map(|lane| lane.by_deadline.len() + lane.without_deadline.count() as usize);
+        // Dropping these entries alone spares a long queue the reading of all its messages.
+        if self.in_flight.len() > 2 * progress.pending.len() + STALE_MAX / 2 {
+            budget.charge(self.in_flight.len());
+            self.in_flight.retain(|&(_, sequence)| progress.is_open(sequence));
+        }
+        let entries = self.parked.iter().map(Lane::count);
         let open = progress.pending.len() + progress.exhausted.count() as usize;
         let queued = self.order.as_ref().map_or(0, |order| order.queued);
         if entries.sum::<usize>() + self.in_flight.len() + queued > 2 * open + STALE_MAX {
-            self.parked = Default::default();
+            self.parked = self.parked.each_ref().map(|lane| Lane::new(lane.by_arrival.is_some()));
             self.in_flight = BTreeSet::new();
             self.indexed = 0;
             if let Some(order) = &mut self.order {

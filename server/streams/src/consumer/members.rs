@@ -1,5 +1,10 @@
 //! The members of a durable group on all shards and nodes, their jobs, and the choice among them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+use slab::Slab;
+
 use crate::base::balance::{Balance, Choice, Load};
 use crate::base::breaker::{self, Breaker};
 use crate::base::frame;
@@ -12,11 +17,9 @@ use crate::context::content::{Content, Response};
 use crate::context::host::{Outgoing, Reach};
 use crate::context::reply::{Client, Reply};
 use crate::context::turn::Turn;
-use slab::Slab;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The free members that one choice compares. The window rotates through larger groups.
-const COMPARED_MAX: usize = 32;
+pub(super) const COMPARED_MAX: usize = 32;
 /// The limit of a member without `prefetch`, which no group's jobs in flight exceed.
 const HELD_MAX: u32 = 1 << 16;
 /// How long a member is passed over when the way to it is congested.
@@ -49,6 +52,16 @@ pub struct Hold {
     pub may_want_outcome: bool,
 }
 
+/// The state of a member with the option `task`.
+#[derive(Debug, Default)]
+pub struct Worker {
+    pub name: CompactString,
+    /// The attempts that it has failed since its last success.
+    pub failures_in_row: u64,
+    /// The jobs that it may hold while its breaker is half-open.
+    pub probe_slots: u32,
+}
+
 #[derive(Debug)]
 pub struct Member {
     pub id: MemberId,
@@ -65,8 +78,12 @@ pub struct Member {
     /// The sweeps since its last report.
     pub silent_sweeps: u8,
     pub held: BTreeMap<u64, Hold>,
+    /// The attempts of tasks that have ended, but whose handlers still take slots: the sequence and delivery
+    /// count of each, with the monotonic time of the last sign of life.
+    pub stopping: BTreeMap<(u64, u64), u64>,
+    pub worker: Option<Worker>,
     pub load: Load,
-    breaker: Breaker,
+    pub(super) breaker: Breaker,
     is_congested: bool,
     free_slots: u32,
 }
@@ -88,8 +105,10 @@ pub struct Members {
     /// The sequence and member of each *stray*: a delivery that a member holds, but that the consumer does
     /// not count as current. An earlier leader has made it without logging it, or the member was given up.
     strays: BTreeSet<(u64, usize)>,
+    /// The member of each entry in [`Member::stopping`].
+    pub(super) stopping: BTreeMap<(u64, u64), usize>,
     /// The members that have free slots, and the sum of those slots.
-    available: BTreeSet<usize>,
+    pub(super) available: BTreeSet<usize>,
     pub free_slots: u64,
     /// The member with which the next choice starts.
     cursor: usize,
@@ -102,7 +121,8 @@ pub struct Members {
 
 impl Members {
     pub fn bytes(&self) -> usize {
-        self.all.len() * MEMBER_BYTES + (self.holders.len() + self.strays.len()) * HOLD_BYTES
+        self.all.len() * MEMBER_BYTES
+            + (self.holders.len() + self.strays.len() + self.stopping.len()) * HOLD_BYTES
     }
 
     pub fn find(&self, id: MemberId) -> Option<usize> {
@@ -121,6 +141,8 @@ impl Members {
             node_changes: 0,
             silent_sweeps: 0,
             held: BTreeMap::new(),
+            stopping: BTreeMap::new(),
+            worker: None,
             load: Load::default(),
             breaker: Breaker::default(),
             is_congested: false,
@@ -132,6 +154,7 @@ impl Members {
 
     /// Removes a member that holds nothing.
     pub fn remove(&mut self, key: usize) {
+        self.forget_silent_stops(key, u64::MAX);
         self.change(key, |member| member.is_listed = false);
         let member = self.all.remove(key);
         debug_assert!(member.held.is_empty(), "the member's jobs were released");
@@ -146,8 +169,12 @@ impl Members {
         let member = &mut self.all[key];
         let result = change(member);
         let takes_jobs = member.is_listed && member.presence == Presence::Ready && !member.is_congested;
-        let slots = member.breaker.admits(member.slots.or(self.options.prefetch).unwrap_or(HELD_MAX));
-        member.load.outstanding = member.held.len() as u32;
+        let slots = member.slots.or(self.options.prefetch).unwrap_or(HELD_MAX);
+        let slots = match (&member.worker, member.breaker.state()) {
+            (Some(worker), breaker::State::HalfOpen) => slots.min(worker.probe_slots.max(1)),
+            _ => member.breaker.admits(slots),
+        };
+        member.load.outstanding = (member.held.len() + member.stopping.len()) as u32;
         let free_slots = if takes_jobs { slots.saturating_sub(member.load.outstanding) } else { 0 };
         let before = std::mem::replace(&mut member.free_slots, free_slots);
         self.free_slots = self.free_slots + u64::from(free_slots) - u64::from(before);
@@ -268,6 +295,9 @@ impl Members {
 
     /// Counts the end of a delivery in the member's breaker.
     pub fn record(&mut self, key: usize, has_succeeded: bool, account: &str, turn: &mut Turn<'_>) {
+        if self.all[key].worker.is_some() {
+            return self.record_attempt(key, has_succeeded, account, turn);
+        }
         let now = turn.clock.now;
         let record = |member: &mut Member| match has_succeeded {
             true => member.breaker.succeeded(),
@@ -278,7 +308,7 @@ impl Members {
         }
     }
 
-    fn on_breaker_change(&mut self, key: usize, account: &str, turn: &mut Turn<'_>) {
+    pub(super) fn on_breaker_change(&mut self, key: usize, account: &str, turn: &mut Turn<'_>) {
         let member = &self.all[key];
         let state = member.breaker.state();
         if let breaker::State::Open(until) = state {
@@ -309,6 +339,7 @@ impl Members {
         let members = || self.all.iter().map(|(_, member)| member);
         let held: usize = members().map(|member| member.held.len()).sum();
         assert_eq!(held, self.holders.len() + self.strays.len(), "a held delivery is current or a stray");
+        assert_eq!(members().map(|member| member.stopping.len()).sum::<usize>(), self.stopping.len());
         let free_slots: u64 = members().map(|member| u64::from(member.free_slots)).sum();
         assert_eq!(free_slots, self.free_slots, "free slots");
         assert_eq!(members().filter(|member| member.free_slots > 0).count(), self.available.len());

@@ -3,6 +3,9 @@
 //! If a stream stores that subject, the job stays pending until the stream has answered, and the job's timer
 //! repeats the attempt. A failure is stored before the job's dead letter.
 
+use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::headers::{self, ACK, MESSAGE_ID, RESULT, ServerHeaders};
+
 use super::delivery::StreamView;
 use super::dispatch::Outcome;
 use super::progress::{Death, Next};
@@ -15,8 +18,6 @@ use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
-use ringbolt_protocol::command::Flags;
-use ringbolt_protocol::headers::{self, ACK, MESSAGE_ID, RESULT, ServerHeaders};
 
 /// With this much in unstored outcomes, a group delivers no more jobs.
 pub const PAUSING_BYTES: usize = 8 << 20;
@@ -96,6 +97,9 @@ impl Consumer {
 
     /// Makes one attempt to publish a job's outcome.
     pub(super) fn send_outcome(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        if self.relay_outcome(sequence, origin, turn) {
+            return;
+        }
         let now = turn.clock.now;
         let created = self.definition.created;
         let group = self.group();
@@ -209,7 +213,7 @@ impl Consumer {
 }
 
 /// Sends an outcome to the subscribers of its subject.
-fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
+pub(super) fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
     let whole = [&outcome.headers[..], &outcome.payload].concat();
     let message = Outgoing { header_bytes: outcome.headers.len(), whole: &whole, ..Outgoing::default() };
     turn.host.publish_outcome(Address::new(account, &outcome.subject), message);

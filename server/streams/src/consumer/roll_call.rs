@@ -3,6 +3,9 @@
 //! Each report lists what its member holds. That tells a new leader whose slots are taken, and reveals lost
 //! deliveries and acknowledgements. A member whose reports stop is given up.
 
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::task::{Poll, ready};
+
 use super::delivery::StreamView;
 use super::dispatch::Dispatch;
 use super::job_failures::Failure;
@@ -15,8 +18,6 @@ use crate::base::group_protocol::{
 use crate::base::time::SECOND;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::task::{Poll, ready};
 
 /// Sweeps are a second apart. Counting them instead of time keeps a stalled leader from dropping its members.
 const SILENT_SWEEPS_MAX: u8 = 5;
@@ -41,10 +42,13 @@ impl Consumer {
             && turn.host.reports_members();
         if !is_wanted {
             self.dispatch = None;
-        } else if self.dispatch.is_none() {
+            return false;
+        }
+        if self.dispatch.is_none() {
             self.start_dispatch(turn);
         }
-        is_wanted
+        self.update_tasks(origin, turn);
+        true
     }
 
     /// Whether a group that cannot choose its members must pause instead. An older node has joined or been
@@ -89,23 +93,29 @@ impl Consumer {
             return;
         }
         match postcard::from_bytes(input.payload) {
-            Ok(GroupRequest::Member(report)) if report.until.is_none_or(|until| until > report.from) => {
-                self.on_report(&report, input, origin, turn);
+            Ok(GroupRequest::Member(report)) => self.on_report(&report, None, input, origin, turn),
+            Ok(GroupRequest::Worker(report, name)) => {
+                self.on_report(&report, Some(name), input, origin, turn);
             }
             Ok(GroupRequest::Outcome { sequence, ticket, answer }) => {
                 self.on_store_answer(sequence, ticket, answer, origin, turn);
             }
-            _ => {}
+            Err(_) => {}
         }
     }
 
     fn on_report(
         &mut self,
         report: &MemberReport,
+        worker: Option<String>,
         input: Input<'_>,
         origin: &StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
+        if report.until.is_some_and(|until| until <= report.from) {
+            return;
+        }
+        let wait = self.config.wait(1);
         let group = self.group();
         let id = (node_of(input.client, turn), input.client.requester.shard, report.number);
         let mut inbox = input.reply();
@@ -125,6 +135,10 @@ impl Consumer {
             return notify(&inbox, &MemberNotice::Dismissed, origin.account, turn);
         }
         let key = known.unwrap_or_else(|| group.members.insert(id, inbox.clone(), report.connection));
+        if let Some(name) = worker {
+            group.members.on_worker_report(key, &name, origin.account, turn);
+        }
+        group.members.forget_silent_stops(key, turn.clock.now.saturating_sub(wait));
         let stale = self.claim_jobs(key, report, turn);
         self.recall_jobs(key, report, turn);
         if is_closed && report.until.is_none() {
@@ -152,7 +166,7 @@ impl Consumer {
             let logged = self.progress.pending.get(&sequence).map(|pending| pending.deliveries);
             let group = self.group();
             let member = &group.members.all[key];
-            if member.held.contains_key(&sequence) {
+            if member.held.contains_key(&sequence) || member.stopping.contains_key(&(sequence, deliveries)) {
                 continue;
             }
             let hold = Hold { deliveries, serial: 0, since: turn.clock.now, may_want_outcome: true };
@@ -205,6 +219,8 @@ impl Consumer {
                 group.members.release(sequence);
                 group.orphans.insert(sequence);
                 group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
+            } else if !is_closed && group.tasks.is_some() {
+                self.recall(sequence);
             } else {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }

@@ -1,5 +1,11 @@
 //! The state of one consumer: its definition, lifecycle and `CONSUMER.INFO` response.
 
+use std::collections::VecDeque;
+use std::task::{Poll, ready};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
 use super::backlog::Backlog;
 use super::dispatch::Dispatch;
 use super::filter_index::NODE_BYTES;
@@ -20,10 +26,6 @@ use crate::context::turn::Turn;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
 use crate::index::tally::Tally;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::VecDeque;
-use std::task::{Poll, ready};
 
 /// The log record that creates or updates a consumer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,7 +126,8 @@ impl Definition {
 fn lanes_for(config: &ConsumerConfig) -> Option<Box<Lanes>> {
     let is_group = config.deliver_subject.starts_with(GROUPS) && config.ack_policy == AckPolicy::Explicit;
     let ordered_by = config.ordered_by();
-    (is_group || ordered_by.is_some()).then(|| Box::new(Lanes::new(is_group, ordered_by)))
+    (is_group || ordered_by.is_some())
+        .then(|| Box::new(Lanes::new(is_group, config.delivers_tasks(), ordered_by)))
 }
 
 /// The configuration is held four times: as text, parsed, as a filter and in the index of filters.
@@ -182,6 +185,9 @@ impl Consumer {
         }
         if let Some(group) = &mut self.dispatch {
             group.members.configure(config.group_options());
+        }
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.options = config.task_options();
         }
         self.is_unsaved = true;
         if config.priority_policy != self.config.priority_policy {
@@ -308,6 +314,9 @@ impl Consumer {
     /// Call this before a message that the filter matches is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
         self.backlog.removing(entry, messages);
+        if self.dispatch.is_some() {
+            self.on_removing_job(entry.sequence);
+        }
         if self.progress.is_open(entry.sequence) {
             self.remove_open(entry.sequence);
         }
@@ -396,6 +405,7 @@ impl Consumer {
         }
         if let Some(group) = &self.dispatch {
             group.members.check();
+            group.tasks.iter().for_each(|tasks| tasks.check());
         }
         self.backlog
             .check(entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry))));

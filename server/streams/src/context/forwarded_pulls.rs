@@ -3,9 +3,10 @@
 //! A leader that steps down ends its waiting pulls itself. This table does not learn when a pull is complete,
 //! so it keeps each connection's last pull of each consumer. Clients ignore a status for a complete pull.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use super::input::Input;
 use super::reply::Reply;
-use std::collections::BTreeMap;
 
 /// The table keeps at least this many pulls, and at most twice as many.
 const GENERATION_PULLS: usize = 8192;
@@ -25,6 +26,8 @@ pub struct Pull {
 pub struct ForwardedPulls {
     newer: BTreeMap<Key, Pull>,
     older: BTreeMap<Key, Pull>,
+    /// The latest requests that wait for the end of a task, each with the leader's tenure.
+    waits: VecDeque<(u64, Pull)>,
 }
 
 impl ForwardedPulls {
@@ -40,11 +43,22 @@ impl ForwardedPulls {
         self.newer.insert(key, Pull { account: pull.account.into(), reply: pull.reply() });
     }
 
+    pub fn insert_wait(&mut self, tenure: u64, wait: &Input<'_>) {
+        if (1..=SUBJECTS_BYTES_MAX).contains(&wait.reply.len()) {
+            if self.waits.len() == 2 * GENERATION_PULLS {
+                self.waits.pop_front();
+            }
+            self.waits.push_back((tenure, Pull { account: wait.account.into(), reply: wait.reply() }));
+        }
+    }
+
     /// Removes and returns the pulls that went to a tenure.
     pub fn take(&mut self, tenure: u64) -> Vec<Pull> {
         let generations = [&mut self.older, &mut self.newer].into_iter();
         let keys = || (tenure, 0, 0, Box::default())..(tenure, u16::MAX, u32::MAX, Box::default());
         let taken = generations.flat_map(|pulls| pulls.extract_if(keys(), |_, _| true));
-        taken.map(|(_, pull)| pull).collect()
+        let (ended, others): (VecDeque<_>, _) = self.waits.drain(..).partition(|&(own, _)| own == tenure);
+        self.waits = others;
+        taken.map(|(_, pull)| pull).chain(ended.into_iter().map(|(_, wait)| wait)).collect()
     }
 }

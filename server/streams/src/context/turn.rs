@@ -1,6 +1,13 @@
 //! [`Turn`]: the host, clock and work budget of one event-loop iteration, with helpers that send replies and
 //! advisories. Code that applies logged commands must not use it.
 
+use std::collections::BTreeMap;
+use std::fmt::Arguments;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use twox_hash::XxHash3_64;
+
 use super::content::{Content, Response, Status};
 use super::host::{ADVISED, Address, Host, Incident, Outgoing, PubAcks, Reach};
 use super::network::{Network, OUTPUT};
@@ -12,13 +19,9 @@ use crate::base::json;
 use crate::base::mqtt_protocol;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::{BatchLimits, Settings};
+use crate::base::task_relay::Relay;
 use crate::base::time::{Clock, Time};
 use crate::base::wall_clock::WallClock;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::fmt::Arguments;
-use std::sync::Arc;
-use twox_hash::XxHash3_64;
 
 /// The capacity that the scratch buffer keeps between messages.
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
@@ -44,6 +47,8 @@ pub struct Common {
     /// Clients to confirm once the progress of the consumers that are being served is committed. An entry
     /// without a subject only hastens that commit.
     pub awaiting_progress: Vec<Reply>,
+    /// The messages that the current stream has for the records or the queues of its account's tasks.
+    pub relays: Vec<Relay>,
     /// The account being served, or the server as a whole, has no memory left for streams.
     pub is_out_of_memory: bool,
     /// The server is shutting down, so consumers deliver no more messages.

@@ -24,7 +24,7 @@ impl Streams {
         let Some(target) = subjects::read(subject) else { return RequestQueue::None };
         match (target.kind, self.find(account, target.stream)) {
             (RequestKind::Call(..), id) => RequestQueue::Calls(id),
-            (RequestKind::Acknowledge(_), Some(id)) => RequestQueue::Log(id),
+            (RequestKind::Acknowledge(_) | RequestKind::Task, Some(id)) => RequestQueue::Log(id),
             (RequestKind::Direct, Some(id)) => RequestQueue::Reads(id),
             (RequestKind::Next, Some(id)) if self.common.network.is_enabled => RequestQueue::Reads(id),
             _ => RequestQueue::None,

@@ -1,5 +1,7 @@
 //! Admits clients' messages and requests, and passes them to their streams.
 
+use ringbolt_protocol::headers;
+
 use super::catalogue::is_allowed;
 use super::state::Engine;
 use super::wildcards;
@@ -9,6 +11,7 @@ use crate::api::subjects::{RequestKind, Target, Verb};
 use crate::api::{restore, unserved};
 use crate::base::codes;
 use crate::base::error::{Error, NOT_ENABLED};
+use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
 use crate::context::content::{Content, Status};
@@ -17,7 +20,6 @@ use crate::context::input::Input;
 use crate::context::reply::Client;
 use crate::context::turn::Turn;
 use crate::stream::state::Stream;
-use ringbolt_protocol::headers;
 
 /// The bytes that are admitted in advance for the next messages to the same stream.
 const CREDIT_BYTES: usize = 16 << 10;
@@ -130,6 +132,12 @@ impl Engine {
             };
         }
         match self.directory.serving(input.account, target) {
+            listing
+                if matches!(target.kind, RequestKind::Task)
+                    && (listing.is_none() || !turn.common.network.has(Features::TASKS)) =>
+            {
+                self.serve_task_request(None, target.rest, input, turn);
+            }
             Some(listing) if is_clustered => {
                 self.send_to_leader(listing.key.number, Request::Direct(input), turn);
             }
@@ -149,6 +157,9 @@ impl Engine {
         turn.common.is_out_of_memory = self.memory_for(input.account, turn).is_exhausted;
         if matches!(target.kind, RequestKind::Backup) {
             return self.backup_request(target.stream, input, turn);
+        }
+        if matches!(target.kind, RequestKind::Task) {
+            return self.serve_task_request(Some(id), target.rest, input, turn);
         }
         if matches!(target.kind, RequestKind::Direct) {
             self.throttle_requester(id, input.client, input.bytes(), turn);

@@ -130,7 +130,7 @@ impl Streams {
     pub fn has_target(&self, account: &str, subject: &str) -> bool {
         subjects::read(subject).is_some_and(|target| match target.kind {
             RequestKind::Call(verb, _) => verb != Verb::Unsupported,
-            RequestKind::Backup => true,
+            RequestKind::Backup | RequestKind::Task => true,
             _ => self.engine.directory.serving(account, target).is_some(),
         })
     }

@@ -1,5 +1,10 @@
 //! Sends and handles messages between the engines of different shards.
 
+use std::collections::BTreeSet;
+
+use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
+use serde_json::{Value, json};
+
 use super::account_info;
 use super::state::Engine;
 use super::usage::{Amount, add_to};
@@ -17,9 +22,6 @@ use crate::machine::command::Birth;
 use crate::machine::state::Machine;
 use crate::shard_message::{Fetched, Listing, ShardMessage, Survey};
 use crate::stream::state::Stream;
-use ringbolt_protocol::nats::COMPATIBLE_API_LEVEL;
-use serde_json::{Value, json};
-use std::collections::BTreeSet;
 
 /// The longest delay before a change of this shard's usage is reported to the other shards.
 const USAGE_NANOS: u64 = 10 * MILLISECOND;
@@ -37,6 +39,7 @@ impl Engine {
             }
             ShardMessage::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             ShardMessage::Settled(call, listing, result) => self.settle(call, listing, result, turn),
+            ShardMessage::Relay(id, relay) => self.on_relay(id, relay, turn),
             ShardMessage::Inboxes(inboxes) => inboxes.visit(turn),
             ShardMessage::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
             ShardMessage::Submit(call) => self.catalogue.take(call, turn),

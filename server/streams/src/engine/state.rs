@@ -1,5 +1,7 @@
 //! The state of a shard's stream engine, and the bookkeeping that follows each change or turn of a stream.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
 use super::cache::Cache;
 use super::catalogue::Catalogue;
 use super::cluster::state::ClusterState;
@@ -13,7 +15,6 @@ use crate::shard_message::{Listing, ShardMessage};
 use crate::store::volume::Volume;
 use crate::stream::persistence::serve_volume;
 use crate::stream::state::Stream;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
 pub struct Engine {
@@ -71,7 +72,8 @@ impl Engine {
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {
         let Some((stream, _)) = self.streams.get(&id) else { return };
         turn.common.is_out_of_memory = self.memory_for(stream.account(), turn).is_exhausted;
-        let conditions = self.conditions(id, turn);
+        let mut conditions = self.conditions(id, turn);
+        conditions.is_behind_disk |= stream.is_for_tasks && self.is_behind_disk(id, turn.common);
         let is_clustered = turn.common.network.is_enabled;
         let has_memory = !turn.common.is_shutting_down && self.may_compact(turn);
         let Some((stream, _)) = self.streams.get_mut(&id) else { return };
@@ -102,6 +104,9 @@ impl Engine {
         }
         if stream.machine.is_restoring || stream.restore.is_some() || !stream.snapshots.is_empty() {
             self.work_transfers(id, turn);
+        }
+        if !turn.common.relays.is_empty() {
+            self.send_relays(id, turn);
         }
         if is_clustered {
             self.after_turn(id, turn);

@@ -1,6 +1,9 @@
 //! Applies a logged command to the stream: dispatches on the command, then finishes the removals that it
 //! started.
 
+use std::collections::BTreeSet;
+use std::task::{Poll, ready};
+
 use super::command::{Command, Outcome, Purge};
 use super::state::{Cleanup, Counters, ERASURES, Machine};
 use crate::base::budget::Budget;
@@ -12,8 +15,6 @@ use crate::config::stream::{Storage, StreamConfig};
 use crate::consumer::progress::{Standing, Update};
 use crate::consumer::state::Definition;
 use crate::index::page::Entry;
-use std::collections::BTreeSet;
-use std::task::{Poll, ready};
 
 impl Machine {
     /// Applies a command that was ordered at Unix time `time`. After `Pending`, call this again with the same
@@ -47,6 +48,8 @@ impl Machine {
             }
             Command::Batch(messages) => return self.batch(time, messages, budget),
             Command::Append(batch, message) => return self.append(time, batch, message, budget),
+            Command::TaskRecords(ref records) => return self.change_task(time, records, budget),
+            Command::TaskJob(job) => return self.store_task_job(time, job, budget),
             Command::ForgetBatch(batch) => self.forget_batch(batch),
             Command::Totals(ref totals) => self.set_totals(totals, budget),
             Command::Fire { schedule, fired_to, message } => {

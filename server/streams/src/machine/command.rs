@@ -3,6 +3,11 @@
 //! Each command is stored with the Unix time at which it was ordered. The order of variants and fields is
 //! part of the storage format.
 
+use std::collections::BTreeMap;
+
+use ringbolt_protocol::swar;
+use serde::{Deserialize, Serialize};
+
 use crate::base::counter::Totals;
 use crate::base::error::Error;
 use crate::base::members::{Assignment, Base, Members};
@@ -12,9 +17,6 @@ use crate::config::stream::StreamConfig;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
 use crate::context::host::StreamId;
-use ringbolt_protocol::swar;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Message<'a> {
@@ -126,6 +128,27 @@ pub enum Command<'a> {
     Clock {
         reached: Option<u64>,
     },
+    /// Changes the records of one task, whatever the stream's limits. Needs `Features::TASKS`.
+    TaskRecords(TaskRecords<'a>),
+    /// Stores the job of an accepted task, whatever the stream's limits. Needs `Features::TASKS`.
+    TaskJob(Message<'a>),
+}
+
+/// A record is named by its *kind*, which is the end of its subject. A kind that ends with a dot stands for
+/// the next record of a numbered series, or in `removed` for the whole series.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct TaskRecords<'a> {
+    pub id: &'a str,
+    /// The command accepts new work, so a full store refuses it.
+    pub is_new: bool,
+    /// The command does nothing unless the records `submitted` and `final` have these sequences. 0 stands for
+    /// an absent record.
+    pub submitted: u64,
+    pub end: u64,
+    /// Each has its kind as its subject, and replaces a record of that kind.
+    #[serde(borrow)]
+    pub stored: Vec<Message<'a>>,
+    pub removed: Vec<&'a str>,
 }
 
 /// `Assign` and `Members` are replicated. The other commands occur only in local entries, which Raft does not
@@ -268,6 +291,7 @@ pub fn read_all(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
 pub fn may_add_messages(commands: &[u8]) -> bool {
     read_all(commands).any(|command| match &command {
         Command::Import(_) => true,
+        Command::TaskRecords(records) => records.is_new,
         Command::Cluster(command) => matches!(**command, ClusterCommand::CatchUp(_)),
         command => command.stores_messages(),
     })

@@ -23,3 +23,4 @@ pub mod supported;
 
 pub use derived::SCHEDULES;
 pub use publish::{HeaderOptions, Validation, flags_and_ttl};
+pub mod task_records;

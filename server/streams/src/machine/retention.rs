@@ -1,5 +1,7 @@
 //! Removes messages for purges, stream limits, `max_age` and TTLs. This work may span several turns.
 
+use std::task::{Poll, ready};
+
 use super::command::Outcome;
 use super::state::{Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
@@ -8,7 +10,6 @@ use crate::base::time::{SECOND, duration_text};
 use crate::config::stream::Discard;
 use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
-use std::task::{Poll, ready};
 
 /// Message ids outside the duplicate window only use memory, so their removal waits this long and handles
 /// many at once.
@@ -169,6 +170,9 @@ impl Machine {
         loop {
             ready!(budget.take(2));
             if let Some((_, entry)) = ready!(self.next_by_age()).filter(|&(due, _)| due <= time) {
+                if self.config.holds_tasks() && ready!(self.expire_with_task(entry, budget)) {
+                    continue;
+                }
                 self.max_age_cursor = entry.sequence + 1;
                 if entry.flags & IS_AGELESS == 0 {
                     self.expire_one(entry, time, budget);
@@ -189,8 +193,7 @@ impl Machine {
     /// configured.
     fn expire_one(&mut self, entry: Entry, time: u64, budget: &mut Budget) {
         let ttl = self.config.subject_delete_marker_ttl as u64;
-        let leaves_marker =
-            ttl > 0 && entry.flags & IS_MARKER == 0 && self.messages.occurrences(entry.subject).count() == 1;
+        let leaves_marker = ttl > 0 && entry.flags & IS_MARKER == 0 && self.messages.is_only(entry);
         let subject = leaves_marker.then(|| self.messages.subject(entry).to_owned());
         self.remove(entry, budget);
         if let Some(subject) = subject {

@@ -1,5 +1,12 @@
 //! The state of a stream, its memory use and the `state` object of `STREAM.INFO`.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use compact_str::CompactString;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
 use super::command::{Birth, CopierId, Outcome, Position};
 use crate::base::budget::Budget;
 use crate::base::counter::{Counted, Totals};
@@ -16,11 +23,6 @@ use crate::index::page::Entry;
 use crate::index::pager::Load;
 use crate::index::sequences::Sequences;
 use crate::index::tally::Tally;
-use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 /// The limit on the lost sequences that a stream's info lists.
 const LOST_SHOWN_MAX: usize = 1024;
@@ -153,6 +155,8 @@ pub struct Machine {
     pub(super) cleanup: Option<Cleanup>,
     /// Where the current command continues after it has returned `Pending`. The unit depends on the command.
     pub(super) cursor: Option<u64>,
+    /// The records that the current `Command::TaskRecords` has stored, once it has passed its check.
+    pub(super) task_step: Option<usize>,
     /// The subject of the message just stored, if it now exceeds its limit.
     pub(super) overfull_subject: Option<u32>,
     /// [`Counters::copied`] as a filter, unless it is empty.
@@ -183,6 +187,7 @@ impl Machine {
             outcome: None,
             cleanup: None,
             cursor: None,
+            task_step: None,
             overfull_subject: None,
             copied: None,
             max_age_cursor: 0,
@@ -291,7 +296,7 @@ impl Machine {
             "first_seq": if counters.last == 0 && self.config.first_seq != 1 { 0 } else { self.first() },
             "first_ts": Time(messages.first().map_or(0, |(_, time)| time)),
             "last_seq": counters.last, "last_ts": Time(counters.last_time),
-            "num_subjects": messages.subjects.count(),
+            "num_subjects": messages.subject_count(),
             "num_deleted": self.end() - self.first() - messages.count,
             "consumer_count": self.consumers.all.len() - self.consumers.direct,
         });

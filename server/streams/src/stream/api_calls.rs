@@ -1,5 +1,9 @@
 //! API calls to one stream. They run in order, each after all commands proposed before it.
 
+use std::task::{Poll, ready};
+
+use serde_json::{Value, json};
+
 use super::conditions::Conditions;
 use super::details::DetailsScan;
 use super::reads::Read;
@@ -16,8 +20,6 @@ use crate::config::stream::{Retention, StreamConfig};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use crate::shard_message::{Listing, ShardMessage};
-use serde_json::{Value, json};
-use std::task::{Poll, ready};
 
 impl Stream {
     /// Queues an API call.
@@ -43,8 +45,9 @@ impl Stream {
             let mut step = std::mem::take(&mut self.step);
             match self.advance_call(&mut step, conditions, turn) {
                 Poll::Pending => {
+                    let is_idle = matches!(&step, Step::RemovingJobs(removal) if removal.is_announced);
                     self.step = step;
-                    return Poll::Pending;
+                    return if is_idle { Poll::Ready(()) } else { Poll::Pending };
                 }
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(error)) => self.answer(Err(error), turn),
@@ -72,6 +75,7 @@ impl Stream {
                 ready!(self.find_consumer_start(&define.config, range, conditions, turn))?;
             }
             Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, conditions, turn))?,
+            Step::RemovingJobs(removal) => ready!(self.remove_jobs(removal, conditions, turn))?,
             Step::ConsumerInfo(key) => {
                 let info = ready!(self.consumer_info(*key, turn));
                 self.answer(Ok(self.with_cluster(info, turn)), turn);
@@ -125,13 +129,13 @@ impl Stream {
             Request::Info(details) => self.step = Step::Details(DetailsScan::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => codes::PURGE_FAILED, "stream purge not permitted"; }
-                self.propose_for_call(&Command::Purge(purge), conditions, turn)?;
+                self.propose_removal(Command::Purge(purge), conditions, turn)?;
             }
             Request::Snapshot(request) => self.begin_snapshot(request, turn)?,
             Request::Remove(Removal { seq, no_erase }) => {
                 refuse! { config.deny_delete => codes::DELETE_FAILED, "message delete not permitted"; }
                 let command = if no_erase { Command::Remove(seq) } else { Command::Erase(seq) };
-                self.propose_for_call(&command, conditions, turn)?;
+                self.propose_removal(command, conditions, turn)?;
             }
             Request::Get(get) => {
                 self.reads.push(Read::new(&get, call.reply.clone(), false, &self.machine), turn)?;
@@ -217,6 +221,9 @@ impl Stream {
     /// Continues the first call with the outcome of its command.
     pub fn on_call_outcome(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
         let mut answer = json!({ "success": true });
+        if matches!(self.first_call().verb, Verb::Purge | Verb::Remove) {
+            self.on_removed_task_messages(turn);
+        }
         match (outcome, self.first_call().verb) {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
             (Outcome::Purged(count), _) => answer["purged"] = count.into(),

@@ -19,5 +19,7 @@ mod reads;
 pub mod replica;
 pub mod requests;
 pub mod state;
+mod task_roles;
+pub mod tasks;
 pub mod waiters;
 mod work;

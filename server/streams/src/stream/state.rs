@@ -1,5 +1,10 @@
 //! The `Stream` struct: all the state that a shard holds for one stream.
 
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+use serde_json::{Value, json};
+
 use super::backup::export_session::ExportSession;
 use super::backup::restore_session::RestoreSession;
 use super::backup::snapshot_session::SnapshotSession;
@@ -11,8 +16,10 @@ use super::publishing::state::Publishing;
 use super::reads::Reads;
 use super::replica::clustered::Clustered;
 use super::replica::state::Group;
+use super::tasks::role::Role;
 use crate::api::requests::{Call, Define, Page};
 use crate::base::settings::Sizes;
+use crate::base::task_protocol;
 use crate::base::time::Time;
 use crate::base::transform::Transform;
 use crate::config::metadata_records::StreamRecord;
@@ -21,10 +28,8 @@ use crate::consumer::state::Consumer;
 use crate::context::host::StreamId;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
+use crate::machine::command::Command;
 use crate::machine::state::Machine;
-use serde_json::{Value, json};
-use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 
 /// The progress of the first queued API call. Calls run one at a time, so each is checked against a state
 /// that includes all earlier ones.
@@ -45,6 +50,19 @@ pub enum Step {
     Resetting(usize, u64),
     /// A page of consumer names or infos is being built.
     Listing(Page),
+    /// The tasks of the jobs that the call removes are being canceled.
+    RemovingJobs(Box<JobRemoval>),
+}
+
+/// A purge or a deletion in the queue of a capability.
+#[derive(Debug)]
+pub struct JobRemoval {
+    pub command: Command<'static>,
+    /// The sequences that the command removes, apart from the last `keep` jobs.
+    pub jobs: Range<u64>,
+    pub keep: u64,
+    /// The call now waits for the leader of the records.
+    pub is_announced: bool,
 }
 
 /// A stream's view of the wall clock while this node serves it. A doubt is a period in which the clock may be
@@ -95,6 +113,9 @@ pub struct Stream {
     pub copies: Copies,
     /// Allocated only if the stream uses batches, counters, schedules or dead-letter eviction.
     pub publishing: Option<Box<Publishing>>,
+    /// The stream has the name of the records or of a queue of tasks.
+    pub is_for_tasks: bool,
+    pub(super) tasks: Option<Role>,
     /// The backup in ringbolt's format that a client is pulling.
     pub(super) export: Option<Box<ExportSession>>,
     /// The `STREAM.SNAPSHOT` transfers in progress.
@@ -156,6 +177,9 @@ impl Stream {
             reads: Reads::default(),
             copies: Copies::default(),
             publishing: None,
+            is_for_tasks: machine.config.name == task_protocol::STREAM
+                || machine.config.name.starts_with(task_protocol::QUEUES),
+            tasks: None,
             export: None,
             snapshots: Vec::new(),
             restore: None,
@@ -239,6 +263,7 @@ impl Stream {
             + self.calls_bytes
             + self.reads.bytes
             + self.releases.bytes()
+            + self.tasks.as_ref().map_or(0, Role::bytes)
             + self.snapshots.iter().map(SnapshotSession::bytes).sum::<usize>()
             + self.restore.as_ref().map_or(0, |session| session.bytes())
             + self.publishing.as_ref().map_or(0, |publishing| publishing.bytes())
@@ -286,6 +311,7 @@ impl Stream {
     /// tenure, because no request arrives any more.
     pub fn check_log(&self, is_stopping: bool) {
         self.log.check();
+        self.tasks.iter().for_each(Role::check);
         assert_eq!(self.log.applied_index(), self.machine.counters.index, "the log and the state agree");
         let Some(cluster) = &self.cluster else { return };
         assert_eq!(

@@ -1,8 +1,9 @@
 //! The receivers of the outcomes of one log entry's commands.
 
+use std::collections::VecDeque;
+
 use crate::context::reply::{Client, Reply};
 use crate::context::subject_list::{SubjectList, SubjectQueue};
-use std::collections::VecDeque;
 
 /// The receiver of a command's outcome.
 #[derive(Debug)]
@@ -30,6 +31,11 @@ pub enum Waiter {
     },
     /// The stream's message schedules, of which one has fired.
     Scheduler,
+    /// The ledger or the feed, for its command with this number. With `is_new`, the command accepts a task.
+    Tasks {
+        number: u64,
+        is_new: bool,
+    },
     /// The controller of this tenure, which has proposed the metadata record with this sequence.
     Controller {
         tenure: u64,
@@ -67,6 +73,7 @@ impl Waiter {
                 | Waiter::Committer(_)
                 | Waiter::Appender { .. }
                 | Waiter::Scheduler
+                | Waiter::Tasks { is_new: true, .. }
         )
     }
 }

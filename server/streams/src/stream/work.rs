@@ -1,6 +1,8 @@
 //! A stream's turn. The stream applies committed entries, gives API calls, reads and consumers a share of the
 //! budget each, and proposes the resulting maintenance commands.
 
+use std::task::{Poll, ready};
+
 use super::conditions::Conditions;
 use super::reads::describe;
 use super::replica::clustered::DecidedRecord;
@@ -19,7 +21,6 @@ use crate::context::turn::Turn;
 use crate::index::messages::Stored;
 use crate::machine::command::{self, Message, Outcome};
 use crate::machine::state::Derived;
-use std::task::{Poll, ready};
 
 /// The budget of each part of a turn.
 const SHARE_STEPS: i64 = 4096;
@@ -32,9 +33,17 @@ impl Stream {
     /// Runs one turn. Returns when the stream needs the next one, in monotonic nanoseconds; 0 means at once.
     /// `None` means that it waits for a client, a shard message or the disk.
     pub fn work(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
-        let can_apply_more = self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
+        let awaits_ledger = self.is_for_tasks && self.awaits_ledger();
+        let mut can_apply_more =
+            !awaits_ledger && self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
         if self.machine.is_storing_batch() {
             return can_apply_more.then_some(0);
+        }
+        let mut tasks_due = None;
+        if self.is_for_tasks {
+            self.update_task_role(turn);
+            tasks_due = self.serve_tasks(conditions, turn);
+            can_apply_more |= awaits_ledger && !self.awaits_ledger();
         }
         let can_call_more =
             self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.serve_calls(conditions, turn)));
@@ -60,6 +69,9 @@ impl Stream {
                 .share(SHARE_STEPS, |turn| self.machine.messages.subjects.sort(&mut turn.budget))
                 .is_pending();
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
+        if self.is_for_tasks {
+            tasks_due = earliest([tasks_due, self.report_tasks(conditions, turn)]);
+        }
         let maintenance_due = turn.share(SHARE_STEPS, |turn| self.propose_maintenance(conditions, turn));
         let export_due = turn.share(SHARE_STEPS, |turn| self.serve_export(conditions, turn));
         let has_ready_work = can_apply_more || can_call_more || can_sort_more || self.has_ready_work();
@@ -69,6 +81,7 @@ impl Stream {
             reads_due,
             maintenance_due,
             export_due,
+            tasks_due,
             self.machine.consumers.scheduler.due(),
         ])
     }
@@ -261,6 +274,7 @@ impl Stream {
                     group.leading.needs_review = true;
                 }
             }
+            (Waiter::Tasks { number, .. }, outcome) => self.on_task_outcome(number, outcome, turn),
             (Waiter::Caller, outcome) => self.on_call_outcome(outcome, turn),
             _ => {}
         }

@@ -150,6 +150,7 @@ impl Engine {
             (Message::Probe { tenure, bytes }, _) => {
                 _ = self.cluster.probes.insert((group, node), (tenure, bytes));
             }
+            (Message::Detour(relay), _) => self.send_to_leader(group, Request::Relay(relay), turn),
             (Message::Locate, None) => self.hurry_election(group, turn),
             (Message::Locate, Some(tenure)) => {
                 let term = self.streams[&id].0.group().map_or(0, |group| group.consensus.term());

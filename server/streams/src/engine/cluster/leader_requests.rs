@@ -7,6 +7,7 @@ use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::mqtt_protocol;
 use crate::base::node::NodeId;
+use crate::base::task_protocol::is_submission;
 use crate::base::time::SECOND;
 use crate::cluster::forward_queue::WINDOW_BYTES;
 use crate::cluster::wire::{Message, Request};
@@ -18,6 +19,7 @@ use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::stream::publishing::messages::refuse_publish;
 use crate::stream::replica::clustered::EarlyCall;
+use crate::stream::tasks::answers::Refusal;
 
 /// How long interest in the reply subject of a forwarded pull may take to arrive over the routes.
 const INTEREST_NANOS: u64 = 2 * SECOND;
@@ -33,9 +35,10 @@ impl Engine {
     /// that this node still leads.
     pub(super) fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let is_read = match &request {
-            Request::Direct(input) => {
-                matches!(request_kind(input), Some(RequestKind::Direct | RequestKind::Next))
-            }
+            Request::Direct(input) => match request_kind(input) {
+                Some(RequestKind::Task) => !is_submission(input.subject),
+                kind => matches!(kind, Some(RequestKind::Direct | RequestKind::Next)),
+            },
             request => matches!(request, Request::Call(..)),
         };
         let id = self.cluster.homes.id(group);
@@ -100,6 +103,7 @@ impl Engine {
             }
             Request::Fetch(fetch) => _ = self.update_and_wake(id, |stream| stream.copies.admit(*fetch, turn)),
             Request::Fetched(ticket, fetched) => self.on_fetched(id, ticket, fetched, turn),
+            Request::Relay(relay) => self.on_relay(id, *relay, turn),
             Request::Prepared { .. } | Request::Adopt(..) => {}
         }
     }
@@ -143,6 +147,9 @@ impl Engine {
             Request::Direct(input) if matches!(request_kind(&input), Some(RequestKind::Backup)) => {
                 crate::api::backup::answer(input.reply().within(input.account), Err(error), turn);
             }
+            Request::Direct(input) if matches!(request_kind(&input), Some(RequestKind::Task)) => {
+                Refusal::from(error).send(input.reply().within(input.account), turn);
+            }
             // Clients treat any other reply to an ack as its confirmation.
             Request::Direct(input) => turn
                 .status(input.reply().within(input.account), &Status::owned(503, error.description.into())),
@@ -153,7 +160,11 @@ impl Engine {
             // The stream was deleted before it could answer the change that preceded the deletion.
             Request::Call(call, _) if error == NO_STREAM => call.answer(Err(error), turn),
             Request::Fetch(fetch) => fetch.answer(Err(error), turn),
-            Request::Call(..) | Request::Fetched(..) | Request::Prepared { .. } | Request::Adopt(..) => {}
+            Request::Call(..)
+            | Request::Fetched(..)
+            | Request::Relay(_)
+            | Request::Prepared { .. }
+            | Request::Adopt(..) => {}
         }
     }
 

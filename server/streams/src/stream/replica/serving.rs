@@ -264,6 +264,7 @@ impl Stream {
     pub(super) fn stop_serving(&mut self, status: &Status, turn: &mut Turn<'_>) {
         let Some(tenure) = self.clustered().tenure.take() else { return };
         self.log.forget_callers();
+        self.end_task_role(turn);
         if self.log.is_replicated() {
             self.begin_handback(tenure, turn);
         }

@@ -1,13 +1,14 @@
 //! Nodes of different versions: features are negotiated, and input that a node cannot decode is not ignored.
 
+use ringbolt_streams::{Streams, sim};
+use serde_json::{Value, json};
+
 use super::client::is_success;
 use super::network::{Channel, Event};
 use super::replacement::is_healthy;
 use super::world::{Cluster, each_seed};
 use crate::clock_steps::HOUR;
 use crate::world::SECOND;
-use ringbolt_streams::{Streams, sim};
-use serde_json::{Value, json};
 
 pub fn status(cluster: &mut Cluster, node: usize) -> Value {
     cluster.must(node, "$CLUSTER.STATUS", json!({}))
@@ -64,7 +65,9 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "group_members",
                 "key_order",
                 "node_health",
-                "private_replies"
+                "private_replies",
+                "tasks",
+                "task_pages"
             ])
         );
         restart_as(&mut cluster, 2, true);

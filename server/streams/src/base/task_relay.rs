@@ -1,0 +1,153 @@
+//! The messages between the leader of an account's task records and the leader of a queue. They pass between
+//! nodes, so these types are part of the wire format. Any of them may be lost, but none arrives twice.
+
+use std::ops::Range;
+
+use compact_str::CompactString;
+use ringbolt_protocol::decimal;
+use ringbolt_protocol::headers::{self, RESULT};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use crate::base::node::NodeId;
+use crate::base::task_protocol::{ID, TICKET, is_token, split_record};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Relay {
+    pub capability: CompactString,
+    /// The random id of a session, or 0.
+    pub session: u64,
+    pub from: NodeId,
+    /// The node that passes the message on, because the leaders may not reach each other.
+    pub via: Option<NodeId>,
+    pub body: Body,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Body {
+    /// The queue has no session, or not the one that is named.
+    Knock,
+    /// The queue must end its session, and list its jobs in this one.
+    Open,
+    Orders(Batch<Order>),
+    Reports(Batch<Report>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Batch<T> {
+    /// The number of batches with items that the sender has sent, including this one.
+    pub number: u64,
+    /// The number of batches that the sender has carried out and committed.
+    pub done: u64,
+    pub items: Vec<T>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub enum Order {
+    #[default]
+    Ping,
+    Add(Parts),
+    /// The job's task has ended or has another job. With `has_outcome`, it has ended with this job's outcome.
+    Drop {
+        sequence: u64,
+        has_outcome: bool,
+    },
+    /// The queue confirms this batch without delay, after its reports.
+    Flush,
+    /// The same, after a commit that shows that the queue's leader still leads.
+    Commit,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub enum Report {
+    #[default]
+    Ping,
+    Limits(QueueLimits),
+    Job(JobName, JobEvent),
+    /// All jobs have been reported.
+    Listed,
+    /// An administrator is about to remove the jobs with these sequences.
+    Removing(Range<u64>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum JobEvent {
+    /// The queue has the job. This is its deadline in Unix nanoseconds.
+    Stored(Option<u64>),
+    Started {
+        attempt: u64,
+        worker: CompactString,
+    },
+    AttemptFailed(Box<AttemptError>),
+    Completed(Parts),
+    /// The headers of the failure, and the job itself.
+    Failed(ByteBuf, Parts),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct QueueLimits {
+    pub jobs_max: u64,
+    pub job_bytes_max: u64,
+    /// The queue has reached its `max_bytes`.
+    pub is_full: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AttemptError {
+    pub attempt: u64,
+    pub worker: CompactString,
+    /// Unix time in nanoseconds.
+    pub time: u64,
+    pub cause: CompactString,
+    pub error: String,
+    pub detail: String,
+}
+
+/// A header block, which may be empty, and a payload.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Parts {
+    pub headers: ByteBuf,
+    pub payload: ByteBuf,
+}
+
+impl Parts {
+    pub fn new((headers, payload): (&[u8], &[u8])) -> Parts {
+        Parts { headers: headers.to_vec().into(), payload: payload.to_vec().into() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.headers.len() + self.payload.len()
+    }
+}
+
+/// Identifies a job and its task.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobName {
+    /// The job's sequence in its queue.
+    pub sequence: u64,
+    pub id: CompactString,
+    /// 0 if a client has stored the job.
+    pub ticket: u64,
+}
+
+impl JobName {
+    /// Reads a job's headers. Returns `None` unless its outcome is the final record of the task that it
+    /// names.
+    pub fn read(sequence: u64, block: &[u8]) -> Option<JobName> {
+        let (id, kind) = split_record(str::from_utf8(headers::find(block, RESULT)?).ok()?)?;
+        let is_task = kind == "final" && headers::find(block, ID)? == id.as_bytes() && is_token(id);
+        is_task.then(|| JobName {
+            sequence,
+            id: id.into(),
+            ticket: header_number(block, TICKET).unwrap_or(0),
+        })
+    }
+}
+
+pub fn header_number(block: &[u8], name: &str) -> Option<u64> {
+    decimal::parse(headers::find(block, name)?, 19)
+}
+
+pub fn header_text<'a>(block: &'a [u8], name: &str) -> Option<&'a str> {
+    str::from_utf8(headers::find(block, name)?).ok()
+}

@@ -1,0 +1,208 @@
+//! The attempts of tasks: their timeouts, errors and retries. A *worker* is a member with the option `task`.
+//! Other members keep the retry delays and breakers of any durable group.
+
+use ringbolt_protocol::headers::{self, DELIVERIES};
+
+use super::delivery::StreamView;
+use super::progress::Next;
+use super::state::Consumer;
+use super::task_jobs::Note;
+use crate::base::delivery::Delivery;
+use crate::base::headers::put;
+use crate::base::task_protocol::{ERROR_DETAIL, LEASE, TIMEOUT, decode};
+use crate::base::task_relay::{AttemptError, header_text};
+use crate::base::time::{MILLISECOND, SECOND, parse_duration};
+use crate::context::content::Status;
+use crate::context::input::Input;
+use crate::context::turn::Turn;
+use crate::index::messages::Stored;
+
+/// The backoff that a durable group stores if none is given.
+const GROUP_BACKOFF: (u64, u64) = (100 * MILLISECOND, 30 * SECOND);
+/// With these defaults, five attempts span more than two and a half minutes.
+const DEFAULT_BACKOFF: (u64, u64) = (SECOND, 300 * SECOND);
+const DEFAULT_GROWTH: u64 = 5;
+const DETAIL_BYTES_MAX: usize = 8 << 10;
+/// The interval at which a postponed attempt checks that its worker still exists.
+const POSTPONED_NANOS: u64 = 5 * SECOND;
+const STOPPED: Status = Status::new(410, "Attempt Ended");
+
+impl Consumer {
+    fn timeout_of(&self, job: Stored<'_>) -> Option<u64> {
+        let tasks = self.tasks()?;
+        header_text(job.parts().0, TIMEOUT).and_then(parse_duration).or(tasks.options.timeout)
+    }
+
+    /// The job as a worker receives it, and the length of its header block.
+    pub(super) fn job_for_worker(&self, job: Stored<'_>, deliveries: u64) -> (Vec<u8>, usize) {
+        let (block, payload) = job.parts();
+        let (first, lines) = headers::first_line(block);
+        let mut whole = Vec::with_capacity(job.whole.len() + 128);
+        whole.extend_from_slice(first);
+        put(&mut whole, format_args!("{LEASE}: {}ms\r\n", self.config.wait(deliveries) / MILLISECOND));
+        if deliveries > 1 {
+            put(&mut whole, format_args!("{DELIVERIES}: {deliveries}\r\n"));
+        }
+        let timeout = self.tasks().and_then(|tasks| tasks.options.timeout);
+        if let Some(timeout) = timeout.filter(|_| headers::find(block, TIMEOUT).is_none()) {
+            put(&mut whole, format_args!("{TIMEOUT}: {}ms\r\n", timeout.div_ceil(MILLISECOND)));
+        }
+        whole.extend_from_slice(lines);
+        let header_bytes = whole.len();
+        whole.extend_from_slice(payload);
+        (whole, header_bytes)
+    }
+
+    /// Notes the delivery of a job, and starts its timeout.
+    pub(super) fn on_attempt_started(&mut self, job: Stored<'_>, attempt: u64, turn: &Turn<'_>) {
+        let timeout = self.timeout_of(job);
+        let group = self.group();
+        let Some(tasks) = &mut group.tasks else { return };
+        if let Some(worker) = group.members.worker_of(job.sequence) {
+            tasks.note(job.sequence, Note::Started { attempt, worker: worker.into() });
+        }
+        tasks.timeouts.remove(&job.sequence);
+        if let Some(timeout) = timeout {
+            tasks.timeouts.insert(job.sequence, turn.clock.now.saturating_add(timeout));
+            let due = turn.clock.now + timeout.min(self.config.wait(attempt));
+            self.progress.reschedule(job.sequence, Next::Timer(due));
+        }
+    }
+
+    /// When the current attempt times out. That of an earlier leader gets its whole timeout again.
+    pub(super) fn attempt_end(&mut self, sequence: u64, origin: &mut StreamView<'_>) -> Option<u64> {
+        if let Some(&end) = self.tasks()?.timeouts.get(&sequence) {
+            return Some(end);
+        }
+        let (_, hold) = self.group().members.holder(sequence).filter(|(_, hold)| hold.serial == 0)?;
+        let end = hold.since.saturating_add(self.timeout_of(origin.messages.read(sequence, false).ok()?)?);
+        self.tasks_mut()?.timeouts.insert(sequence, end);
+        Some(end)
+    }
+
+    /// Handles a message about a delivery that may have been told to stop. Returns whether it is answered.
+    pub(super) fn on_attempt_message(
+        &mut self,
+        delivery: Delivery,
+        is_progress: bool,
+        input: Input<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let sequence = delivery.sequence;
+        if !is_progress {
+            self.group().members.on_stopped(sequence, delivery.deliveries);
+            return false;
+        }
+        let keeps_key = self.has_task_ended(sequence) && self.group().is_in_flight(sequence);
+        if keeps_key {
+            let due = turn.clock.now + self.config.wait(delivery.deliveries);
+            self.progress.reschedule(sequence, Next::Timer(due));
+        }
+        let has_ended = keeps_key || self.has_settled(sequence);
+        let members = &mut self.group().members;
+        let is_stopping = members.on_still_running(sequence, delivery.deliveries, turn.clock.now);
+        let must_stop = (is_stopping || has_ended) && members.is_worker(input.client, turn);
+        if must_stop {
+            turn.status(input.reply().within(input.account), &STOPPED);
+        }
+        must_stop
+    }
+
+    /// Notes why the current attempt has failed. `block` has the headers that the member has sent with that.
+    pub(super) fn note_attempt_error(
+        &mut self,
+        sequence: u64,
+        (cause, error): (&str, &str),
+        block: &[u8],
+        turn: &Turn<'_>,
+    ) {
+        let attempt = self.sent_deliveries(sequence);
+        let group = self.group();
+        let Some(tasks) = &mut group.tasks else { return };
+        let encoded = headers::find(block, ERROR_DETAIL).unwrap_or_default();
+        let mut detail = decode(&encoded[..encoded.len().min(3 * DETAIL_BYTES_MAX)]);
+        detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
+        let failure = AttemptError {
+            attempt,
+            worker: group.members.worker_of(sequence).unwrap_or_default().into(),
+            time: turn.clock.unix,
+            cause: cause.into(),
+            error: error.trim().to_owned(),
+            detail,
+        };
+        tasks.note(sequence, Note::AttemptFailed(Box::new(failure)));
+    }
+
+    /// Names the cause of an attempt that has ended without a word from its member. Returns whether the
+    /// member is still running it.
+    pub(super) fn explain_attempt(&mut self, sequence: u64, is_member_gone: bool, turn: &Turn<'_>) -> bool {
+        let end = self.tasks_mut().and_then(|tasks| tasks.timeouts.remove(&sequence));
+        let has_timed_out = !is_member_gone && end.is_some_and(|end| end <= turn.clock.now);
+        let (cause, error) = match (is_member_gone, has_timed_out) {
+            (true, _) => ("disconnected", "the worker's connection closed"),
+            (false, true) => ("timeout", "the attempt exceeded its timeout"),
+            (false, false) => ("silent", "the worker sent nothing within the ack wait"),
+        };
+        self.set_error(sequence, error);
+        self.note_attempt_error(sequence, (cause, error), b"", turn);
+        has_timed_out
+    }
+
+    /// Stops the attempt of a task whose deadline has passed.
+    pub(super) fn stop_expired_attempt(&mut self, sequence: u64, account: &str, turn: &mut Turn<'_>) {
+        if self.tasks().is_some() && self.group().members.holders.contains_key(&sequence) {
+            self.note_attempt_error(sequence, ("expired", "the task's deadline passed"), b"", turn);
+            self.group().members.stop(sequence, "expired", account, turn);
+        }
+    }
+
+    /// The delay after the failure of the current attempt. `None` if the group's own backoff applies.
+    pub(super) fn task_backoff(&self, sequence: u64, turn: &mut Turn<'_>) -> Option<u64> {
+        let members = &self.dispatch.as_ref()?.members;
+        let is_released_member =
+            members.holders.contains_key(&sequence) && members.worker_of(sequence).is_none();
+        let ((first, most), growth) = match self.tasks()?.options.backoff {
+            Some(range) => (range, 2),
+            None if members.options.backoff == Some(GROUP_BACKOFF) && !is_released_member => {
+                (DEFAULT_BACKOFF, DEFAULT_GROWTH)
+            }
+            None => return None,
+        };
+        let retries = self.sent_deliveries(sequence).clamp(1, 64) as u32 - 1;
+        let delay = first.saturating_mul(growth.saturating_pow(retries)).min(most);
+        // Tasks that failed together are not retried together.
+        Some(delay + turn.random() % (delay / 4 + 1))
+    }
+
+    /// Keeps a task's last attempt from workers that fail everything, if a busy worker has not tried it yet.
+    pub(super) fn postpone_last_attempt(&mut self, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let Some(group) = self.dispatch.as_ref().filter(|group| group.tasks.is_some()) else { return false };
+        let Some(history) = group.histories.get(&sequence) else { return false };
+        let failed = self.sent_deliveries(sequence);
+        let waits = failed + 1 == self.config.max_deliver as u64
+            && !self.lanes().unsent.contains(sequence)
+            && group.members.has_only_failing_slots(&history.tried, failed);
+        if let Some(tasks) = self.tasks_mut().filter(|_| waits) {
+            tasks.postponed.insert(sequence);
+            self.progress.delay(sequence, POSTPONED_NANOS, turn.clock);
+        }
+        waits
+    }
+
+    /// A task that succeeds was no bad input, so it counts against the workers that have failed it. The freed
+    /// slot goes to a postponed attempt.
+    pub(super) fn on_attempt_succeeded(&mut self, sequence: u64, account: &str, turn: &mut Turn<'_>) {
+        let Some(group) = &mut self.dispatch else { return };
+        let Some(tasks) = &mut group.tasks else { return };
+        if let Some(history) = group.histories.get(&sequence) {
+            group.members.blame(&history.tried, account, turn);
+        }
+        while let Some(postponed) = tasks.postponed.at_least(0) {
+            tasks.postponed.remove(postponed);
+            let pending = self.progress.pending.get(&postponed);
+            if pending.is_some_and(|pending| pending.not_before > 0 && pending.death.is_none()) {
+                return self.progress.queue_redelivery(postponed);
+            }
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Ends the jobs of tasks. A job stays in its queue until the leader of the records drops it.
+
+use super::delivery::StreamView;
+use super::outcomes::publish;
+use super::progress::Next;
+use super::state::Consumer;
+use super::task_jobs::{Note, TaskJobs};
+use crate::base::delivery::Delivery;
+use crate::base::features::Features;
+use crate::base::task_protocol::{FINAL, record_subject};
+use crate::base::task_relay::JobName;
+use crate::base::time::SECOND;
+use crate::context::turn::Turn;
+
+/// How long a new leader waits to hear which of its jobs must no longer run.
+const HOLD_NANOS: u64 = 2 * SECOND;
+/// The timer of a relayed outcome matters only if an older node joins, which ends the relay.
+const RELAYED_NANOS: u64 = 10 * SECOND;
+/// A failed task keeps its input, so its job does not wait indefinitely for a dead letter to be stored.
+const DEAD_LETTER_ATTEMPTS: u8 = 3;
+const DEAD_LETTER_PAUSE_NANOS: u64 = 60 * SECOND;
+
+impl Consumer {
+    pub fn tasks(&self) -> Option<&TaskJobs> {
+        self.dispatch.as_ref()?.tasks.as_deref()
+    }
+
+    pub fn tasks_mut(&mut self) -> Option<&mut TaskJobs> {
+        self.dispatch.as_mut()?.tasks.as_deref_mut()
+    }
+
+    /// Starts or stops treating the group's jobs as those of tasks.
+    pub(super) fn update_tasks(&mut self, origin: &StreamView<'_>, turn: &Turn<'_>) {
+        let now = turn.clock.now;
+        if !self.config.delivers_tasks() || !turn.common.network.has(Features::TASKS) {
+            self.group().tasks = None;
+        } else if let Some(tasks) = self.tasks_mut() {
+            tasks.held_until.take_if(|until| *until <= now);
+        } else if origin.config.task_capability().is_some() {
+            let held_until = (origin.messages.count > 0).then_some(now + HOLD_NANOS);
+            self.group().tasks = Some(Box::new(TaskJobs::new(self.config.task_options(), held_until)));
+        }
+    }
+
+    /// Whether the consumer is done with a message that the stream may still have.
+    pub fn has_settled(&self, sequence: u64) -> bool {
+        sequence <= self.progress.delivered.stream_seq && !self.progress.is_open(sequence)
+    }
+
+    pub(super) fn has_task_ended(&self, sequence: u64) -> bool {
+        self.tasks().is_some_and(|tasks| tasks.ended.contains(sequence))
+    }
+
+    /// Call this before a job is removed from the stream.
+    #[inline(never)]
+    pub(super) fn on_removing_job(&mut self, sequence: u64) {
+        let is_settled = self.has_settled(sequence);
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.has_lost_job |= !tasks.ended.remove(sequence) && !is_settled;
+        }
+    }
+
+    /// Passes a job's outcome to the records of its task. Returns false if it must be published instead.
+    pub(super) fn relay_outcome(
+        &mut self,
+        sequence: u64,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if self.has_task_ended(sequence) {
+            self.settle_task_job(sequence, origin, turn);
+            return true;
+        }
+        let group = self.group();
+        let Some(tasks) = &mut group.tasks else { return false };
+        if !tasks.relayed.contains(sequence) {
+            let job = origin.messages.read(sequence, false).ok();
+            let name = job.and_then(|job| JobName::read(sequence, job.parts().0));
+            let Some(name) = name.filter(|name| name.ticket != 0 || tasks.has_ledger) else { return false };
+            group.outcomes.get_mut(&sequence).expect("the job has an outcome").subject =
+                record_subject(&name.id, FINAL);
+            tasks.relayed.insert(sequence);
+            tasks.note(sequence, Note::Ended);
+        }
+        self.progress.reschedule(sequence, Next::Timer(turn.clock.now + RELAYED_NANOS));
+        true
+    }
+
+    /// Ends a job whose task needs it no more. With `has_outcome`, the task has ended with the job's outcome.
+    pub fn drop_task_job(
+        &mut self,
+        sequence: u64,
+        has_outcome: bool,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.has_settled(sequence) || sequence >= origin.end {
+            return;
+        }
+        let is_dead = self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_some());
+        let has_key = self.lanes().has_key(sequence);
+        let is_open = self.progress.is_open(sequence);
+        let group = self.group();
+        let is_in_flight = group.is_in_flight(sequence);
+        if let Some(outcome) = group.take_outcome(sequence).filter(|_| has_outcome) {
+            publish(&outcome, origin.account, turn);
+        }
+        let Some(tasks) = &mut group.tasks else { return };
+        if is_dead {
+            let history = group.histories.entry(sequence).or_default();
+            history.is_reported = true;
+            history.dead_letter_attempts.get_or_insert(0);
+            self.progress.reschedule(sequence, Next::Unknown);
+        } else if !is_open {
+            tasks.ended.insert(sequence);
+            origin.settled.push(sequence);
+        } else if is_in_flight && has_key {
+            // The key stays blocked until the handler has stopped.
+            tasks.ended.insert(sequence);
+            group.members.tell_to_stop(sequence, "ended", origin.account, turn);
+        } else {
+            self.settle_task_job(sequence, origin, turn);
+        }
+    }
+
+    /// Settles the job of a task that has ended. Its worker need not wait for the queue's log.
+    pub(super) fn settle_task_job(
+        &mut self,
+        sequence: u64,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let group = self.group();
+        group.members.stop(sequence, "ended", origin.account, turn);
+        for reply in group.unconfirmed.remove(&sequence).into_iter().flatten() {
+            turn.confirm_ack(reply.within(origin.account));
+        }
+        if let Some(&pending) = self.progress.pending.get(&sequence) {
+            let delivery =
+                Delivery { deliveries: pending.deliveries, sequence, consumer_seq: pending.consumer_seq };
+            self.on_ack(delivery, origin, turn);
+        } else if self.progress.settle(sequence) {
+            origin.settled.push(sequence);
+            self.has_progress_changed = true;
+        }
+        self.forget(sequence);
+    }
+
+    /// Counts an attempt to store the dead letter of a failed task, and settles the job after the last.
+    pub(super) fn on_task_dead_letter(
+        &mut self,
+        sequence: u64,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let now = turn.clock.now;
+        let group = self.group();
+        let attempts =
+            group.histories.get_mut(&sequence).and_then(|history| history.dead_letter_attempts.as_mut());
+        let Some((tasks, attempts)) = group.tasks.as_mut().zip(attempts) else { return };
+        *attempts += 1;
+        if *attempts >= DEAD_LETTER_ATTEMPTS {
+            tasks.lacks_dead_letters_until = now + DEAD_LETTER_PAUSE_NANOS;
+        }
+        if now < tasks.lacks_dead_letters_until {
+            self.settle_task_job(sequence, origin, turn);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What the leader of a capability's queue knows about its jobs, beyond what any durable group does.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use compact_str::CompactString;
+
+use crate::base::task_relay::AttemptError;
+use crate::config::group_options::TaskOptions;
+use crate::index::sequences::Sequences;
+
+/// With this much in notes, the queue delivers no more jobs.
+const PAUSING_BYTES: usize = 8 << 20;
+const NOTE_BYTES: usize = 128;
+const TIMEOUT_BYTES: usize = 40;
+
+/// An event that the records of a job's task have yet to show.
+#[derive(Debug)]
+pub enum Note {
+    Started {
+        attempt: u64,
+        worker: CompactString,
+    },
+    AttemptFailed(Box<AttemptError>),
+    /// The job has an outcome.
+    Ended,
+}
+
+impl Note {
+    pub fn bytes(&self) -> usize {
+        let Note::AttemptFailed(failure) = self else { return NOTE_BYTES };
+        2 * NOTE_BYTES + failure.error.len() + failure.detail.len()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct TaskJobs {
+    pub(super) options: TaskOptions,
+    /// Each note with the sequence of its job, until the records have it.
+    notes: VecDeque<(u64, Note)>,
+    note_bytes: usize,
+    /// The jobs whose outcome has a note.
+    pub(super) relayed: Sequences,
+    /// The jobs that are not settled although their tasks have ended.
+    pub(super) ended: Sequences,
+    /// The jobs whose last attempt waits for another worker.
+    pub(super) postponed: Sequences,
+    /// The monotonic time at which each attempt with a timeout fails.
+    pub(super) timeouts: BTreeMap<u64, u64>,
+    /// Until this monotonic time, dead letters are sent only once.
+    pub(super) lacks_dead_letters_until: u64,
+    /// A new leader delivers nothing until this monotonic time, or until it knows which tasks have ended.
+    pub held_until: Option<u64>,
+    /// This cluster has the records of the tasks, so outcomes go there.
+    pub has_ledger: bool,
+    /// A job was removed although its task may be unfinished.
+    pub has_lost_job: bool,
+}
+
+impl TaskJobs {
+    pub fn new(options: TaskOptions, held_until: Option<u64>) -> TaskJobs {
+        TaskJobs { options, held_until, ..TaskJobs::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        let sets = [&self.relayed, &self.ended, &self.postponed].map(Sequences::heap_bytes);
+        size_of::<TaskJobs>()
+            + self.note_bytes
+            + self.timeouts.len() * TIMEOUT_BYTES
+            + sets.iter().sum::<usize>()
+    }
+
+    pub fn may_deliver(&self) -> bool {
+        self.held_until.is_none() && self.note_bytes < PAUSING_BYTES
+    }
+
+    pub(super) fn note(&mut self, sequence: u64, note: Note) {
+        self.note_bytes += note.bytes();
+        self.notes.push_back((sequence, note));
+    }
+
+    pub fn notes(&self) -> &VecDeque<(u64, Note)> {
+        &self.notes
+    }
+
+    /// Drops the oldest notes.
+    pub fn confirm_notes(&mut self, count: usize) {
+        self.note_bytes -= self.notes.drain(..count).map(|(_, note)| note.bytes()).sum::<usize>();
+    }
+
+    pub(super) fn forget(&mut self, sequence: u64) {
+        self.relayed.remove(sequence);
+        self.ended.remove(sequence);
+        self.postponed.remove(sequence);
+        self.timeouts.remove(&sequence);
+    }
+
+    pub(super) fn check(&self) {
+        assert_eq!(self.note_bytes, self.notes.iter().map(|(_, note)| note.bytes()).sum::<usize>(), "notes");
+    }
+}

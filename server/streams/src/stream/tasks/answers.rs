@@ -1,0 +1,98 @@
+//! The answers to the requests of tasks.
+
+use std::borrow::Cow;
+
+use ringbolt_protocol::headers::{DELIVERIES, ERROR, PRIORITY, REASON};
+
+use super::records::{Block, State, is_passed_on};
+use crate::base::codes;
+use crate::base::error::Error;
+use crate::base::task_protocol::{EXISTED, ID, STATE, decode, refusal};
+use crate::context::content::{Content, Response, Status};
+use crate::context::host::Outgoing;
+use crate::context::reply::Destination;
+use crate::context::turn::Turn;
+
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    status: u16,
+    /// JetStream's `err_code`, or 0.
+    error: u16,
+    description: Cow<'static, str>,
+}
+
+impl Refusal {
+    pub fn new(status: u16, description: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal { status, error: 0, description: description.into() }
+    }
+
+    pub fn invalid(description: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal::new(400, description)
+    }
+
+    pub fn no_task(id: &str) -> Refusal {
+        Refusal::new(404, format!("there is no task {:?}", decode(id.as_bytes())))
+    }
+
+    pub fn send(&self, to: Destination<'_>, turn: &mut Turn<'_>) {
+        let &Refusal { status, error, ref description } = self;
+        let (whole, header_bytes) = refusal(status, error, description);
+        let response = Response { status, error, description, ..Response::default() };
+        turn.budget.charge(32);
+        turn.send(
+            to,
+            Outgoing { header_bytes, whole: &whole, ..Outgoing::default() },
+            Content::Response(response),
+        );
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        let status = match error.err_code {
+            codes::NO_LEADER | codes::NO_STREAM => 503,
+            codes::TOO_MANY_REQUESTS => 429,
+            codes::MESSAGE_TOO_LARGE => 400,
+            _ => 507,
+        };
+        Refusal { status, error: error.err_code, description: error.description }
+    }
+}
+
+fn send(to: Destination<'_>, block: Block, existed: bool, payload: &[u8], turn: &mut Turn<'_>) {
+    let mut whole = if existed { block.text(EXISTED, "true") } else { block }.finish();
+    let header_bytes = whole.len();
+    whole.extend_from_slice(payload);
+    let message = Outgoing { header_bytes, whole: &whole, ..Outgoing::default() };
+    turn.send(to, message, Content::Response(Response::default()));
+}
+
+pub fn send_state(to: Destination<'_>, id: &str, state: State, existed: bool, turn: &mut Turn<'_>) {
+    send(to, Block::new(0).text(ID, id).text(STATE, state.name()), existed, b"", turn);
+}
+
+/// Sends the headers and the payload of a final record.
+pub fn send_end(
+    to: Destination<'_>,
+    id: &str,
+    (end, result): (&[u8], &[u8]),
+    existed: bool,
+    turn: &mut Turn<'_>,
+) {
+    let is_shown =
+        |name: &str| matches!(name, REASON | ERROR | DELIVERIES) || name != PRIORITY && is_passed_on(name);
+    let block = Block::new(end.len() + result.len()).text(ID, id).text(STATE, State::of_end(end).name());
+    send(to, block.copy(end, is_shown), existed, result, turn);
+}
+
+pub fn send_json(to: Destination<'_>, text: &str, existed: bool, turn: &mut Turn<'_>) {
+    send(to, Block::new(text.len()), existed, text.as_bytes(), turn);
+}
+
+/// Tells a client to repeat its request. The id lets it do that safely even if the server has drawn it.
+pub fn send_repeat(to: Destination<'_>, id: &str, turn: &mut Turn<'_>) {
+    match id {
+        "" => turn.status(to, &Status::LEADERSHIP_CHANGE),
+        _ => turn.status_with(to, &Status::LEADERSHIP_CHANGE, format_args!("{ID}: {id}\r\n")),
+    }
+}

@@ -1,0 +1,383 @@
+//! The queue's side of a session: it stores and drops jobs as the ledger orders, and reports what happens to
+//! them. Times are monotonic, in nanoseconds.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+use compact_str::CompactString;
+use ringbolt_protocol::headers;
+
+use super::session::{Session, detour, next_second, post};
+use super::site::{Site, read, read_in_order};
+use crate::base::scheduler::earliest;
+use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits, Relay, Report};
+use crate::base::time::{MILLISECOND, SECOND};
+use crate::consumer::delivery::StreamView;
+use crate::consumer::lanes::parse_deadline;
+use crate::consumer::task_jobs::{Note, TaskJobs};
+use crate::context::turn::Turn;
+use crate::machine::command::{Command, Message};
+use crate::machine::state::Machine;
+use crate::stream::log::Log;
+use crate::stream::waiters::Waiter;
+
+const STEPS: i64 = 4096;
+/// The removal of a finished job waits this long for another write, so that it needs no sync of its own.
+const RELEASE_NANOS: u64 = 5 * MILLISECOND;
+/// How long a purge waits for a session.
+const REMOVAL_NANOS: u64 = 4 * SECOND;
+
+/// The progress of one session.
+#[derive(Debug)]
+struct Reporter {
+    session: Session<Order, Report>,
+    limits: Option<QueueLimits>,
+    /// The next sequence to list.
+    next_job: u64,
+    /// The last command that was proposed before the session, which its first listing must cover.
+    earlier_command: u64,
+    /// The batch that has completed the first listing.
+    listed_in: Option<u64>,
+    /// The batch of each note that was sent, or 0 if it needed no report.
+    notes: VecDeque<u64>,
+    removal_in: Option<u64>,
+}
+
+/// A purge or a deletion that waits until its tasks are canceled.
+#[derive(Debug)]
+struct Removal {
+    jobs: Range<u64>,
+    until: u64,
+}
+
+#[derive(Debug)]
+pub struct Feed {
+    capability: CompactString,
+    /// The key and the tenure of the queue's consumer.
+    consumer: usize,
+    tenure: u64,
+    reporter: Option<Reporter>,
+    /// The knocks since the last session.
+    knocks: u64,
+    knock_at: u64,
+    /// After a refused write, the feed accepts no session until this time.
+    paused_until: u64,
+    /// This cluster had no stream of records for the last message.
+    lacks_ledger: bool,
+    /// Settled jobs that are still in the stream.
+    settled: Vec<u64>,
+    release_at: Option<u64>,
+    removal: Option<Removal>,
+}
+
+impl Feed {
+    pub fn new(capability: &str, consumer: usize, tenure: u64) -> Feed {
+        Feed {
+            capability: capability.into(),
+            consumer,
+            tenure,
+            reporter: None,
+            knocks: 0,
+            knock_at: 0,
+            paused_until: 0,
+            lacks_ledger: false,
+            settled: Vec::new(),
+            release_at: None,
+            removal: None,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        let relayed = self.reporter.as_ref().map_or(0, |reporter| reporter.session.bytes());
+        size_of::<Feed>() + relayed + self.settled.len() * size_of::<u64>()
+    }
+
+    /// Whether the consumer still has the state that this feed has reported on.
+    pub fn is_current(&self, machine: &Machine) -> bool {
+        let group = machine.consumers.all.get(self.consumer).and_then(|consumer| consumer.dispatch.as_ref());
+        group.is_some_and(|group| group.tenure == self.tenure && group.tasks.is_some())
+            && machine.config.subjects.len() == 1
+    }
+
+    /// Ends the session, so that the ledger compares all jobs again.
+    pub fn restart(&mut self) {
+        self.reporter = None;
+        self.knocks = 0;
+        self.knock_at = self.paused_until;
+    }
+
+    pub fn on_refused_write(&mut self, now: u64) {
+        self.paused_until = now + SECOND;
+        self.restart();
+    }
+
+    pub fn on_absent_ledger(&mut self) {
+        self.lacks_ledger = true;
+    }
+
+    pub fn receive(&mut self, relay: Relay, log: &Log, turn: &mut Turn<'_>) {
+        let now = turn.clock.now;
+        self.lacks_ledger = false;
+        match relay.body {
+            _ if now < self.paused_until => {}
+            Body::Open => {
+                self.reporter = Some(Reporter {
+                    session: Session::new(relay.session, relay.via, now),
+                    limits: None,
+                    next_job: 0,
+                    earlier_command: log.proposed,
+                    listed_in: None,
+                    notes: VecDeque::new(),
+                    removal_in: None,
+                });
+            }
+            Body::Orders(batch) => {
+                let own = self.reporter.as_mut().filter(|reporter| reporter.session.id() == relay.session);
+                if !own.is_some_and(|reporter| reporter.session.receive(batch, now)) {
+                    post(&self.capability, relay.session, relay.via, Body::Knock, turn);
+                }
+            }
+            Body::Knock | Body::Reports(_) => {}
+        }
+    }
+
+    /// Has the tasks of these jobs canceled. Returns whether that is done, or false if it cannot be.
+    pub fn prepare_removal(&mut self, jobs: &Range<u64>, now: u64) -> Poll<bool> {
+        let removal = self.removal.get_or_insert(Removal { jobs: jobs.clone(), until: now + REMOVAL_NANOS });
+        let is_done = match &mut self.reporter {
+            Some(Reporter { session, removal_in, .. }) => {
+                removal_in.take_if(|batch| session.is_confirmed(*batch)).is_some()
+            }
+            None => self.lacks_ledger,
+        };
+        if !is_done && (self.reporter.is_some() || now < removal.until) {
+            return Poll::Pending;
+        }
+        // The caller removes these jobs, and counts or erases them. The next session releases any that stay.
+        self.settled.retain(|sequence| !jobs.contains(sequence));
+        self.removal = None;
+        Poll::Ready(is_done)
+    }
+
+    /// Carries out the ledger's orders. Returns whether more are waiting.
+    pub fn obey(&mut self, site: &mut Site<'_, '_>) -> bool {
+        site.run(STEPS, |site| {
+            while let Some(reporter) = &mut self.reporter
+                && let Some(order) = reporter.session.pop(site.log)
+            {
+                if matches!(order, Order::Flush | Order::Commit) {
+                    reporter.session.confirm_promptly();
+                }
+                self.carry_out(order, site);
+                ready!(site.turn.budget.take(8));
+            }
+            Poll::Ready(())
+        })
+        .is_some()
+    }
+
+    fn carry_out(&mut self, order: Order, site: &mut Site<'_, '_>) {
+        let command = match &order {
+            Order::Ping | Order::Flush => return,
+            &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
+            Order::Commit => Command::Release(Vec::new()),
+            Order::Add(job) => {
+                site.turn.budget.charge_bytes(job.bytes());
+                let subject = &site.machine.config.subjects[0];
+                Command::TaskJob(Message { subject, headers: &job.headers, payload: &job.payload })
+            }
+        };
+        site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
+        self.release_at = Some(0);
+    }
+
+    fn drop_job(&mut self, sequence: u64, has_outcome: bool, site: &mut Site<'_, '_>) {
+        let end = site.machine.end();
+        let is_clearing = site.machine.is_clearing();
+        let Machine { birth, config, messages, consumers, .. } = site.machine;
+        let settled = &mut self.settled;
+        let origin = &mut StreamView {
+            account: &birth.account,
+            name: &config.name,
+            config,
+            messages,
+            end,
+            is_clearing,
+            settled,
+        };
+        consumers.change(self.consumer, |consumer| {
+            consumer.drop_task_job(sequence, has_outcome, origin, site.turn);
+        });
+        consumers.scheduler.wake(self.consumer);
+    }
+
+    /// Reports jobs and their events, and passes finished jobs on to `released`. Returns when to run again.
+    pub fn report(&mut self, released: &mut Vec<u64>, site: &mut Site<'_, '_>) -> Option<u64> {
+        let now = site.turn.clock.now;
+        let has_lost_job = self.change_jobs(site.machine, |jobs| std::mem::take(&mut jobs.has_lost_job));
+        if has_lost_job || self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now)) {
+            self.restart();
+        }
+        let is_needed = site.machine.messages.count > 0 || self.removal.is_some();
+        let due = match self.reporter.take() {
+            Some(mut reporter) => {
+                let more = self.fill(&mut reporter, site);
+                let due = reporter.session.send(&self.capability, is_needed, Body::Reports, site.turn);
+                self.reporter = Some(reporter);
+                earliest([due, more.then_some(0)])
+            }
+            None => self.knock(is_needed, site.turn),
+        };
+        let release_at = self.release_at.take().unwrap_or(now + RELEASE_NANOS);
+        if !self.settled.is_empty() && self.removal.is_none() {
+            match release_at <= now || site.turn.common.is_shutting_down {
+                true => released.append(&mut self.settled),
+                false => self.release_at = Some(release_at),
+            }
+        }
+        earliest([due, self.release_at])
+    }
+
+    fn change_jobs<R>(&self, machine: &mut Machine, change: impl FnOnce(&mut TaskJobs) -> R) -> R {
+        machine
+            .consumers
+            .change(self.consumer, |consumer| change(consumer.tasks_mut().expect("the feed is current")))
+    }
+
+    /// The first knock tells the ledger that its session is over, even if the queue is empty.
+    fn knock(&mut self, is_needed: bool, turn: &mut Turn<'_>) -> Option<u64> {
+        if !is_needed && self.knocks > 0 {
+            return None;
+        }
+        if self.knock_at <= turn.clock.now {
+            post(&self.capability, 0, detour(self.knocks, turn), Body::Knock, turn);
+            self.knocks += 1;
+            self.knock_at = next_second(turn.clock.now + SECOND / 2);
+        }
+        Some(self.knock_at)
+    }
+
+    /// Fills the next batch. Returns whether more can be done at once.
+    fn fill(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> bool {
+        self.on_confirmations(reporter, site.machine);
+        let config = &site.machine.config;
+        let limits = QueueLimits {
+            jobs_max: config.max_msgs as u64,
+            job_bytes_max: config.max_msg_size as u64,
+            is_full: config.sealed || site.machine.messages.bytes >= config.max_bytes as u64,
+        };
+        if reporter.limits.replace(limits) != Some(limits) {
+            reporter.session.push(Report::Limits(limits), 0);
+        }
+        let noted = site.run(STEPS, |site| self.report_notes(reporter, site));
+        let listed = site.run(STEPS, |site| self.list(reporter, site));
+        let session = &mut reporter.session;
+        if listed.is_none() && site.log.has_applied(reporter.earlier_command) {
+            reporter.listed_in.get_or_insert_with(|| session.push(Report::Listed, 0));
+        }
+        if listed.is_none() && !site.conditions.is_behind_disk {
+            session.confirm(site.log, site.turn.clock.now);
+        }
+        let mut has_removal_ended = false;
+        if let Some(removal) = self.removal.as_ref().filter(|_| reporter.listed_in.is_some()) {
+            let report = || session.push(Report::Removing(removal.jobs.clone()), 0);
+            let batch = *reporter.removal_in.get_or_insert_with(report);
+            has_removal_ended = session.is_confirmed(batch);
+        }
+        noted == Some(true) || listed == Some(true) || has_removal_ended
+    }
+
+    fn on_confirmations(&self, reporter: &mut Reporter, machine: &mut Machine) {
+        let session = &reporter.session;
+        let confirmed = reporter.notes.iter().take_while(|&&batch| session.is_confirmed(batch)).count();
+        let is_reconciled = reporter.listed_in.is_some_and(|batch| session.is_confirmed(batch));
+        reporter.notes.drain(..confirmed);
+        let may_resume = self.change_jobs(machine, |jobs| {
+            let was_paused = !jobs.may_deliver();
+            jobs.has_ledger = true;
+            jobs.confirm_notes(confirmed);
+            jobs.held_until.take_if(|_| is_reconciled);
+            was_paused && jobs.may_deliver()
+        });
+        if may_resume {
+            machine.consumers.scheduler.wake(self.consumer);
+        }
+    }
+
+    /// Reports the jobs that were stored since the last call, by the ledger or by a client.
+    fn list(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> Poll<()> {
+        let Machine { messages, consumers, counters, .. } = site.machine;
+        while reporter.next_job <= counters.last
+            && let Some(entry) = ready!(messages.at_least(reporter.next_job))
+        {
+            if !reporter.session.has_room() {
+                return Poll::Pending;
+            }
+            ready!(site.turn.budget.take(8));
+            let sequence = entry.sequence;
+            if consumers.all[self.consumer].has_settled(sequence) {
+                // A crash may have come between the consumer's progress and the job's removal.
+                self.settled.push(sequence);
+            } else if let Some(job) = ready!(read_in_order(messages, Some(sequence)))
+                && let Some(name) = JobName::read(sequence, job.parts().0)
+            {
+                // A job that the ledger has just added needs no adoption, and so no deadline.
+                let may_need_record = name.ticket == 0 || reporter.listed_in.is_none();
+                let text = may_need_record.then(|| headers::find(job.parts().0, headers::DEADLINE)).flatten();
+                let report = Report::Job(name, JobEvent::Stored(text.and_then(parse_deadline)));
+                reporter.session.push_lazily(report, 0, site.turn.clock.now);
+            }
+            reporter.next_job = sequence + 1;
+        }
+        reporter.next_job = counters.last + 1;
+        Poll::Ready(())
+    }
+
+    fn report_notes(&self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> Poll<()> {
+        let Machine { messages, consumers, .. } = site.machine;
+        let consumer = &consumers.all[self.consumer];
+        let Some((group, jobs)) = consumer.dispatch.as_ref().zip(consumer.tasks()) else {
+            return Poll::Ready(());
+        };
+        let session = &mut reporter.session;
+        while let Some(&(sequence, ref note)) =
+            jobs.notes().get(reporter.notes.len()).filter(|_| session.has_room())
+        {
+            ready!(site.turn.budget.take(8));
+            let job = ready!(read(messages, Some(sequence).filter(|_| !consumer.has_settled(sequence))));
+            let named = job.and_then(|job| Some((job, JobName::read(sequence, job.parts().0)?)));
+            let batch = named.and_then(|(job, name)| match note {
+                &Note::Started { attempt, ref worker } => {
+                    let event = JobEvent::Started { attempt, worker: worker.clone() };
+                    Some(session.push_lazily(Report::Job(name, event), 0, site.turn.clock.now))
+                }
+                Note::AttemptFailed(failure) => Some(
+                    session.push(Report::Job(name, JobEvent::AttemptFailed(failure.clone())), note.bytes()),
+                ),
+                Note::Ended => {
+                    let outcome = group.outcomes.get(&sequence)?;
+                    let (event, bytes) = if outcome.is_failure {
+                        (
+                            JobEvent::Failed(outcome.headers.clone().into(), Parts::new(job.parts())),
+                            job.whole.len(),
+                        )
+                    } else {
+                        (
+                            JobEvent::Completed(Parts::new((&outcome.headers, &outcome.payload))),
+                            outcome.payload.len(),
+                        )
+                    };
+                    site.turn.budget.charge_bytes(bytes);
+                    Some(session.push(Report::Job(name, event), outcome.headers.len() + bytes))
+                }
+            });
+            reporter.notes.push_back(batch.unwrap_or(0));
+        }
+        Poll::Ready(())
+    }
+
+    pub fn check(&self) {
+        self.reporter.iter().for_each(|reporter| reporter.session.check());
+    }
+}

@@ -1,0 +1,14 @@
+//! The leader of an account's task records.
+//!
+//! The ledger learns of tasks only by following its own stream, so records that clients write count like its
+//! own. It decides nothing until it has read all applied records, and each of its commands names the records
+//! that it expects.
+
+mod follow;
+mod queue;
+mod relay;
+mod reports;
+mod requests;
+pub mod state;
+mod submissions;
+mod turn;

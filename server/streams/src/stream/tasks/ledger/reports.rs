@@ -1,0 +1,186 @@
+//! Turns the reports of a queue into records.
+
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+use ringbolt_protocol::headers::MESSAGE_ID;
+use serde_json::json;
+
+use super::state::{Ledger, Place, Purpose};
+use crate::base::headers::without_headers;
+use crate::base::json::without_empty;
+use crate::base::task_protocol::{ATTEMPT, CAPABILITY, ERRORS, FINAL, INPUT, RUNS, SUBMITTED, WORKER};
+use crate::base::task_relay::{AttemptError, JobEvent, JobName, Parts, Report};
+use crate::base::time::Time;
+use crate::machine::command::{Message, TaskRecords};
+use crate::stream::tasks::records::{
+    Block, HEADER_BYTES_MAX, Submission, cancellation, failure, input_headers, is_passed_on,
+};
+use crate::stream::tasks::site::Site;
+
+/// Work that the ledger finds for itself pauses while so many commands of a queue are undecided.
+pub const PROPOSED_MAX: usize = 4096;
+
+impl Ledger {
+    pub(super) fn take_reports(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(report) = self.queues[key].link.as_mut().and_then(|link| link.session.pop(site.log)) {
+            if self.on_report(key, &report, site).is_pending() {
+                self.queues[key].link.as_mut().expect("no report ends a session").session.put_back(report);
+                return Poll::Pending;
+            }
+            ready!(site.turn.budget.take(4));
+        }
+        Poll::Ready(())
+    }
+
+    fn on_report(&mut self, key: usize, report: &Report, site: &mut Site<'_, '_>) -> Poll<()> {
+        let queue = &mut self.queues[key];
+        let link = queue.link.as_mut().expect("the report is of a session");
+        match report {
+            Report::Ping => {}
+            &Report::Limits(limits) => {
+                queue.limits = Some(limits);
+                queue.failures = 0;
+                for (_, request) in queue.held.drain(..).rev() {
+                    self.requests.push_front(request);
+                }
+            }
+            Report::Listed => {
+                link.next_task = Some(0);
+                link.session.confirm_promptly();
+            }
+            Report::Removing(jobs) => return self.cancel_jobs(key, jobs, site),
+            Report::Job(job, event) => return self.on_job_event(key, job, event, site),
+        }
+        Poll::Ready(())
+    }
+
+    fn on_job_event(
+        &mut self,
+        key: usize,
+        job: &JobName,
+        event: &JobEvent,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        if !self.places.contains_key(&job.id) {
+            if self.starting.contains_key(&job.id) {
+                return Poll::Pending;
+            }
+            if ready!(site.machine.task_record(&job.id, FINAL)).is_none() {
+                return self.adopt(key, job, event, site);
+            }
+        }
+        let Some(place) = self.bind_or_drop(key, job) else { return Poll::Ready(()) };
+        let capability = &self.queues[key].capability;
+        let expected = TaskRecords { id: &job.id, submitted: place.position, ..TaskRecords::default() };
+        match event {
+            JobEvent::Stored(_) => {}
+            JobEvent::Started { attempt, worker } => {
+                let headers = &Block::new(0)
+                    .text(CAPABILITY, capability)
+                    .number(ATTEMPT, *attempt)
+                    .text(WORKER, worker)
+                    .finish();
+                let stored = vec![Message { subject: RUNS, headers, payload: b"" }];
+                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
+            }
+            JobEvent::AttemptFailed(error) => {
+                let text = error_record(error, self.queues[key].tasks[&place.position].generation);
+                let headers = &Block::new(0).number(ATTEMPT, error.attempt).finish();
+                let stored = vec![Message { subject: ERRORS, headers, payload: text.as_bytes() }];
+                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
+            }
+            JobEvent::Completed(result) => self.complete(place, expected, result, site),
+            JobEvent::Failed(end, kept) => {
+                let has_input = ready!(site.machine.task_record(&job.id, INPUT)).is_some();
+                let headers = &input_headers(capability, kept.headers.len());
+                let payload =
+                    &if has_input { Vec::new() } else { [&kept.headers[..], &kept.payload].concat() };
+                let end = &without_headers(end, &[MESSAGE_ID]);
+                let mut stored =
+                    Vec::from_iter((!has_input).then_some(Message { subject: INPUT, headers, payload }));
+                stored.push(Message { subject: FINAL, headers: end, payload: b"" });
+                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Outcome, site);
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Gives a job the record that its client has not written yet, or that was purged. Any event besides the
+    /// job's arrival waits for that record.
+    fn adopt(&mut self, key: usize, job: &JobName, event: &JobEvent, site: &mut Site<'_, '_>) -> Poll<()> {
+        let submitted = ready!(site.machine.task_record(&job.id, SUBMITTED)).unwrap_or(0);
+        let (deadline, progress) = match event {
+            JobEvent::Stored(deadline) => (*deadline, Poll::Ready(())),
+            _ => (None, Poll::Pending),
+        };
+        let queue = &self.queues[key];
+        let submission = Submission {
+            id: &job.id,
+            capability: &queue.capability,
+            ticket: job.ticket,
+            generation: 1,
+            deadline,
+        };
+        let headers = &submission.record();
+        let stored = vec![Message { subject: SUBMITTED, headers, payload: b"" }];
+        let records = TaskRecords { id: &job.id, submitted, stored, ..TaskRecords::default() };
+        self.propose(key, records, Purpose::Adopt(job.clone(), queue.epoch), site);
+        progress
+    }
+
+    fn complete(&mut self, place: Place, expected: TaskRecords<'_>, result: &Parts, site: &mut Site<'_, '_>) {
+        if result.headers.len() > HEADER_BYTES_MAX
+            || result.bytes() > site.machine.config.max_msg_size as usize
+        {
+            let end =
+                failure("rejected", "the result cannot be stored: message size exceeds maximum allowed");
+            return self.end(place, &end, Purpose::Record, site);
+        }
+        let headers = &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).finish();
+        let stored = vec![Message { subject: FINAL, headers, payload: &result.payload }];
+        self.propose(
+            place.queue,
+            TaskRecords { stored, removed: vec![INPUT], ..expected },
+            Purpose::Outcome,
+            site,
+        );
+    }
+
+    /// Proposes a final record without a result.
+    pub(super) fn end(&mut self, place: Place, headers: &[u8], purpose: Purpose, site: &mut Site<'_, '_>) {
+        let id = &self.queues[place.queue].tasks[&place.position].id.clone();
+        let stored = vec![Message { subject: FINAL, headers, payload: b"" }];
+        let records = TaskRecords { id, submitted: place.position, stored, ..TaskRecords::default() };
+        self.propose(place.queue, records, purpose, site);
+    }
+
+    /// Cancels the tasks of these jobs. An open range includes the tasks that have no job yet.
+    fn cancel_jobs(&mut self, key: usize, jobs: &Range<u64>, site: &mut Site<'_, '_>) -> Poll<()> {
+        let headers = cancellation();
+        while self.queues[key].proposed < PROPOSED_MAX && !site.conditions.is_behind_disk {
+            ready!(site.turn.budget.take(2));
+            let queue = &mut self.queues[key];
+            let link = queue.link.as_mut().expect("the report is of a session");
+            let Some((&position, task)) = queue.tasks.range(link.next_canceled..).next() else {
+                link.next_canceled = 0;
+                link.session.confirm_promptly();
+                return Poll::Ready(());
+            };
+            link.next_canceled = position + 1;
+            if queue.job_of(task).map_or(jobs.end == u64::MAX, |job| jobs.contains(&job)) {
+                self.end(Place { queue: key, position }, &headers, Purpose::Record, site);
+            }
+        }
+        Poll::Pending
+    }
+}
+
+fn error_record(failure: &AttemptError, generation: u32) -> String {
+    let AttemptError { attempt, worker, time, cause, error, detail } = failure;
+    let fields = json!({
+        "generation": generation, "attempt": attempt, "worker": worker, "time": Time(*time), "cause": cause,
+        "error": error, "detail": detail,
+    });
+    without_empty(fields, "attempt").to_string()
+}

@@ -1,0 +1,231 @@
+//! Carries out requests in the order of their arrival.
+
+use std::task::{Poll, ready};
+
+use compact_str::CompactString;
+
+use super::queue::Deferred;
+use super::state::{Ledger, Place, Purpose};
+use super::submissions::Start;
+use crate::base::error::{LOST, TOO_MANY_REQUESTS};
+use crate::base::task_protocol::{CAPABILITY, FINAL, GENERATION, INPUT, SUBMITTED, decode};
+use crate::base::task_relay::{Order, Parts, header_number, header_text};
+use crate::base::time::SECOND;
+use crate::machine::state::Machine;
+use crate::stream::tasks::answers::{Refusal, send_end, send_state};
+use crate::stream::tasks::records::{State, cancellation, job_in};
+use crate::stream::tasks::request::{Request, Verb};
+use crate::stream::tasks::site::{Site, read};
+use crate::stream::tasks::status::{Reading, naming_record, unfinished_state};
+use crate::stream::tasks::waits::Wait;
+
+/// At the memory limit, waits may still take this much.
+const WAITS_LOW_MEMORY_BYTES: usize = 1 << 20;
+
+/// What to do with a request, once all that decides it has been read.
+enum Decision {
+    Answered,
+    Start(Start),
+    Wait(Place),
+    Cancel(Place),
+    /// The status follows the queue's pending reports.
+    Flush(Place),
+    Read,
+}
+
+impl Ledger {
+    pub(super) fn serve_requests(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(first) = self.requests.front() {
+            if self.starting.contains_key(&first.id) {
+                return Poll::Pending;
+            }
+            ready!(site.turn.budget.take(16));
+            let decision = ready!(self.decide(first, site));
+            let mut request = self.requests.pop_front().expect("there is a first");
+            request.existed |= request.verb.adds_work() && !matches!(decision, Ok(Decision::Start(_)));
+            match decision {
+                Err(refusal) => self.refuse(&request, &refusal, site),
+                Ok(Decision::Answered) => self.request_bytes -= request.bytes(),
+                Ok(Decision::Start(start)) => self.start(request, &start, site),
+                Ok(Decision::Wait(place)) => self.wait(*request, place, site),
+                Ok(Decision::Cancel(place)) => {
+                    let queue = &self.queues[place.queue];
+                    let has_job = queue.job_of(&queue.tasks[&place.position]).is_some();
+                    self.end(place, &cancellation(), Purpose::Cancel { request, has_job }, site);
+                }
+                Ok(Decision::Flush(place)) => self.defer(request, place.queue, false, site),
+                Ok(Decision::Read) => self.answer(request, 0, site),
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn decide(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Result<Decision, Refusal>> {
+        let id = &request.id;
+        if let Some(&place) = self.places.get(id) {
+            return self.decide_unfinished(request, place, site);
+        }
+        if matches!(request.verb, Verb::Get | Verb::List | Verb::Cancel) {
+            return Poll::Ready(Ok(Decision::Read));
+        }
+        let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
+        let Some(end) = ready!(site.machine.task_record(id, FINAL)) else {
+            let start = Start { submitted, end: 0, generation: 1, job: None };
+            let starts = request.verb.submits() || request.is_replay;
+            return Poll::Ready(starts.then_some(Decision::Start(start)).ok_or_else(|| Refusal::no_task(id)));
+        };
+        let (capability, generation) = ready!(read_submission(id, site.machine));
+        check_capability(request, capability.as_ref().unwrap_or(&request.capability))?;
+        let record = ready!(read(&mut site.machine.messages, Some(end))).ok_or(LOST)?;
+        let state = State::of_end(record.parts().0);
+        let to = request.reply.within(&site.machine.birth.account);
+        match request.verb {
+            Verb::Retry if request.generation.is_some_and(|replaced| replaced != generation) => {
+                return Poll::Ready(Ok(Decision::Read));
+            }
+            Verb::Retry => {
+                let job = ready!(job_for_retry(request, state, site.machine))?;
+                return Poll::Ready(Ok(Decision::Start(Start {
+                    submitted,
+                    end,
+                    generation: generation + 1,
+                    job,
+                })));
+            }
+            Verb::Submit => send_state(to, id, state, true, site.turn),
+            verb => send_end(to, id, record.parts(), verb == Verb::Call, site.turn),
+        }
+        Poll::Ready(Ok(Decision::Answered))
+    }
+
+    fn decide_unfinished(
+        &self,
+        request: &Request,
+        place: Place,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<Decision, Refusal>> {
+        let id = &request.id;
+        check_capability(request, &self.queues[place.queue].capability)?;
+        Poll::Ready(Ok(match request.verb {
+            Verb::Submit => {
+                let state = ready!(unfinished_state(id, site.machine));
+                send_state(request.reply.within(&site.machine.birth.account), id, state, true, site.turn);
+                Decision::Answered
+            }
+            Verb::Call | Verb::Wait => {
+                TOO_MANY_REQUESTS
+                    .when(site.turn.common.is_out_of_memory && self.waits.bytes() > WAITS_LOW_MEMORY_BYTES)?;
+                Decision::Wait(place)
+            }
+            Verb::Cancel => Decision::Cancel(place),
+            Verb::Get => Decision::Flush(place),
+            Verb::Retry | Verb::List => Decision::Read,
+        }))
+    }
+
+    pub(super) fn refuse(&mut self, request: &Request, refusal: &Refusal, site: &mut Site<'_, '_>) {
+        self.request_bytes -= request.bytes();
+        refusal.send(request.reply.within(&site.machine.birth.account), site.turn);
+    }
+
+    fn wait(&mut self, request: Request, place: Place, site: &Site<'_, '_>) {
+        let now = site.turn.clock.now;
+        self.request_bytes -= request.bytes();
+        let Request { id, reply, existed, wait, .. } = request;
+        if !reply.subject.is_empty() {
+            let until = wait.map_or(u64::MAX, |nanos| now + nanos);
+            self.waits.insert(place.position, Box::new(Wait { id, reply, existed, until }), now);
+        }
+    }
+
+    /// Continues a request whose task is stored.
+    pub(super) fn on_started(&mut self, mut request: Box<Request>, site: &mut Site<'_, '_>) {
+        match (request.verb, self.places.get(&request.id)) {
+            (Verb::Call, Some(&place)) => self.wait(*request, place, site),
+            (Verb::Call, None) => {
+                request.verb = Verb::Wait;
+                self.requests.push_back(request);
+            }
+            // A client that stores its own job must not overtake this one.
+            (Verb::Submit, Some(&place)) if request.has_key => self.defer(request, place.queue, false, site),
+            _ => self.answer(request, 0, site),
+        }
+    }
+
+    /// Answers a request once the queue has caught up, or at once if the queue is not available.
+    pub(super) fn defer(
+        &mut self,
+        request: Box<Request>,
+        key: usize,
+        needs_second_batch: bool,
+        site: &mut Site<'_, '_>,
+    ) {
+        let queue = &mut self.queues[key];
+        let Some(link) = queue.link.as_mut().filter(|link| link.session.is_answered()) else {
+            return self.answer(request, 0, site);
+        };
+        let batch =
+            link.session.push(if request.verb == Verb::Cancel { Order::Commit } else { Order::Flush }, 0);
+        queue.deferred.push_back(Deferred {
+            request,
+            batch,
+            until: site.turn.clock.now + SECOND,
+            needs_second_batch,
+        });
+        self.scheduler.wake(key);
+    }
+
+    /// Confirms a submission, or starts to read the status that any other request is answered with.
+    pub(super) fn answer(&mut self, request: Box<Request>, after_command: u64, site: &mut Site<'_, '_>) {
+        match request.verb {
+            Verb::Submit => {
+                self.request_bytes -= request.bytes();
+                let to = request.reply.within(&site.machine.birth.account);
+                send_state(to, &request.id, State::Submitted, false, site.turn);
+            }
+            Verb::List => self.lists.push_back(Reading::new(request, after_command)),
+            _ => self.readings.push_back(Reading::new(request, after_command)),
+        }
+    }
+}
+
+fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> {
+    if request.capability.is_empty() || request.capability == capability {
+        Ok(())
+    } else if request.verb.submits() {
+        let id = decode(request.id.as_bytes());
+        Err(Refusal::new(422, format!("task {id:?} exists with the capability {capability:?}")))
+    } else {
+        Err(Refusal::no_task(&request.id))
+    }
+}
+
+/// The capability and the generation of a task that has ended.
+fn read_submission(id: &str, machine: &mut Machine) -> Poll<(Option<CompactString>, u64)> {
+    let sequence = ready!(naming_record(id, machine));
+    let block = ready!(read(&mut machine.messages, sequence)).map_or(&[][..], |record| record.parts().0);
+    Poll::Ready((
+        header_text(block, CAPABILITY).map(Into::into),
+        header_number(block, GENERATION).unwrap_or(1),
+    ))
+}
+
+/// The job that a task has kept. `None` if the request has brought it.
+fn job_for_retry(
+    request: &Request,
+    state: State,
+    machine: &mut Machine,
+) -> Poll<Result<Option<Parts>, Refusal>> {
+    let refusal = |why: &str| {
+        Refusal::new(412, format!("task {:?} cannot be retried: {why}", decode(request.id.as_bytes())))
+    };
+    let sequence = ready!(machine.task_record(&request.id, INPUT));
+    let job = ready!(read(&mut machine.messages, sequence)).and_then(job_in).map(Parts::new);
+    Poll::Ready(match job {
+        _ if state == State::Completed => Err(refusal("it has completed")),
+        None if !request.is_replay => {
+            Err(refusal("its input was not kept; replay its dead letter, or submit it under a new id"))
+        }
+        job => Ok(job),
+    })
+}

@@ -1,0 +1,224 @@
+//! The ledger's table of unfinished tasks, its queued requests and its undecided commands.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use compact_str::CompactString;
+use slab::Slab;
+
+use super::queue::{Queue, Task};
+use crate::base::scheduler::Scheduler;
+use crate::base::task_relay::JobName;
+use crate::context::turn::Turn;
+use crate::machine::command::{Command, Outcome, TaskRecords};
+use crate::stream::tasks::answers::send_repeat;
+use crate::stream::tasks::request::Request;
+use crate::stream::tasks::site::Site;
+use crate::stream::tasks::status::Reading;
+use crate::stream::tasks::waits::Waits;
+use crate::stream::waiters::Waiter;
+
+/// A task's entries in both maps, without a long id.
+const TASK_BYTES: usize = 192;
+const QUEUE_BYTES: usize = 2048;
+const PROPOSAL_BYTES: usize = 256;
+
+/// Where an unfinished task is in the table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Place {
+    pub queue: usize,
+    /// The sequence of its record `submitted`.
+    pub position: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// A submission or a retry.
+    Start(Box<Request>),
+    Cancel {
+        request: Box<Request>,
+        has_job: bool,
+    },
+    /// The record `submitted` for a job that was reported in this epoch.
+    Adopt(JobName, u32),
+    Outcome,
+    Record,
+}
+
+#[derive(Debug)]
+pub(super) struct Proposal {
+    /// The position is that which the command expects.
+    pub place: Place,
+    pub purpose: Purpose,
+}
+
+#[derive(Debug, Default)]
+pub struct Ledger {
+    /// The records from before this tenure that are not searched for unfinished tasks yet.
+    pub(super) earlier: Range<u64>,
+    /// The next later record to read.
+    pub(super) next_record: u64,
+    pub(super) places: BTreeMap<CompactString, Place>,
+    task_bytes: usize,
+    pub(super) queues: Slab<Queue>,
+    pub(super) capabilities: BTreeMap<CompactString, usize>,
+    pub(super) scheduler: Scheduler<usize>,
+    /// The queues that wait for the disk or the log, and so are woken in each turn.
+    pub(super) stalled: Vec<usize>,
+    /// By proposal number.
+    pub(super) proposals: BTreeMap<u64, Proposal>,
+    pub(super) decided: VecDeque<(u64, Outcome)>,
+    /// The ids for which a record `submitted` is proposed, each with its proposal number.
+    pub(super) starting: BTreeMap<CompactString, u64>,
+    pub(super) requests: VecDeque<Box<Request>>,
+    pub(super) readings: VecDeque<Reading>,
+    pub(super) lists: VecDeque<Reading>,
+    /// The size of all requests that are neither answered nor among the waits.
+    pub(super) request_bytes: usize,
+    pub(super) waits: Waits,
+}
+
+fn bytes_of(id: &CompactString) -> usize {
+    TASK_BYTES + if id.is_heap_allocated() { 2 * (id.len() + 16) } else { 0 }
+}
+
+impl Ledger {
+    /// `end` is the stream's next sequence.
+    pub fn new(end: u64) -> Ledger {
+        Ledger { earlier: 0..end, next_record: end, ..Ledger::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.task_bytes
+            + self.request_bytes
+            + self.waits.bytes()
+            + self.queues.len() * QUEUE_BYTES
+            + self.proposals.len() * PROPOSAL_BYTES
+    }
+
+    pub fn request_bytes(&self) -> usize {
+        self.request_bytes
+    }
+
+    pub fn open_tasks(&self) -> usize {
+        self.places.len()
+    }
+
+    pub fn is_open(&self, id: &str) -> bool {
+        self.places.contains_key(id)
+    }
+
+    pub fn push(&mut self, request: Box<Request>) {
+        self.request_bytes += request.bytes();
+        self.requests.push_back(request);
+    }
+
+    /// Takes the outcome of a command, before its records are read.
+    pub fn on_outcome(&mut self, number: u64, outcome: Outcome) {
+        let Some(Proposal { place, purpose }) = self.proposals.get(&number) else { return };
+        if matches!((purpose, &outcome), (Purpose::Outcome, Outcome::Stored(..)))
+            && let Some(task) = self.queues[place.queue].tasks.get_mut(&place.position)
+        {
+            task.has_outcome = true;
+        }
+        self.decided.push_back((number, outcome));
+    }
+
+    /// Tells all clients to repeat their requests, the oldest first.
+    pub fn resign(mut self, account: &str, turn: &mut Turn<'_>) {
+        while let Some((_, wait)) = self.waits.pop_first() {
+            send_repeat(wait.reply.within(account), &wait.id, turn);
+        }
+        let proposed = self.proposals.values().filter_map(Proposal::request);
+        for request in proposed.chain(self.queued_requests()) {
+            send_repeat(request.reply.within(account), &request.id, turn);
+        }
+    }
+
+    fn queued_requests(&self) -> impl Iterator<Item = &Request> {
+        let queues = || self.queues.iter().map(|(_, queue)| queue);
+        let deferred = queues().flat_map(|queue| &queue.deferred).map(|deferred| &deferred.request);
+        let held = queues().flat_map(|queue| &queue.held).map(|(_, request)| request);
+        let reading = self.readings.iter().chain(&self.lists).map(|reading| &reading.request);
+        deferred.chain(held).chain(&self.requests).chain(reading).map(|request| &**request)
+    }
+
+    /// The key of a capability's queue, which is added if necessary, and gets a turn.
+    pub(super) fn wake_queue(&mut self, capability: &str) -> usize {
+        let key = self.capabilities.get(capability).copied().unwrap_or_else(|| {
+            let key = self.queues.insert(Queue { capability: capability.into(), ..Queue::default() });
+            self.capabilities.insert(capability.into(), key);
+            key
+        });
+        self.scheduler.wake(key);
+        key
+    }
+
+    pub(super) fn insert(&mut self, place: Place, task: Task) {
+        self.task_bytes += bytes_of(&task.id);
+        let before = self.places.insert(task.id.clone(), place);
+        debug_assert!(before.is_none(), "an id has one unfinished task");
+        self.queues[place.queue].tasks.insert(place.position, task);
+    }
+
+    pub(super) fn remove(&mut self, place: Place) -> Option<Task> {
+        let task = self.queues[place.queue].tasks.remove(&place.position)?;
+        self.places.remove(&task.id);
+        self.task_bytes -= bytes_of(&task.id);
+        self.scheduler.wake(place.queue);
+        Some(task)
+    }
+
+    /// Forgets a task whose record `submitted` is gone. The next session adopts or drops its job.
+    pub(super) fn abandon(&mut self, place: Place, site: &mut Site<'_, '_>) {
+        if self.remove(place).is_some() {
+            self.queues[place.queue].close();
+            while let Some(wait) = self.waits.pop_of(place.position) {
+                send_repeat(wait.reply.within(&site.machine.birth.account), &wait.id, site.turn);
+            }
+        }
+    }
+
+    pub(super) fn propose(
+        &mut self,
+        queue: usize,
+        records: TaskRecords<'_>,
+        purpose: Purpose,
+        site: &mut Site<'_, '_>,
+    ) {
+        let number = site.log.proposed + 1;
+        let place = Place { queue, position: records.submitted };
+        if matches!(purpose, Purpose::Start(_) | Purpose::Adopt(..)) {
+            self.starting.insert(records.id.into(), number);
+            self.queues[queue].reserved += 1;
+        }
+        self.queues[queue].proposed += 1;
+        self.proposals.insert(number, Proposal { place, purpose });
+        site.turn
+            .budget
+            .charge_bytes(records.stored.iter().map(|record| 1024 + 2 * record.payload.len()).sum());
+        let waiter = Waiter::Tasks { number, is_new: records.is_new };
+        site.log.propose(site.turn.clock.unix, &Command::TaskRecords(records), waiter);
+    }
+
+    pub fn check(&self) {
+        let queues = || self.queues.iter().map(|(_, queue)| queue);
+        assert_eq!(self.capabilities.len(), self.queues.len(), "each queue has a capability");
+        assert_eq!(queues().map(|queue| queue.tasks.len()).sum::<usize>(), self.places.len(), "tasks");
+        assert_eq!(queues().map(|queue| queue.proposed).sum::<usize>(), self.proposals.len(), "proposals");
+        assert_eq!(queues().map(|queue| queue.reserved).sum::<usize>(), self.starting.len(), "reservations");
+        let requests = self.proposals.values().filter_map(Proposal::request).chain(self.queued_requests());
+        assert_eq!(requests.map(Request::bytes).sum::<usize>(), self.request_bytes, "requests");
+        queues().flat_map(|queue| &queue.link).for_each(|link| link.session.check());
+        self.waits.check();
+    }
+}
+
+impl Proposal {
+    fn request(&self) -> Option<&Request> {
+        match &self.purpose {
+            Purpose::Start(request) | Purpose::Cancel { request, .. } => Some(request),
+            Purpose::Adopt(..) | Purpose::Outcome | Purpose::Record => None,
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The ledger's turn. Each kind of work has a budget of its own, so that none starves another.
+
+use std::collections::VecDeque;
+use std::task::{Poll, ready};
+
+use super::state::Ledger;
+use crate::base::scheduler::earliest;
+use crate::base::time::SECOND;
+use crate::context::host::Reach;
+use crate::stream::tasks::answers::{send_repeat, send_state};
+use crate::stream::tasks::site::Site;
+use crate::stream::tasks::status::{Reading, unfinished_state};
+
+const STEPS: i64 = 4096;
+
+impl Ledger {
+    /// Returns when the next turn is due. Work that waits for a failing disk is tried once per second.
+    pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
+        let now = site.turn.clock.now;
+        let due = |can_continue: bool| if can_continue { 0 } else { now + SECOND };
+        if site.machine.is_changing_task() {
+            return None;
+        }
+        if let Some(can_continue) = site.run(2 * STEPS, |site| self.follow(site)) {
+            return Some(due(can_continue));
+        }
+        for key in self.stalled.drain(..) {
+            self.scheduler.wake(key);
+        }
+        let requests = site.run(STEPS, |site| self.serve_requests(site));
+        let queued = self.requests.len();
+        let queues = site.run(2 * STEPS, |site| self.serve_queues(site));
+        let readings =
+            site.run(STEPS, |site| serve_readings(&mut self.readings, &mut self.request_bytes, site));
+        let lists = site.run(STEPS, |site| serve_readings(&mut self.lists, &mut self.request_bytes, site));
+        let waits = site.run(STEPS, |site| self.end_waits(site));
+        earliest([
+            [requests, queues, readings, lists, waits].into_iter().flatten().max().map(due),
+            (self.requests.len() > queued).then_some(0),
+            self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
+            self.scheduler.due(),
+        ])
+    }
+
+    /// Whether the stream should apply no more records until the ledger has read the earlier ones.
+    pub fn is_behind(&self, end: u64) -> bool {
+        self.earlier.is_empty() && self.next_record < end
+    }
+
+    fn end_waits(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        let now = site.turn.clock.now;
+        while let Some((_, first)) = self.waits.first().filter(|&(due, _)| due <= now) {
+            ready!(site.turn.budget.take(8));
+            let state = if first.until <= now {
+                Some(ready!(unfinished_state(&first.id, site.machine)))
+            } else {
+                None
+            };
+            let (position, wait) = self.waits.pop_first().expect("there is a first");
+            let to = wait.reply.within(&site.machine.birth.account);
+            match state {
+                Some(state) => send_state(to, &wait.id, state, wait.existed, site.turn),
+                None if site.turn.reach(to) == Reach::Nobody => send_repeat(to, &wait.id, site.turn),
+                None => self.waits.insert(position, wait, now),
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
+fn serve_readings(readings: &mut VecDeque<Reading>, bytes: &mut usize, site: &mut Site<'_, '_>) -> Poll<()> {
+    while let Some(reading) =
+        readings.front_mut().filter(|reading| site.log.has_applied(reading.after_command))
+    {
+        ready!(reading.advance(site));
+        *bytes -= reading.request.bytes();
+        readings.pop_front();
+        ready!(site.turn.budget.take(16));
+    }
+    Poll::Ready(())
+}

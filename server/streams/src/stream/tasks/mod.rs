@@ -1,0 +1,19 @@
+//! Tasks: the records in the stream `TASKS` are the truth, and each capability's queue is derived from them.
+//!
+//! The leader of `TASKS` runs a *ledger*, which answers requests and knows the unfinished tasks. The leader
+//! of each queue runs a *feed*. The two exchange numbered batches in a *session*. Nothing is repeated within
+//! a session: after a gap, a silence or a new leader, the ledger opens another. The feed then lists its jobs,
+//! and the ledger adds the missing ones, drops those of ended tasks, and adopts those without a record.
+//!
+//! Neither side stores anything besides the records and the jobs.
+
+pub mod answers;
+pub mod feed;
+pub mod ledger;
+mod records;
+pub mod request;
+pub mod role;
+mod session;
+pub mod site;
+mod status;
+mod waits;

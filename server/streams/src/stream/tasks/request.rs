@@ -1,0 +1,253 @@
+//! Parses and validates the requests of tasks. Durations and times are in nanoseconds.
+
+use compact_str::{CompactString, format_compact};
+use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeaders, VERSION_LINE};
+
+use super::answers::Refusal;
+use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
+use crate::base::error::Error;
+use crate::base::headers::put;
+use crate::base::task_protocol::{
+    CURSOR, DEADLINE, GENERATION, ID, KEY, LIMIT, RETRY_INPUT, STATE, TIMEOUT, TOKEN_BYTES_MAX, WAIT,
+    is_capability, is_token,
+};
+use crate::base::time::{DAY, MILLISECOND, parse_duration};
+use crate::consumer::lanes::parse_deadline;
+use crate::context::input::Input;
+use crate::context::reply::Reply;
+use crate::context::turn::Turn;
+
+pub const CENTURY: u64 = 36_500 * DAY;
+const LISTED_DEFAULT: usize = 100;
+const LISTED_MAX: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Verb {
+    Submit,
+    Call,
+    Wait,
+    #[default]
+    Get,
+    List,
+    Cancel,
+    Retry,
+}
+
+impl Verb {
+    fn parse(name: &str) -> Option<Verb> {
+        Some(match name {
+            "submit" => Verb::Submit,
+            "call" => Verb::Call,
+            "wait" => Verb::Wait,
+            "get" => Verb::Get,
+            "list" => Verb::List,
+            "cancel" => Verb::Cancel,
+            "retry" => Verb::Retry,
+            _ => return None,
+        })
+    }
+
+    pub fn submits(self) -> bool {
+        matches!(self, Verb::Submit | Verb::Call)
+    }
+
+    pub fn adds_work(self) -> bool {
+        self.submits() || self == Verb::Retry
+    }
+
+    fn only_reads(self) -> bool {
+        matches!(self, Verb::Wait | Verb::Get | Verb::List)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Request {
+    pub verb: Verb,
+    pub reply: Reply,
+    /// Empty if a read names none.
+    pub capability: CompactString,
+    pub id: CompactString,
+    /// The headers for the job, without the block's last line, and its input.
+    pub headers: Vec<u8>,
+    pub input: Vec<u8>,
+    pub has_key: bool,
+    /// The request replays a dead letter, and has its job.
+    pub is_replay: bool,
+    /// The time from the submission to the deadline.
+    pub lifetime: Option<u64>,
+    pub wait: Option<u64>,
+    pub generation: Option<u64>,
+    pub state: Option<State>,
+    pub limit: usize,
+    pub cursor: Option<u64>,
+    /// Why the server or the account had no room for a new task when the request arrived.
+    pub shortage: Option<Error>,
+    /// The answer says that the request has changed nothing.
+    pub existed: bool,
+}
+
+fn wrong(name: &str, expected: &str, value: &str) -> Refusal {
+    let shown: String = value.chars().take(64).collect();
+    Refusal::invalid(format!("{name} must be {expected}, not {shown:?}"))
+}
+
+fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
+    let expected = || {
+        format!(
+            "1 to {TOKEN_BYTES_MAX} bytes of text without control characters, with each byte other than an \
+             ASCII letter, a digit, - or _ written as %XX"
+        )
+    };
+    is_token(value).then_some(value).ok_or_else(|| wrong(name, &expected(), value))
+}
+
+fn duration(name: &str, value: &str) -> Result<u64, Refusal> {
+    let nanos = parse_duration(value).filter(|&nanos| nanos <= CENTURY && (nanos > 0 || name == WAIT));
+    nanos.ok_or_else(|| wrong(name, "a duration such as 1500ms or 10m, above 0 and up to 100 years", value))
+}
+
+fn number(name: &str, value: &str) -> Result<u64, Refusal> {
+    value.parse().ok().filter(|&number| number > 0).ok_or_else(|| wrong(name, "a number above 0", value))
+}
+
+impl Request {
+    /// `tokens` are those of the subject after the prefix of requests.
+    pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
+        let (name, capability) = tokens.split_once('.').unwrap_or((tokens, ""));
+        let verbs = "submit, call, wait, get, list, cancel, retry or configure";
+        let verb = Verb::parse(name).ok_or_else(|| wrong("the verb", verbs, name))?;
+        if !(is_capability(capability) || capability.is_empty() && verb.only_reads()) {
+            let expected =
+                "up to 8 words of ASCII letters, digits, - and _, joined by dots, in at most 47 bytes";
+            return Err(wrong("the capability", expected, capability));
+        }
+        if input.headers.len() > HEADER_BYTES_MAX {
+            return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
+        }
+        turn.budget.charge_bytes(8 * input.headers.len() + input.payload.len());
+        let mut request = Box::new(Request {
+            verb,
+            reply: input.reply(),
+            capability: capability.into(),
+            limit: LISTED_DEFAULT,
+            ..Request::default()
+        });
+        request.read_headers(input, turn)?;
+        if verb.submits() {
+            request.complete_submission(input, turn)?;
+        } else if request.id.is_empty() && verb != Verb::List {
+            return Err(Refusal::invalid(format!("{name} needs the header {ID}")));
+        } else if !input.payload.is_empty() && !request.is_replay {
+            return Err(Refusal::invalid(format!("{name} takes its options in headers, and no payload")));
+        }
+        Ok(request)
+    }
+
+    pub fn bytes(&self) -> usize {
+        size_of::<Request>()
+            + self.reply.subject.len()
+            + self.id.len()
+            + self.headers.len()
+            + self.input.len()
+    }
+
+    fn read_headers(&mut self, input: Input<'_>, turn: &Turn<'_>) -> Result<(), Refusal> {
+        let mut options = Vec::new();
+        for field in fields(input.headers) {
+            let (name, value) =
+                field.ok_or_else(|| Refusal::invalid("a header is not `Name: value` in UTF-8"))?;
+            if has_prefix(name, "Task-") {
+                if options.contains(&name) {
+                    return Err(Refusal::invalid(format!("the header {name} is repeated")));
+                }
+                options.push(name);
+            }
+            if name == RETRY_INPUT && self.verb == Verb::Retry && turn.is_internal(input.client) {
+                let job = input.payload.split_at_checked(number(name, value)? as usize);
+                let (block, payload) = job.ok_or_else(|| wrong(name, "within the payload", value))?;
+                self.headers = block.to_vec();
+                self.input = payload.to_vec();
+                self.is_replay = true;
+            } else {
+                self.read_header(name, value, turn.clock.unix)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_header(&mut self, name: &str, value: &str, unix: u64) -> Result<(), Refusal> {
+        let verb = self.verb;
+        match name {
+            ID if verb != Verb::List => self.id = token(name, value)?.into(),
+            KEY if verb.submits() => {
+                headers::put(KEY, token(name, value)?.as_bytes(), self.job_headers());
+                self.has_key = true;
+            }
+            DEADLINE if verb.adds_work() => self.limit_lifetime(duration(name, value)?),
+            headers::DEADLINE if verb.adds_work() => {
+                let deadline = parse_deadline(value.as_bytes()).filter(|&deadline| deadline > unix);
+                self.limit_lifetime(
+                    deadline.ok_or_else(|| wrong(name, "a future time in RFC 3339", value))? - unix,
+                );
+            }
+            TIMEOUT if verb.submits() => {
+                let millis = duration(name, value)?.div_ceil(MILLISECOND);
+                put(self.job_headers(), format_args!("{TIMEOUT}: {millis}ms\r\n"));
+            }
+            WAIT if matches!(verb, Verb::Call | Verb::Wait) => self.wait = Some(duration(name, value)?),
+            GENERATION if verb == Verb::Retry => self.generation = Some(number(name, value)?),
+            STATE if verb == Verb::List => {
+                let states = "submitted, working, completed, failed or canceled";
+                self.state = Some(State::parse(value).ok_or_else(|| wrong(name, states, value))?);
+            }
+            LIMIT if verb == Verb::List => {
+                let limit = value.parse().ok().filter(|limit| (1..=LISTED_MAX).contains(limit));
+                self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
+            }
+            CURSOR if verb == Verb::List => self.cursor = Some(number(name, value)?),
+            PRIORITY if !matches!(value, "critical" | "high" | "normal" | "low" | "background") => {
+                return Err(wrong(name, "critical, high, normal, low or background", value));
+            }
+            _ if name == RESULT || has_prefix(name, "Task-") => {
+                return Err(Refusal::invalid(format!("this request takes no header {name:.64}")));
+            }
+            _ if verb.submits() && is_passed_on(name) => {
+                headers::put(name, value.as_bytes(), self.job_headers());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn limit_lifetime(&mut self, nanos: u64) {
+        self.lifetime = Some(self.lifetime.map_or(nanos, |other| other.min(nanos)));
+    }
+
+    fn job_headers(&mut self) -> &mut Vec<u8> {
+        if self.headers.is_empty() {
+            self.headers.extend_from_slice(VERSION_LINE);
+        }
+        &mut self.headers
+    }
+
+    fn complete_submission(&mut self, input: Input<'_>, turn: &mut Turn<'_>) -> Result<(), Refusal> {
+        if self.id.is_empty() {
+            if headers::find(input.headers, MESSAGE_ID).is_some() {
+                return Err(Refusal::invalid(format!(
+                    "a repeated task is recognised by {ID}, not by {MESSAGE_ID}"
+                )));
+            }
+            self.id = format_compact!("{:016x}{:08x}", turn.random(), turn.random() as u32);
+        }
+        // A native client sends its priority and compression as flags.
+        let flags = Flags(input.client.requester.flags);
+        if headers::needed(flags, 0)
+            && ServerHeaders::read(&self.headers).flags != flags.without_layout_bits()
+        {
+            headers::write(flags, 0, &std::mem::take(&mut self.headers), &mut self.headers);
+        }
+        self.input = input.payload.to_vec();
+        Ok(())
+    }
+}

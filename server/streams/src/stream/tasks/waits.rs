@@ -1,0 +1,84 @@
+//! The clients that wait for the end of a task. A task is named by its *position*, the sequence of its record
+//! `submitted`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+
+use crate::base::time::SECOND;
+use crate::context::reply::Reply;
+
+/// The interval at which a long wait checks that its client still listens.
+const CHECK_NANOS: u64 = 60 * SECOND;
+const WAIT_BYTES: usize = 256;
+
+#[derive(Debug)]
+pub struct Wait {
+    pub id: CompactString,
+    pub reply: Reply,
+    pub existed: bool,
+    /// The monotonic time at which the client is answered in any case.
+    pub until: u64,
+}
+
+impl Wait {
+    fn bytes(&self) -> usize {
+        WAIT_BYTES + self.id.len() + self.reply.subject.len()
+    }
+}
+
+/// The task's position, and a serial number.
+type Key = (u64, u64);
+
+#[derive(Debug, Default)]
+pub struct Waits {
+    /// Each wait with the time of its timer.
+    all: BTreeMap<Key, (Box<Wait>, u64)>,
+    timers: BTreeSet<(u64, Key)>,
+    serial: u64,
+    bytes: usize,
+}
+
+impl Waits {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn insert(&mut self, position: u64, wait: Box<Wait>, now: u64) {
+        self.serial += 1;
+        let key = (position, self.serial);
+        let due = wait.until.min(now + CHECK_NANOS);
+        self.bytes += wait.bytes();
+        self.timers.insert((due, key));
+        self.all.insert(key, (wait, due));
+    }
+
+    pub fn pop_of(&mut self, position: u64) -> Option<Box<Wait>> {
+        let (&key, _) = self.all.range((position, 0)..=(position, u64::MAX)).next()?;
+        self.remove(key)
+    }
+
+    /// The wait whose timer is next, with that time.
+    pub fn first(&self) -> Option<(u64, &Wait)> {
+        let (due, key) = self.timers.first()?;
+        Some((*due, &self.all[key].0))
+    }
+
+    /// Removes that wait, and returns it with its task's position.
+    pub fn pop_first(&mut self) -> Option<(u64, Box<Wait>)> {
+        let &(_, key @ (position, _)) = self.timers.first()?;
+        Some((position, self.remove(key)?))
+    }
+
+    fn remove(&mut self, key: Key) -> Option<Box<Wait>> {
+        let (wait, due) = self.all.remove(&key)?;
+        self.timers.remove(&(due, key));
+        self.bytes -= wait.bytes();
+        Some(wait)
+    }
+
+    pub fn check(&self) {
+        assert_eq!(self.all.len(), self.timers.len(), "each wait has a timer");
+        assert_eq!(self.bytes, self.all.values().map(|(wait, _)| wait.bytes()).sum::<usize>(), "waits");
+    }
+}
