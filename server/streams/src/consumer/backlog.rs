@@ -64,7 +64,7 @@ impl Backlog {
             return Poll::Ready(());
         }
         // If each subject has only one message, no search is needed.
-        if self.is_listing() && messages.count == messages.subjects.count() as u64 {
+        if self.is_listing() && messages.count == messages.subject_count() {
             *self = Backlog::new(self.next, 0, self.tally);
         }
         while let Some(cursor) = &mut self.listing {
@@ -133,7 +133,7 @@ impl Backlog {
     /// Call this before the message is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
         self.tally.count -= u64::from(self.tally.includes(entry));
-        if !self.last_per_subject.remove(entry.sequence) || messages.occurrences(entry.subject).count() == 1 {
+        if !self.last_per_subject.remove(entry.sequence) || messages.is_only(entry) {
             return;
         }
         // The previous message becomes the subject's last.
@@ -158,8 +158,9 @@ impl Backlog {
         let counted = entries.clone().filter(|&entry| self.tally.includes(entry));
         assert_eq!(self.tally.count, counted.count() as u64, "num_pending");
         let early = entries.filter(|entry| (self.next..self.last_per_subject_end).contains(&entry.sequence));
-        let lasts: std::collections::BTreeMap<u32, u64> =
-            early.map(|entry| (entry.subject, entry.sequence)).collect();
+        let subject = |entry: Entry| (entry.subject, entry.is_named().then_some(entry.sequence));
+        let lasts: std::collections::BTreeMap<_, u64> =
+            early.map(|entry| (subject(entry), entry.sequence)).collect();
         let listed = lasts.values().filter(|&&last| self.last_per_subject.contains(last)).count();
         assert!(
             listed as u64 == self.last_per_subject.count() && (self.is_listing() || listed == lasts.len()),

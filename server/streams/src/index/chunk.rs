@@ -290,6 +290,11 @@ impl Chunk {
         blocks.map(|block| block.bytes.len()).sum::<usize>() == self.summary.bytes as usize
     }
 
+    /// See [`Page::name_next_row`].
+    pub fn name_next_row(&mut self, name: &str) {
+        self.resident.get_or_insert_default().page.name_next_row(name);
+    }
+
     /// Appends a message to the index only.
     pub fn push_row(&mut self, entry: Entry) {
         let resident = self.resident.get_or_insert_default();

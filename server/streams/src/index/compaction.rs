@@ -21,7 +21,7 @@ impl Messages {
                 && (previous.summary.rows + summary.live_rows) as usize <= ROWS_MAX / 2
                 && (previous.summary.bytes + summary.live_bytes) as usize <= self.chunk_bytes_max / 2
         };
-        let (key, mut new) = match self.chunks.at_most(key).filter(can_append) {
+        let (new_key, mut new) = match self.chunks.at_most(key).filter(can_append) {
             Some((previous, _)) => (previous, self.chunks.remove(previous)),
             None => (summary.first_sequence(), Box::default()),
         };
@@ -30,6 +30,17 @@ impl Messages {
                 Some(bodies) => &bodies[resident.page.span(row)],
                 None => resident.body(row, self.block_size).expect("the bodies are in memory"),
             };
+            if let Some(tasks) = &mut self.tasks
+                && let Some(name) = resident.page.name(row)
+            {
+                new.name_next_row(name);
+                if new_key != key {
+                    let fingerprint = tasks.fingerprint(name);
+                    tasks.remove(key, fingerprint);
+                    tasks.add(new_key, fingerprint);
+                    budget.charge(4);
+                }
+            }
             // The checksum is copied too, so that damage remains detectable.
             new.push(resident.page.entry(row), self.block_size, |out| out.extend_from_slice(body));
         }
@@ -39,7 +50,7 @@ impl Messages {
             resident.is_from_disk || bodies.is_some();
         new.is_sealed = false;
         new.shrink();
-        self.insert_chunk(key, new);
+        self.insert_chunk(new_key, new);
     }
 
     /// Returns a predicate for chunks that are on disk and small enough to merge.

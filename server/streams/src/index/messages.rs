@@ -3,10 +3,11 @@
 use super::chunk::{self, Chunk, PagePlace, RESIDENT, ROWS_MAX, Resident};
 use super::chunks::Chunks;
 use super::occurrences::Occurrences;
-use super::page::{Entry, HAS_HEADERS, Page};
+use super::page::{Entry, HAS_HEADERS, NAMED, Page};
 use super::pager::{Load, Pager};
 use super::sequences::Sequences;
 use super::subjects::{GROUP_LENGTH, Subject, Subjects};
+use super::task_directory::TaskDirectory;
 use crate::base::budget::Budget;
 use crate::config::stream::Storage;
 use std::collections::BTreeSet;
@@ -70,10 +71,14 @@ pub struct Messages {
     pub(super) block_size: usize,
     /// A new chunk is started when the bodies of the last one would exceed this many bytes.
     pub(super) chunk_bytes_max: usize,
+    /// A new chunk is also started when the last one has this many rows.
+    pub(super) rows_max: usize,
     /// How many of its newest sequences each subject lists. See [`Occurrences`].
     pub(super) listed_max: usize,
     pub chunks: Chunks,
     pub subjects: Subjects,
+    /// Set if rows may be named. See [`super::named_rows`].
+    pub(super) tasks: Option<Box<TaskDirectory>>,
     /// Groups of purged subjects whose memory is not freed yet.
     purged_subjects: Vec<Vec<Subject>>,
     /// The number of live messages.
@@ -114,6 +119,7 @@ impl Messages {
             block_size: (chunk_bytes * 7 / 16).max(1),
             // Large chunks keep the summaries few. In memory, small ones free removed messages sooner.
             chunk_bytes_max: if is_durable { 16 * chunk_bytes } else { chunk_bytes },
+            rows_max: ROWS_MAX,
             listed_max: LISTED_MIN,
             chunks: Chunks::new(is_durable),
             subjects: Subjects::new(seed),
@@ -132,6 +138,7 @@ impl Messages {
     pub fn resident_bytes(&self) -> usize {
         self.chunks.weight[RESIDENT]
             + self.subjects.bytes()
+            + self.tasks.as_ref().map_or(0, |tasks| tasks.bytes())
             + self.purged_subjects.len() * GROUP_LENGTH * size_of::<Subject>()
     }
 
@@ -145,8 +152,10 @@ impl Messages {
         self.size(self.subject(entry), entry.flags & HAS_HEADERS != 0, entry.bytes)
     }
 
+    /// The subject of a live message that was looked up in this turn.
+    #[inline]
     pub fn subject(&self, entry: Entry) -> &str {
-        &self.subjects.at(entry.subject).name
+        self.subjects.name(entry.subject).unwrap_or_else(|| self.name_in_page(entry.sequence))
     }
 
     pub fn occurrences(&self, subject: u32) -> &Occurrences {
@@ -210,16 +219,18 @@ impl Messages {
         Poll::Ready(None)
     }
 
-    /// Appends a message, whose sequence must be above all others.
+    /// Appends a message, whose sequence must be above all others. If its subject may have a message,
+    /// [`Messages::find_named`] or [`Messages::last_of`] must have been ready for it in this turn.
     pub fn push(&mut self, sequence: u64, time: u64, message: NewMessage<'_>, budget: &mut Budget) -> Entry {
         let NewMessage { subject, headers, payload, ttl_seconds, .. } = message;
         let flags = message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS };
         let bytes = headers.len() + payload.len();
         budget.charge_bytes(bytes + subject.len());
         let key = self.open_chunk(sequence, bytes, budget);
-        let entry =
-            Entry { sequence, time, subject: self.subjects.intern(subject), flags, bytes, ttl_seconds };
-        self.add_to_totals(entry);
+        let is_named = self.has_named_rows() && self.name_next_row(key, &message);
+        let number = if is_named { NAMED } else { self.subjects.intern(subject) };
+        let entry = Entry { sequence, time, subject: number, flags, bytes, ttl_seconds };
+        self.add_sized(entry, self.size(subject, flags & HAS_HEADERS != 0, bytes));
         self.versions += 1;
         self.chunks.change(key, |chunk| {
             chunk.push(entry, self.block_size, |out| chunk::write_body(entry, headers, payload, out));
@@ -231,10 +242,17 @@ impl Messages {
 
     /// Adds a message to the totals of its subject and of the stream.
     pub fn add_to_totals(&mut self, entry: Entry) {
-        self.subjects
-            .change(entry.subject, |subject| subject.occurrences.push(entry.sequence, self.listed_max));
+        self.add_sized(entry, self.size_of(entry));
+    }
+
+    #[inline]
+    fn add_sized(&mut self, entry: Entry, size: u64) {
+        if !entry.is_named() {
+            self.subjects
+                .change(entry.subject, |subject| subject.occurrences.push(entry.sequence, self.listed_max));
+        }
         self.count += 1;
-        self.bytes += self.size_of(entry);
+        self.bytes += size;
     }
 
     /// Adds a chunk under a new version. The totals of messages and subjects do not change.
@@ -250,7 +268,7 @@ impl Messages {
         if let Some((key, last)) = self.chunks.last() {
             let summary = &last.summary;
             let length = summary.bytes as usize;
-            let fits = (summary.rows as usize) < ROWS_MAX && length + bytes <= self.chunk_bytes_max;
+            let fits = (summary.rows as usize) < self.rows_max && length + bytes <= self.chunk_bytes_max;
             // Reopening a small chunk prevents a low-traffic stream from getting a new chunk per checkpoint.
             let reopens = fits && last.is_sealed && length < self.block_size / 2;
             let is_wasteful = summary.is_sparse() && (length > self.block_size || !fits);
@@ -284,7 +302,11 @@ impl Messages {
         if self.unreadable.remove(entry.sequence) {
             self.unreadable_bytes -= self.size_of(entry);
         }
-        self.subjects.remove(entry.subject, entry.sequence);
+        if entry.is_named() {
+            self.forget_name(key, row);
+        } else {
+            self.subjects.remove(entry.subject, entry.sequence);
+        }
         if empties_chunk {
             self.chunks.remove(key);
             return;
@@ -310,6 +332,12 @@ impl Messages {
             self.unreadable_bytes = 0;
             self.purged_subjects = self.subjects.clear();
             self.chunks.purge();
+            if let Some(tasks) = &mut self.tasks {
+                tasks.purge();
+            }
+        }
+        while self.tasks.as_mut().is_some_and(|tasks| tasks.purged.free_part()) {
+            ready!(budget.take(2));
         }
         while self.chunks.free_purged() {
             ready!(budget.take(128));
@@ -336,14 +364,32 @@ impl Messages {
 
     /// Asserts that every total matches the entries of all live messages.
     pub fn check(&self, entries: &[Entry], deadline: impl Fn(Entry) -> Option<(u64, u64)>) {
-        let bytes = entries.iter().map(|&entry| self.size_of(entry)).sum();
+        self.check_with(entries, |entry| self.subject(entry), deadline);
+    }
+
+    /// Like [`Messages::check`], for entries whose pages need not be in memory.
+    pub fn check_with<'a>(
+        &self,
+        entries: &[Entry],
+        name_of: impl Fn(Entry) -> &'a str,
+        deadline: impl Fn(Entry) -> Option<(u64, u64)>,
+    ) {
+        self.check_names(entries, &name_of);
+        let size = |&entry: &Entry| self.size(name_of(entry), entry.flags & HAS_HEADERS != 0, entry.bytes);
+        let bytes = entries.iter().map(size).sum();
         assert_eq!((self.count, self.bytes), (entries.len() as u64, bytes));
         assert_eq!(self.first(), entries.first().map(|entry| (entry.sequence, entry.time)));
         let mut counts = vec![0; self.subjects.numbers() as usize];
         for &entry in entries {
-            counts[entry.subject as usize] += 1;
-            let hint = self.occurrences(entry.subject).at_least(entry.sequence);
-            assert_eq!(hint.map(|hint| hint.range().start), Some(entry.sequence), "its subject covers it");
+            if !entry.is_named() {
+                counts[entry.subject as usize] += 1;
+                let hint = self.occurrences(entry.subject).at_least(entry.sequence);
+                assert_eq!(
+                    hint.map(|hint| hint.range().start),
+                    Some(entry.sequence),
+                    "its subject covers it"
+                );
+            }
             if let Some(deadline) = deadline(entry) {
                 let earliest =
                     self.chunks.around(entry.sequence).and_then(|(_, chunk)| chunk.summary.deadline);

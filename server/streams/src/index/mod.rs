@@ -1,5 +1,5 @@
 //! The message index and body cache of a stream. Subjects and a summary of each chunk stay in memory; index
-//! pages and bodies are loaded on demand.
+//! pages and bodies are loaded on demand. A stream of tasks keeps its subjects in the pages instead.
 //!
 //! A lookup returns `Poll::Pending` if it has requested a page from disk, and also if its work budget is
 //! spent. [`messages::Messages::take_miss`] distinguishes the two cases.
@@ -12,7 +12,10 @@ pub mod chunks;
 mod compaction;
 pub mod duplicates;
 mod erasure;
+mod marks;
 pub mod messages;
+mod named_rows;
+mod names;
 pub mod occurrences;
 mod open_tasks;
 pub mod page;
@@ -26,3 +29,5 @@ pub mod subjects;
 mod table;
 mod tail;
 pub mod tally;
+mod task_directory;
+mod task_matcher;

@@ -2,6 +2,7 @@
 //!
 //! Rows have the same layout in memory and on disk, so loading a page does not decode them.
 
+use super::names::Names;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -15,6 +16,9 @@ pub const IS_MARKER: u8 = 2;
 pub const IS_AGELESS: u8 = 4;
 /// The message is a schedule, which a publisher on another subject may cancel.
 pub const IS_SCHEDULE: u8 = 8;
+
+/// The subject number of a row whose subject is in [`Page::names`].
+pub const NAMED: u32 = u32::MAX;
 
 // The columns of a row.
 /// The number of sequences skipped since the first row.
@@ -41,7 +45,7 @@ pub struct Entry {
     pub sequence: u64,
     /// When the message was stored, in Unix nanoseconds.
     pub time: u64,
-    /// The subject's number, valid until the message is removed.
+    /// The subject's number, valid until the message is removed, or [`NAMED`].
     pub subject: u32,
     pub flags: u8,
     /// The length of headers and payload.
@@ -51,6 +55,10 @@ pub struct Entry {
 }
 
 impl Entry {
+    pub fn is_named(self) -> bool {
+        self.subject == NAMED
+    }
+
     /// The time at which the message's TTL ends, and its sequence. `None` if it has no TTL.
     pub fn deadline(self) -> Option<(u64, u64)> {
         let end = self.time.saturating_add(self.ttl_seconds.saturating_mul(crate::base::time::SECOND));
@@ -72,6 +80,8 @@ pub struct Page {
     /// If the bodies are compressed or encrypted: where each block ends, before and after encoding.
     #[serde(skip)]
     pub block_ends: Box<[[u32; 2]]>,
+    #[serde(skip)]
+    pub names: Option<Box<Names>>,
 }
 
 impl Page {
@@ -88,7 +98,9 @@ impl Page {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.data.capacity() + size_of_val(&*self.block_ends)
+        self.data.capacity()
+            + size_of_val(&*self.block_ends)
+            + self.names.as_ref().map_or(0, |names| names.bytes())
     }
 
     /// The encoded blocks that hold a span of the bodies, each as its range before and after encoding.
@@ -125,6 +137,22 @@ impl Page {
 
     pub fn subject(&self, row: usize) -> u32 {
         self.value(row, SUBJECT) as u32
+    }
+
+    /// The subject of a named row.
+    pub fn name(&self, row: usize) -> Option<&str> {
+        self.names.as_ref().filter(|_| self.subject(row) == NAMED).map(|names| names.at(row))
+    }
+
+    /// Call this before a row with the subject [`NAMED`] is pushed.
+    pub fn name_next_row(&mut self, name: &str) {
+        self.names.get_or_insert_default().push(self.rows, name);
+    }
+
+    /// Gives a named row a subject number. [`NAMED`] has made the column wide enough for any.
+    pub fn set_number(&mut self, row: usize, number: u32) {
+        let start = row * self.row_bytes() + usize::from(self.offsets[SUBJECT]);
+        self.data[start..start + 4].copy_from_slice(&number.to_le_bytes());
     }
 
     /// The total length of the bodies before `row`.
@@ -229,6 +257,7 @@ impl Page {
         if self.data.capacity() > self.data.len() / 8 * 9 {
             self.data = self.data.clone();
         }
+        self.names = self.names.clone();
     }
 }
 

@@ -52,7 +52,7 @@ impl Messages {
             return Err(self.damaged_error());
         }
         let (header_bytes, whole) = chunk::split_body(body);
-        let subject = &self.subjects.at(entry.subject).name;
+        let subject = self.subjects.name_of(page, row);
         Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
     }
 
@@ -70,7 +70,7 @@ impl Messages {
                 return None;
             }
             let (header_bytes, whole) = chunk::split_body(body);
-            let subject = &self.subjects.at(page.subject(row)).name;
+            let subject = self.subjects.name_of(page, row);
             Some(Stored { sequence: page.sequence(row), time: page.time(row), subject, header_bytes, whole })
         }))
     }
@@ -142,6 +142,9 @@ impl Messages {
     /// checkpoint writes both again.
     pub fn install_page(&mut self, load: Load, page: Page, is_degraded: bool) {
         let recency = self.pager.finish(load);
+        if let Some(tasks) = &mut self.tasks {
+            tasks.on_page_loaded(load.key);
+        }
         self.chunks.change(load.key, |chunk| {
             if self.pager.wants_filters.get() && chunk.subjects.is_none() {
                 chunk.subjects = SubjectFilter::of(&page);
@@ -210,6 +213,10 @@ impl Messages {
     pub fn evict(&mut self, load: Load, keeps_awaited: bool) -> bool {
         if self.cached_bytes(load).is_none() {
             return false;
+        }
+        let is_recent = self.tasks.as_ref().is_some_and(|tasks| tasks.is_page_recent(load.key));
+        if is_recent && keeps_awaited && load.part == Part::Page {
+            return true;
         }
         let is_awaited = |recency: &Cell<Recency>| keeps_awaited && recency.get() == Recency::Awaited;
         // Unless the part is awaited, this also resets its state for the next call.

@@ -4,6 +4,7 @@
 use super::messages::Messages;
 use super::occurrences::Hint;
 use super::page::{Entry, Page};
+use super::task_matcher::TaskMatcher;
 use crate::base::budget::Budget;
 use crate::base::filter::{Filter, covers};
 use std::ops::Range;
@@ -22,6 +23,7 @@ pub(super) enum Matcher<'a> {
     All,
     Numbers(&'a [u32]),
     Names(&'a Filter),
+    Tasks(&'a TaskMatcher<'a>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub struct SubjectCursor {
     subject: usize,
     /// The end of the range that remains to be searched for this subject, once its search has begun.
     searched_to: Option<u64>,
+    /// With named rows, subjects are found by a backward scan: the end of the range that remains.
+    scanned_to: Option<u64>,
 }
 
 impl Messages {
@@ -57,6 +61,9 @@ impl Messages {
         budget: &mut Budget,
         search: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
     ) -> R {
+        if self.has_named_rows() && !filter.is_all() {
+            return self.with_task_matcher(filter, budget, search);
+        }
         if !filter.is_literal() || filter.literals.len() > NUMBERS_MAX {
             if !filter.wildcards.is_empty() && self.subjects.sorted().is_some() {
                 // The lookup is repeated when a search resumes, so it must not take the search's budget.
@@ -80,9 +87,23 @@ impl Messages {
         result
     }
 
+    #[inline(never)]
+    fn with_task_matcher<R>(
+        &self,
+        filter: &Filter,
+        budget: &mut Budget,
+        search: impl FnOnce(Matcher<'_>, &mut Budget) -> R,
+    ) -> R {
+        let mut lookup = Budget(0);
+        let tasks = self.task_matcher(filter, &mut lookup);
+        let result = search(tasks.as_ref().map_or(Matcher::Names(filter), Matcher::Tasks), budget);
+        budget.0 += lookup.0;
+        result
+    }
+
     /// The subjects that a wildcard filter matches, if the sorted index shows that they are few.
     #[inline(never)]
-    fn few_subjects(&self, filter: &Filter, budget: &mut Budget) -> Option<Vec<u32>> {
+    pub(super) fn few_subjects(&self, filter: &Filter, budget: &mut Budget) -> Option<Vec<u32>> {
         let sorted = self
             .subjects
             .sorted()
@@ -119,6 +140,19 @@ impl Messages {
         direction.advance_past(range, next.map_or(0..u64::MAX, |next| next..next));
     }
 
+    /// Removes the part of `range` in which these tasks are known to have no matching record.
+    #[inline(never)]
+    fn skip_to_next_record(&self, tasks: &TaskMatcher<'_>, direction: Direction, range: &mut Range<u64>) {
+        let spans = tasks.spans_in(range);
+        let mut numbered = range.clone();
+        self.skip_to_next_occurrence(&tasks.numbers, direction, &mut numbered);
+        let next = match direction {
+            Direction::Forward => spans.first().map_or(u64::MAX, |span| span.start).min(numbered.start),
+            Direction::Backward => spans.last().map_or(0, |span| span.end).max(numbered.end),
+        };
+        direction.advance_past(range, next..next);
+    }
+
     /// Passes the page and row of each matching message in `range` to `visit`, until that returns a value.
     /// The scanned sequences are removed from `range`.
     #[inline]
@@ -132,8 +166,10 @@ impl Messages {
     ) -> Poll<Option<R>> {
         let is_forward = direction == Direction::Forward;
         loop {
-            if let Matcher::Numbers(numbers) = matcher {
-                self.skip_to_next_occurrence(numbers, direction, range);
+            match matcher {
+                Matcher::Numbers(numbers) => self.skip_to_next_occurrence(numbers, direction, range),
+                Matcher::Tasks(tasks) => self.skip_to_next_record(tasks, direction, range),
+                Matcher::All | Matcher::Names(_) => {}
             }
             let Range { start, end } = *range;
             let next = if is_forward {
@@ -168,8 +204,9 @@ impl Messages {
                 let matches = match matcher {
                     Matcher::All => true,
                     Matcher::Numbers(numbers) => numbers.contains(&page.subject(row)),
+                    Matcher::Tasks(tasks) => tasks.matches(page, row, budget),
                     Matcher::Names(filter) => {
-                        let name = &self.subjects.at(page.subject(row)).name;
+                        let name = self.subjects.name_of(page, row);
                         budget.charge(filter.steps(name));
                         filter.matches(name)
                     }
@@ -208,7 +245,23 @@ impl Messages {
         range: &mut Range<u64>,
         budget: &mut Budget,
     ) -> Poll<Option<u64>> {
+        if self.has_named_rows()
+            && let ([name], []) = (&filter.literals[..], &filter.wildcards[..])
+            && self.subjects.number(name).is_none()
+        {
+            budget.charge(4);
+            let found = ready!(self.named_in(name, range));
+            range.end = found.unwrap_or(range.start.min(range.end));
+            return Poll::Ready(found);
+        }
         self.with_matcher(filter, budget, |matcher, budget| self.scan_back(matcher, range, budget))
+    }
+
+    /// The sequence of a subject's named row, if that is in `range`.
+    #[inline]
+    fn named_in(&self, name: &str, range: &Range<u64>) -> Poll<Option<u64>> {
+        let sequence = ready!(self.find_named(name)).map(|entry| entry.sequence);
+        Poll::Ready(sequence.filter(|sequence| range.contains(sequence)))
     }
 
     fn scan_back(
@@ -248,8 +301,8 @@ impl Messages {
     /// The sequence of a subject's newest message. The search records its progress in the subject's
     /// occurrences.
     pub fn last_of(&self, name: &str, budget: &mut Budget) -> Poll<Option<u64>> {
-        let Some(subject) = self.subjects.number(name) else { return Poll::Ready(None) };
         let mut range = 0..u64::MAX;
+        let Some(subject) = self.subjects.number(name) else { return self.named_in(name, &range) };
         let found =
             budget.overdraw(|budget| self.scan_back(Matcher::Numbers(&[subject]), &mut range, budget));
         self.occurrences(subject).narrow(0..range.end + u64::from(found.is_ready()));
@@ -264,6 +317,9 @@ impl Messages {
         cursor: &mut SubjectCursor,
         budget: &mut Budget,
     ) -> Poll<Option<u64>> {
+        if self.has_named_rows() && !filter.is_literal() {
+            return self.scan_for_last(filter, range, cursor, budget);
+        }
         let count =
             if filter.is_literal() { filter.literals.len() } else { self.subjects.numbers() as usize };
         while cursor.subject < count {
@@ -277,15 +333,56 @@ impl Messages {
             };
             let mut rest = range.start..cursor.searched_to.unwrap_or(range.end);
             let matcher = Matcher::Numbers(subject.as_slice());
-            let found = budget.overdraw(|budget| self.scan_back(matcher, &mut rest, budget));
+            let found = if subject.is_none() && filter.is_literal() {
+                self.named_in(&filter.literals[cursor.subject], &rest)
+            } else {
+                budget.overdraw(|budget| self.scan_back(matcher, &mut rest, budget))
+            };
             cursor.searched_to = Some(rest.end);
             let found = ready!(found);
-            *cursor = SubjectCursor { subject: cursor.subject + 1, searched_to: None };
+            *cursor = SubjectCursor { subject: cursor.subject + 1, ..SubjectCursor::default() };
             if found.is_some() {
                 return Poll::Ready(found);
             }
         }
         Poll::Ready(None)
+    }
+
+    /// Like [`Messages::next_last`], by rows. Subjects may move between the table and the pages meanwhile.
+    #[inline(never)]
+    fn scan_for_last(
+        &self,
+        filter: &Filter,
+        range: Range<u64>,
+        cursor: &mut SubjectCursor,
+        budget: &mut Budget,
+    ) -> Poll<Option<u64>> {
+        loop {
+            let mut rest = range.start..cursor.scanned_to.unwrap_or(range.end);
+            let found = self.with_matcher(filter, budget, |matcher, budget| {
+                self.scan(matcher, Direction::Backward, &mut rest, budget, |page, row| Some(page.entry(row)))
+            });
+            // The progress of a search for later messages is valid only for the row that started it.
+            if cursor.scanned_to != Some(rest.end + u64::from(found.is_ready())) {
+                cursor.searched_to = None;
+            }
+            cursor.scanned_to = Some(rest.end);
+            let Some(entry) = ready!(found) else { return Poll::Ready(None) };
+            let mut later = entry.sequence + 1..cursor.searched_to.take().unwrap_or(range.end);
+            if self.is_only(entry) {
+                return Poll::Ready(Some(entry.sequence));
+            }
+            let matcher = Matcher::Numbers(&[entry.subject]);
+            match budget.overdraw(|budget| self.scan_back(matcher, &mut later, budget)) {
+                Poll::Ready(None) => return Poll::Ready(Some(entry.sequence)),
+                Poll::Ready(Some(_)) => {}
+                Poll::Pending => {
+                    cursor.scanned_to = Some(later.start);
+                    cursor.searched_to = Some(later.end);
+                    return Poll::Pending;
+                }
+            }
+        }
     }
 
     /// The first sequence that was stored at `time` or later, by binary search. Reads at most one page.

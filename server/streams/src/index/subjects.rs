@@ -1,6 +1,7 @@
 //! Interns the subjects that have messages in a stream. Index pages refer to subjects by number.
 
 use super::occurrences::Occurrences;
+use super::page::Page;
 use super::sequences::{bit, first_bit};
 use super::sorted_subjects::SortedSubjects;
 use super::table::{ENTRY_BYTES, Table};
@@ -94,6 +95,18 @@ impl Subjects {
 
     pub fn at(&self, number: u32) -> &Subject {
         &self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH]
+    }
+
+    /// The name of a subject. `None` for [`super::page::NAMED`], which is beyond all groups.
+    #[inline]
+    pub fn name(&self, number: u32) -> Option<&str> {
+        Some(&self.groups.get(number as usize / GROUP_LENGTH)?[number as usize % GROUP_LENGTH].name)
+    }
+
+    /// The subject of a live row.
+    #[inline]
+    pub fn name_of<'a>(&'a self, page: &'a Page, row: usize) -> &'a str {
+        self.name(page.subject(row)).or_else(|| page.name(row)).expect("a row has a number or a name")
     }
 
     fn hash(&self, name: &str) -> u32 {

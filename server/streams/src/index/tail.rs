@@ -25,6 +25,9 @@ impl Messages {
     /// message needs [`Messages::push`], which opens blocks and chunks.
     #[inline]
     pub fn append(&mut self, count_max: u64, bytes_max: u64, fill: impl FnOnce(&mut Tail<'_>)) {
+        if self.has_named_rows() {
+            return;
+        }
         let is_open = |chunk: &chunk::Chunk| !chunk.is_sealed && !chunk.summary.is_sparse();
         let Some((key, _)) = self.chunks.last().filter(|(_, chunk)| is_open(chunk)) else { return };
         self.chunks.change(key, |chunk| {

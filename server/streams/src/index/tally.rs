@@ -38,6 +38,13 @@ impl Tally {
         entry.sequence >= self.from && self.next_subject.is_none_or(|next| entry.subject < next)
     }
 
+    /// Drops an unfinished count by subject, which would miss named rows.
+    pub fn stop_counting_subjects(&mut self) {
+        if self.next_subject.is_some() {
+            *self = Tally::EMPTY;
+        }
+    }
+
     /// Moves the start of the count to `target`. Begins with the current count, with zero at the end of the
     /// stream or with the totals of the subjects, whichever leaves the fewest messages to scan.
     pub fn move_to(
@@ -62,15 +69,19 @@ impl Tally {
                     let count = numbers.iter().map(|&number| messages.occurrences(number).count()).sum();
                     (1, Tally::at(0, count))
                 }
-                Matcher::Names(_) => (
+                Matcher::Names(_) if !messages.has_named_rows() => (
                     messages.subjects.numbers().max(1).into(),
                     Tally { next_subject: Some(0), ..Tally::at(0, 0) },
                 ),
+                Matcher::Names(_) | Matcher::Tasks(_) => {
+                    self.stop_counting_subjects();
+                    (u64::MAX, Tally::EMPTY)
+                }
             };
             if distance(u64::MAX) < distance(self.from) {
                 *self = Tally::EMPTY;
             }
-            if cost + distance(0) <= distance(self.from) {
+            if distance(0).saturating_add(cost) <= distance(self.from) {
                 *self = totals;
             }
             ready!(self.count_subjects(filter, messages, budget));

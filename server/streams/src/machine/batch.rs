@@ -77,6 +77,7 @@ impl Machine {
         check_conditions(message, &options, progress, self.counters.last)?;
         let end = progress.searched_to.get_or_insert(self.end());
         let is_duplicate = ready!(self.validate(time, message, &options, end, budget))?.is_some();
+        ready!(self.messages.find_named(message.subject));
         if self.config.allow_msg_schedules {
             ready!(self.check_cancelled(message, Some(progress), budget))?;
             progress.schedules.insert(message.subject.to_owned(), options.schedule.is_some());
@@ -112,8 +113,7 @@ impl Machine {
             progress.counted.push(counted);
         }
         if config.discard == Discard::New && !self.is_mqtt_upkeep(message) {
-            let replaces =
-                self.subject_message_count(subject) + earlier >= config.max_msgs_per_subject as u64;
+            let replaces = self.messages.count_of(subject) + earlier >= config.max_msgs_per_subject as u64;
             progress.added += u64::from(!replaces);
             progress.added_bytes += self.messages.size(subject, true, headers.len() + payload.len());
             refuse! {
@@ -133,7 +133,7 @@ impl Machine {
     pub fn is_mqtt_upkeep(&self, Message { subject, headers: block, payload }: Message<'_>) -> bool {
         let notes_progress = || {
             subject.starts_with(mqtt_protocol::RECORDS)
-                && self.subject_message_count(subject) > 0
+                && self.messages.count_of(subject) > 0
                 && headers::find(block, mqtt_protocol::GROWS).is_none()
         };
         self.config.name == mqtt_protocol::STREAM && (payload.is_empty() || notes_progress())

@@ -39,11 +39,6 @@ impl Machine {
         }
     }
 
-    /// The number of stored messages with this subject.
-    pub(super) fn subject_message_count(&self, subject: &str) -> u64 {
-        self.messages.subjects.number(subject).map_or(0, |number| self.messages.occurrences(number).count())
-    }
-
     pub(super) fn check_increment(
         &self,
         increment: &[u8],
@@ -73,7 +68,7 @@ impl Machine {
     ) -> Result<Counted> {
         let total = match total {
             Some(total) => total,
-            None if self.subject_message_count(message.subject) == 0 => Total::zero(),
+            None if self.messages.count_of(message.subject) == 0 => Total::zero(),
             None => self
                 .totals
                 .get(message.subject)

@@ -42,6 +42,7 @@ impl Machine {
                 self.duplicates.seed = birth.seed;
             }
             Record::Message { sequence, time, flags, ttl_seconds, message } => {
+                ready!(self.messages.find_named(message.subject));
                 self.skip_to(sequence)?;
                 let Message { subject, headers, payload } = message;
                 let fresh = NewMessage { subject, headers, payload, flags, ttl_seconds };

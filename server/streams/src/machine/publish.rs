@@ -282,6 +282,7 @@ impl Machine {
             |&subject: &u32| messages.occurrences(subject).count() >= config.max_msgs_per_subject as u64;
         let replaced = match messages.subjects.number(message.subject).filter(is_full) {
             Some(subject) => ready!(messages.first_of(subject, budget)),
+            None if config.max_msgs_per_subject == 1 => ready!(messages.find_named(message.subject)),
             None => None,
         };
         Poll::Ready(self.check_limits(message, options, replaced))
@@ -323,10 +324,11 @@ impl Machine {
             })
     }
 
-    /// The last sequence of a subject, which only the headers of a republished message need.
+    /// The last sequence of a subject, which only the headers of a republished message need. This also loads
+    /// the index page that storing a message of the subject may need.
     pub(super) fn previous_for_republish(&self, subject: &str, budget: &mut Budget) -> Poll<u64> {
         if self.config.republish.is_none() {
-            return Poll::Ready(0);
+            return self.messages.find_named(subject).map(|_| 0);
         }
         self.messages.last_of(subject, budget).map(Option::unwrap_or_default)
     }
@@ -406,7 +408,8 @@ impl Machine {
         }
         let entry = self.messages.push(self.counters.last, stamp, message, budget);
         self.consumers.stored(entry, message.subject, budget);
-        self.overfull_subject = Some(entry.subject).filter(|&subject| self.is_overfull(subject));
+        self.overfull_subject =
+            Some(entry.subject).filter(|&subject| !entry.is_named() && self.is_overfull(subject));
         true
     }
 

@@ -13,6 +13,7 @@ use crate::store::flush::{self, Record};
 use crate::store::root::Root;
 use crate::store::{bodies, pages};
 use crate::stream::state::Stream;
+use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
 /// The checksum seed of the flush at an offset of a write-ahead log file.
@@ -70,11 +71,39 @@ fn entries(streams: &Streams, stream: &Stream, disk: &Disk) -> Vec<Entry> {
     stream.machine.messages.entries(|place| read_page(root, place, disk)).expect("every page is readable")
 }
 
+/// Checks the index of a stream whose subjects may be only on disk.
+fn check_named(streams: &Streams, stream: &Stream, disk: &Disk) {
+    let root = &streams.engine.volumes[&stream.id.volume].root;
+    let machine = &stream.machine;
+    let mut names = BTreeMap::new();
+    for chunk in machine.messages.chunks.all().values() {
+        let page = chunk.summary.page_at.and_then(|place| read_page(root, place, disk));
+        let page = page.as_ref().unwrap_or_else(|| &chunk.loaded().page);
+        for row in chunk.summary.live() {
+            names.insert(page.sequence(row), machine.messages.subjects.name_of(page, row).to_owned());
+        }
+    }
+    let name_of = |entry: Entry| names[&entry.sequence].as_str();
+    let entries = entries(streams, stream, disk);
+    let ages = machine.ages();
+    machine.messages.check_with(&entries, name_of, |entry| ages.deadline(entry));
+    for (_, consumer) in &machine.consumers.all {
+        consumer
+            .backlog
+            .check(entries.iter().copied().filter(|&entry| consumer.filter.matches(name_of(entry))));
+    }
+}
+
 /// Runs [`Streams::check`], then checks each stream's index including the pages that are only on disk.
 pub fn check(streams: &Streams, disk: &Disk) {
     streams.check();
     for (stream, _) in streams.engine.streams.values() {
-        if !stream.machine.is_deleted && !stream.machine.is_broken {
+        if stream.machine.is_deleted || stream.machine.is_broken {
+            continue;
+        }
+        if stream.machine.messages.has_named_rows() {
+            check_named(streams, stream, disk);
+        } else {
             stream.machine.check(Some(&entries(streams, stream, disk)));
         }
     }
@@ -98,7 +127,7 @@ pub fn describe(streams: &Streams, id: StreamId, disk: &Disk) -> Vec<String> {
         lines.extend(chunk.summary.live().map(|row| {
             let entry = page.entry(row);
             let hash = XxHash3_64::oneshot(&bodies[page.span(row)]);
-            format!("{} {:?} {hash}", messages.subject(entry), Entry { subject: 0, ..entry })
+            format!("{} {:?} {hash}", messages.subjects.name_of(page, row), Entry { subject: 0, ..entry })
         }));
     }
     lines.extend(machine.handover.held.iter().map(|sequence| format!("held {sequence}")));

@@ -127,7 +127,7 @@ impl Checkpoint {
             && let Some((bodies, page)) = summary.bodies_at.zip(summary.page_at)
         {
             needed.entry(bodies.segment).or_default().add(bodies.offset, summary.stored_bytes());
-            needed.entry(page.segment).or_default().add(page.offset, page.bytes);
+            needed.entry(page.segment).or_default().add_page(page);
         }
         let before = self.frame.len();
         if self.stream.replace(stream) != Some(stream) {
@@ -348,6 +348,10 @@ impl Checkpoint {
         if !machine.messages.erasing.is_empty() {
             self.put(stream, &Item::Erasing(Cow::Borrowed(&machine.messages.erasing)), budget);
         }
+        if machine.messages.has_named_rows() {
+            self.root.require_named_rows();
+            self.put(stream, &Item::NamedRows, budget);
+        }
         self.put(stream, &Item::Header(Box::new(header)), budget);
     }
 
@@ -363,6 +367,11 @@ impl Checkpoint {
             return;
         }
         self.is_complete = true;
+        if let Some(needed) = self.needed.as_mut().filter(|_| self.root.has_named_rows()) {
+            for &number in segments.0.keys() {
+                needed.entry(number).or_default().may_have_names = true;
+            }
+        }
         let mut listed = Vec::new();
         if self.is_full {
             listed.extend(segments.0.iter().map(|(&number, segment)| (number, segment.bytes)));
@@ -384,6 +393,9 @@ impl Checkpoint {
 
     /// Updates a root to refer to this checkpoint.
     pub fn record_in_root(&self, root: &mut Root) {
+        if self.root.has_named_rows() {
+            root.require_named_rows();
+        }
         root.state = self.root.state;
         root.checkpoint = self.root.checkpoint;
         root.checkpointed = self.root.checkpointed;

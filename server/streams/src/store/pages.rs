@@ -15,8 +15,11 @@ pub fn seed(root: &Root, segment: u64, index_offset: u64) -> u64 {
 pub fn encode(root: &Root, page: &Page, segment: u64, index_offset: u64) -> Vec<u8> {
     let mut bytes = vec![0; HEAD_BYTES];
     frame::append(page, &mut bytes);
-    if !page.block_ends.is_empty() {
+    if !page.block_ends.is_empty() || page.names.is_some() {
         frame::append(&page.block_ends, &mut bytes);
+    }
+    if let Some(names) = &page.names {
+        frame::append(names, &mut bytes);
     }
     root.seal(segment, &mut bytes, seed(root, segment, index_offset));
     bytes
@@ -28,7 +31,11 @@ pub fn decode(root: &Root, place: PagePlace, bytes: &[u8]) -> Option<Page> {
     let content = root.decrypt(place.segment, seed, frame::read(seed, bytes)?)?;
     let (mut page, rest): (Page, _) = postcard::take_from_bytes(&content).ok()?;
     if !rest.is_empty() {
-        page.block_ends = postcard::from_bytes(rest).ok()?;
+        let (block_ends, names) = postcard::take_from_bytes(rest).ok()?;
+        page.block_ends = block_ends;
+        if !names.is_empty() {
+            page.names = Some(postcard::from_bytes(names).ok()?);
+        }
     }
     Some(page)
 }

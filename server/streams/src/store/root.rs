@@ -16,6 +16,8 @@ use std::sync::Arc;
 const FORMAT: u32 = 2;
 /// The feature bit of an encrypted volume.
 const ENCRYPTED: u64 = 1;
+/// The feature bit of a volume whose index pages may hold subject names.
+const NAMED_ROWS: u64 = 2;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Root {
@@ -161,6 +163,15 @@ impl Root {
         Ok(())
     }
 
+    pub(crate) fn has_named_rows(&self) -> bool {
+        self.features & NAMED_ROWS != 0
+    }
+
+    /// Makes versions before 0.4.0 refuse the volume.
+    pub(crate) fn require_named_rows(&mut self) {
+        self.features |= NAMED_ROWS;
+    }
+
     /// Whether the last checkpoint was written in format 1.
     pub(crate) fn has_format1_state(&self) -> bool {
         self.state > 0 && self.state_bytes == 0
@@ -174,7 +185,7 @@ impl Root {
             (1, 0) => {
                 Some(Root { format: FORMAT, checkpoint: root.state, format1_epoch: root.epoch, ..root })
             }
-            (FORMAT, 0 | ENCRYPTED) => Some(root),
+            (FORMAT, features) if features & !(ENCRYPTED | NAMED_ROWS) == 0 => Some(root),
             _ => None,
         }
     }

@@ -6,6 +6,7 @@
 use super::segments::Segments;
 use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use crate::base::time::SECOND;
+use crate::index::chunk::PagePlace;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -23,9 +24,18 @@ pub struct Extents {
     ends: BTreeMap<u64, u64>,
     /// The total length of the ranges.
     bytes: u64,
+    /// Like `ends`, for the segment's index file.
+    index_ends: BTreeMap<u64, u64>,
+    /// Dead pages may hold the subjects of erased messages, so the index file is overwritten too.
+    pub may_have_names: bool,
 }
 
 impl Extents {
+    pub fn add_page(&mut self, page: PagePlace) {
+        self.add(page.offset, page.bytes);
+        self.index_ends.insert(page.index_offset, page.index_offset + u64::from(page.bytes));
+    }
+
     pub fn add(&mut self, offset: u64, bytes: u32) {
         if self.ends.insert(offset, offset + u64::from(bytes)).is_none() {
             self.bytes += u64::from(bytes);
@@ -148,13 +158,17 @@ impl Scrub {
         segments: &mut Segments,
     ) {
         self.awaits_checkpoint = false;
-        for (number, Extents { ends, bytes }) in needed {
+        for (number, Extents { ends, bytes, index_ends, may_have_names }) in needed {
             if let Some(segment) = segments.0.get_mut(&number)
                 && bytes + segment.scrubbed < segment.bytes
             {
                 segment.scrubbed = segment.bytes - bytes;
                 let file = FileKind::Segment.named(volume, number);
                 self.files.push_back(Target { file, remaining: 0..segment.bytes, kept: Some(ends) });
+                if may_have_names {
+                    let file = FileKind::Index.named(volume, number);
+                    self.files.push_back(Target { file, remaining: 0..u64::MAX, kept: Some(index_ends) });
+                }
             }
         }
     }

@@ -42,6 +42,8 @@ pub enum Item<'a> {
     Replication(Cow<'a, Replication>),
     /// Precedes the header if chunks may still hold the bodies of these erased messages.
     Erasing(Cow<'a, BTreeSet<u64>>),
+    /// Precedes the header if the stream's pages may hold subject names.
+    NamedRows,
 }
 
 /// A stream's configuration and totals.

@@ -7,6 +7,7 @@ use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
 use crate::machine::state::Machine;
 use serde_json::{Value, json};
+use std::ops::Range;
 use std::task::{Poll, ready};
 
 const SUBJECTS_PER_PAGE: u64 = 100_000;
@@ -21,6 +22,8 @@ pub struct DetailsScan {
     filter: Filter,
     /// The number of the next subject to examine.
     next_subject: u32,
+    /// The sequences that remain to be searched for named rows, whose subjects have no number.
+    named: Option<Range<u64>>,
     /// The next sequence to check for a gap.
     next_sequence: u64,
     /// The matching subjects found so far.
@@ -44,20 +47,22 @@ impl DetailsScan {
 
     pub fn gather(&mut self, machine: &Machine, budget: &mut Budget) -> Poll<Result<()>> {
         let messages = &machine.messages;
-        let offset = self.request.offset.max(0) as u64;
         while !self.request.subjects_filter.is_empty() && self.next_subject < messages.subjects.numbers() {
             let subject = messages.subjects.at(self.next_subject);
             ready!(budget.take(4 + subject.name.len() / 32 + self.filter.steps(&subject.name)));
             self.next_subject += 1;
             if subject.occurrences.count() > 0 && self.filter.matches(&subject.name) {
-                if (offset..offset + SUBJECTS_PER_PAGE).contains(&self.total)
-                    && self.subjects.len() < SUBJECTS_BYTES_MAX
-                {
-                    self.listed += 1;
-                    self.subjects +=
-                        &format!(",{}:{}", json!(subject.name.as_str()), subject.occurrences.count());
-                }
-                self.total += 1;
+                self.add_subject(&subject.name, subject.occurrences.count());
+            }
+        }
+        while !self.request.subjects_filter.is_empty()
+            && messages.has_named_rows()
+            && let Some(entry) =
+                ready!(messages.next(&self.filter, self.named.get_or_insert(0..machine.end()), budget))
+        {
+            budget.charge(4);
+            if entry.is_named() {
+                self.add_subject(messages.subject(entry), 1);
             }
         }
         self.next_sequence = self.next_sequence.max(machine.first());
@@ -72,6 +77,17 @@ impl DetailsScan {
                 .when(self.deleted.len() > DELETED_BYTES_MAX)?;
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn add_subject(&mut self, name: &str, count: u64) {
+        let offset = self.request.offset.max(0) as u64;
+        if (offset..offset + SUBJECTS_PER_PAGE).contains(&self.total)
+            && self.subjects.len() < SUBJECTS_BYTES_MAX
+        {
+            self.listed += 1;
+            self.subjects += &format!(",{}:{count}", json!(name));
+        }
+        self.total += 1;
     }
 
     /// Adds the paging fields to `info`. Returns the JSON text to insert at the start of its `state` object.

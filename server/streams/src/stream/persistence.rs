@@ -2,8 +2,10 @@
 
 use super::state::Stream;
 use crate::base::budget::Budget;
+use crate::base::features::Features;
+use crate::base::task_protocol::{RECORDS, STREAM};
 use crate::context::turn::Turn;
-use crate::index::chunk::Summary;
+use crate::index::chunk::{Summary, UNWRITTEN};
 use crate::store::flush::Record;
 use crate::store::volume::Volume;
 use std::task::{Poll, ready};
@@ -19,6 +21,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
         turn.background(BACKGROUND_STEPS, |budget| compact(stream, volume, has_memory, budget))
     });
     let is_erasing = !stream.machine.messages.erasing.is_empty() && erase(stream, volume, has_memory, turn);
+    let is_naming = stream.machine.config.name == STREAM && name_rows(stream, volume, has_memory, turn);
     let is_saving = turn.background(BACKGROUND_STEPS, |budget| save(stream, volume, budget));
     let chunks = &mut stream.machine.messages.chunks;
     volume.take_retired(number, chunks);
@@ -35,7 +38,51 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_queued_for_flush, true) {
         volume.waiting.push_back(number);
     }
-    is_compacting || is_erasing || is_saving
+    is_compacting || is_erasing || is_naming || is_saving
+}
+
+/// Moves the subjects of a task stream to its index pages, once every node can read such pages. Returns
+/// whether the stream needs another turn.
+#[inline(never)]
+fn name_rows(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
+    // The second pass of a checkpoint needs a subject table and pages that agree.
+    if stream.pause_at.is_some()
+        || stream.machine.is_deleted
+        || volume.has_failed
+        || turn.common.is_shutting_down
+    {
+        return false;
+    }
+    let machine = &mut stream.machine;
+    let messages = &mut machine.messages;
+    if !messages.has_named_rows() {
+        // A stream gets its real configuration only at the end of a restore.
+        let restores_tasks =
+            machine.is_restoring && messages.subjects.name(0).is_some_and(|name| name.starts_with(RECORDS));
+        if !(machine.config.holds_tasks() || restores_tasks) || !turn.common.network.has(Features::TASK_PAGES)
+        {
+            return false;
+        }
+        messages.use_named_rows(machine.birth.seed);
+        machine.consumers.change_all(|consumer| consumer.backlog.tally.stop_counting_subjects());
+        return true;
+    }
+    if !messages.has_names_to_move() {
+        // Without this order, a search for one task's records would have to read all pages.
+        return messages.subjects.count() > 0
+            && turn.background(BACKGROUND_STEPS, |budget| messages.subjects.sort(budget)).is_pending();
+    }
+    if !has_memory || volume.is_full {
+        // A checkpoint frees the changed pages, and the start of the next one wakes the stream.
+        let since = volume.changed_since.get_or_insert(turn.clock.now);
+        if messages.chunks.weight[UNWRITTEN] > 0 {
+            *since = 0;
+        }
+        return false;
+    }
+    stream.run_resumable(|stream| {
+        turn.background(BACKGROUND_STEPS, |budget| stream.machine.messages.move_names(budget))
+    })
 }
 
 /// Removes erased messages from their chunks, and requests a scrub that overwrites the old copies. Returns

@@ -358,6 +358,8 @@ impl Read {
                 ready!(collect(&self.filter, self.range.end, next, lasts, messages, budget))?;
                 lasts.retain(|&last| last >= self.range.start);
                 lasts.sort_unstable_by(|one, other| other.cmp(one));
+                // A collection starts again when the stream begins to use named rows.
+                lasts.dedup();
                 self.pending = lasts.len() as u64;
                 self.search = Search::Listed(std::mem::take(lasts));
                 return self.find(messages, end, budget);

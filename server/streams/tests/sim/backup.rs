@@ -55,7 +55,7 @@ fn save_while(world: &mut World, meanwhile: Meanwhile<'_>) -> Result<Vec<u8>, St
     backup::save(&mut client, &streams, &mut file, &mut Quiet).map(|_| file)
 }
 
-fn save(world: &mut World) -> Vec<u8> {
+pub fn save(world: &mut World) -> Vec<u8> {
     save_while(world, &mut |_, _| true).expect("the backup succeeds")
 }
 
@@ -79,7 +79,7 @@ fn restore_while(world: &mut World, file: &[u8], meanwhile: Meanwhile<'_>) -> Re
     )
 }
 
-fn restore(world: &mut World, file: &[u8]) -> Result<Vec<Section>, String> {
+pub fn restore(world: &mut World, file: &[u8]) -> Result<Vec<Section>, String> {
     restore_while(world, file, &mut |_, _| true)
 }
 

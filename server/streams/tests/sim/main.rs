@@ -25,5 +25,6 @@ mod paging;
 mod publishing;
 mod random;
 mod snapshots;
+mod task_pages;
 mod upgrade;
 mod world;

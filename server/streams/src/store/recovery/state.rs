@@ -22,6 +22,7 @@ struct PartialStream {
     replication: Replication,
     erasing: BTreeSet<u64>,
     subjects: Subjects,
+    has_named_rows: bool,
     chunks: BTreeMap<u64, Box<Chunk>>,
     duplicates: Duplicates,
     consumers: BTreeMap<String, (Definition, Saved)>,
@@ -71,6 +72,7 @@ impl Loader {
                 }
                 Item::Replication(replication) => partial.replication = replication.into_owned(),
                 Item::Erasing(sequences) => self.erasing = sequences.into_owned(),
+                Item::NamedRows => partial.has_named_rows = true,
                 Item::Ids(records) => partial.duplicates.restore(records),
                 Item::Consumer(name, definition, saved) => {
                     partial.consumers.insert(name.to_owned(), (definition, saved));
@@ -183,6 +185,9 @@ impl Recovery<'_> {
         machine.messages.erasing = partial.erasing;
         machine.duplicates = partial.duplicates;
         machine.messages.subjects = partial.subjects;
+        if partial.has_named_rows {
+            machine.messages.use_named_rows(seed);
+        }
         machine.saved_index = machine.counters.index;
         machine.messages.bytes = header.bytes;
         for (key, chunk) in partial.chunks {

@@ -1,5 +1,5 @@
 //! Detects damaged index pages and message bodies. A normal start only checks that their files are long
-//! enough; a check or a repair reads them all.
+//! enough; a check or a repair reads them all. Pages with subject names are read at every start.
 
 use super::context::{Mode, Recovery};
 use crate::base::disk::FileKind;
@@ -9,8 +9,9 @@ use crate::index::page::Entry;
 use crate::index::pager::{Load, Location, Part};
 use crate::store::{bodies, pages};
 
-/// How many pages stay in memory during recovery: about 16 MiB.
+/// How many pages stay in memory during recovery, and about how many bytes.
 const PAGES_MAX: usize = 512;
+const PAGES_BYTES_MAX: usize = 16 << 20;
 
 impl Recovery<'_> {
     /// Loads a page unless it is in memory. If it is unreadable, marks the stream as broken and returns
@@ -30,7 +31,8 @@ impl Recovery<'_> {
             self.report(format!("{index} is damaged: the copy in {segment} is used"));
             self.recovered.store.changed_since = Some(0);
         }
-        self.evict_pages(PAGES_MAX);
+        let fitting = if page.names.is_some() { PAGES_BYTES_MAX / page.heap_bytes() } else { PAGES_MAX };
+        self.evict_pages(fitting.clamp(PAGES_MAX / 16, PAGES_MAX));
         self.messages(stream).install_page(load, page, is_degraded);
         self.pages.push_back((stream, load));
         true
@@ -63,7 +65,14 @@ impl Recovery<'_> {
         for stream in self.recovered.machines.keys().copied().collect::<Vec<u64>>() {
             for page in self.all_chunks(stream) {
                 let location = self.messages(stream).locate(page);
-                if location.is_some_and(|location| self.mode != Mode::Serve || self.is_truncated(location)) {
+                if self.messages(stream).has_named_rows() {
+                    if self.load_page(stream, page) {
+                        self.messages(stream).restore_names(page.key);
+                    }
+                    self.evict_pages(0);
+                } else if location
+                    .is_some_and(|location| self.mode != Mode::Serve || self.is_truncated(location))
+                {
                     self.load_page(stream, page);
                 }
             }

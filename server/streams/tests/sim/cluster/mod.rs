@@ -28,6 +28,7 @@ mod replacement;
 mod replicated_log;
 mod slow_replicas;
 mod stale_stores;
+mod task_pages;
 mod versions;
 mod workload;
 mod world;
