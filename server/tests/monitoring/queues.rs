@@ -72,6 +72,19 @@ fn a_group_is_one_row_whatever_the_shards_of_its_members() {
 }
 
 #[test]
+fn a_paused_queue_is_shown_as_paused() {
+    let folder = scratch();
+    let server = start(&folder);
+    let mut members = join(&server, "jobs", "w;ack;durable");
+    let mut client = Nats::connect(&server, "");
+    client.api("CONSUMER.PAUSE.GROUP_w.members", r#"{"pause_until":"2200-01-01T00:00:00Z"}"#);
+    publish(&mut members[0], "jobs", 1);
+    await_queue(&server, json!({ "state": "paused", "waiting": 1 }));
+    client.api("CONSUMER.PAUSE.GROUP_w.members", "{}");
+    await_queue(&server, json!({ "state": "ok", "in_flight": 1 }));
+}
+
+#[test]
 fn subscriptions_of_one_connection_are_one_member() {
     let server = Server::start(&["--shards", "2"]);
     let mut members = join(&server, "a", "w;ack;inflight=3");

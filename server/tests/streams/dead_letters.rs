@@ -3,6 +3,7 @@
 use super::wire::{Nats, Store, ours};
 use crate::end_to_end::dead_letters::dlq;
 use crate::harness::cluster::{Kind, Node, await_interest};
+use crate::harness::nats::INBOX;
 use crate::harness::server::{Server, await_some};
 use serde_json::json;
 
@@ -232,4 +233,42 @@ fn stored_unroutable_messages_are_evicted_before_failed_jobs() {
         await_some("the failed job", || (stored(&mut client, "$DLQ.rejected.jobs") == count).then_some(()));
     }
     assert!(letters(&mut client) > Some(20), "unroutable messages stay while there is room");
+}
+
+#[test]
+fn a_replay_runs_a_failed_task_again_or_keeps_its_dead_letter() {
+    const JOBS: &str = "$TASK.job.echo";
+    let store = Store::in_memory();
+    let server = store.start(ours(2), "");
+    let mut client = Nats::connect(&server, "");
+    let ask = |client: &mut Nats, verb: &str, id: &str, input: &str| {
+        client.publish(&format!("$TASKAPI.{verb}.echo"), INBOX, &[&format!("Task-Id: {id}")], input);
+        client.message(INBOX)
+    };
+    client.subscribe(&format!("{JOBS} task-echo;ack;durable;task"));
+    // A client of version 0.3.0 stores no input.
+    client.publish(JOBS, "", &["Task-Id: old", "Ringbolt-Result: $TASK.state.old.final"], "old");
+    client.publish("$TASK.state.old.submitted", "", &["Task-Capability: echo"], "");
+    for id in ["new", "purged", "retried"] {
+        ask(&mut client, "submit", id, id);
+    }
+    for _ in 0..4 {
+        let job = client.message(JOBS);
+        client.request(&job.reply, "+TERM");
+    }
+    await_some("the dead letters", || letters(&mut client).filter(|&count| count == 4));
+    for id in ["old", "new", "purged", "retried"] {
+        assert!(ask(&mut client, "wait", id, "").headers.contains("Task-State: failed"), "{id}");
+    }
+    client.api("STREAM.PURGE.TASKS", r#"{"filter":"$TASK.state.purged.>"}"#);
+    ask(&mut client, "retry", "retried", "");
+    let (_, printed, kept) = dlq(&server, &["replay", "--all"]);
+    assert_eq!((printed.as_str(), letters(&mut client)), ("3 replayed\n", Some(1)), "{kept}");
+    for _ in 0..4 {
+        let job = client.message(JOBS);
+        client.publish_bytes(&job.reply, "", &["Ringbolt-Ack: result"], &job.payload);
+    }
+    for id in ["old", "new", "purged", "retried"] {
+        assert_eq!(ask(&mut client, "wait", id, "").payload, id.as_bytes());
+    }
 }

@@ -25,6 +25,7 @@ const LAST_ROUNDS: u8 = 2;
 #[derive(Debug)]
 pub struct Accounts {
     access: Access,
+    revision: u64,
     pub imports: Imports,
     pub mappings: Mappings,
     /// Spans are exported, or some account has had `msg_trace`.
@@ -60,6 +61,7 @@ impl Accounts {
             seed,
             quota: Quota::new(limits.subjects_max, limits.routes_bytes_max()),
             access: access.clone(),
+            revision: 0,
             shared_index: None,
         };
         accounts.create_namespaces(access.account_numbers());
@@ -77,6 +79,11 @@ impl Accounts {
 
     pub fn access(&self) -> &Access {
         &self.access
+    }
+
+    /// Changes whenever an account may have gained or lost streams.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
@@ -135,6 +142,7 @@ impl Accounts {
     /// Applies new access settings and returns the old ones. Clients must leave removed accounts before
     /// [`Accounts::empty_removed`].
     pub fn change(&mut self, access: &Access) -> Access {
+        self.revision += 1;
         let before = std::mem::replace(&mut self.access, access.clone());
         if access.delegation == Delegation::Operator {
             self.access.keep_accounts_of(&before);
@@ -170,11 +178,13 @@ impl Accounts {
     }
 
     pub fn allow_streams(&mut self, number: u16, limits: Option<ringbolt_streams::AccountLimits>) {
+        self.revision += 1;
         self.access.allow_streams(number, limits);
     }
 
     /// Adds an account announced by the auth service.
     pub fn add(&mut self, number: u16, name: &str) {
+        self.revision += 1;
         assert_eq!(self.access.push_account(name), Some(number), "accounts arrive in order");
         self.create_namespaces(self.access.account_numbers());
     }

@@ -7,6 +7,7 @@ mod credentials;
 pub mod grant;
 pub mod import_mapping;
 pub mod permissions;
+mod task_rights;
 pub mod tls;
 mod transport;
 mod verification;

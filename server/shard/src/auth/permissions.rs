@@ -1,6 +1,7 @@
 //! Publish and subscribe permissions.
 
 use crate::base::reserved::{DEAD_LETTERS, denies_subject_or_original};
+use crate::base::task_requests::is_task_request;
 use ringbolt_protocol::subject::{Pattern, Subject, covers, overlap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -140,6 +141,9 @@ impl Permissions {
     }
 
     pub fn may_publish(&self, subject: &str) -> bool {
+        if is_task_request(subject) {
+            return self.may_request_task(subject);
+        }
         let allowed =
             self.publish.allow.as_ref().is_none_or(|rules| rules.iter().any(|rule| rule.matches(subject)));
         allowed && !self.denies_publish(subject)

@@ -5,4 +5,5 @@ pub mod ids;
 pub mod lanes;
 pub mod random;
 pub mod reserved;
+pub mod task_requests;
 pub mod timestamp;

@@ -1,5 +1,8 @@
 //! Reserved subjects, and the restrictions on clients of both dialects.
 
+use super::task_requests::is_task_request;
+use ringbolt_streams::task_protocol;
+
 /// Gateway prefixes that nats-server reserves.
 const KEPT: [&[u8]; 2] = [b"_GR_.", b"$GR."];
 /// The prefix of dead letters, followed by the reason and the original subject.
@@ -28,14 +31,14 @@ pub fn split_api_prefix(subject: &str) -> Option<(&str, &str)> {
     Some((name, rest.strip_prefix("API.")?))
 }
 
-/// Whether a subject belongs to the JetStream API of any domain.
+/// Whether a subject belongs to the JetStream API of any domain, or to that of tasks.
 pub fn is_api_request(subject: &str) -> bool {
-    subject.starts_with("$JS.API.") || split_api_prefix(subject).is_some()
+    subject.starts_with("$JS.API.") || split_api_prefix(subject).is_some() || is_task_request(subject)
 }
 
 /// Whether the streams of some server would take a message for a request.
 pub fn is_stream_request(subject: &str) -> bool {
-    let Some(rest) = subject.strip_prefix("$JS.") else { return false };
+    let Some(rest) = subject.strip_prefix("$JS.") else { return is_task_request(subject) };
     ["API.", "ACK.", "FC.", "SNAPSHOT."].iter().any(|kind| rest.starts_with(kind))
         || split_api_prefix(subject).is_some()
 }
@@ -99,6 +102,7 @@ pub fn refuses_reply(reply: &[u8]) -> bool {
 fn is_refused_reply(reply: &[u8]) -> bool {
     is_refused_or_system(reply)
         || is_below(reply, ACKNOWLEDGEMENTS)
+        || is_below(reply, task_protocol::REQUESTS.as_bytes())
         || reply.starts_with(SERVICE_REPLIES.as_bytes())
 }
 

@@ -5,6 +5,7 @@
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::random::Random;
+use crate::base::task_requests::GROUP_PREFIX;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,10 @@ pub struct DurableMember {
     pub last_subscription: u32,
     /// The option `slots` of each subscription that has it.
     pub slots: BTreeMap<u32, u32>,
+    /// The subscriptions with the option `task`, and the name of the latest. The name outlasts them, because
+    /// the member may still hold jobs.
+    pub task_subscriptions: BTreeSet<u32>,
+    pub worker: Option<String>,
     /// The delivery count of each unacknowledged job, by sequence.
     pub held: BTreeMap<u64, u64>,
     /// The consumer's tenure whose jobs are accepted, and its last mark.
@@ -54,6 +59,8 @@ pub struct DurableMembers {
     timers: BTreeSet<(Nanos, u64)>,
     /// Members whose connection has closed, and whose last acknowledgements may still be queued.
     pub closing: Vec<u64>,
+    /// The server has begun to shut down, or has told its clients to leave.
+    pub is_leaving: bool,
 }
 
 /// The group's name, the job's sequence and the delivery count in an ack subject of a durable group.
@@ -84,7 +91,7 @@ impl DurableMembers {
         connection: ConnectionId,
         account: AccountId,
         name: &str,
-        (subscription, slots): (u32, Option<u32>),
+        (subscription, slots, worker): (u32, Option<u32>, Option<String>),
         random: &mut Random,
     ) {
         let number = self.find(connection.slot, name).unwrap_or_else(|| {
@@ -99,6 +106,8 @@ impl DurableMembers {
             subscriptions: BTreeSet::new(),
             last_subscription: 0,
             slots: BTreeMap::new(),
+            task_subscriptions: BTreeSet::new(),
+            worker: None,
             held: BTreeMap::new(),
             tenure: 0,
             mark: 0,
@@ -113,6 +122,12 @@ impl DurableMembers {
         });
         member.subscriptions.insert(subscription);
         member.slots.extend(slots.map(|slots| (subscription, slots)));
+        if worker.is_some() {
+            member.task_subscriptions.insert(subscription);
+            member.worker = worker;
+        } else if member.task_subscriptions.is_empty() {
+            member.worker = None;
+        }
         member.is_revoked = false;
         self.report_now(number);
     }
@@ -121,6 +136,7 @@ impl DurableMembers {
         let Some(number) = self.find(slot, name) else { return };
         let member = self.all.get_mut(&number).expect("the member is indexed");
         member.subscriptions.remove(&subscription);
+        member.task_subscriptions.remove(&subscription);
         let had_slots = member.slots.remove(&subscription).is_some();
         if member.subscriptions.is_empty() {
             member.is_revoked = is_revoked;
@@ -141,6 +157,10 @@ impl DurableMembers {
     pub fn set_closed(&mut self, number: u64) {
         let Some(member) = self.all.get_mut(&number).filter(|member| !member.is_closed) else { return };
         member.is_closed = true;
+        // The consumer takes back the jobs that a report omits, and does not count their attempts.
+        if self.is_leaving && member.name.starts_with(GROUP_PREFIX) {
+            member.held.clear();
+        }
         member.idle_reports = 0;
         member.report_from = 0;
         if let Some(numbers) = self.numbers.get_mut(&member.connection.slot)

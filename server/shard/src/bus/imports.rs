@@ -7,6 +7,7 @@ use super::{Bus, system_requests};
 use crate::accounts::imports::Hop;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::base::reserved;
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{steps_of, steps_of_rules, steps_of_text};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::TEXT_BYTES_MAX;
@@ -88,7 +89,9 @@ impl Bus {
                 true => self.sinks.links.is_enabled.then_some(&imported),
                 false => publication.header_options.source.filter(|_| hop.depth == 0),
             };
-            let is_stored = publication.header_options.is_stored && hop.depth == 0;
+            // An account that imports task requests as a stream only observes them.
+            let is_stored = publication.header_options.is_stored && hop.depth == 0
+                || hop.is_stream && is_task_request(&hop.subject);
             let header_options = &HeaderOptions { source, is_stored, ..*publication.header_options };
             let mut there =
                 Publication { account: hop.account, subject, reply, foreign, header_options, ..*publication };

@@ -3,6 +3,7 @@
 use super::Bus;
 use super::stream_hooks::{DurableJoin, SubscribeArgs};
 use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::base::task_requests::group_of;
 use crate::budget::memory_accounting::{MemoryKind, OWN_BYTES_MIN, may_have};
 use crate::budget::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
 use crate::collections::slot_map::Key;
@@ -15,6 +16,7 @@ use crate::router::shared_index::IndexedPattern;
 use crate::router::{Router, Target, WIDTH_MAX};
 use ringbolt_protocol::subject::Pattern;
 use ringbolt_streams::GROUPS;
+use ringbolt_streams::task_protocol::{self, JOBS, is_capability};
 
 /// Limit on subscriptions that are removed in one operation.
 const FEW: usize = 64;
@@ -42,6 +44,7 @@ impl Bus {
         }
         let ack_options = wanted.ack_options.take();
         let slots = ack_options.as_ref().and_then(|options| options.slots);
+        let worker = ack_options.as_ref().and_then(|options| options.worker.clone());
         let delivery = &mut self.sinks.delivery;
         let receiver = delivery.receivers.get_mut(id)?;
         debug_assert!(receiver.open, "the connection must be open");
@@ -66,7 +69,11 @@ impl Bus {
             self.sinks.delivery.subscriptions[key].join(group);
         }
         if let (Some(streams), Some(name)) = (&mut self.stream_hooks, durable) {
-            streams.members.subscribe(id, account, name, (key.index(), slots), turn.random);
+            let worker = worker.map(|encoded| match &*encoded {
+                "" => pattern.as_str()[JOBS.len()..].to_owned(),
+                encoded => task_protocol::decode(encoded.as_bytes()),
+            });
+            streams.members.subscribe(id, account, name, (key.index(), slots, worker), turn.random);
         }
         debug_assert!(durable.is_none() || self.stream_hooks.is_some(), "durable groups need streams");
         let address = durable.map(address_of);
@@ -106,6 +113,12 @@ impl Bus {
         let (group, options) = wanted.group.zip(wanted.ack_options).expect("a durable group has ack options");
         if !durable_name(group).is_some_and(ringbolt_streams::is_name) {
             return Err("a durable group name must be one token without *, > or slashes");
+        }
+        let capability = wanted.pattern.as_str().strip_prefix(JOBS).filter(|name| is_capability(name));
+        if options.worker.is_some() && capability.map(group_of).as_deref() != durable_name(group) {
+            return Err(
+                "the option task needs the subject $TASK.job.CAPABILITY and the group task-CAPABILITY",
+            );
         }
         if wanted.filter.is_some() {
             return Err("a durable group member needs permission for all of the group's subjects");

@@ -8,6 +8,7 @@ use crate::auth::{GroupName, Method, NO_USER, Permissions, Rules};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved;
+use crate::base::task_requests::option_lines;
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::steps_of_rules;
 use crate::bus::{Bus, system_requests};
@@ -42,8 +43,10 @@ impl Sender {
 
     /// Whether a publish is certain to be refused. Such a publish must not consume a shared rate limit.
     pub fn is_denied(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
-        self.principal.permissions().is_some_and(|own| own.responses.is_none())
+        let Some(permissions) = self.principal.permissions() else { return false };
+        permissions.responses.is_none()
             && !self.may_publish_to(text, turn)
+            && !str::from_utf8(text).is_ok_and(|subject| permissions.may_prepare_queue(subject))
     }
 
     /// Whether a response permission allows the publish. Uses up one response.
@@ -55,6 +58,22 @@ impl Sender {
         let receiver = bus.sinks.delivery.receivers.get_mut(self.id);
         let replies = receiver.and_then(|receiver| receiver.checks.as_mut()?.replies.as_mut());
         replies.is_some_and(|replies| replies.take(turn.now, subject))
+    }
+
+    /// Whether a publish is a `configure` without options, which any worker of its capability may send.
+    #[cold]
+    pub fn may_prepare_queue(&self, subject: &[u8], publish: &Publish<'_>) -> bool {
+        let known = self.principal.permissions().zip(str::from_utf8(subject).ok());
+        known.is_some_and(|(permissions, subject)| permissions.may_prepare_queue(subject))
+            && option_lines(&publish.payload[..publish.header_bytes as usize]).next().is_none()
+    }
+
+    /// Whether the client may subscribe to a capability with the option `task`.
+    pub fn may_work_on(&self, capability: &str, turn: &mut Turn<'_>) -> bool {
+        let Some(permissions) = self.principal.permissions() else { return true };
+        let rules = permissions.publish.count() + permissions.subscribe.count();
+        turn.charge(3 * steps_of_rules(rules, capability.len()));
+        permissions.may_work_on(capability)
     }
 
     /// Handles a publish to a reserved subject, which may be a system request. Returns whether it is allowed.

@@ -56,11 +56,16 @@ impl Client {
             return;
         }
         // The other options belong to the group, and have been applied.
-        let group = &match (options.declares, options.slots) {
+        let mut group = match (options.declares, options.slots) {
             (true, _) => format!("{group};declare"),
             (false, Some(slots)) => format!("{group};slots={slots}"),
             (false, None) => group.clone(),
         };
+        if let Some(name) = &options.worker {
+            group += if name.is_empty() { ";task" } else { ";task=" };
+            group += name;
+        }
+        let group = &group;
         match (self, args, verdict) {
             (Client::Nats(client), SubscribeArgs::Nats { sid }, Ok(())) => {
                 client.subscribe(pattern.as_bytes(), Some(group.as_bytes()), (sid, true), bus, turn);

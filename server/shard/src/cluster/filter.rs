@@ -3,6 +3,7 @@
 use super::reports::Role;
 use crate::auth::{Rule, Rules};
 use crate::base::reserved::{LOOP_PREFIX, denies_subject_or_original};
+use crate::base::task_requests::is_task_request;
 use ringbolt_protocol::nats::link::SubjectPermission;
 use ringbolt_protocol::subject::{covers, matches, overlap};
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,7 @@ impl Filter {
         let applies = |rule: &Rule| matches(&rule.pattern, subject);
         self.0.allow.as_ref().is_none_or(|rules| rules.iter().any(applies))
             && !self.0.deny.iter().any(|rule| rule.group.is_none() && denies(rule, subject))
+            && !(is_task_request(subject) && self.0.bars_task_request(subject))
             || EXEMPT_SUBJECTS.iter().any(|prefix| subject.starts_with(prefix))
     }
 

@@ -2,9 +2,11 @@
 //! link needs no record of what it has sent.
 
 use super::link::Link;
+use super::remote_streams::TASK_STREAM_PATTERNS;
 use super::reports::Role;
 use crate::base::ids::{AccountId, ShardId, StreamTarget};
 use crate::base::reserved::LOOP_PREFIX;
+use crate::base::task_requests::is_task_request;
 use ringbolt_protocol::nats::link::Framing;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -40,6 +42,8 @@ impl Topic {
 pub enum Holder {
     Clients(ShardId),
     Stream(StreamTarget),
+    /// A stream `TASKS` that other clusters may use.
+    SharedTasks,
     /// The server's own services and reply subjects.
     Server,
     /// A service import or a subject mapping. A route's peer applies its own.
@@ -56,7 +60,7 @@ impl Holder {
     pub fn follows_imports(&self) -> bool {
         match self {
             Holder::Clients(_) | Holder::Stream(_) => true,
-            Holder::Server | Holder::Import => false,
+            Holder::Server | Holder::SharedTasks | Holder::Import => false,
             Holder::Peer(link, _) | Holder::Requester(link, _) => link.is_leaf(),
         }
     }
@@ -68,6 +72,14 @@ impl Holder {
             // Only the node that leads the stream listens there.
             Holder::Stream(StreamTarget::Inbox(_)) => return topic.group.is_none().then_some(""),
             Holder::Stream(_) if to.shares_streams => return None,
+            // As a queue group on every kind of link, so that the peer chooses one server.
+            Holder::Stream(StreamTarget::Api) if is_task_request(&topic.pattern) => {
+                return (topic.group.is_some() && to.may_send_task_requests()).then_some("");
+            }
+            Holder::Stream(_) if to.is_gateway() && TASK_STREAM_PATTERNS.contains(&&*topic.pattern) => {
+                return None;
+            }
+            Holder::SharedTasks => return to.is_gateway().then_some(""),
             Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
             Holder::Import if topic.group.is_some() && to.streams_group.is_none() => return None,
             Holder::Import => return to.is_leaf().then_some(""),

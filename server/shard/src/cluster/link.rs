@@ -231,6 +231,12 @@ impl Link {
         self.role == Role::Hub || self.is_route() && !self.is_ringbolt
     }
 
+    /// Whether this server answers the task requests of the peer's clients. A hub does not use its leaf
+    /// nodes, and a server of version 0.3.0 would not apply its users' deny rules to them.
+    pub fn may_send_task_requests(&self) -> bool {
+        self.role != Role::Spoke && (self.shares_guards || !self.is_ringbolt)
+    }
+
     /// Whether the peer is told of local interest.
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
         (self.shares_streams || group != Some(SLOW_GROUP))

@@ -6,8 +6,9 @@
 
 use crate::base::ids::PublisherId;
 use crate::base::reserved::DEAD_LETTERS;
+use crate::base::task_requests::{RECORD_PATTERN, is_task_request};
 use ringbolt_streams::group_protocol::GROUP_STREAM;
-use ringbolt_streams::mqtt_protocol;
+use ringbolt_streams::{mqtt_protocol, task_protocol};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use std::ops::Bound;
 pub const API_PATTERN: &str = "$JS.API.>";
 /// The stream in which each cluster keeps the dead letters of an account.
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
+/// The patterns that announce the name of the stream `TASKS`, and its records.
+pub const TASK_STREAM_PATTERNS: [&str; 2] = ["$JS.ACK.TASKS.>", RECORD_PATTERN];
 /// Far above the streams that the memory of a cluster allows.
 const PATTERNS_MAX: usize = 1 << 20;
 /// The memory of an entry, excluding its text.
@@ -40,6 +43,7 @@ pub fn is_per_cluster(stream: &str) -> bool {
 /// Whether a stream's pattern is kept from other clusters, because each has such a stream of its own.
 pub fn stays_in_cluster(pattern: &str) -> bool {
     pattern.starts_with(DEAD_LETTERS)
+        || pattern.starts_with(task_protocol::JOBS)
         || pattern == mqtt_protocol::SUBJECT
         || stream_in(pattern).is_some_and(is_per_cluster)
 }
@@ -61,7 +65,8 @@ impl RemotePattern {
     pub fn is_kept(pattern: &str) -> bool {
         let is_request =
             |rest: &str| rest.starts_with("FC.") || rest.starts_with("SNAPSHOT.") || rest.ends_with(".API.>");
-        stream_in(pattern).is_some() || !pattern.strip_prefix("$JS.").is_some_and(is_request)
+        stream_in(pattern).is_some()
+            || !pattern.strip_prefix("$JS.").is_some_and(is_request) && !is_task_request(pattern)
     }
 
     /// Whether a stream stores the messages that match the pattern.

@@ -1,9 +1,10 @@
 //! Where a message came from, which limits the links and queue groups that it goes on to.
 
 use crate::base::reserved::SERVICE_REPLIES;
+use crate::base::task_requests::is_task_request;
 use crate::cluster::Role;
 use crate::cluster::gateway::ReplyPrefix;
-use crate::cluster::link::Link;
+use crate::cluster::link::{Link, STREAMS_GROUP};
 use crate::router::PeerInterest;
 use ringbolt_protocol::nats::link::words;
 use std::cell::Cell;
@@ -75,7 +76,11 @@ impl Source<'_> {
     }
 
     /// Whether this server's streams store the message.
-    pub fn is_stored(&self) -> bool {
+    pub fn is_stored(&self, subject: &str) -> bool {
+        // A leaf node also sends a task request to hubs that only have a subscriber.
+        if let Some(link) = self.link.filter(|link| link.is_leaf() && is_task_request(subject)) {
+            return link.may_send_task_requests() && self.serves(STREAMS_GROUP);
+        }
         let group = self.link.and_then(|link| link.streams_group.as_deref());
         group.is_none_or(|group| self.names(group) && self.serves(group))
     }

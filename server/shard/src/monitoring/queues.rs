@@ -33,6 +33,8 @@ pub struct QueueFigures {
     pub progress: u64,
     /// The time that a member has to do so.
     pub wait_nanos: u64,
+    /// The consumer of a durable group is paused.
+    pub is_paused: bool,
 }
 
 impl QueueFigures {
@@ -47,6 +49,7 @@ impl QueueFigures {
         self.open_breakers += other.open_breakers;
         self.progress = self.progress.wrapping_add(other.progress);
         self.wait_nanos = self.wait_nanos.max(other.wait_nanos);
+        self.is_paused |= other.is_paused;
     }
 
     /// The messages that are not finished.

@@ -6,6 +6,7 @@
 use super::balance::Balance;
 use crate::base::random::Random;
 use ringbolt_streams::OrderedBy;
+use ringbolt_streams::task_protocol;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -42,6 +43,8 @@ pub struct AckOptions {
     pub declares: bool,
     /// The deliveries that this subscription adds to its member's limit, in place of `prefetch`.
     pub slots: Option<u32>,
+    /// With the option `task`: the worker's percent-encoded name, or empty for that of its capability.
+    pub worker: Option<Box<str>>,
     /// An option of a durable group that version 0.2.0 does not support, if one is given.
     pub later_option: Option<&'static str>,
 }
@@ -64,11 +67,27 @@ impl Default for AckOptions {
             updates: false,
             declares: false,
             slots: None,
+            worker: None,
             later_option: None,
         }
     }
 }
 
+impl AckOptions {
+    /// The options with which the server creates the queue of a capability.
+    pub fn of_task_queue() -> AckOptions {
+        AckOptions {
+            in_flight_max: DURABLE_IN_FLIGHT_MAX,
+            prefetch: Some(1),
+            pending_max: PENDING_MAX,
+            poison_members: 0,
+            ordered_by: Some(OrderedBy::Header(task_protocol::KEY.into())),
+            ..AckOptions::default()
+        }
+    }
+}
+
+const WORKER_NAME_BYTES_MAX: usize = 128;
 const WAIT_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 const PENDING_MAX: u32 = 1 << 20;
 /// The default of `inflight` in a durable group that limits its members with `prefetch`.
@@ -136,7 +155,7 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     if is_durable {
         options.poison_members = 0;
     }
-    for part in parts {
+    for part in parts.clone() {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         if is_durable && options.later_option.is_none() {
             options.later_option = LATER_DURABLE_OPTIONS.into_iter().find(|&name| name == key);
@@ -146,8 +165,12 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
             "reserve" | "key" if is_durable => {
                 return Err(OptionError(format!("a durable group has no option '{key}'")));
             }
-            "replicas" | "ordered" | "update" | "declare" | "slots" if !is_durable => {
+            "replicas" | "ordered" | "update" | "declare" | "slots" | "task" if !is_durable => {
                 return Err(OptionError(format!("'{key}' needs the option 'durable'")));
+            }
+            "task" => {
+                options.worker = Some(if part == key { Box::default() } else { worker_name(value)? });
+                Some(())
             }
             "update" => (part == key).then(|| options.updates = true),
             "declare" => (part == key).then(|| options.declares = true),
@@ -178,9 +201,16 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
                 "'{part}' is not a valid group option: use wait=TIME, max=N, prefetch=N, inflight=N, \
                  pending=N, reserve=N, poison=N, backoff=TIME..TIME, balance=NAME, \
                  key=HEADER, breaker=off, durable, replicas=1..5, ordered=subject, \
-                 ordered=header:NAME, slots=N, declare or update"
+                 ordered=header:NAME, slots=N, task=NAME, declare or update"
             )));
         }
+    }
+    let is_of_queue =
+        |part: &&str| !matches!(part.split('=').next(), Some("durable" | "task" | "slots" | "declare"));
+    if let Some(part) = parts.clone().find(is_of_queue).filter(|_| options.worker.is_some()) {
+        return Err(OptionError(format!(
+            "'{part}' cannot go with 'task': the verb configure changes a queue"
+        )));
     }
     if options.declares && options.slots.is_some() {
         return Err(OptionError("'slots' is for a member, so it cannot go with 'declare'".to_owned()));
@@ -205,6 +235,16 @@ pub fn resembles_options(text: &str) -> bool {
         Some((key, _)) => KEYS.contains(&key) || matches!(key, "replicas" | "prefetch" | "ordered"),
         None => matches!(part, "ack" | "durable"),
     })
+}
+
+fn worker_name(encoded: &str) -> Result<Box<str>, OptionError> {
+    let name = task_protocol::decode(encoded.as_bytes());
+    if !(1..=WORKER_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(OptionError(format!(
+            "the name after 'task=' must have 1 to {WORKER_NAME_BYTES_MAX} bytes and no control character"
+        )));
+    }
+    Ok(encoded.into())
 }
 
 fn balance(name: &str) -> Option<Balance> {
@@ -304,6 +344,10 @@ mod tests {
             ("w;ack;durable;replicas=6", "replicas=6"),
             ("w;ack;ordered=subject", "durable"),
             ("w;ack;update", "durable"),
+            ("w;ack;task", "durable"),
+            ("w;ack;durable;task=", "task="),
+            ("w;ack;durable;task=a%0Ab", "control"),
+            ("w;ack;durable;task;max=3", "max=3"),
             ("w;ack;declare", "durable"),
             ("w;ack;durable;slots=0", "slots=0"),
             ("w;ack;durable;slots=1;declare", "declare"),

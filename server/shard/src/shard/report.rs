@@ -128,6 +128,7 @@ fn durable_queue(group: GroupReport) -> QueueReport {
         members: group.members,
         free_slots: group.free_slots,
         open_breakers: group.open_breakers,
+        is_paused: group.is_paused,
         progress: group.progress,
         wait_nanos: group.wait_nanos,
     };

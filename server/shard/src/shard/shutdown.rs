@@ -141,6 +141,7 @@ impl ShardState {
             let half = self.bus.limits().drain_nanos_max / 2;
             let (backpressure_until, input_until) =
                 (Nanos(turn.now.0 + half / 4 * 3), Nanos(turn.now.0 + half));
+            self.excuse_workers();
             if let Some(bridge) = &mut self.streams {
                 bridge.leave(&self.clients, &mut self.bus, turn);
             }
@@ -220,9 +221,17 @@ impl ShardState {
         let at_leisure = clients.saturating_sub(1) as u64 * LEAVING_NANOS_EACH_MAX;
         let nanos = limits.lame_duck_nanos.min(at_leisure).max(1);
         self.drain.leaving = Some(LameDuck { from, nanos, clients });
+        self.excuse_workers();
         self.announce_lame_duck(turn);
         self.begin_sweep(true, turn);
         self.continue_lame_duck(turn);
+    }
+
+    /// From now on, the end of a worker's connection costs its tasks no attempt.
+    fn excuse_workers(&mut self) {
+        if let Some(hooks) = &mut self.bus.stream_hooks {
+            hooks.members.is_leaving = true;
+        }
     }
 
     /// Closes the clients that are due in lame duck mode.

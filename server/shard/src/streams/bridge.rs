@@ -8,9 +8,12 @@ use super::internal_client::{InternalClient, Request};
 use super::mqtt_store::{Dispatch, MqttStore};
 use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
+use super::tasks::regions::marked_creation;
+use super::tasks::routes::{TaskRoutes, is_imported};
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
+use crate::base::task_requests::{GET_RECORD, RECORD_PATTERN, is_task_request};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
@@ -22,7 +25,7 @@ use crate::event::turn::Turn;
 use crate::message::origin::split_reply;
 use crate::message::result_address::NO_RESULT_HEADERS;
 use ringbolt_streams::group_protocol::REMOTE_OUTCOME_REPLIES;
-use ringbolt_streams::mqtt_protocol;
+use ringbolt_streams::{mqtt_protocol, task_protocol};
 
 use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
@@ -49,6 +52,7 @@ pub struct Bridge {
     /// A batch that a turn had no time for, and how many of its records are done.
     unfinished: Option<(MeshBatch, usize)>,
     watch_due: Nanos,
+    task_routes: TaskRoutes,
     orphans: Orphans,
     conflicts: ConflictSearch,
     has_finished: bool,
@@ -64,6 +68,7 @@ impl Bridge {
             names: Vec::new(),
             unfinished: None,
             watch_due: Nanos(0),
+            task_routes: TaskRoutes::default(),
             orphans: Orphans::default(),
             conflicts: ConflictSearch::default(),
             has_finished: false,
@@ -79,6 +84,7 @@ impl Bridge {
         self.unfinished.is_some()
             || !self.state.answers.is_empty()
             || !self.state.dead_letter_needs.is_empty()
+            || !self.state.task_queue_needs.is_empty()
             || bus.sinks.mesh.has_own()
             || !bus.mqtt.requests.is_empty()
             || self.mqtt.as_ref().is_some_and(|store| store.may_send() || !self.state.mqtt_outputs.is_empty())
@@ -132,13 +138,16 @@ impl Bridge {
             }
             self.streams.names(&name).for_each(|stream| bus.announce_stream(account, stream, true, turn));
             self.state.accounts.insert(name.clone(), account);
+            announce_task_stream((account, &name), &self.streams, bus, turn);
             self.names.push(name);
         }
+        self.task_routes.follow_accounts(bus, turn);
     }
 
     /// Registers all accounts again, after links were enabled.
     pub fn register_again(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.names.clear();
+        self.task_routes = TaskRoutes::default();
         self.register_accounts(bus, turn);
     }
 
@@ -160,6 +169,9 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
+        while let Some(account) = self.state.changed_task_streams.pop_first() {
+            announce_task_stream((account, &self.names[usize::from(account.0)]), &self.streams, bus, turn);
+        }
         bus.sinks.flush_channels(turn);
         bus.sinks.count_window_excess();
         bus.sinks.delivery.pressure.leave_to_streams(self.streams.average_memory_bytes());
@@ -276,6 +288,7 @@ impl Bridge {
 
     pub fn check(&self) {
         self.streams.check();
+        self.internal_client.check();
         self.mqtt.iter().for_each(|store| store.check());
     }
 
@@ -311,10 +324,19 @@ impl Dispatcher<'_, '_> {
         // A draining shard starts no new requests.
         let request = self.internal_client.request.take().filter(|_| !self.host.bus.draining);
         if let Some(Request { ticket, account, stream, subject, reply, headers, payload }) = &request {
+            let number = *account;
             let (account, asker) = (&self.names[usize::from(account.0)], self.administrator(*ticket));
             let target = stream.map_or(StreamTarget::Api, StreamTarget::Stream);
             let reply = reply.as_deref().unwrap_or(INTERNAL_INBOX);
-            self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
+            let incoming = Incoming { account, asker, subject, reply, headers, payload };
+            if stream.is_none() && is_task_request(subject) {
+                self.dispatch_task_request(number, incoming);
+            } else {
+                self.dispatch(target, incoming);
+            }
+        }
+        if let Some(request) = self.internal_client.released.take().filter(|_| !self.host.bus.draining) {
+            self.dispatch(StreamTarget::Api, request.incoming());
         }
     }
 
@@ -397,7 +419,7 @@ impl Dispatcher<'_, '_> {
         let until = self.host.turn.taken() + i64::from(self.host.bus.limits().turn_steps) / 2;
         for _ in 0..REPORTS_PER_TURN {
             let Some(number) = self.host.next_due_member() else { break };
-            if let Some(report) = self.host.report_of(number, self.streams.has_group_members()) {
+            if let Some(report) = self.host.report_of(number, self.streams) {
                 let incoming = Incoming {
                     account: &self.names[usize::from(report.account.0)],
                     asker: self.administrator(0),
@@ -439,7 +461,9 @@ impl Dispatcher<'_, '_> {
             StreamTarget::Api | StreamTarget::Inbox(_) => block.into(),
         };
         let published = subject;
-        let is_mapped = target == StreamTarget::Api && !ringbolt_streams::is_request(subject.as_bytes());
+        let is_for_tasks = target == StreamTarget::Api && is_task_request(subject);
+        let is_for_jetstream = target == StreamTarget::Api && !is_for_tasks;
+        let is_mapped = is_for_jetstream && !ringbolt_streams::is_request(subject.as_bytes());
         let Some(subject) = (if is_mapped {
             self.map_domain(subject, publication).map(Cow::Owned)
         } else {
@@ -447,7 +471,7 @@ impl Dispatcher<'_, '_> {
         }) else {
             return;
         };
-        if target == StreamTarget::Api
+        if is_for_jetstream
             && (self.host.takes_system_request(&subject, publication)
                 || self.host.bus.accounts.imports.involves(publication.account)
                     && self.host.is_for_another_account((published, &subject), publication, self.streams))
@@ -470,23 +494,50 @@ impl Dispatcher<'_, '_> {
             return;
         }
         let incoming = Incoming { account, asker, subject: &subject, reply, headers: &headers, payload };
-        if target == StreamTarget::Api {
-            if !self.host.bus.sinks.links.remote_streams.is_empty() {
-                match self.host.pass_to_other_cluster((&incoming, published), publication, self.streams) {
-                    Responder::ThisCluster => {}
-                    Responder::OtherCluster => return,
-                    Responder::Refusal(why) => {
-                        return self.call(|streams, host, clock| streams.refuse(incoming, why, host, clock));
-                    }
+        if is_for_jetstream {
+            self.ingest_request((incoming, published), publication);
+        } else if !is_for_tasks {
+            self.dispatch(target, incoming);
+        } else if asker.slot != ADMINISTRATOR.slot
+            && !is_imported(publication.account, published, self.host.bus, self.host.turn)
+        {
+            // All of the server's own publishers have that slot.
+            self.dispatch_task_request(publication.account, incoming);
+        }
+    }
+
+    /// Handles a JetStream request. `published` is its subject before a domain was removed.
+    fn ingest_request(&mut self, (incoming, published): (Incoming<'_>, &str), publication: &Publication<'_>) {
+        let has_other_clusters = self.host.has_other_clusters();
+        if has_other_clusters && let Some(body) = marked_creation(&incoming, self.streams, &mut self.host) {
+            self.host.audit(&incoming);
+            return self.dispatch(StreamTarget::Api, Incoming { payload: body.as_bytes(), ..incoming });
+        }
+        if !self.host.bus.sinks.links.remote_streams.is_empty() {
+            match self.host.pass_to_other_cluster((&incoming, published), publication, self.streams) {
+                Responder::ThisCluster => {}
+                Responder::OtherCluster => return,
+                Responder::Refusal(why) => {
+                    return self.call(|streams, host, clock| streams.refuse(incoming, why, host, clock));
                 }
             }
-            if subject.starts_with("$JS.API.") {
-                self.host.audit(&incoming);
-            } else if subject.starts_with(GROUP_ACKS) {
-                self.host.on_member_ack(&incoming);
-            }
         }
-        self.dispatch(target, incoming);
+        if incoming.subject.starts_with("$JS.API.") {
+            self.host.audit(&incoming);
+        } else if incoming.subject.starts_with(GROUP_ACKS) {
+            self.host.on_member_ack(&incoming);
+        }
+        if has_other_clusters && published == GET_RECORD {
+            return self.dispatch_task_request(publication.account, incoming);
+        }
+        self.dispatch(StreamTarget::Api, incoming);
+    }
+
+    #[inline(never)]
+    fn dispatch_task_request(&mut self, account: AccountId, incoming: Incoming<'_>) {
+        if !self.internal_client.tasks.takes(account, &incoming, self.streams, &mut self.host) {
+            self.dispatch(StreamTarget::Api, incoming);
+        }
     }
 
     /// Maps `$JS.<domain>.API.…` to its `$JS.API.…` subject, if the publisher is permitted to use that.
@@ -555,7 +606,8 @@ impl Dispatcher<'_, '_> {
     }
 
     fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
-        let parsed = if target == StreamTarget::Api { 8 * incoming.payload.len() } else { 0 };
+        let is_parsed = target == StreamTarget::Api && !is_task_request(incoming.subject);
+        let parsed = if is_parsed { 8 * incoming.payload.len() } else { 0 };
         self.host.turn.charge(
             steps_of(incoming.payload.len())
                 + steps_of_text(incoming.subject.len() + incoming.headers.len() + parsed),
@@ -650,6 +702,19 @@ impl Dispatcher<'_, '_> {
         });
         self.host.state.watched = watched;
     }
+}
+
+/// Tells gateways of an account's stream `TASKS`, unless it belongs to this cluster alone.
+#[cold]
+fn announce_task_stream(
+    (account, name): (AccountId, &str),
+    streams: &Streams,
+    bus: &mut Bus,
+    turn: &mut Turn<'_>,
+) {
+    let is_shared = streams.is_shared(name, task_protocol::STREAM);
+    let has_records = is_shared && streams.stores(name, task_protocol::STREAM, RECORD_PATTERN);
+    bus.share_task_stream(account, [is_shared, has_records], turn);
 }
 
 /// The headers with a native message's flags, and without a result subject that nobody has checked.

@@ -4,6 +4,7 @@ use super::envelope::{ADMINISTRATOR, INTERNAL_INBOX};
 use super::host::ShardHost;
 use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved::{self, DEAD_LETTERS};
+use crate::base::task_requests::is_task_request;
 use crate::base::timestamp;
 use crate::limits::Limits;
 use crate::message::{HeaderOptions, Payload, Publication};
@@ -30,9 +31,7 @@ pub fn creation(limits: &Limits, replicas: u8) -> (String, Value) {
 
 /// The number of replicas for in-memory groups: three if the cluster and the account's tiers allow it.
 pub fn default_replicas(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> u8 {
-    let tiers = host.bus.accounts.access().account(account.0).and_then(|own| host.tiers(&own.name));
-    let fits = |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
-    [3, 5, 4, 1, 2].into_iter().find(fits).unwrap_or(1)
+    host.first_possible_replicas(account, nodes, [3, 5, 4, 1, 2])
 }
 
 /// The request that gives the stream enough replicas, from the response to a request for its info.
@@ -67,7 +66,8 @@ pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
     }
 }
 
-fn part(letter: &Value, name: &str) -> Option<Vec<u8>> {
+/// The headers (`hdrs`) or the payload (`data`) of a dead letter in API format.
+pub fn part(letter: &Value, name: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(letter[name].as_str().unwrap_or_default()).ok()
 }
 
@@ -109,7 +109,8 @@ impl Returned {
 /// or `None` if there was no recipient.
 pub fn replay(letter: &Value, account: AccountId, ticket: u64, host: &mut ShardHost<'_, '_>) -> Option<bool> {
     let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
-    let is_for_server = reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.");
+    let is_for_server =
+        reserved::is_special(subject.as_bytes()) || subject.starts_with("$JS.") || is_task_request(subject);
     if is_for_server || !host.match_subject(account, subject) {
         return None;
     }

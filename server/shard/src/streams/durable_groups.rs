@@ -5,18 +5,21 @@ use super::group_options;
 use crate::bus::stream_hooks::DurableJoin;
 use crate::bus::subscriptions::address_of;
 use crate::limits::Limits;
-use crate::queue_groups::options::base_name;
+use crate::queue_groups::options::{AckOptions, base_name};
 use ringbolt_streams::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
+use ringbolt_streams::task_protocol::JOBS;
 use serde_json::{Value, json};
 
 /// JetStream error codes.
-const NO_CONSUMER: u64 = 10014;
-const NAME_IN_USE: u64 = 10058;
-const NO_STREAM: u64 = 10059;
+pub const NO_CONSUMER: u64 = 10014;
+pub const NAME_IN_USE: u64 = 10058;
+pub const NO_STREAM: u64 = 10059;
 const OVERLAP: u64 = 10065;
 /// Among other failures, a stream that is being restored refuses requests with this code.
 const STORE_FAILED: u64 = 10077;
-const CONSUMER_EXISTS: u64 = 10148;
+pub const CONSUMER_EXISTS: u64 = 10148;
+/// A stream without a leader, and one whose nodes are all down.
+pub const NO_LEADER: [u64; 2] = [10008, 10118];
 
 /// The group is looked up first. If it is missing, its parts are created in this order.
 #[derive(Clone, Copy, Debug)]
@@ -69,29 +72,13 @@ impl Stage {
                 config["num_replicas"] = json!(options.replicas);
                 (stream_update(DEAD_LETTERS_STREAM), config)
             }
-            Stage::Stream => {
-                let config = json!({
-                    "name": stream, "subjects": [pattern], "retention": "workqueue", "storage": "file",
-                    "max_msgs": options.pending_max, "discard": "new", "num_replicas": options.replicas,
-                });
-                (format!("$JS.API.STREAM.CREATE.{stream}"), config)
-            }
+            Stage::Stream => stream_creation(group, pattern, options),
             Stage::UpdateStream => {
                 let mut config = answer["config"].clone();
                 config["max_msgs"] = json!(options.pending_max);
                 (stream_update(&stream), config)
             }
-            Stage::Consumer => {
-                let mut config = json!({
-                    "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
-                    "deliver_subject": address_of(base_name(group)), "deliver_group": group,
-                });
-                group_options::write(options, is_upgraded, &mut config);
-                (
-                    consumer_update(&stream),
-                    json!({ "stream_name": stream, "config": config, "action": "create" }),
-                )
-            }
+            Stage::Consumer => consumer_creation(group, pattern, options, is_upgraded),
             Stage::UpdateConsumer => {
                 let mut config = durable_join.found.clone();
                 group_options::write(options, is_upgraded, &mut config);
@@ -170,13 +157,43 @@ impl Stage {
                 Err("the group is being restored, so its options and replicas cannot change".to_owned())
             }
             (Stage::Stream, None) => Ok(Some(Stage::Consumer)),
+            // The server has just created the queue of this capability, with its own limit.
+            (Stage::Stream, Some(NAME_IN_USE)) if durable_join.pattern.starts_with(JOBS) => {
+                Ok(Some(Stage::Consumer))
+            }
             (Stage::Consumer, Some(CONSUMER_EXISTS)) => Ok(Some(Stage::Look)),
             _ => Err(error["description"].as_str().unwrap_or_default().to_owned()),
         }
     }
 }
 
-fn is_being_restored(error: &Value) -> bool {
+/// The request that creates the stream of the group with this routed name.
+pub fn stream_creation(group: &str, pattern: &str, options: &AckOptions) -> (String, Value) {
+    let stream = format!("{GROUP_STREAM}{}", base_name(group));
+    let config = json!({
+        "name": stream, "subjects": [pattern], "retention": "workqueue", "storage": "file",
+        "max_msgs": options.pending_max, "discard": "new", "num_replicas": options.replicas,
+    });
+    (format!("$JS.API.STREAM.CREATE.{stream}"), config)
+}
+
+/// The request that creates its consumer. See [`Setup::is_upgraded`].
+pub fn consumer_creation(
+    group: &str,
+    pattern: &str,
+    options: &AckOptions,
+    is_upgraded: bool,
+) -> (String, Value) {
+    let stream = format!("{GROUP_STREAM}{}", base_name(group));
+    let mut config = json!({
+        "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
+        "deliver_subject": address_of(base_name(group)), "deliver_group": group,
+    });
+    group_options::write(options, is_upgraded, &mut config);
+    (consumer_update(&stream), json!({ "stream_name": stream, "config": config, "action": "create" }))
+}
+
+pub fn is_being_restored(error: &Value) -> bool {
     error["description"] == "the stream is being restored"
 }
 
@@ -184,7 +201,7 @@ fn stream_update(stream: &str) -> String {
     format!("$JS.API.STREAM.UPDATE.{stream}")
 }
 
-fn consumer_update(stream: &str) -> String {
+pub fn consumer_update(stream: &str) -> String {
     format!("$JS.API.CONSUMER.CREATE.{stream}.{GROUP_CONSUMER}")
 }
 

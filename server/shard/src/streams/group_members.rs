@@ -13,11 +13,15 @@ use crate::message::{Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::Target;
 use ringbolt_protocol::ack::AckKind;
+use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::{
     GROUP_CONSUMER, GROUP_REQUESTS, GROUP_STREAM, GroupRequest, MemberNotice, MemberReport, OUTCOME_REPLIES,
     Presence, REPORTED_MAX, is_same_consumer,
 };
-use ringbolt_streams::{Address, Content, DeliveryInfo, GROUPS, Incoming, Reach, Response, job_verb};
+use ringbolt_streams::task_protocol::{DELIVERY, STOP};
+use ringbolt_streams::{
+    Address, Content, DeliveryInfo, GROUPS, Incoming, Outgoing, Reach, Response, Streams, job_verb,
+};
 use serde_json::json;
 use std::cell::OnceCell;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -29,6 +33,9 @@ const PAUSED_NANOS: u64 = 1_000_000;
 /// A member without subscriptions and jobs is closed after this many reports. Until then it may repeat a
 /// result. A closed member is reported as often, unless the consumer answers.
 const IDLE_REPORTS_MAX: u8 = 10;
+
+/// Limit on the subscriptions of one member that get a stop message.
+const STOPPED_MAX: usize = 256;
 
 /// An encoded report, and where it goes.
 pub struct Report {
@@ -71,8 +78,8 @@ impl ShardHost<'_, '_> {
     }
 
     /// Handles a member's timer, and returns its report if one is due. None is sent until every node
-    /// `is_upgraded`.
-    pub fn report_of(&mut self, number: u64, is_upgraded: bool) -> Option<Report> {
+    /// understands it.
+    pub fn report_of(&mut self, number: u64, streams: &Streams) -> Option<Report> {
         let now = self.turn.now;
         let is_paused = self.has_output_backlog(self.member(number)?);
         self.turn.charge(MEMBER_STEPS);
@@ -84,6 +91,7 @@ impl ShardHost<'_, '_> {
         let check_at = if is_paused { Nanos(now.0 + PAUSED_NANOS) } else { member.report_at };
         let (due, is_over) = (member.report_at.min(check_at), member.idle_reports > IDLE_REPORTS_MAX);
         let (account, is_closed) = (member.account, member.is_closed);
+        let worker = member.worker.clone().filter(|_| streams.has_tasks());
         let subject =
             is_due.then(|| format!("{GROUP_REQUESTS}{GROUP_STREAM}{}.{GROUP_CONSUMER}", member.name));
         match (is_over, is_closed) {
@@ -91,9 +99,13 @@ impl ShardHost<'_, '_> {
             (true, false) => members.set_closed(number),
             (false, _) => members.set_timer(number, due),
         }
-        let report = report.filter(|_| is_upgraded)?;
+        let report = report.filter(|_| streams.has_group_members())?;
         self.turn.charge(8 * MEMBER_STEPS + report.held.len());
-        let payload = postcard::to_io(&GroupRequest::Member(report), Vec::new()).ok()?;
+        let request = match worker {
+            Some(name) => GroupRequest::Worker(report, name),
+            None => GroupRequest::Member(report),
+        };
+        let payload = postcard::to_io(&request, Vec::new()).ok()?;
         Some(Report { account, subject: subject?, inbox: format!("{GROUPS}{number}"), payload })
     }
 
@@ -174,7 +186,10 @@ impl ShardHost<'_, '_> {
                 }
             }
             MemberNotice::Breaker(state) => self.publish_breaker_change(number, &state),
-            MemberNotice::RollCall | MemberNotice::Dismissed | MemberNotice::Stop { .. } => {}
+            MemberNotice::Stop { sequence, deliveries, reason } => {
+                self.deliver_stop(number, &format!("{deliveries}.{sequence}"), &reason);
+            }
+            MemberNotice::RollCall | MemberNotice::Dismissed => {}
         }
     }
 
@@ -202,19 +217,43 @@ impl ShardHost<'_, '_> {
         member.last_subscription = subscription;
         // A job that the subscription refuses counts as delivered, because it would be refused again.
         member.held.insert(info.sequence, info.deliveries);
+        self.deliver_to_member(account, Target { subscription, slot }, output);
+        if !was_paused && self.member(number).is_some_and(|member| self.has_output_backlog(member)) {
+            self.members().set_timer(number, Nanos(0));
+        }
+    }
+
+    /// Tells a worker to stop a delivery. Any of its subscriptions may have received the job.
+    fn deliver_stop(&mut self, number: u64, delivery: &str, reason: &str) {
+        let is_open = |member: &&DurableMember| self.bus.sinks.delivery.is_open(member.connection);
+        let Some(member) = self.member(number).filter(is_open) else { return };
+        let account = member.account;
+        let slot = member.connection.slot;
+        let subscriptions: Vec<u32> = member.task_subscriptions.iter().copied().take(STOPPED_MAX).collect();
+        let mut block = Vec::new();
+        headers::with(b"", &[(STOP, reason.as_bytes()), (DELIVERY, delivery.as_bytes())], &mut block);
+        for subscription in subscriptions {
+            let shown = &self.bus.sinks.delivery.subscriptions.at(subscription).details.pattern.clone();
+            let output = Output {
+                to: Address::new("", GROUPS),
+                message: Outgoing { shown, whole: &block, header_bytes: block.len(), ..Outgoing::default() },
+                content: Content::Response(Response::default()),
+            };
+            self.deliver_to_member(account, Target { subscription, slot }, &output);
+        }
+    }
+
+    fn deliver_to_member(&mut self, account: AccountId, target: Target, output: &Output<'_>) {
         let message = StreamMessage {
             account,
             output: Output { to: Address { asker: None, ..output.to }, ..*output },
             shared: &OnceCell::new(),
-            inboxes: &hooks.inboxes,
+            inboxes: &self.bus.stream_hooks.as_ref().expect("streams are enabled").inboxes,
             envelopes: &self.state.envelopes,
         };
         let fan_out =
             &mut FanOut { sinks: &mut self.bus.sinks, subject_hash: 0, hops: HOPS_MAX, foreign: false };
-        message.deliver(fan_out, Target { subscription, slot }, self.turn);
-        if !was_paused && self.member(number).is_some_and(|member| self.has_output_backlog(member)) {
-            self.members().set_timer(number, Nanos(0));
-        }
+        message.deliver(fan_out, target, self.turn);
     }
 
     /// Publishes the event that the breakers of in-memory groups have too.

@@ -2,6 +2,7 @@
 
 use crate::bus::stream_hooks::DurableJoin;
 use crate::queue_groups::options::AckOptions;
+use ringbolt_streams::task_protocol::JOBS;
 use ringbolt_streams::{GroupOptions, duration_text};
 use serde_json::{Value, json};
 
@@ -70,7 +71,10 @@ pub fn needs_update(join: &DurableJoin) -> bool {
 pub fn differences(join: &DurableJoin, stream: &Value) -> Vec<String> {
     let DurableJoin { options, found, .. } = join;
     let mut values = values(options, found);
-    values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
+    // The queues that the server creates for tasks hold more than the default.
+    if !join.pattern.starts_with(JOBS) || options.pending_max != AckOptions::default().pending_max {
+        values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
+    }
     // A group of version 0.2.0 has what its members ask for if their options are unchanged.
     if found["backoff"] == waits_with_backoff(options) {
         let asks_for_more = options.later_option.is_some();

@@ -8,6 +8,7 @@ use crate::accounts::imports::Hop;
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::{self, ACKNOWLEDGEMENTS};
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
@@ -30,11 +31,11 @@ use bytes::Bytes;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{swar, text};
-use ringbolt_streams::mqtt_protocol;
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
     Operation, Outgoing, PubAcks, Reach, Response, StreamId,
 };
+use ringbolt_streams::{mqtt_protocol, task_protocol};
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -73,6 +74,10 @@ pub struct HostState {
     pub finished_shards: usize,
     /// Accounts that need a dead-letter stream, with its least number of replicas.
     pub dead_letter_needs: BTreeMap<AccountId, u8>,
+    /// The accounts and capabilities whose queues the engine misses.
+    pub task_queue_needs: BTreeSet<(AccountId, String)>,
+    /// Accounts whose stream `TASKS` has changed, which gateways may have to learn.
+    pub changed_task_streams: BTreeSet<AccountId>,
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     pub envelopes: EnvelopeWriter,
@@ -156,6 +161,12 @@ impl<'a> Destination<'a> {
 impl ShardHost<'_, '_> {
     pub fn send_envelope(&mut self, shard: ShardId, envelope: &Envelope<'_>) {
         self.state.envelopes.send(shard, envelope, &mut self.bus.sinks, self.turn);
+    }
+
+    /// Has the internal client provide a dead-letter stream with at least so many replicas.
+    pub fn need_dead_letters(&mut self, account: AccountId, replicas: u8) {
+        let least = self.state.dead_letter_needs.entry(account).or_default();
+        *least = replicas.max(*least);
     }
 
     /// Looks up a subject into [`HostState::match_set`]. Returns false if the subject or account is invalid.
@@ -481,10 +492,15 @@ impl Host for ShardHost<'_, '_> {
                 }
             }
             asker => {
-                let is_message = matches!(content, Content::Delivery(_) | Content::Stored { .. });
-                if (is_message || matches!(content, Content::PubAck { .. }))
-                    && self.send_to_inbox(to, message)
-                {
+                let is_plain = match content {
+                    Content::Delivery(_) | Content::Stored { .. } | Content::PubAck { .. } => true,
+                    // The answers to task requests have headers, unlike those that are audited.
+                    Content::Response(Response { status: 0, .. }) => {
+                        asker.is_some() && message.header_bytes > 0
+                    }
+                    _ => false,
+                };
+                if is_plain && self.send_to_inbox(to, message) {
                     return;
                 }
                 if !self.state.audits.is_empty() {
@@ -525,9 +541,20 @@ impl Host for ShardHost<'_, '_> {
 
     fn prepare_dead_letters(&mut self, account: &str, replicas: u8) {
         if let Some(&account) = self.state.accounts.get(account) {
-            let least = self.state.dead_letter_needs.entry(account).or_default();
-            *least = replicas.max(*least);
+            self.need_dead_letters(account, replicas);
         }
+    }
+
+    fn prepare_task_queue(&mut self, account: &str, capability: &str) {
+        if let Some(&account) = self.state.accounts.get(account)
+            && task_protocol::is_capability(capability)
+        {
+            self.state.task_queue_needs.insert((account, capability.to_owned()));
+        }
+    }
+
+    fn has_other_clusters(&self) -> bool {
+        self.bus.sinks.links.settings.gateways.is_some()
     }
 
     fn reports_members(&self) -> bool {
@@ -621,7 +648,9 @@ impl Host for ShardHost<'_, '_> {
     }
 
     fn request(&mut self, to: Address<'_>, message: Outgoing<'_>) {
-        let is_allowed = !reserved::is_special(to.subject.as_bytes()) && is_word(to.subject.as_bytes());
+        let is_allowed = !reserved::is_special(to.subject.as_bytes())
+            && is_word(to.subject.as_bytes())
+            && !is_task_request(to.subject);
         let Some(&account) = self.state.accounts.get(to.account).filter(|_| is_allowed) else { return };
         let output = Output { to, message, content: Content::Response(Response::default()) };
         let copier = PublisherId { shard: self.bus.sinks.own, connection: ConnectionId::COPIER };
@@ -632,6 +661,9 @@ impl Host for ShardHost<'_, '_> {
     fn listed(&mut self, account: &str, stream: &str, exists: bool) {
         if let Some(&account) = self.state.accounts.get(account) {
             self.bus.announce_stream(account, stream, exists, self.turn);
+            if stream == task_protocol::STREAM {
+                self.state.changed_task_streams.insert(account);
+            }
         } else if exists && self.bus.sinks.own == 0 {
             self.load_account(account);
         }

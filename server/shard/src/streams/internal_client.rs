@@ -1,10 +1,15 @@
-//! The shard's own JetStream API client. It sets up durable groups, and stores and replays dead letters.
+//! The shard's own JetStream API client. It sets up durable groups and the streams of tasks, and stores and
+//! replays dead letters.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
-use super::durable_groups::{Setup, Stage};
+use super::durable_groups::{NO_LEADER, Setup, Stage};
 use super::host::ShardHost;
+use super::tasks::intake::{Action, Purpose, TaskIntake};
+use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started};
+use super::tasks::request::HeldRequest;
+use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, Nanos};
-use crate::budget::steps::steps_of_text;
+use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::stream_hooks::DurableJoin;
 use crate::metrics::Counter;
@@ -13,17 +18,14 @@ use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::GROUP_STREAM;
 use ringbolt_streams::{Host, StreamId, Streams, without_headers};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A request or its answer may be dropped between shards.
 const TIMEOUT_NANOS: u64 = 8_000_000_000;
 /// In a cluster, a request is lost with its leader, which is just when members reconnect. Joins try again.
-const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
 const JOIN_RETRIES_MAX: u8 = 10;
 /// The interval between warnings about members whose options differ from those of their group.
 const WARNING_NANOS: u64 = 1_000_000_000;
-/// The error codes of a stream without a leader, and of one whose nodes are all down.
-const NO_LEADER: [u64; 2] = [10008, 10118];
 /// With this many requests outstanding, dead letters wait in memory.
 const FILING_MAX: usize = 64;
 /// With this many, the groups of admitted members are not checked.
@@ -43,6 +45,10 @@ enum Pending {
     Read(Replay),
     Publish(Replay),
     Delete(Replay),
+    /// For the dead letter of a task, these replace `Publish`.
+    FindTask(Replay, FailedJob),
+    RetryTask(Replay),
+    Intake(Purpose),
 }
 
 /// The administrator's ticket, and the request body that identifies the dead letter.
@@ -63,9 +69,8 @@ pub struct Request {
 
 #[derive(Debug, Default)]
 pub struct InternalClient {
-    /// Requests by ticket, with their timeouts.
-    outstanding: BTreeMap<u64, (Nanos, AccountId, Pending)>,
-    tickets: u64,
+    outstanding: Tickets<(AccountId, Pending)>,
+    pub tasks: TaskIntake,
     /// The dead letters that are being replayed, by sequence. Subscribers cannot detect a second replay.
     replaying: BTreeSet<(AccountId, Option<u64>)>,
     /// The last dead letter for which storing was attempted.
@@ -74,6 +79,8 @@ pub struct InternalClient {
     warning_at: Nanos,
     /// The next request for the bridge to dispatch.
     pub request: Option<Request>,
+    /// The same for a client's request that has waited.
+    pub released: Option<HeldRequest>,
     pub verdicts: Vec<(DurableJoin, Result<(), String>)>,
 }
 
@@ -83,43 +90,51 @@ impl InternalClient {
         if has_joins || self.next_dead_letter(bus, streams).is_some() {
             return Some(Nanos(0));
         }
-        self.outstanding.first_key_value().map(|(_, &(until, ..))| until)
+        self.outstanding.due().into_iter().chain(self.tasks.due()).min()
+    }
+
+    pub fn check(&self) {
+        self.outstanding.check();
+        self.tasks.check();
     }
 
     fn next_dead_letter(&self, bus: &Bus, streams: &Streams) -> Option<u64> {
-        let may = streams.keeps_letters() && self.outstanding.len() < FILING_MAX && !bus.draining;
+        let may = streams.keeps_letters() && self.outstanding.count() < FILING_MAX && !bus.draining;
         may.then(|| bus.sinks.ack_groups.dead_letters.first_of(self.filed + 1..=u64::MAX)).flatten()
     }
 
     /// Handles one response, timeout, subscription or dead letter. Returns false if there is none.
     pub fn step(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
-        let late = self.outstanding.first_key_value().filter(|(_, (until, ..))| *until <= host.turn.now);
-        if let Some((ticket, answer)) =
-            host.state.answers.pop_front().or(late.map(|(&ticket, _)| (ticket, Vec::new())))
+        let late = self.outstanding.overdue(host.turn.now);
+        if let Some(action) = self.tasks.next_action() {
+            self.act_for_tasks(action, host);
+        } else if let Some((ticket, answer)) =
+            host.state.answers.pop_front().or(late.map(|ticket| (ticket, Vec::new())))
         {
             host.turn.charge(steps_of_text(8 * answer.len()));
-            if let Some((_, account, pending)) = self.outstanding.remove(&ticket) {
-                self.on_response(
-                    account,
-                    pending,
-                    &serde_json::from_slice(&answer).unwrap_or_default(),
-                    streams,
-                    host,
-                );
+            if let Some((account, pending)) = self.outstanding.take(ticket) {
+                self.on_response(account, pending, &answer, streams, host);
             }
         } else if let Some(durable_join) =
             host.bus.stream_hooks.as_mut().and_then(|hooks| hooks.durable_joins.pop())
         {
-            if streams.lacks_metadata_leader() {
+            if durable_join.options.worker.is_some() {
+                self.tasks.join(durable_join, streams, host);
+            } else if streams.lacks_metadata_leader() {
                 self.join_without_leader(durable_join, streams, host);
             } else {
                 self.join(durable_join, None, streams, host);
             }
         } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
             // A consumer asks again whenever a dead letter is not confirmed.
-            if self.outstanding.len() < BACKGROUND_MAX {
+            if self.outstanding.count() < BACKGROUND_MAX {
                 let request = (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({}));
                 self.ask(account, request, Pending::Inspect(replicas), host);
+            }
+        } else if self.tasks.step(streams, host) {
+            // A released request must reach the engine before its sender's next one.
+            if let Some(action) = self.tasks.next_action() {
+                self.act_for_tasks(action, host);
             }
         } else if let Some(number) = self.next_dead_letter(host.bus, streams) {
             self.filed = number;
@@ -128,6 +143,20 @@ impl InternalClient {
             return false;
         }
         true
+    }
+
+    fn act_for_tasks(&mut self, action: Action, host: &mut ShardHost<'_, '_>) {
+        host.turn.charge(MEMBER_STEPS);
+        match action {
+            Action::Ask(account, request, purpose) => {
+                self.ask(account, request, Pending::Intake(purpose), host);
+            }
+            Action::Get(account, id, purpose) => {
+                self.ask_tasks(account, get_request(&id), Pending::Intake(purpose), host);
+            }
+            Action::Dispatch(request) => self.released = Some(request),
+            Action::Join(join, verdict) => self.verdicts.push((*join, verdict)),
+        }
     }
 
     pub fn replay(&mut self, account: AccountId, replay: Replay, host: &mut ShardHost<'_, '_>) {
@@ -140,14 +169,8 @@ impl InternalClient {
 
     fn begin(&mut self, account: AccountId, pending: Pending, host: &mut ShardHost<'_, '_>) -> u64 {
         debug_assert!(self.request.is_none(), "the previous request was not dispatched");
-        if self.tickets == 0 {
-            // Other nodes may still answer requests of this server's previous run.
-            self.tickets = host.turn.random.number() >> 1;
-        }
-        self.tickets += 1;
         let timeout = host.bus.sinks.links.channels.node.map_or(TIMEOUT_NANOS, |_| CLUSTER_TIMEOUT_NANOS);
-        self.outstanding.insert(self.tickets, (Nanos(host.turn.now.0 + timeout), account, pending));
-        self.tickets
+        self.outstanding.issue((account, pending), timeout, host)
     }
 
     fn ask(
@@ -161,15 +184,27 @@ impl InternalClient {
         self.request = Some(Request { ticket, account, subject, payload, ..Request::default() });
     }
 
-    /// `answer` is null after a timeout.
+    fn ask_tasks(
+        &mut self,
+        account: AccountId,
+        (subject, headers, payload): TaskRequest,
+        pending: Pending,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        let ticket = self.begin(account, pending, host);
+        self.request = Some(Request { ticket, account, subject, headers, payload, ..Request::default() });
+    }
+
+    /// `response` is empty after a timeout.
     fn on_response(
         &mut self,
         account: AccountId,
         pending: Pending,
-        answer: &Value,
+        response: &[u8],
         streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
+        let answer: &Value = &serde_json::from_slice(response).unwrap_or_default();
         let is_done = answer.is_object() && answer["error"].is_null();
         let is_refused = NO_LEADER.iter().any(|&code| answer["error"]["err_code"] == code);
         let lacks_leader = streams.node_id().is_some() && (answer.is_null() || is_refused);
@@ -197,30 +232,72 @@ impl InternalClient {
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
-            Pending::Read(replay) => {
-                if let Some(message) = Returned::of(&answer["message"]) {
-                    return self.return_to_stream(account, replay, message, streams, host);
-                }
-                match dead_letters::replay(&answer["message"], account, self.tickets + 1, host) {
-                    Some(true) => {
-                        self.begin(account, Pending::Publish(replay), host);
-                    }
-                    Some(false) => self.on_response(account, Pending::Publish(replay), answer, streams, host),
-                    None => self.on_response(account, Pending::Publish(replay), &Value::Null, streams, host),
-                }
+            Pending::Read(replay) => self.return_letter(account, replay, &answer["message"], streams, host),
+            Pending::FindTask(replay, job) => match job.retry_request(response) {
+                Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),
+                None => self.end_replay(account, &replay, false, host),
+            },
+            Pending::RetryTask(replay) if has_started(response) => {
+                self.delete_letter(account, replay, true, host);
             }
             Pending::Publish(replay) if is_done => {
-                host.turn.counters.add(Counter::DeadLettersReplayed, u64::from(answer["duplicate"] != true));
-                let mut request =
-                    (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
-                request.1["no_erase"] = true.into();
-                self.ask(account, request, Pending::Delete(replay), host);
+                self.delete_letter(account, replay, answer["duplicate"] != true, host);
             }
-            Pending::Publish((ticket, which)) | Pending::Delete((ticket, which)) => {
-                self.replaying.remove(&(account, which["seq"].as_u64()));
-                answer_replay(ticket, is_done, host);
+            Pending::Publish(replay) | Pending::RetryTask(replay) => {
+                self.end_replay(account, &replay, false, host);
             }
+            Pending::Delete(replay) => self.end_replay(account, &replay, is_done, host),
+            Pending::Intake(purpose) => self.tasks.on_answer(purpose, response, host),
         }
+    }
+
+    /// Sends the message in a dead letter back to where it failed.
+    fn return_letter(
+        &mut self,
+        account: AccountId,
+        replay: Replay,
+        letter: &Value,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        if let Some(job) = FailedJob::of(letter) {
+            return self.ask_tasks(account, get_request(&job.id), Pending::FindTask(replay, job), host);
+        }
+        if let Some(message) = Returned::of(letter) {
+            return self.return_to_stream(account, replay, message, streams, host);
+        }
+        let ticket = self.begin(account, Pending::Publish(replay.clone()), host);
+        match dead_letters::replay(letter, account, ticket, host) {
+            Some(true) => return,
+            Some(false) => self.delete_letter(account, replay, true, host),
+            None => self.end_replay(account, &replay, false, host),
+        }
+        self.outstanding.take(ticket);
+    }
+
+    /// `is_new` is false if an earlier replay has returned the message already.
+    fn delete_letter(
+        &mut self,
+        account: AccountId,
+        replay: Replay,
+        is_new: bool,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        host.turn.counters.add(Counter::DeadLettersReplayed, is_new.into());
+        let mut request = (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
+        request.1["no_erase"] = true.into();
+        self.ask(account, request, Pending::Delete(replay), host);
+    }
+
+    fn end_replay(
+        &mut self,
+        account: AccountId,
+        (ticket, which): &Replay,
+        success: bool,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        self.replaying.remove(&(account, which["seq"].as_u64()));
+        answer_replay(*ticket, success, host);
     }
 
     fn return_to_stream(
@@ -234,7 +311,7 @@ impl InternalClient {
         let stream =
             host.bus.accounts.access().account(account.0).and_then(|own| streams.find(&own.name, &stream));
         if stream.is_none() {
-            return self.on_response(account, Pending::Publish(replay), &Value::Null, streams, host);
+            return self.end_replay(account, &replay, false, host);
         }
         let ticket = self.begin(account, Pending::Publish(replay), host);
         self.request =
@@ -255,7 +332,7 @@ impl InternalClient {
             join.is_admitted = true;
             self.verdicts.push((join.clone(), Ok(())));
         }
-        if !join.is_admitted || self.outstanding.len() < BACKGROUND_MAX {
+        if !join.is_admitted || self.outstanding.count() < BACKGROUND_MAX {
             self.join(join, None, streams, host);
         }
     }

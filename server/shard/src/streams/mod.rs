@@ -27,6 +27,9 @@ mod orphans;
 mod other_clusters;
 mod outcomes;
 mod output;
+mod own_streams;
 mod probes;
+mod tasks;
+mod tickets;
 
 pub use gauges::PROBLEM_GAUGES;

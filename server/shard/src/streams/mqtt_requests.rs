@@ -5,7 +5,6 @@ use super::mqtt_output::StoreOutput;
 use crate::base::ids::AccountId;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
-use ringbolt_streams::Host;
 use ringbolt_streams::mqtt_protocol::{
     KEEPER, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
 };
@@ -29,18 +28,11 @@ fn request(subject: String, body: &Value) -> ApiRequest {
 
 /// `nodes` is the size of the cluster.
 pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> ApiRequest {
-    let own = host.bus.accounts.access().account(account.0);
-    let tiers = own.and_then(|own| host.tiers(&own.name));
-    let fits = |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
     let replicas = match host.bus.limits().mqtt.replicas {
-        0 => [3, 5, 4, 2, 1].into_iter().find(fits).unwrap_or(1),
+        0 => host.first_possible_replicas(account, nodes, [3, 5, 4, 2, 1]),
         replicas => replicas,
     };
-    let limits = tiers.and_then(|all| all.get(&replicas).copied()).or(own.and_then(|own| own.streams));
-    let bytes_max = limits.filter(|limits| limits.max_bytes_required).map_or(-1, |limits| {
-        let bounds = [limits.storage_max_stream_bytes, limits.max_storage / 4 / i64::from(replicas)];
-        bounds.into_iter().filter(|&bytes| bytes > 0).fold(1 << 30, i64::min)
-    });
+    let bytes_max = host.required_bytes(account, replicas, 4);
     let config = json!({
         "name": STREAM, "description": "MQTT sessions and retained messages", "subjects": [SUBJECT],
         "storage": "file", "retention": "interest", "discard": "new", "max_bytes": bytes_max,

@@ -4,6 +4,7 @@
 use super::host::ShardHost;
 use super::mqtt_output::StoreOutput;
 use super::mqtt_requests::{self as requests, ApiRequest, PULL_BYTES, PULL_NANOS, Problem, problem_of};
+use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::mqtt::store_requests::{
@@ -12,10 +13,8 @@ use crate::bus::mqtt::store_requests::{
 use crate::metrics::Counter;
 use ringbolt_streams::mqtt_protocol::STREAM;
 use ringbolt_streams::{Host, Incident, StreamId, Streams};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-/// In a cluster, a request is lost with its leader.
-const CLUSTER_TIMEOUT_NANOS: u64 = 3_000_000_000;
 const RETRY_NANOS: u64 = 200_000_000;
 /// A stream handles API calls one at a time, so further ones wait here, where they cannot time out.
 const CALLS_MAX: usize = 16;
@@ -84,11 +83,8 @@ pub struct MqttStore {
     waiting: VecDeque<Entry>,
     waiting_calls: VecDeque<Entry>,
     waiting_widened: VecDeque<Entry>,
-    /// The requests under way by ticket, with their timeouts.
-    sent: BTreeMap<u64, (Nanos, Entry)>,
-    timeouts: BTreeSet<(Nanos, u64)>,
+    sent: Tickets<Entry>,
     delayed: VecDeque<(Nanos, Entry)>,
-    tickets: u64,
     calls: usize,
     widened: usize,
     /// Set while memory pressure allows no further widened pull.
@@ -110,9 +106,8 @@ impl MqttStore {
 
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
-        self.timeouts
-            .first()
-            .map(|&(at, _)| at)
+        self.sent
+            .due()
             .into_iter()
             .chain(self.delayed.front().map(|&(at, _)| at))
             .chain(self.widened_at)
@@ -121,12 +116,11 @@ impl MqttStore {
 
     /// Recounts the totals of the requests that are under way.
     pub fn check(&self) {
-        let sent = || self.sent.values().map(|(_, entry)| entry);
+        let sent = || self.sent.requests();
         assert_eq!(self.calls, sent().filter(|entry| entry.is_call()).count(), "MQTT store calls");
         assert_eq!(self.widened, sent().filter(|entry| entry.is_widened).count(), "widened MQTT pulls");
         assert_eq!(self.bytes, sent().map(Entry::weight).sum::<usize>(), "bytes of MQTT store requests");
-        let timeouts: BTreeSet<_> = self.sent.iter().map(|(&ticket, &(at, _))| (at, ticket)).collect();
-        assert_eq!(self.timeouts, timeouts, "timeouts of MQTT store requests");
+        self.sent.check();
     }
 
     /// Handles one output, timeout or new request. Returns false if there is none.
@@ -135,7 +129,7 @@ impl MqttStore {
         self.widened_at.take_if(|at| *at <= now);
         if let Some((ticket, output)) = host.state.mqtt_outputs.pop_front() {
             self.on_output(ticket, output, host);
-        } else if let Some(&(_, ticket)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
+        } else if let Some(ticket) = self.sent.overdue(now) {
             let entry = self.take(ticket).expect("a timeout has its request");
             self.retry(Entry { is_repeated: true, ..entry }, "the stream does not answer", host);
         } else if self.delayed.front().is_some_and(|&(at, _)| at <= now) {
@@ -172,8 +166,7 @@ impl MqttStore {
     }
 
     fn take(&mut self, ticket: u64) -> Option<Entry> {
-        let (at, entry) = self.sent.remove(&ticket)?;
-        self.timeouts.remove(&(at, ticket));
+        let entry = self.sent.take(ticket)?;
         self.calls -= usize::from(entry.is_call());
         self.widened -= usize::from(entry.is_widened);
         self.bytes -= entry.weight();
@@ -210,7 +203,7 @@ impl MqttStore {
         }
         if !entry.is_widened {
             // One message may go to all sessions at once, and each gets its own copy.
-            let share = host.bus.limits().memory_bytes_max / 32 / (self.sent.len() + 1);
+            let share = host.bus.limits().memory_bytes_max / 32 / (self.sent.count() + 1);
             entry.bytes_max = share.clamp(REQUEST_BYTES, PULL_BYTES);
         } else if let Some(pace) = widened_nanos_per_byte(host) {
             self.widened_at = Some(Nanos(now.0 + REQUEST_BYTES as u64 * pace));
@@ -235,17 +228,11 @@ impl MqttStore {
             }
             (_, StoreRequest::Write { .. } | StoreRequest::Settle(..)) => None,
         };
-        if self.tickets == 0 {
-            // Other nodes may still hold pulls of this server's previous run.
-            self.tickets = ((host.bus.identity.unix_epoch_nanos + now.0) ^ host.turn.random.number()) >> 1;
-        }
-        self.tickets += 1;
         self.calls += usize::from(entry.is_call());
         self.widened += usize::from(entry.is_widened);
         self.bytes += entry.weight();
-        let at = Nanos(now.0 + timeout);
-        self.timeouts.insert((at, self.tickets));
-        let (_, entry) = self.sent.entry(self.tickets).or_insert((at, entry));
+        let ticket = self.sent.issue(entry, timeout, host);
+        let entry = self.sent.get_mut(ticket).expect("the ticket is new");
         let dispatch = match (request, &entry.request) {
             (Some(request), StoreRequest::Pull(pull)) if pull.waits && !pull.key.starts_with(GROUP_KEY) => {
                 Dispatch::SessionPull(request)
@@ -257,7 +244,7 @@ impl MqttStore {
             }
             (None, _) => unreachable!("only a write is no API request"),
         };
-        Some((self.tickets, account, dispatch))
+        Some((ticket, account, dispatch))
     }
 
     fn without_stream(&mut self, entry: Entry, streams: &Streams, host: &mut ShardHost<'_, '_>) {
@@ -289,7 +276,7 @@ impl MqttStore {
     }
 
     fn on_output(&mut self, ticket: u64, output: StoreOutput, host: &mut ShardHost<'_, '_>) {
-        let Some((_, entry)) = self.sent.get_mut(&ticket) else { return };
+        let Some(entry) = self.sent.get_mut(ticket) else { return };
         let is_page = matches!(entry.request, StoreRequest::ReadRetained { .. });
         let last = entry.page.messages.back().map_or(0, |last| last.sequence);
         match output {

@@ -4,10 +4,11 @@
 
 use super::host::ShardHost;
 use crate::base::ids::Nanos;
+use crate::base::task_requests::RECORD_PATTERN;
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::links::remote_streams::Location;
-use crate::cluster::link::STREAMS_GROUP;
+use crate::cluster::link::{LinkId, STREAMS_GROUP};
 use crate::cluster::remote_streams::{
     API_PATTERN, RemotePattern, is_per_cluster, pattern_of_stream, stream_in,
 };
@@ -15,6 +16,7 @@ use crate::event::turn::Turn;
 use crate::message::{HeaderOptions, Message, Publication};
 use crate::monitoring::incidents::{Incident, Severity, quoted};
 use ringbolt_protocol::subject::overlap;
+use ringbolt_streams::task_protocol;
 use ringbolt_streams::{Incoming, Refusal, Streams, Unresolved};
 use std::collections::BTreeSet;
 
@@ -90,14 +92,19 @@ impl ShardHost<'_, '_> {
                 Responder::ThisCluster
             }
             Some(Location::Gateway(link)) => {
-                let (reply, requester) = self.requester_of(publication);
-                let header_options = &HeaderOptions { requester, ..*publication.header_options };
-                let publication = &Publication { reply, header_options, ..*publication };
-                let message = &Message { subject, publication };
-                self.bus.sinks.reply_on_link(link.id, STREAMS_GROUP.as_bytes(), message, self.turn);
+                self.send_to_gateway(link.id, subject, publication);
                 Responder::OtherCluster
             }
         }
+    }
+
+    /// Sends a queued request to the streams of another cluster.
+    pub fn send_to_gateway(&mut self, gateway: LinkId, subject: &str, publication: &Publication<'_>) {
+        let (reply, requester) = self.requester_of(publication);
+        let header_options = &HeaderOptions { requester, ..*publication.header_options };
+        let publication = &Publication { reply, header_options, ..*publication };
+        let message = &Message { subject, publication };
+        self.bus.sinks.reply_on_link(gateway, STREAMS_GROUP.as_bytes(), message, self.turn);
     }
 }
 
@@ -129,7 +136,10 @@ impl ConflictSearch {
                 Some(name) => streams.find(&key.account, name).map(|_| name),
                 None => streams.overlapping(&key.account, &key.pattern, &mut comparisons),
             };
-            if let Some(name) = local.filter(|name| !is_per_cluster(name)) {
+            let holds_tasks = |name: &str| {
+                name == task_protocol::STREAM && streams.stores(&key.account, name, RECORD_PATTERN)
+            };
+            if let Some(name) = local.filter(|name| !is_per_cluster(name) && !holds_tasks(name)) {
                 self.report(key, name, turn);
             }
             self.cursor.clone_from(key);

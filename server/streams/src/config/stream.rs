@@ -138,7 +138,7 @@ pub struct StreamConfig {
     pub allow_batched: bool,
     pub allow_msg_schedules: bool,
     pub persist_mode: PersistMode,
-    metadata: Metadata,
+    pub(crate) metadata: Metadata,
     /// An option of the request, which is not stored: a value that would be adjusted is refused instead.
     pedantic: bool,
 }

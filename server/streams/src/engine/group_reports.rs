@@ -38,6 +38,7 @@ pub struct GroupReport {
     pub progress: u64,
     /// The time that a member has to do so.
     pub wait_nanos: u64,
+    pub is_paused: bool,
 }
 
 impl Streams {
@@ -89,6 +90,7 @@ fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         // Without the members' reports, any removal of a job counts.
         progress: machine.counters.last.saturating_sub(machine.messages.count),
         wait_nanos: consumer.config.wait(1),
+        is_paused: consumer.config.pause_remaining(unix) > 0,
         ..GroupReport::default()
     };
     let mut finished = 0;

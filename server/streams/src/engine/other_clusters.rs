@@ -89,6 +89,12 @@ impl Streams {
         }
     }
 
+    /// Whether the stream exists, and is not marked as this cluster's own.
+    #[doc(hidden)]
+    pub fn is_shared(&self, account: &str, name: &str) -> bool {
+        self.engine.directory.get(account, name).is_some_and(|listing| !listing.stays_in_cluster)
+    }
+
     /// The name of a stream with a subject that overlaps the pattern. Adds its work to `comparisons`.
     #[doc(hidden)]
     pub fn overlapping(&self, account: &str, pattern: &str, comparisons: &mut usize) -> Option<&str> {

@@ -9,6 +9,7 @@ use crate::bus::sinks::Sinks;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Entry, Holder, Share, Topic};
 use crate::cluster::link::{LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP};
+use crate::cluster::remote_streams::TASK_STREAM_PATTERNS;
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
 use crate::registry::api::PATTERNS;
@@ -60,6 +61,16 @@ impl Bus {
         }
         for prefix in CONSUMER_REPLIES {
             self.record_stream(account, &format!("{prefix}{name}.>"), (StreamTarget::Api, exists), turn);
+        }
+    }
+
+    /// Sets which of the [`TASK_STREAM_PATTERNS`] gateways are told of.
+    pub fn share_task_stream(&mut self, account: AccountId, shared: [bool; 2], turn: &mut Turn<'_>) {
+        if self.sinks.links.is_enabled {
+            for (pattern, is_shared) in TASK_STREAM_PATTERNS.into_iter().zip(shared) {
+                let topic = Topic::new(account, pattern, Some(STREAMS_GROUP));
+                self.record_interest(&topic, &Holder::SharedTasks, is_shared.into(), turn);
+            }
         }
     }
 
@@ -223,7 +234,7 @@ fn is_announced_to_gateways(holder: &Holder) -> bool {
     match holder {
         Holder::Clients(_) | Holder::Stream(StreamTarget::Inbox(_)) | Holder::Server => true,
         Holder::Peer(link, _) => matches!(link.role, Role::Route | Role::Hub),
-        Holder::Stream(_) | Holder::Import | Holder::Requester(..) => false,
+        Holder::Stream(_) | Holder::SharedTasks | Holder::Import | Holder::Requester(..) => false,
     }
 }
 

@@ -80,7 +80,7 @@ impl Traced<'_> {
     /// A stored message must not start another trace when it is read.
     fn store(&self, fan_out: &mut FanOut<'_>, match_set: &MatchSet, turn: &mut Turn<'_>) -> bool {
         let Message { subject, publication } = self.message;
-        if match_set.streams().is_empty() || !publication.source().is_stored() {
+        if match_set.streams().is_empty() || !publication.source().is_stored(subject) {
             return false;
         }
         for target in match_set.streams() {

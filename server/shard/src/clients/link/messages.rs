@@ -23,6 +23,7 @@ use ringbolt_protocol::headers::{self, PUBLISHER};
 use ringbolt_protocol::nats::link::{Head, split_delivery_reply};
 use ringbolt_protocol::nats::{ParseLimits, SPAN_END_BYTES, scan_run};
 use ringbolt_protocol::swar;
+use ringbolt_streams::task_protocol;
 
 /// A message as it arrives on a link.
 #[derive(Clone, Copy)]
@@ -274,7 +275,10 @@ fn exceeds_rights(link: &Link, head: &Head<'_>, body: &[u8]) -> bool {
         subject.starts_with(reserved::ACKNOWLEDGEMENTS) && body.trim_ascii_start().starts_with(b"+NXT");
     // A responder must not be made to speak as the server, to command it, or to acknowledge its own work.
     let is_reserved = |reply: &[u8]| {
-        reserved::is_server_only(reply) || reply.starts_with(b"$SYS.REQ.") || task_of(reply).is_some()
+        reserved::is_server_only(reply)
+            || reply.starts_with(b"$SYS.REQ.")
+            || reply.starts_with(task_protocol::REQUESTS.as_bytes())
+            || task_of(reply).is_some()
     };
     pulls && !is_permitted(link, subject)
         // One prefix is gone already. The next server would remove another, and trust what it hid.

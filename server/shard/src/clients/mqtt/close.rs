@@ -186,6 +186,9 @@ impl MqttClient {
     pub(super) fn publish_due_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let is_closed = self.phase == Phase::Closed;
         let Some(will) = self.will.take_if(|will| is_closed && will.due <= Some(turn.now)) else { return };
+        if will.topic.starts_with(b"$TASKAPI/") {
+            return self.report(|| "the will is not published: it is a task request".to_owned(), bus, turn);
+        }
         // A reload does not reach a client whose connection is gone.
         self.sender.renew_rights(bus);
         let (properties, topic, payload) = (Properties(&will.properties), &will.topic, &will.payload);

@@ -332,7 +332,10 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Result<SubjectId, (RefusalCode, &'static str)> {
         let text = bus.accounts.namespace(self.sender.account).subjects.text(subject).to_owned();
-        if kind == FrameType::Publish && self.sender.may_respond(text.as_bytes(), bus, turn) {
+        if kind == FrameType::Publish
+            && (self.sender.may_respond(text.as_bytes(), bus, turn)
+                || self.sender.may_prepare_queue(text.as_bytes(), publish))
+        {
             return Ok(subject);
         }
         self.sender.trace_denial(subject, publish, bus, turn);

@@ -48,7 +48,8 @@ impl NatsClient {
         let allowed = match subject {
             Some(subject) => self.sender.may_publish(subject, bus, turn),
             None => self.sender.may_publish_to(text, turn),
-        } || self.sender.may_respond(text, bus, turn);
+        } || self.sender.may_respond(text, bus, turn)
+            || self.sender.may_prepare_queue(text, publish);
         if self.options.pedantic && !Subject::relaxed(text).is_ok_and(is_literal) {
             self.error("Invalid Publish Subject", bus, turn);
         }

@@ -41,7 +41,7 @@ pub async fn queues(state: &AdminState, table: &mut Table) -> Result<(), Respons
             let has_waiting = figures.waiting > 0;
             let row = json!({
                 "name": id.name, "storage": id.storage(), "account": state.account_name(&id.account),
-                "state": cause.map_or("ok".to_owned(), |cause| format!("stuck: {}", cause.words())),
+                "state": queue.state(),
                 "waiting": figures.waiting, "in_backoff": figures.in_backoff, "in_flight": figures.in_flight,
                 "members": figures.members, "free_slots": figures.free_slots,
                 "open_breakers": figures.open_breakers,

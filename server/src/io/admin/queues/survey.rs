@@ -71,12 +71,22 @@ impl Queue {
         })
     }
 
+    pub fn state(&self) -> String {
+        match self.stuck() {
+            Some(cause) => format!("stuck: {}", cause.words()),
+            None if self.figures.is_paused => "paused".to_owned(),
+            None => "ok".to_owned(),
+        }
+    }
+
     /// Whether jobs still wait and nothing has moved. Gaining the first member or losing the last is a new
-    /// situation, which gets its own time.
+    /// situation, which gets its own time. A paused queue is not expected to move.
     fn is_still_stalled(&self, now: &QueueFigures) -> bool {
         let before = &self.figures;
         before.waiting > 0
             && now.waiting > 0
+            && !before.is_paused
+            && !now.is_paused
             && before.progress == now.progress
             && (before.members == 0) == (now.members == 0)
     }

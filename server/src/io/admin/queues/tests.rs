@@ -59,6 +59,12 @@ fn each_cause_is_reported_after_its_time() {
 }
 
 #[test]
+fn a_paused_queue_is_not_stuck_and_its_time_starts_when_it_resumes() {
+    let figures = |now| QueueFigures { is_paused: now < 100, ..backlog(2, 0, 0) };
+    assert_eq!([99, 109, 110].map(|now| verdict(now, figures)), [None, None, Some(Cause::NoEligibleMember)]);
+}
+
+#[test]
 fn long_jobs_that_make_progress_are_not_stuck() {
     for seconds in [599, 1199, 3599] {
         let busy = |now| QueueFigures { progress: now / 600, oldest_nanos: now * SECOND, ..backlog(2, 2, 0) };

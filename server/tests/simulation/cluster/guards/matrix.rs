@@ -74,14 +74,14 @@ fn only_the_sender_gets_the_answer_on_a_denied_reply_subject() {
 fn no_message_is_stored_beyond_the_accounts_quota() {
     const QUOTA_BYTES: u64 = 6000;
     let limits = AccountLimits { max_memory: QUOTA_BYTES as i64, ..AccountLimits::NONE };
-    let cell = |_, path: &mut Path| {
+    let cell = |way: Way, path: &mut Path| {
         let body = &"x".repeat(400);
         path.send(Attempt { body, ..THREE });
         assert_eq!(path.stored(), 3);
         for _ in 0..3 {
             path.send(Attempt { names: &["more"; 8], body, ..THREE });
         }
-        let bytes = path.site.state("A", "T", "bytes");
+        let bytes = path.site.state("A", way.stream(), "bytes");
         assert!(bytes <= QUOTA_BYTES, "{bytes} bytes are stored");
     };
     check(Guard::Quota, |world| world.access.allow_streams(A, Some(limits)), cell);

@@ -6,4 +6,5 @@ mod matrix;
 mod server_streams;
 mod site;
 mod subscribers;
+mod tasks;
 mod ways;

@@ -101,7 +101,7 @@ impl Site {
             world.access = accounts(&ACCOUNTS);
             (0..4).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
             for (name, account) in [("a", A), ("b", B)] {
-                let deny = rules(&["inbox.>", "*.secret", "$JS.API.STREAM.DELETE.*"]);
+                let deny = rules(&["inbox.>", "*.secret", "$TASK.job.secret", "$JS.API.STREAM.DELETE.*"]);
                 let publish = Rules { allow: None, deny };
                 add_user(&mut world, name, account, Permissions { publish, ..Permissions::default() });
             }

@@ -2,6 +2,7 @@
 //! `A`, which the stream `T` at the far end stores.
 
 use super::site::{A, B, FAR, Hop, Site, add_import};
+use super::tasks::support::{records_config, task_count};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
@@ -29,6 +30,8 @@ pub enum Way {
     Source,
     /// A service import of the account `B`.
     Import,
+    /// The verb `submit` for the capability `NAME`. The stream `TASKS` takes the place of `T`.
+    Task,
 }
 
 #[derive(Clone, Copy)]
@@ -48,7 +51,7 @@ pub struct Path {
 }
 
 impl Way {
-    pub const ALL: [Way; 9] = [
+    pub const ALL: [Way; 10] = [
         Way::Nats,
         Way::Native,
         Way::Mqtt,
@@ -58,11 +61,17 @@ impl Way {
         Way::Republish,
         Way::Source,
         Way::Import,
+        Way::Task,
     ];
 
     /// The unrestricted user of the sender's account.
     pub fn account(self) -> &'static str {
         if self == Way::Import { "B" } else { "A" }
+    }
+
+    /// The stream that stores the messages.
+    pub fn stream(self) -> &'static str {
+        if self == Way::Task { "TASKS" } else { "T" }
     }
 
     /// A path over each hop.
@@ -79,7 +88,8 @@ impl Way {
     fn set_up(self, mut site: Site) -> Path {
         site.log.push(format!("{self:?}"));
         // Only `T` is in memory, so that a quota applies to it alone.
-        let mut target = json!({ "subjects": ["t.*"], "storage": "memory" });
+        let mut target = if self == Way::Task { records_config() } else { json!({ "subjects": ["t.*"] }) };
+        target["storage"] = "memory".into();
         let mut origin = json!({ "subjects": ["in.*"] });
         let transform = json!({ "src": "in.>", "dest": "t.>" });
         match self {
@@ -90,7 +100,7 @@ impl Way {
         if matches!(self, Way::Republish | Way::Source) {
             site.create_stream("A", "IN", origin);
         }
-        site.create_stream("A", "T", target);
+        site.create_stream("A", self.stream(), target);
         let subscription = if self == Way::Result { "SUB jobs w;ack;durable;prefetch=64 1\r\n" } else { "" };
         let worker = site.client(FAR, "A", subscription);
         site.run(SECOND);
@@ -99,8 +109,11 @@ impl Way {
 }
 
 impl Path {
-    /// The number of messages in `T`.
+    /// The number of messages in `T`, or of tasks.
     pub fn stored(&mut self) -> u64 {
+        if self.way == Way::Task {
+            return task_count(&mut self.site, (FAR, "A")) as u64;
+        }
         self.site.state("A", "T", "messages")
     }
 
@@ -126,6 +139,7 @@ impl Path {
             let (subject, header) = match way {
                 Way::Result => ("jobs".to_owned(), format!("Ringbolt-Result: t.{name}")),
                 Way::Republish | Way::Source | Way::Import => (format!("in.{name}"), String::new()),
+                Way::Task => (format!("$TASKAPI.submit.{name}"), String::new()),
                 _ => (format!("t.{name}"), String::new()),
             };
             let subjects = reply.map_or(subject.clone(), |reply| format!("{subject} {reply}"));

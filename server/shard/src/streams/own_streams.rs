@@ -1,0 +1,34 @@
+//! Fits the streams that the server creates into the limits of their account.
+
+use super::host::ShardHost;
+use crate::base::ids::AccountId;
+use ringbolt_streams::{AccountLimits, Host};
+
+/// The size of a stream that must have one, in an account with unlimited storage.
+const REQUIRED_BYTES_MAX: i64 = 1 << 30;
+
+impl ShardHost<'_, '_> {
+    /// The first of these numbers of replicas that the cluster and the account's tiers allow.
+    pub fn first_possible_replicas(&self, account: AccountId, nodes: usize, counts: [u8; 5]) -> u8 {
+        let tiers = self.bus.accounts.access().account(account.0).and_then(|own| self.tiers(&own.name));
+        let fits =
+            |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
+        counts.into_iter().find(fits).unwrap_or(1)
+    }
+
+    /// The limits that apply to a stream with so many replicas.
+    pub fn stream_limits(&self, account: AccountId, replicas: u8) -> Option<AccountLimits> {
+        let own = self.bus.accounts.access().account(account.0)?;
+        self.tiers(&own.name).and_then(|all| all.get(&replicas).copied()).or(own.streams)
+    }
+
+    /// A stream's `max_bytes`: a fraction of the account's storage if it requires a value, and otherwise -1.
+    pub fn required_bytes(&self, account: AccountId, replicas: u8, divisor: i64) -> i64 {
+        let limits = self.stream_limits(account, replicas).filter(|limits| limits.max_bytes_required);
+        limits.map_or(-1, |limits| {
+            let share = limits.max_storage / divisor / i64::from(replicas);
+            let bounds = [limits.storage_max_stream_bytes, share];
+            bounds.into_iter().filter(|&bytes| bytes > 0).fold(REQUIRED_BYTES_MAX, i64::min)
+        })
+    }
+}

@@ -1,0 +1,374 @@
+//! Holds task requests and workers' subscriptions while their streams are set up, and serves `configure`.
+
+use super::configure::{QueueChange, describe};
+use super::regions;
+use super::request::{Failure, HeldRequest, answer, status_of};
+use super::setup::{Progress, Setup, has_streams};
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::base::task_requests::split_request;
+use crate::budget::steps::{MEMBER_STEPS, steps_of};
+use crate::bus::stream_hooks::DurableJoin;
+use crate::clients::Client;
+use crate::streams::envelope::publisher_of;
+use crate::streams::host::ShardHost;
+use ringbolt_streams::task_protocol::{JOBS, is_capability};
+use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Limit on the queues of one account that are set up at a time.
+const SETUPS_MAX: usize = 1024;
+/// Held requests may take this fraction of the shard's memory.
+const MEMORY_DIVISOR: usize = 16;
+/// Once a queue's held requests have this size, each client that adds one is paused.
+const PAUSE_BYTES: usize = 256 << 10;
+/// The first and the longest pause of a setup. Each is twice the one before.
+const PAUSE_NANOS_MIN: u64 = 1_000_000;
+const PAUSE_NANOS_MAX: u64 = 200_000_000;
+
+/// An account and a capability.
+pub type QueueKey = (AccountId, String);
+
+/// What an internal request is for.
+#[derive(Debug)]
+pub enum Purpose {
+    Setup(QueueKey),
+    /// The first held request of this queue changes its consumer.
+    Update(QueueKey),
+    /// Finding out whether this cluster has the task of the lookup with this number.
+    Lookup(u64),
+}
+
+/// What the intake needs of its caller.
+#[derive(Debug)]
+pub enum Action {
+    Ask(AccountId, (String, Value), Purpose),
+    /// Sends the verb `get` with this id.
+    Get(AccountId, String, Purpose),
+    Dispatch(HeldRequest),
+    Join(Box<DurableJoin>, Result<(), String>),
+}
+
+/// A queue that is being set up, and all that waits for it.
+#[derive(Debug)]
+struct PendingQueue {
+    setup: Setup,
+    /// In order of arrival. Those of `configure` have their change.
+    requests: VecDeque<(HeldRequest, Option<QueueChange>)>,
+    bytes: usize,
+    /// The senders of the requests, and whether each is paused.
+    senders: BTreeMap<ConnectionId, bool>,
+    joins: Vec<DurableJoin>,
+    /// The last pause, or 0.
+    pause_nanos: u64,
+    /// The queue awaits an answer. Otherwise it has a timer.
+    is_asking: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct TaskIntake {
+    queues: BTreeMap<QueueKey, PendingQueue>,
+    timers: BTreeSet<(Nanos, QueueKey)>,
+    /// Requests for tasks that may be in another cluster.
+    lookups: BTreeMap<u64, HeldRequest>,
+    last_lookup: u64,
+    actions: VecDeque<Action>,
+    /// The memory of the requests in `queues` and `lookups`.
+    bytes: usize,
+}
+
+fn overloaded() -> Failure {
+    Failure::new(429, "too many task requests wait for their streams")
+}
+
+impl TaskIntake {
+    #[inline]
+    pub fn due(&self) -> Option<Nanos> {
+        if self.actions.is_empty() { self.timers.first().map(|(at, _)| *at) } else { Some(Nanos(0)) }
+    }
+
+    /// Returns false if the request is for the engine now. Otherwise it is held or has been answered.
+    pub fn takes(
+        &mut self,
+        account: AccountId,
+        request: &Incoming<'_>,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) -> bool {
+        self.hold_if_needed(account, request, streams, host).unwrap_or_else(|failure| {
+            failure.answer(request, host);
+            true
+        })
+    }
+
+    fn hold_if_needed(
+        &mut self,
+        account: AccountId,
+        request: &Incoming<'_>,
+        streams: &Streams,
+        host: &mut ShardHost<'_, '_>,
+    ) -> Result<bool, Failure> {
+        let (verb, capability) = split_request(request.subject).unwrap_or_default();
+        let adds_job =
+            matches!(verb, "submit" | "call") || verb == "retry" && host.is_internal(request.asker);
+        if verb == "configure" {
+            if !is_capability(capability) {
+                return Err(Failure::new(400, format!("\"{capability:.64}\" is not a valid capability")));
+            }
+            let change = QueueChange::read(request.headers).map_err(|text| Failure::new(400, text))?;
+            self.hold(&(account, capability.to_owned()), request, Some(change), host)?;
+        } else if adds_job && !has_streams(request.account, capability, streams) && is_capability(capability)
+        {
+            self.hold(&(account, capability.to_owned()), request, None, host)?;
+        } else if let Some(key) = self.queue_ahead_of(account, capability, request, host) {
+            self.hold(&key, request, None, host)?;
+        } else if let Some(id) = regions::id_to_look_up(request, host) {
+            let held = self.copy(request, host)?;
+            self.look_up(account, id, held);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn queues_of(&self, account: AccountId) -> impl Iterator<Item = (&QueueKey, &PendingQueue)> {
+        self.queues.range((account, String::new())..).take_while(move |(key, _)| key.0 == account)
+    }
+
+    /// The queue with a held request of the same sender that this one must not overtake.
+    fn queue_ahead_of(
+        &self,
+        account: AccountId,
+        capability: &str,
+        request: &Incoming<'_>,
+        host: &mut ShardHost<'_, '_>,
+    ) -> Option<QueueKey> {
+        let sender = publisher_of(request.asker).connection;
+        let mut queues = self.queues_of(account).inspect(|_| host.turn.charge(1));
+        let found = queues.find(|(key, queue)| {
+            (capability.is_empty() || key.1 == capability) && queue.senders.contains_key(&sender)
+        });
+        found.map(|(key, _)| key.clone())
+    }
+
+    fn copy(&mut self, request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> Result<HeldRequest, Failure> {
+        if self.bytes > host.bus.limits().memory_bytes_max / MEMORY_DIVISOR {
+            return Err(overloaded());
+        }
+        let held = HeldRequest::new(request);
+        host.turn.charge(steps_of(held.bytes()));
+        self.bytes += held.bytes();
+        Ok(held)
+    }
+
+    fn hold(
+        &mut self,
+        key: &QueueKey,
+        request: &Incoming<'_>,
+        change: Option<QueueChange>,
+        host: &mut ShardHost<'_, '_>,
+    ) -> Result<(), Failure> {
+        self.prepare(key, host)?;
+        let held = self.copy(request, host)?;
+        let queue = self.queues.get_mut(key).expect("the queue is being set up");
+        queue.bytes += held.bytes();
+        queue.requests.push_back((held, change));
+        let sender = publisher_of(request.asker).connection;
+        let is_paused = queue.senders.entry(sender).or_default();
+        // A link also carries the messages of other clients.
+        if queue.bytes > PAUSE_BYTES && !*is_paused && !host.bus.sinks.links.connections.contains(&sender) {
+            *is_paused = true;
+            host.bus.sinks.delivery.pause(sender, host.turn);
+        }
+        Ok(())
+    }
+
+    /// Starts to set up a queue, unless that is under way.
+    fn prepare(&mut self, key: &QueueKey, host: &mut ShardHost<'_, '_>) -> Result<(), Failure> {
+        if self.queues.contains_key(key) {
+            return Ok(());
+        }
+        let count = self.queues_of(key.0).count();
+        host.turn.charge(MEMBER_STEPS + count / 4);
+        if count >= SETUPS_MAX {
+            return Err(overloaded());
+        }
+        let queue = PendingQueue {
+            setup: Setup::new(key.0, &key.1, host.turn.now),
+            requests: VecDeque::new(),
+            bytes: 0,
+            senders: BTreeMap::new(),
+            joins: Vec::new(),
+            pause_nanos: 0,
+            is_asking: false,
+        };
+        self.queues.insert(key.clone(), queue);
+        self.timers.insert((host.turn.now, key.clone()));
+        Ok(())
+    }
+
+    /// Takes a subscription with the option `task`. Its client is paused until the verdict.
+    pub fn join(&mut self, join: DurableJoin, streams: &Streams, host: &mut ShardHost<'_, '_>) {
+        let Some(sender) = host.clients.get(join.client).map(Client::sender) else { return };
+        let capability = &join.pattern[JOBS.len()..];
+        let key = (sender.account, capability.to_owned());
+        let exists = has_streams(host.bus.accounts.name(sender.account), capability, streams);
+        let verdict = if !sender.may_work_on(capability, host.turn) {
+            Err(format!("a deny rule keeps this user from tasks: allow it to subscribe to {}", join.pattern))
+        } else if exists && streams.lacks_metadata_leader() {
+            // A client gives up on a reconnect that stalls.
+            Ok(())
+        } else if let Err(failure) = self.prepare(&key, host) {
+            if exists && streams.has_tasks() { Ok(()) } else { Err(failure.description) }
+        } else {
+            return self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
+        };
+        self.actions.push_back(Action::Join(Box::new(join), verdict));
+    }
+
+    /// Takes the answer to an internal request, which is empty after a timeout.
+    pub fn on_answer(&mut self, purpose: Purpose, answer: &[u8], host: &mut ShardHost<'_, '_>) {
+        let is_update = matches!(purpose, Purpose::Update(_));
+        let key = match purpose {
+            Purpose::Setup(key) | Purpose::Update(key) => key,
+            Purpose::Lookup(number) => return self.end_lookup(number, status_of(answer) == Some(404), host),
+        };
+        let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
+        let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
+        if is_update {
+            let (held, _) = queue.requests.pop_front().expect("the change has its request");
+            queue.bytes -= held.bytes();
+            self.bytes -= held.bytes();
+            match queue.setup.on_updated(&answer) {
+                Ok(()) => answer_configure(&held, &answer["config"], host),
+                Err(failure) => failure.answer(&held.incoming(), host),
+            }
+        } else {
+            queue.setup.on_answer(&answer, host);
+        }
+        queue.is_asking = false;
+        self.timers.insert((host.turn.now, key));
+    }
+
+    fn end_lookup(&mut self, number: u64, is_unknown: bool, host: &mut ShardHost<'_, '_>) {
+        let held = self.lookups.remove(&number).expect("a lookup has one answer");
+        self.bytes -= held.bytes();
+        if !(is_unknown && regions::pass_to_shared_records(&held.incoming(), host)) {
+            self.actions.push_back(Action::Dispatch(held));
+        }
+    }
+
+    pub fn next_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    /// Advances one queue by one step. Returns false if none is due.
+    pub fn step(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
+        if let Some(key) = host.state.task_queue_needs.pop_first() {
+            // The engine asks again while the queue is missing.
+            _ = self.prepare(&key, host);
+        } else if self.timers.first().is_some_and(|(at, _)| *at <= host.turn.now) {
+            let (_, key) = self.timers.pop_first().expect("there is a first");
+            host.turn.charge(MEMBER_STEPS);
+            if let Some(pause_nanos) = self.advance(&key, streams, host) {
+                self.timers.insert((Nanos(host.turn.now.0 + pause_nanos), key));
+            }
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Returns the time until the next step, unless the queue awaits an answer or is done.
+    fn advance(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
+        let queue = self.queues.get_mut(key).expect("a timer has its queue");
+        let outcome = match queue.setup.advance(streams, host) {
+            Progress::Ask(request) => {
+                queue.is_asking = true;
+                self.actions.push_back(Action::Ask(key.0, request, Purpose::Setup(key.clone())));
+                return None;
+            }
+            Progress::Pause => {
+                // Workers need not wait for an election or a restore.
+                if has_streams(host.bus.accounts.name(key.0), &key.1, streams) {
+                    self.actions.extend(queue.joins.drain(..).map(|join| Action::Join(join.into(), Ok(()))));
+                }
+                queue.pause_nanos = (2 * queue.pause_nanos).clamp(PAUSE_NANOS_MIN, PAUSE_NANOS_MAX);
+                return Some(queue.pause_nanos);
+            }
+            Progress::Ended(outcome) => outcome,
+        };
+        if let Some(join) = queue.joins.pop() {
+            let exists = has_streams(host.bus.accounts.name(key.0), &key.1, streams);
+            let refusal = outcome.err().filter(|failure| !(exists && failure.status == 503));
+            let verdict = refusal.map_or(Ok(()), |failure| Err(failure.description.clone()));
+            self.actions.push_back(Action::Join(Box::new(join), verdict));
+        } else if let (Ok(found), Some((_, Some(change)))) = (outcome, queue.requests.front())
+            && let Some(config) = change.apply(found)
+        {
+            let request = queue.setup.update(&config);
+            queue.is_asking = true;
+            self.actions.push_back(Action::Ask(key.0, request, Purpose::Update(key.clone())));
+            return None;
+        } else if let Some((held, change)) = queue.requests.pop_front() {
+            queue.bytes -= held.bytes();
+            self.bytes -= held.bytes();
+            let verb = split_request(held.incoming().subject).unwrap_or_default().0;
+            match outcome {
+                Ok(config) if change.is_some() => answer_configure(&held, config, host),
+                Err(failure) if matches!(verb, "configure" | "submit" | "call") => {
+                    failure.answer(&held.incoming(), host);
+                }
+                _ => self.release(key.0, held, host),
+            }
+        } else if let Some((sender, is_paused)) = queue.senders.pop_first() {
+            if is_paused {
+                host.bus.sinks.delivery.resume(sender, host.turn);
+            }
+        } else {
+            if let Err(Failure { status: 507, description, .. }) = outcome {
+                let account = host.bus.accounts.name(key.0).to_owned();
+                host.report(Incident::Refused, format_args!("tasks of account {account:?}: {description}"));
+            }
+            self.queues.remove(key);
+            return None;
+        }
+        Some(0)
+    }
+
+    /// Passes on a request that no longer waits for its queue.
+    fn release(&mut self, account: AccountId, held: HeldRequest, host: &mut ShardHost<'_, '_>) {
+        let Some(id) = regions::id_to_look_up(&held.incoming(), host) else {
+            return self.actions.push_back(Action::Dispatch(held));
+        };
+        self.bytes += held.bytes();
+        self.look_up(account, id, held);
+    }
+
+    fn look_up(&mut self, account: AccountId, id: String, held: HeldRequest) {
+        self.last_lookup += 1;
+        self.lookups.insert(self.last_lookup, held);
+        self.actions.push_back(Action::Get(account, id, Purpose::Lookup(self.last_lookup)));
+    }
+
+    /// Recounts the memory, and verifies that every queue will be advanced.
+    pub fn check(&self) {
+        let mut bytes: usize = self.lookups.values().map(HeldRequest::bytes).sum();
+        for queue in self.queues.values() {
+            let held: usize = queue.requests.iter().map(|(held, _)| held.bytes()).sum();
+            assert_eq!(queue.bytes, held, "bytes of a queue's held requests");
+            bytes += held;
+        }
+        assert_eq!(self.bytes, bytes, "bytes of held task requests");
+        let mut timed: Vec<_> = self.timers.iter().map(|(_, key)| key).collect();
+        timed.sort_unstable();
+        let waiting = self.queues.iter().filter(|(_, queue)| !queue.is_asking).map(|(key, _)| key);
+        assert!(waiting.eq(timed), "each queue has either one timer or a request");
+    }
+}
+
+fn answer_configure(held: &HeldRequest, config: &Value, host: &mut ShardHost<'_, '_>) {
+    let body = describe(config);
+    let message = Outgoing { whole: body.as_bytes(), ..Outgoing::default() };
+    answer(&held.incoming(), message, Response::default(), host);
+}

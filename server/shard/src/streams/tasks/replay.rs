@@ -1,0 +1,76 @@
+//! Replays the dead letter of a task as a retry. Publishing its job again would not run it, because the task
+//! has ended.
+
+use super::request::status_of;
+use crate::streams::dead_letters::part;
+use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, UNROUTABLE};
+use ringbolt_streams::task_protocol::{
+    EXISTED, GENERATION, ID, JOBS, REQUESTS, RETRY_INPUT, is_capability, queue_stream,
+};
+use ringbolt_streams::without_headers;
+use serde_json::Value;
+
+/// The subject, headers and payload of a task request.
+pub type TaskRequest = (String, Vec<u8>, Vec<u8>);
+
+pub fn get_request(id: &str) -> TaskRequest {
+    let mut block = Vec::new();
+    headers::with(b"", &[(ID, id.as_bytes())], &mut block);
+    (format!("{REQUESTS}get"), block, Vec::new())
+}
+
+/// The job in the dead letter of a task.
+#[derive(Debug)]
+pub struct FailedJob {
+    pub id: String,
+    capability: String,
+    headers: Vec<u8>,
+    input: Vec<u8>,
+}
+
+impl FailedJob {
+    /// Reads a dead letter in API format. Returns `None` unless the queue of a capability has written it.
+    pub fn of(letter: &Value) -> Option<FailedJob> {
+        let subject = letter["subject"].as_str()?.splitn(3, '.').nth(2)?;
+        let capability = subject.strip_prefix(JOBS).filter(|name| is_capability(name))?;
+        // An in-memory group writes this header, and keeps the publisher's message id.
+        let block = part(letter, "hdrs").filter(|block| headers::find(block, DELIVERED).is_none())?;
+        let owner = format!("{}:", queue_stream(capability));
+        headers::find(&block, MESSAGE_ID).filter(|id| id.starts_with(owner.as_bytes()))?;
+        Some(FailedJob {
+            id: str::from_utf8(headers::find(&block, ID)?).ok()?.to_owned(),
+            capability: capability.to_owned(),
+            headers: without_headers(&headers::without_owned(&block)?, &["Nats-", UNROUTABLE]),
+            input: part(letter, "data")?,
+        })
+    }
+
+    /// The retry, from the answer to `get`. Only a task that has failed or has no records runs again: one
+    /// that a client has canceled or retried since stays as it is.
+    pub fn retry_request(&self, answer: &[u8]) -> Option<TaskRequest> {
+        let generation = if status_of(answer) == Some(404) {
+            String::new()
+        } else {
+            let status: Value = serde_json::from_slice(split(answer).1).ok()?;
+            (status["state"] == "failed").then(|| status["generation"].as_u64().unwrap_or(1).to_string())?
+        };
+        let header_bytes = self.headers.len().to_string();
+        let lines = [(ID, &self.id), (GENERATION, &generation), (RETRY_INPUT, &header_bytes)];
+        let mut block = Vec::new();
+        headers::with(b"", &lines.map(|(name, value)| (name, value.as_bytes())), &mut block);
+        let payload = [&self.headers[..], &self.input].concat();
+        Some((format!("{REQUESTS}retry.{}", self.capability), block, payload))
+    }
+}
+
+/// Whether the answer to a retry shows that it has started the task. It is empty after a timeout.
+pub fn has_started(answer: &[u8]) -> bool {
+    !answer.is_empty() && status_of(answer).is_none() && headers::find(split(answer).0, EXISTED).is_none()
+}
+
+/// The header block and the body of an answer in JSON.
+fn split(answer: &[u8]) -> (&[u8], &[u8]) {
+    const END: &[u8] = b"\r\n\r\n";
+    let end = answer.windows(END.len()).position(|window| window == END);
+    answer.split_at(end.map_or(0, |end| end + END.len()))
+}

@@ -1,0 +1,84 @@
+//! A request that the shard holds, and the answers that it gives itself.
+
+use crate::streams::host::ShardHost;
+use ringbolt_protocol::decimal;
+use ringbolt_streams::task_protocol::refusal;
+use ringbolt_streams::{Address, Asker, Content, Host, Incoming, Outgoing, Response};
+
+/// Why a request is refused.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    pub status: u16,
+    /// JetStream's `err_code`, or 0.
+    pub error: u16,
+    pub description: String,
+}
+
+impl Failure {
+    pub fn new(status: u16, description: impl Into<String>) -> Failure {
+        Failure { status, error: 0, description: description.into() }
+    }
+
+    pub fn older_node() -> Failure {
+        Failure::new(501, "tasks in the server need version 0.4.0 on every server of the cluster")
+    }
+
+    pub fn answer(&self, request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) {
+        let Failure { status, error, ref description } = *self;
+        let (whole, header_bytes) = refusal(status, error, description);
+        let message = Outgoing { whole: &whole, header_bytes, ..Outgoing::default() };
+        answer(request, message, Response { status, error, description, ..Response::default() }, host);
+    }
+}
+
+pub fn answer(
+    request: &Incoming<'_>,
+    message: Outgoing<'_>,
+    response: Response<'_>,
+    host: &mut ShardHost<'_, '_>,
+) {
+    if !request.reply.is_empty() {
+        let to = Address { asker: Some(request.asker), ..Address::new(request.account, request.reply) };
+        host.send_typed(to, message, Content::Response(response));
+    }
+}
+
+/// The code in the status line of an answer, if it has one.
+pub fn status_of(answer: &[u8]) -> Option<u64> {
+    decimal::parse(answer.strip_prefix(b"NATS/1.0 ")?.get(..3)?, 3)
+}
+
+/// An owned [`Incoming`].
+#[derive(Debug)]
+pub struct HeldRequest {
+    account: Box<str>,
+    asker: Asker,
+    subject: Box<str>,
+    reply: Box<str>,
+    headers: Box<[u8]>,
+    payload: Box<[u8]>,
+}
+
+impl HeldRequest {
+    pub fn new(request: &Incoming<'_>) -> HeldRequest {
+        HeldRequest {
+            account: request.account.into(),
+            asker: request.asker,
+            subject: request.subject.into(),
+            reply: request.reply.into(),
+            headers: request.headers.into(),
+            payload: request.payload.into(),
+        }
+    }
+
+    pub fn incoming(&self) -> Incoming<'_> {
+        let HeldRequest { account, asker, subject, reply, headers, payload } = self;
+        Incoming { account, asker: *asker, subject, reply, headers, payload }
+    }
+
+    /// Approximate memory use.
+    pub fn bytes(&self) -> usize {
+        let texts = self.account.len() + self.subject.len() + self.reply.len();
+        2 * size_of::<HeldRequest>() + texts + self.headers.len() + self.payload.len()
+    }
+}

@@ -1,0 +1,257 @@
+//! The JetStream API requests that find or create the stream `TASKS` and the queue of a capability.
+
+use super::request::Failure;
+use crate::base::ids::{AccountId, Nanos};
+use crate::base::task_requests::{RECORD_PATTERN, group_of};
+use crate::queue_groups::options::AckOptions;
+use crate::streams::durable_groups::{
+    CONSUMER_EXISTS, NAME_IN_USE, NO_CONSUMER, NO_LEADER, NO_STREAM, consumer_creation, consumer_update,
+    is_being_restored, stream_creation,
+};
+use crate::streams::host::ShardHost;
+use ringbolt_streams::group_protocol::GROUP_CONSUMER;
+use ringbolt_streams::task_protocol::{JOBS, STREAM, queue_stream};
+use ringbolt_streams::{AccountLimits, Listing, Streams};
+use serde_json::{Value, json};
+
+const SECOND: u64 = 1_000_000_000;
+const MAX_AGE_NANOS: u64 = 14 * 86_400 * SECOND;
+/// How long a setup waits for leaders, and for enough nodes. A client should learn of too few nodes before
+/// its request times out.
+const PATIENCE_NANOS: u64 = 10 * SECOND;
+const NODES_PATIENCE_NANOS: u64 = 2 * SECOND;
+/// Where an account requires `max_bytes`, the records and each queue take this fraction of its storage.
+const RECORDS_DIVISOR: i64 = 4;
+const QUEUE_DIVISOR: i64 = 32;
+
+/// JetStream error codes.
+const NO_PEERS: u64 = 10005;
+const ACK_PENDING_LIMIT: u64 = 10121;
+const TOO_MANY_REQUESTS: u64 = 10167;
+
+#[derive(Debug)]
+enum Stage {
+    LookAtRecords,
+    CreateRecords,
+    LookAtConsumer,
+    CreateQueue,
+    CreateConsumer,
+    /// The consumer has this configuration.
+    Found(Value),
+    Failed(Failure),
+}
+
+/// What a setup needs next.
+pub enum Progress<'a> {
+    Ask((String, Value)),
+    Pause,
+    /// The configuration of the queue's consumer.
+    Ended(Result<&'a Value, &'a Failure>),
+}
+
+#[derive(Debug)]
+pub struct Setup {
+    account: AccountId,
+    capability: String,
+    stage: Stage,
+    /// Those of `TASKS`, once it is found.
+    replicas: u8,
+    /// The server's limit on `max_ack_pending` is below that of a queue, so the default applies.
+    has_default_window: bool,
+    since: Nanos,
+    /// The last request has failed for a reason that may pass.
+    must_pause: bool,
+}
+
+/// Whether this shard knows both streams.
+pub fn has_streams(account: &str, capability: &str, streams: &Streams) -> bool {
+    streams.stores(account, STREAM, RECORD_PATTERN)
+        && streams.find(account, &queue_stream(capability)).is_some()
+}
+
+/// The failure that an answer reports, if any. The answer is null after a timeout.
+fn failure_of(answer: &Value, stream: &str) -> Option<Failure> {
+    if answer["config"].is_object() {
+        return None;
+    }
+    let error = &answer["error"];
+    let code = error["err_code"].as_u64().unwrap_or(NO_LEADER[0]);
+    let may_pass = NO_LEADER.contains(&code)
+        || [NO_STREAM, NAME_IN_USE, CONSUMER_EXISTS, TOO_MANY_REQUESTS].contains(&code)
+        || is_being_restored(error);
+    let cause = error["description"].as_str().unwrap_or("the JetStream API request timed out");
+    let advice = if code == NO_PEERS { "; `ringbolt task setup --replicas N` chooses fewer" } else { "" };
+    Some(Failure {
+        status: if may_pass { 503 } else { 507 },
+        error: code as u16,
+        description: format!("cannot set up stream {stream}: {cause}{advice}"),
+    })
+}
+
+fn conflict(description: String) -> Stage {
+    Stage::Failed(Failure { status: 507, error: NAME_IN_USE as u16, description })
+}
+
+impl Setup {
+    pub fn new(account: AccountId, capability: &str, now: Nanos) -> Setup {
+        Setup {
+            account,
+            capability: capability.to_owned(),
+            stage: Stage::LookAtRecords,
+            replicas: 1,
+            has_default_window: false,
+            since: now,
+            must_pause: false,
+        }
+    }
+
+    pub fn advance(&mut self, streams: &Streams, host: &ShardHost<'_, '_>) -> Progress<'_> {
+        let is_blocked = match self.stage {
+            Stage::Failed(_) => false,
+            // The leader's answer can arrive before this shard lists the new streams.
+            Stage::Found(_) => !has_streams(host.bus.accounts.name(self.account), &self.capability, streams),
+            // Without the metadata, this node knows neither the number of nodes nor their versions.
+            Stage::CreateRecords => streams.lacks_metadata_leader(),
+            _ => streams.lacks_metadata_leader() && !streams.has_tasks(),
+        };
+        let has_time = host.turn.now.since(self.since) < PATIENCE_NANOS;
+        if std::mem::take(&mut self.must_pause) || is_blocked && has_time {
+            self.stage = Stage::LookAtRecords;
+            return Progress::Pause;
+        } else if is_blocked {
+            self.stage = Stage::Failed(Failure::new(503, "the cluster has no metadata leader"));
+        } else if !streams.has_tasks() && !matches!(self.stage, Stage::Failed(_)) {
+            self.stage = Stage::Failed(Failure::older_node());
+        }
+        Progress::Ask(match &self.stage {
+            Stage::LookAtRecords => (format!("$JS.API.STREAM.INFO.{STREAM}"), json!({})),
+            Stage::CreateRecords => self.records_creation(streams.known_nodes(), host),
+            Stage::LookAtConsumer => {
+                (format!("$JS.API.CONSUMER.INFO.{}.{GROUP_CONSUMER}", self.queue()), json!({}))
+            }
+            Stage::CreateQueue => {
+                let (subject, mut config) = stream_creation(&self.group(), &self.jobs(), &self.options(host));
+                config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();
+                (subject, config)
+            }
+            Stage::CreateConsumer => {
+                consumer_creation(&self.group(), &self.jobs(), &self.options(host), true)
+            }
+            Stage::Found(config) => return Progress::Ended(Ok(config)),
+            Stage::Failed(failure) => return Progress::Ended(Err(failure)),
+        })
+    }
+
+    /// Takes the answer to the request of [`Progress::Ask`], which is null after a timeout.
+    pub fn on_answer(&mut self, answer: &Value, host: &mut ShardHost<'_, '_>) {
+        let is_about_records = matches!(self.stage, Stage::LookAtRecords | Stage::CreateRecords);
+        let stream = if is_about_records { STREAM } else { &self.queue() };
+        let Some(failure) = failure_of(answer, stream) else {
+            self.stage = self.after_success(&answer["config"], host);
+            return;
+        };
+        let code = u64::from(failure.error);
+        let patience = match failure.status {
+            503 => PATIENCE_NANOS,
+            _ if code == NO_PEERS => NODES_PATIENCE_NANOS,
+            _ => 0,
+        };
+        self.stage = match (&self.stage, code) {
+            (Stage::LookAtRecords, NO_STREAM) => Stage::CreateRecords,
+            (Stage::LookAtConsumer, NO_STREAM) => Stage::CreateQueue,
+            (Stage::LookAtConsumer, NO_CONSUMER) => Stage::CreateConsumer,
+            (Stage::CreateConsumer, ACK_PENDING_LIMIT) if !self.has_default_window => {
+                self.has_default_window = true;
+                Stage::CreateConsumer
+            }
+            _ if host.turn.now.since(self.since) < patience => {
+                self.must_pause = true;
+                Stage::LookAtRecords
+            }
+            _ => Stage::Failed(failure),
+        };
+    }
+
+    fn after_success(&mut self, config: &Value, host: &mut ShardHost<'_, '_>) -> Stage {
+        match self.stage {
+            Stage::LookAtRecords | Stage::CreateRecords if holds_records(config) => {
+                self.replicas = config["num_replicas"].as_u64().unwrap_or(1).max(1) as u8;
+                Stage::LookAtConsumer
+            }
+            Stage::LookAtRecords | Stage::CreateRecords => conflict(format!(
+                "stream {STREAM} exists, but does not keep the first message of each subject in \
+                 {RECORD_PATTERN}"
+            )),
+            Stage::CreateQueue => {
+                // The stream of dead letters comes last, because it can shrink to the room that is left.
+                host.need_dead_letters(self.account, self.replicas);
+                Stage::CreateConsumer
+            }
+            _ if config["filter_subject"] == self.jobs() && config["deliver_group"] == self.group() => {
+                Stage::Found(config.clone())
+            }
+            _ => conflict(format!("stream {} belongs to a group with another pattern", self.queue())),
+        }
+    }
+
+    /// The request that gives the queue's consumer this configuration.
+    pub fn update(&self, config: &Value) -> (String, Value) {
+        let stream = self.queue();
+        (consumer_update(&stream), json!({ "stream_name": stream, "config": config, "action": "update" }))
+    }
+
+    /// Takes the answer to [`Setup::update`]. A failure concerns only that change.
+    pub fn on_updated(&mut self, answer: &Value) -> Result<(), Failure> {
+        if let Some(failure) = failure_of(answer, &self.queue()) {
+            // After a timeout, the configuration is unknown.
+            self.stage = Stage::LookAtConsumer;
+            return Err(failure);
+        }
+        self.stage = Stage::Found(answer["config"].clone());
+        Ok(())
+    }
+
+    fn queue(&self) -> String {
+        queue_stream(&self.capability)
+    }
+
+    fn jobs(&self) -> String {
+        format!("{JOBS}{}", self.capability)
+    }
+
+    fn group(&self) -> String {
+        format!("{};ack;durable", group_of(&self.capability))
+    }
+
+    fn options(&self, host: &ShardHost<'_, '_>) -> AckOptions {
+        let mut options = AckOptions { replicas: self.replicas, ..AckOptions::of_task_queue() };
+        let limits = host.stream_limits(self.account, self.replicas).unwrap_or(AccountLimits::NONE);
+        if self.has_default_window {
+            options.in_flight_max = 0;
+        } else if let Ok(most @ 1..) = u32::try_from(limits.max_ack_pending) {
+            options.in_flight_max = options.in_flight_max.min(most);
+        }
+        options
+    }
+
+    fn records_creation(&self, nodes: usize, host: &ShardHost<'_, '_>) -> (String, Value) {
+        let replicas = host.first_possible_replicas(self.account, nodes, [3, 5, 4, 2, 1]);
+        let config = json!({
+            "name": STREAM, "subjects": [RECORD_PATTERN], "storage": "file", "num_replicas": replicas,
+            "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
+            "max_age": MAX_AGE_NANOS,
+            "max_bytes": host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
+            "republish": { "src": RECORD_PATTERN, "dest": "$TASK.event.>", "headers_only": true },
+            "metadata": { Listing::SCOPE_KEY: Listing::CLUSTER_SCOPE },
+        });
+        (format!("$JS.API.STREAM.CREATE.{STREAM}"), config)
+    }
+}
+
+/// Whether a stream with this configuration can hold the records of tasks.
+pub fn holds_records(config: &Value) -> bool {
+    config["subjects"] == json!([RECORD_PATTERN])
+        && config["max_msgs_per_subject"] == 1
+        && config["discard_new_per_subject"] == true
+        && config["retention"].as_str().is_none_or(|retention| retention == "limits")
+}

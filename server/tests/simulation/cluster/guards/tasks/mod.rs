@@ -1,0 +1,8 @@
+//! The shard's side of tasks: who may send a request, which cluster answers, and the streams that it creates.
+
+mod permissions;
+mod places;
+mod regions;
+mod setup;
+pub mod support;
+mod workers;

@@ -1,0 +1,103 @@
+//! Who may send which verb.
+
+use super::support::{ask, complete, status, submit, task_count, worker};
+use crate::simulation::cluster::guards::site::{A, FAR, Hop, Site, add_user, rules};
+use crate::simulation::cluster::mqtt::device::{Device, v5};
+use crate::simulation::cluster::world::{SECOND, World, publish};
+use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::auth::{Permissions, Rules};
+use serde_json::json;
+
+const VERBS: [&str; 8] = ["submit", "call", "wait", "get", "list", "cancel", "retry", "configure"];
+/// What every user of tasks had to publish to in version 0.3.0.
+const RELEASED: &str = "$JS.API.STREAM.INFO.TASKS $JS.API.STREAM.MSG.GET.TASKS $TASK.state.>";
+
+/// Patterns are separated by spaces. An empty `allow` allows everything.
+fn rules_of(allow: &str, deny: &str) -> Rules {
+    let parse = |text: &str| rules(&text.split_whitespace().collect::<Vec<_>>());
+    Rules { allow: (!allow.is_empty()).then(|| parse(allow)), deny: parse(deny) }
+}
+
+#[test]
+fn a_user_has_the_verbs_that_its_rules_name_or_amount_to() {
+    for (allow, deny, expected) in [
+        ("", "", "submit call wait get list cancel retry configure"),
+        ("$TASKAPI.call.echo $TASKAPI.*.other", "", "call"),
+        ("$TASKAPI.submit.*", "$JS.API.> $TASK.state.>", "submit"),
+        ("$TASKAPI.>", "$TASK.job.echo", ""),
+        (&format!("{RELEASED} $TASK.job.echo"), "", "submit call wait get list cancel"),
+        (&format!("{RELEASED} $TASK.job.other"), "", "wait get list cancel"),
+        (&format!("{RELEASED} $TASK.job.echo"), "$TASKAPI.>", ""),
+        ("$TASK.>", "", ""),
+        ("", "$TASK.>", ""),
+        (">", "$JS.API.>", ""),
+        ("", "$TASK.state.>", "wait get list configure"),
+    ] {
+        let permissions = Permissions { publish: rules_of(allow, deny), ..Permissions::default() };
+        let verbs =
+            VERBS.into_iter().filter(|verb| permissions.may_publish(&format!("$TASKAPI.{verb}.echo")));
+        assert_eq!(verbs.collect::<Vec<_>>().join(" "), expected, "{allow} but {deny}");
+    }
+}
+
+#[test]
+fn a_submitter_and_a_worker_need_one_rule_each_and_gain_nothing_else() {
+    let prepare = |world: &mut World| {
+        for (name, publish, subscribe) in [
+            ("submitter", rules_of("$TASKAPI.submit.echo", ""), "inbox.>"),
+            ("worker", rules_of("", ">"), "inbox.> $TASK.job.echo"),
+            ("barred", rules_of("", "$JS.API.>"), ""),
+        ] {
+            let subscribe = rules_of(subscribe, "");
+            add_user(world, name, A, Permissions { publish, subscribe, responses: None });
+        }
+    };
+    for mut site in Site::each(&[Hop::Shard, Hop::Leaf], prepare) {
+        let near = site.near;
+        assert_eq!(status(&ask(&mut site, (near, "worker"), "configure.echo", "")), 200);
+        submit(&mut site, (near, "submitter"), "one");
+        let join = "SUB $TASK.job.echo task-echo;ack;durable;task 1\r\n";
+        for (user, text) in [
+            ("submitter", join.to_owned()),
+            ("submitter", publish("$TASK.state.one.final", "", "forged")),
+            ("submitter", publish("$JS.ACK.GROUP_task-echo.members.1.1.1.1.0", "", "forged")),
+            ("submitter", publish("$TASKAPI.submit.echo", "Ringbolt-Result: $TASK.state.one.final", "")),
+            ("submitter", publish("$TASKAPI.configure.echo", "", "")),
+            ("worker", publish("$TASKAPI.configure.echo", "Task-Attempts: 1", "")),
+            ("worker", publish("$TASKAPI.configure.other", "", "")),
+            ("worker", publish("$TASKAPI.submit.echo", "", "")),
+            ("barred", publish("$TASKAPI.configure.echo", "", "")),
+            ("barred", join.to_owned()),
+        ] {
+            let client = site.near_client(user, &text);
+            assert!(site.text(client).contains("-ERR"), "{user}: {text}");
+        }
+        let member = worker(&mut site, (FAR, "worker"));
+        complete(&mut site, member, (near, "A"), "one");
+    }
+}
+
+#[test]
+fn no_message_of_the_server_becomes_a_request() {
+    const VERB: &str = "$TASKAPI.submit.echo";
+    for mut site in Site::each(&[Hop::Shard, Hop::Leaf, Hop::Gateway], |_| ()) {
+        let near = site.near;
+        submit(&mut site, (near, "A"), "one");
+        site.create_stream("A", "IN", json!({ "republish": { "src": "IN", "dest": VERB } }));
+        let push = json!({ "stream_name": "IN", "config": { "name": "C", "deliver_subject": VERB } });
+        site.call((FAR, "A"), "$JS.API.CONSUMER.CREATE.IN.C", &push.to_string());
+        site.near_client("A", &format!("SUB {VERB} 1\r\n"));
+        site.call((near, "A"), "IN", "x");
+        let result = format!("Ringbolt-Result: {VERB}");
+        for text in [publish(&format!("IN {VERB}"), "", ""), publish("jobs", &result, "")] {
+            let client = site.near_client("A", &text);
+            assert!(site.text(client).contains("-ERR"), "{text}");
+        }
+        let login = v5("").as_user("A", "p").with_will(Message::new("$TASKAPI/submit/echo", "x", 0));
+        let mut device = Device::open(&mut *site, near, login);
+        device.answer(&mut *site);
+        site.close(device.socket);
+        site.run(SECOND);
+        assert_eq!(task_count(&mut site, (near, "A")), 1);
+    }
+}
