@@ -11,6 +11,7 @@ export {
   type ErrorCode,
   type FailureReason,
   Reject,
+  Retry,
   RingboltError,
   TaskCanceledError,
   TaskFailedError,
@@ -32,11 +33,12 @@ export type {
 } from "./queues/queue.js";
 export type { GatherOptions, RequestOptions } from "./requests.js";
 export type { Job } from "./tasks/job.js";
-export type { TaskState, TaskStatus } from "./tasks/records.js";
+export type { RetryStatus } from "./tasks/operations.js";
+export type { AttemptError, TaskState, TaskStatus } from "./tasks/status.js";
 export type { TaskStorage } from "./tasks/storage.js";
 export type { SubmitOptions } from "./tasks/submission.js";
-export type { Task, TaskUpdate } from "./tasks/task.js";
-export type { ListOptions, Tasks } from "./tasks/tasks.js";
+export type { RetryOptions, Task, TaskUpdate } from "./tasks/task.js";
+export type { GetOptions, ListOptions, Tasks } from "./tasks/tasks.js";
 export type { TaskHandler, WorkOptions } from "./tasks/worker.js";
 export type * from "./typed-messages.js";
 export type { Worker } from "./workers/member.js";

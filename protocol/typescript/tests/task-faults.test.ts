@@ -70,7 +70,7 @@ test("a job with a key lasts while it is extended, and not through a stall of ei
       canceled.push(job.canceled);
       return String(job.attempt);
     },
-    { wait: 2000 },
+    { wait: 2000, backoff: { min: 100, max: 100 } },
   );
   assert.equal((await (await bus.tasks.submit("a", "", { key: "k" })).result()).string(), "3");
   assert.deepEqual(canceled, [true, true, false]);

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Reject, TaskCanceledError } from "ringbolt";
-import { Server, start, writeConfig } from "./support/servers.js";
+import { start } from "./support/servers.js";
 import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
 
 test("a task waits for a worker, reports progress and keeps its result", async (t) => {
@@ -75,8 +75,8 @@ test("every kind of failure has its reason", async (t) => {
     [throwing({ status: 429 }), "exhausted", /429/],
     [throwing(undefined), "exhausted", /undefined/],
     [throwing(new Reject("no URL")), "rejected", /^no URL$/],
-    [() => ({}), "exhausted", /JSON.stringify/],
-    [() => new Uint8Array(2 << 20), "exhausted", /cannot send the result/],
+    [() => ({}), "rejected", /JSON.stringify/],
+    [() => new Uint8Array(2 << 20), "rejected", /cannot send the result/],
   ];
   await Promise.all(
     cases.map(async ([handler, reason, error], index) => {
@@ -160,10 +160,18 @@ test("bad arguments are rejected before anything is stored", async (t) => {
     { timeout: NaN },
     { priority: 1 },
     { ID: "a" },
+    { attemptTimeout: 0 },
+    { headers: { "task-id": "a" } },
   ]) {
     await assert.rejects(bus.tasks.submit("a", "", options as never), invalid);
   }
-  for (const options of [{ concurrency: 0 }, { attempts: 101 }, { wait: 30 }, { name: "" }]) {
+  for (const options of [
+    { concurrency: 0 },
+    { attempts: 101 },
+    { wait: 30 },
+    { name: "" },
+    { backoff: { min: 2, max: 1 } },
+  ]) {
     await assert.rejects(
       bus.tasks.work("a", () => "", options),
       invalid,
@@ -171,36 +179,6 @@ test("bad arguments are rejected before anything is stored", async (t) => {
   }
   assert.deepEqual(await bus.tasks.list(), []);
   await assert.rejects((await start(t, [])).bus.tasks.submit("a"), /--streams-directory/);
-});
-
-test("a missing permission is an error, and ends a worker before it uses up attempts", async (t) => {
-  const access = writeConfig(`authorization { users: [
-    { user: all, password: p, permissions: { subscribe: { deny: "_INBOX.>" } } }
-    { user: mute, password: p, permissions: { publish: { deny: "$TASK.state.>" } } }
-    { user: deaf, password: p, permissions: { subscribe: "_INBOX.>" } }
-  ] }`);
-  const server = await Server.start(t, [
-    "--streams-directory=data",
-    "--registry=no",
-    `--access-file=${access}`,
-  ]);
-  const denied = { name: "PermissionViolationError" };
-  await assert.rejects((await server.connect({ user: "all", pass: "p" })).bus.tasks.submit("a"), denied);
-  const { bus } = await server.connect({ user: "all", pass: "p", inboxPrefix: "mine" });
-  const deaf = await server.connect({ user: "deaf", pass: "p" });
-  const mute = await server.connect({ user: "mute", pass: "p" });
-  await assert.rejects(
-    deaf.bus.tasks.work("a", () => ""),
-    denied,
-  );
-  await assert.rejects(deaf.bus.deadLetters().ready, denied);
-  const worker = await mute.bus.tasks.work("a", () => "");
-  const task = await bus.tasks.submit("a");
-  await assert.rejects(worker.wait(), denied);
-  await assert.rejects((await deaf.bus.tasks.get(task.id)).result(), denied);
-  await mute.nc.close();
-  await bus.tasks.work("a", (job) => String(job.attempt));
-  assert.equal((await task.result()).string(), "2");
 });
 
 test("close() with a timeout passes the running job on, and discards its partial result", async (t) => {

@@ -5,7 +5,7 @@ import { API, describe, hasCode, isTransient, isUnavailable, RingboltError } fro
 import { ATTEMPT_TIME, bounded, type Limit, REQUEST_TIMEOUT, RETRY_DELAY, timeLeft, within } from "./time.js";
 
 /** "No responders" usually means that there is no such stream, so it is retried only briefly. */
-const NO_RESPONDERS_MAX = 5;
+export const NO_RESPONDERS_MAX = 5;
 
 /**
  * - `always`: the request is idempotent, and its last answer is the whole truth.
@@ -40,14 +40,36 @@ export async function call<T>(
         unanswered = error;
         attemptTime = Math.min(2 * attemptTime, REQUEST_TIMEOUT);
       } else if (retry === "write" && unanswered) {
-        const text = `one attempt got no answer, and the next failed: ${describe(error)}`;
-        throw new RingboltError("uncertain", text, { cause: error });
+        throw uncertain(error);
       } else {
         throw error;
       }
       if (noResponders > NO_RESPONDERS_MAX || timeLeft(limit) <= RETRY_DELAY) throw unanswered ?? error;
     }
     await connection.sleep(RETRY_DELAY, limit);
+  }
+}
+
+/** The error for a write that was refused after an attempt that may have taken effect. */
+export function uncertain(cause: unknown): RingboltError {
+  const text = `one attempt got no answer, and the next failed: ${describe(cause)}`;
+  return new RingboltError("uncertain", text, { cause });
+}
+
+/** Repeats an action for as long as a retry can help. */
+export async function persist<T>(
+  connection: Connection,
+  what: string,
+  limit: Limit,
+  action: () => Promise<T>,
+): Promise<T> {
+  for (;;) {
+    try {
+      return await action();
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+    }
+    await connection.sleep(RETRY_DELAY, limit, what);
   }
 }
 

@@ -22,6 +22,14 @@ export function checkInteger(name: string, value: number | undefined, least: num
   }
 }
 
+export function checkBackoff(backoff: { min: number; max: number } | undefined): void {
+  if (backoff !== undefined) {
+    checkOptions(backoff, ["min", "max"]);
+    checkInteger("backoff.min", backoff.min || 0, 1, DAY);
+    checkInteger("backoff.max", backoff.max || 0, backoff.min, DAY);
+  }
+}
+
 export function checkText(name: string, value: unknown, form: RegExp, rule: string): void {
   if (typeof value !== "string" || !form.test(value)) {
     throw invalid(`${name} ${JSON.stringify(value)} must be ${rule}`);

@@ -11,10 +11,23 @@ import {
   type Payload,
   type Subscription,
 } from "@nats-io/nats-core";
+import { Alarm } from "./alarm.js";
 import { describe, hasCode, isDenial, RingboltError } from "./errors.js";
 import { header, headersOf, numberHeader } from "./headers.js";
 import { Mutex } from "./mutex.js";
-import { after, ATTEMPT_TIME, bounded, ignore, type Limit, limited, type Settler, within } from "./time.js";
+import {
+  after,
+  ATTEMPT_TIME,
+  bounded,
+  ignore,
+  type Limit,
+  limited,
+  onAbort,
+  type Settler,
+  timedOut,
+  timeLeft,
+  within,
+} from "./time.js";
 
 /** A change of state, or an error that the server sent. */
 export type ConnectionEvent = "connected" | "disconnected" | "closed" | Error;
@@ -33,6 +46,14 @@ export interface Subscriber {
   fail: (error: Error) => void;
 }
 
+/** A request that waits for its reply. */
+interface Pending extends Settler<Msg> {
+  readonly number: number;
+  readonly message: Outgoing;
+  readonly due: number;
+  readonly stopListening: (() => void) | undefined;
+}
+
 /** What the package uses of nats.js beyond its declared interface. */
 interface Internals {
   options?: { inboxPrefix?: string; reconnect?: boolean };
@@ -48,7 +69,10 @@ export class Connection {
   /** Set once the connection has closed for good. It has a cause unless the program closed it. */
   closure: RingboltError | undefined;
   readonly #listeners = new Set<(event: ConnectionEvent) => void>();
-  readonly #requests = new Map<string, Settler<Msg>>();
+  readonly #requests = new Map<number, Pending>();
+  readonly #timeouts = new Alarm<Pending>(this.#requests, ({ number, message }) => {
+    this.#take(number)?.reject(timedOut(`a reply on ${message.subject}`));
+  });
   readonly #subscribing = new Mutex();
   #inbox: string | undefined;
   #requestCount = 0;
@@ -114,21 +138,27 @@ export class Connection {
     this.nc.publish(subject, data, { headers, reply });
   }
 
-  /** Sends a request once. It waits for a server first, because nats.js drops what is sent without one. */
+  /** Sends a request once, and throws if the reply is a status. */
   async request(message: Outgoing, limit: Limit): Promise<Msg> {
-    if (this.epoch === undefined) await this.connected(limit);
-    const send = (settler: Settler<Msg>): (() => void) => {
-      const inbox = `${(this.#inbox ??= this.#openInbox())}.${this.#requestCount++}`;
-      this.publish(message, inbox);
-      this.#requests.set(inbox, settler);
-      return () => this.#requests.delete(inbox);
-    };
-    const reply = await this.wait(`a reply on ${message.subject}`, limit, send, (event, { reject }) => {
-      const failure = requestFailure(message, event);
-      if (failure) reject(failure);
-    });
+    const reply = await this.exchange(message, limit);
     checkStatus(message.subject, reply);
     return reply;
+  }
+
+  /** Sends a request once. It waits for a server first, because nats.js drops what is sent without one. */
+  exchange(message: Outgoing, limit: Limit): Promise<Msg> {
+    if (this.epoch === undefined) return this.connected(limit).then(() => this.exchange(message, limit));
+    return new Promise((resolve, reject) => {
+      const { end: due = Infinity, signal } = limit;
+      signal?.throwIfAborted();
+      if (timeLeft(limit) <= 0) throw timedOut(`a reply on ${message.subject}`);
+      const number = this.#requestCount++;
+      this.#inbox ??= this.#openInbox();
+      this.publish(message, `${this.#inbox}.${number}`);
+      const stopListening = signal && onAbort(signal, () => this.#take(number)?.reject(signal.reason));
+      this.#requests.set(number, { number, message, due, stopListening, resolve, reject });
+      this.#timeouts.expect(due);
+    });
   }
 
   subscribe({ subject, queue, receive, fail }: Subscriber): Subscription {
@@ -215,14 +245,21 @@ export class Connection {
     );
   }
 
+  #take(number: number): Pending | undefined {
+    const request = this.#requests.get(number);
+    this.#requests.delete(number);
+    request?.stopListening?.();
+    return request;
+  }
+
   #openInbox(): string {
     const inbox = this.newInbox();
     this.subscribe({
       subject: `${inbox}.*`,
-      receive: (reply) => this.#requests.get(reply.subject)?.resolve(reply),
+      receive: (reply) => this.#take(Number(reply.subject.slice(inbox.length + 1)))?.resolve(reply),
       fail: (error) => {
         this.#inbox = undefined;
-        for (const request of this.#requests.values()) request.reject(error);
+        for (const number of this.#requests.keys()) this.#take(number)?.reject(error);
       },
     });
     return inbox;
@@ -255,6 +292,11 @@ export class Connection {
   }
 
   #emit(event: ConnectionEvent): void {
+    for (const { number, message } of this.#requests.values()) {
+      const failure = this.closure ?? requestFailure(message, event);
+      if (failure) this.#take(number)?.reject(failure);
+    }
+    if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }
 }

@@ -18,8 +18,8 @@ export type ErrorCode =
   | "failed"
   | "canceled";
 
-/** Why a message became a dead letter. */
-export type FailureReason = "exhausted" | "expired" | "rejected" | "poison" | "unroutable";
+/** Why a message became a dead letter, or a task failed. */
+export type FailureReason = "exhausted" | "expired" | "rejected" | "poison" | "unroutable" | "lost";
 
 /** Receives the errors that no call can throw, such as a handler's exception. */
 export type Reporter = (context: string, cause: unknown) => void;
@@ -52,6 +52,8 @@ export class TaskFailedError extends RingboltError {
     readonly reason: FailureReason,
     /** What the last worker reported. */
     readonly error: string | undefined,
+    /** The id of the task, whose status has the error of each attempt. */
+    readonly id?: string,
   ) {
     super("failed", `the task failed (${reason})${error ? `: ${error}` : ""}`);
   }
@@ -68,6 +70,29 @@ export class TaskCanceledError extends RingboltError {
 /** Thrown by a handler to fail its job without further attempts. */
 export class Reject extends Error {
   override name = "Reject";
+}
+
+const RETRY_DELAY_MAX = 365 * 86_400_000;
+
+/** Thrown by a handler to fail its attempt, and to name the time until the next in place of the backoff. */
+export class Retry extends Error {
+  override name = "Retry";
+  /** In milliseconds. */
+  readonly delay: number;
+
+  constructor(message: string, options: { delay: number; cause?: unknown }) {
+    super(message, options);
+    this.delay = options.delay;
+    if (!(typeof this.delay === "number" && this.delay >= 0 && this.delay <= RETRY_DELAY_MAX)) {
+      const text = `the delay of Retry must be from 0 to ${RETRY_DELAY_MAX} ms, not ${this.delay}`;
+      throw new RingboltError("invalid", text, { cause: this });
+    }
+  }
+}
+
+/** A handler's way to end an attempt, as opposed to an accident. */
+export function isDeliberate(error: unknown): error is Reject | Retry {
+  return error instanceof Reject || error instanceof Retry;
 }
 
 /** Error codes of the JetStream API. */
@@ -120,7 +145,7 @@ export function describe(error: unknown): string {
   const hasText: boolean = error instanceof Error || typeof error !== "object";
   let text: string;
   try {
-    if (error instanceof Reject || error instanceof RingboltError) text = error.message;
+    if (isDeliberate(error) || error instanceof RingboltError) text = error.message;
     else text = hasText ? String(error) : JSON.stringify(error);
     return text
       .trim()
@@ -129,4 +154,32 @@ export function describe(error: unknown): string {
   } catch {
     return "an exception that has no text";
   }
+}
+
+const CAUSES_MAX = 8;
+const MESSAGE_CHARACTERS_MAX = 1000;
+
+/** The stacks of an exception and its causes. Long messages are cut, so that the frames and causes fit. */
+export function describeFully(error: unknown): string {
+  // The loop also visits what is added during it, and nothing twice.
+  const chain = new Set([error]);
+  const parts: string[] = [];
+  for (const link of chain) {
+    if (parts.length > CAUSES_MAX) break;
+    try {
+      if (link instanceof Error && link.cause !== undefined) chain.add(link.cause);
+      if (link instanceof AggregateError) link.errors.forEach((inner) => chain.add(inner));
+      parts.push(link instanceof Error ? stackOf(link) : describe(link));
+    } catch {
+      parts.push(describe(link));
+    }
+  }
+  return parts.join("\nCaused by: ");
+}
+
+function stackOf(error: Error): string {
+  const { stack = "", message } = error;
+  // V8 puts the name and the message before the frames, and other engines do not.
+  const frames = stack.replace(`: ${message}`, "").replace(/^\w*(\n|$)/, "");
+  return `${String(error).slice(0, MESSAGE_CHARACTERS_MAX)}\n${frames}`.trimEnd();
 }

@@ -54,6 +54,12 @@ export function toDate(deadline: Deadline): Date {
   throw invalid(`a deadline must be a valid Date or milliseconds from now, not ${String(deadline)}`);
 }
 
+/** In milliseconds. */
+export function timeUntil(deadline: Deadline): number {
+  const date = toDate(deadline);
+  return typeof deadline === "number" ? deadline : date.getTime() - Date.now();
+}
+
 /** nats.js parses headers on first use, and throws if a name is not ASCII. */
 export function headersOf(message: WithHeaders | undefined): MsgHdrs | undefined {
   try {
@@ -84,12 +90,19 @@ export function numberHeader(message: WithHeaders | undefined, name: string): nu
 }
 
 export function timeHeader(message: WithHeaders | undefined, name: string): Date | undefined {
-  const time = Date.parse(header(message, name) ?? "");
+  return parseTime(header(message, name));
+}
+
+export function parseTime(text = ""): Date | undefined {
+  const time = Date.parse(text);
   return Number.isNaN(time) ? undefined : new Date(time);
 }
 
 export function priorityOf(message: WithHeaders): Priority {
-  const value = header(message, "Ringbolt-Priority");
+  return parsePriority(header(message, "Ringbolt-Priority"));
+}
+
+export function parsePriority(value: string | undefined): Priority {
   return PRIORITIES.find((priority) => priority === value) ?? "normal";
 }
 

@@ -42,6 +42,11 @@ export class Mailbox {
     this.#wake?.();
   }
 
+  /** Makes a pending `next` return. */
+  interrupt(): void {
+    this.#wake?.();
+  }
+
   clear(): void {
     this.#messages.length = 0;
     this.#bytes = 0;

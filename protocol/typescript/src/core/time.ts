@@ -48,7 +48,7 @@ export function within(time: number, { end = Infinity, signal }: Limit = {}): Li
 }
 
 export function timeLeft({ end = Infinity }: Limit): number {
-  return end - performance.now();
+  return end === Infinity ? end : end - performance.now();
 }
 
 /** Starts a timer of any length, and returns the function that cancels it. */
@@ -79,6 +79,10 @@ export function onAbort(signal: AbortSignal, action: () => void): () => void {
   };
 }
 
+export function timedOut(what: string): RingboltError {
+  return new RingboltError("timeout", `timed out waiting for ${what}`);
+}
+
 export interface Settler<T> {
   resolve: (value: T) => void;
   reject: (reason: unknown) => void;
@@ -95,10 +99,9 @@ export function limited<T>(
 ): Promise<T> {
   return new Promise<T>((resolve, fail) => {
     const { signal } = limit;
-    const timedOut = (): Error => new RingboltError("timeout", `timed out waiting for ${what}`);
     signal?.throwIfAborted();
     const time = timeLeft(limit);
-    if (time <= 0) throw timedOut();
+    if (time <= 0) throw timedOut(what);
     const finish = (): void => {
       cleanUp?.();
       cancelTimer();
@@ -116,7 +119,7 @@ export function limited<T>(
       },
       reject,
     });
-    const cancelTimer = after(time, () => reject(timedOut()));
+    const cancelTimer = after(time, () => reject(timedOut(what)));
     const stopListening = signal && onAbort(signal, () => reject(signal.reason));
   });
 }

@@ -1,6 +1,6 @@
 // Checks the options of an ack group and writes its queue name. The server's own error names no option.
 
-import { checkChoice, checkInteger, checkOptions, checkText, DAY } from "../core/checks.js";
+import { checkBackoff, checkChoice, checkInteger, checkOptions, checkText, DAY } from "../core/checks.js";
 import { invalid } from "../core/errors.js";
 import type { Codec } from "../core/payload.js";
 
@@ -91,11 +91,7 @@ function check(options: QueueOptions): void {
   checkInteger("replicas", options.replicas, 1, 5);
   checkInteger("inflight", options.inflight, 1, COUNT_MAX);
   checkChoice("balance", options.balance, BALANCES);
-  if (backoff !== undefined) {
-    checkOptions(backoff, ["min", "max"]);
-    checkInteger("backoff.min", backoff.min || 0, 1, DAY);
-    checkInteger("backoff.max", backoff.max || 0, backoff.min, DAY);
-  }
+  checkBackoff(backoff);
   if (key !== undefined) checkText("key", key, /^[!-9<-~]+$/, "the name of a header");
   if (key !== undefined && options.balance) {
     throw invalid("key chooses the worker, so it cannot go with balance");

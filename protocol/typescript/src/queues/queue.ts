@@ -21,12 +21,10 @@ import { NANOS_PER_MILLI, type PublishAck, Streams } from "../core/streams.js";
 import { bounded, type Limit, limitOf, type WaitOptions } from "../core/time.js";
 import { type RequestOptions, withDeadline } from "../requests.js";
 import type { AckSubject } from "../workers/acks.js";
-import type { Assignment } from "../workers/delivery.js";
+import { type Assignment, DEFAULT_WAIT } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Worker } from "../workers/member.js";
 import { QueueJob } from "./job.js";
 import { groupName, type QueueOptions } from "./options.js";
-
-const DEFAULT_WAIT = 30_000;
 
 export interface QueueSubmitOptions extends MessageOptions, WaitOptions {
   /** The group drops a repeated id for two minutes, so with one the call retries after a lost reply. */
@@ -126,6 +124,7 @@ export class Queue<T, R = void> {
       key:
         ordered === "subject" ? message.subject : ordered && header(message, ordered.slice("header:".length)),
       label: `a job on ${JSON.stringify(message.subject)}`,
+      wait,
       deadline: deadlineOf(message),
       run: async (delivery) => {
         const result = await handler(new QueueJob(this.#decode(message), message, delivery));
@@ -133,7 +132,7 @@ export class Queue<T, R = void> {
       },
     });
     const group = `${this.#group};${isDurable ? "slots" : "prefetch"}=${concurrency}`;
-    const context = { connection: this.#connection, report: this.#report, wait, isDurable };
+    const context = { connection: this.#connection, report: this.#report, isDurable, hasTasks: false };
     return Member.join({ ...context, subject: this.subject, group, concurrency, assign }, limit);
   }
 

@@ -1,11 +1,12 @@
 // One attempt at a task, as its handler sees it.
 
-import type { Msg, Payload } from "@nats-io/nats-core";
+import type { MsgHdrs, Payload } from "@nats-io/nats-core";
 import type { Connection } from "../core/connection.js";
-import { buildHeaders, deadlineOf, type Priority, priorityOf } from "../core/headers.js";
+import type { HeaderBlock } from "../core/header-block.js";
+import { buildHeaders, parseHeaders, parsePriority, parseTime, type Priority } from "../core/headers.js";
 import { Content, toBytes } from "../core/payload.js";
 import type { Delivery } from "../workers/delivery.js";
-import { Name } from "./names.js";
+import { isReservedHeader, Name } from "./names.js";
 
 /** An attempt at a task, with the task's input as its content. */
 export class Job extends Content {
@@ -19,23 +20,40 @@ export class Job extends Content {
   readonly #connection: Connection;
   readonly #name: Name;
   readonly #delivery: Delivery;
+  readonly #block: HeaderBlock;
+  #headers: MsgHdrs | undefined;
 
-  constructor(connection: Connection, name: Name, message: Msg, delivery: Delivery) {
-    super(message.data);
+  constructor(connection: Connection, name: Name, data: Uint8Array, block: HeaderBlock, delivery: Delivery) {
+    super(data);
     const { key } = delivery.assignment;
     this.id = name.text;
     this.key = key && (Name.fromToken(key)?.text ?? key);
     this.attempt = delivery.attempt;
-    this.priority = priorityOf(message);
-    this.deadline = deadlineOf(message);
+    this.priority = parsePriority(block.get("Ringbolt-Priority"));
+    this.deadline = parseTime(block.get("Ringbolt-Deadline"));
+    this.#block = block;
     this.#connection = connection;
     this.#name = name;
     this.#delivery = delivery;
   }
 
+  /** The headers that the task was submitted with. */
+  get headers(): MsgHdrs {
+    if (!this.#headers) {
+      this.#headers = parseHeaders(this.#block.text);
+      for (const name of this.#headers.keys().filter(isReservedHeader)) this.#headers.delete(name);
+    }
+    return this.#headers;
+  }
+
+  /** How many milliseconds this attempt may run in all, if there is a limit. */
+  get attemptTimeout(): number | undefined {
+    return this.#delivery.assignment.timeout;
+  }
+
   /**
    * Aborts when the outcome no longer counts: the task was canceled, has expired or was finished elsewhere,
-   * the connection is closed, or the job has a key and may have passed to another worker.
+   * the attempt has timed out, the connection is closed, or the job has a key and may be with another worker.
    */
   get signal(): AbortSignal {
     return this.#delivery.signal;

@@ -13,6 +13,22 @@ export const EVENTS = "$TASK.event.>";
 export const QUEUE_STREAMS = "GROUP_task-";
 
 const TOKEN_BYTES_MAX = 200;
+const PLAIN_TOKEN = new RegExp(`^[\\w-]{1,${TOKEN_BYTES_MAX}}$`);
+
+export function percentEncode(text: string): string {
+  const escape = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
+  return encodeURIComponent(text).replace(/[.!~*'()]/g, escape);
+}
+
+export function checkCapability(capability: string): void {
+  const rule = "up to 8 words of ASCII letters, digits, - and _, joined by dots, and have at most 47 bytes";
+  checkText("capability", capability, /^(?=.{1,47}$)[\w-]+(\.[\w-]+){0,7}$/, rule);
+}
+
+/** Such headers belong to the protocol, and do not pass from a caller to a handler. */
+export function isReservedHeader(name: string): boolean {
+  return /^(task|nats|ringbolt)-/i.test(name);
+}
 
 /** An id or a key, with its percent-encoded form for subjects and headers. */
 export class Name {
@@ -22,14 +38,17 @@ export class Name {
     kind: "id" | "key",
     readonly text: string,
   ) {
+    if (typeof text === "string" && PLAIN_TOKEN.test(text)) {
+      this.token = text;
+      return;
+    }
     checkText(
       `task ${kind}`,
       text,
       /^[^\p{Cc}\p{Cs}]+$/u,
       "text that is not empty and has no control character",
     );
-    const escape = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
-    this.token = encodeURIComponent(text).replace(/[.!~*'()]/g, escape);
+    this.token = percentEncode(text);
     if (this.token.length > TOKEN_BYTES_MAX) {
       throw invalid(
         `a task ${kind} has at most ${TOKEN_BYTES_MAX} bytes, where each byte other than an ASCII letter, ` +
@@ -41,11 +60,16 @@ export class Name {
   /** Undefined unless the constructor would make this token. */
   static fromToken(token = ""): Name | undefined {
     try {
-      const name = new Name("id", decodeURIComponent(token));
+      const name = new Name("id", token.includes("%") ? decodeURIComponent(token) : token);
       return name.token === token ? name : undefined;
     } catch {
       return undefined;
     }
+  }
+
+  /** Names the task in error messages. */
+  get label(): string {
+    return `task ${JSON.stringify(this.text)}`;
   }
 
   /** Runs are numbered from 1 without gaps, so that they can be found without a search of the stream. */
@@ -62,17 +86,12 @@ export class Name {
 export class TaskQueue {
   readonly subject: string;
   readonly stream: string;
-  readonly #group: string;
+  readonly group: string;
 
   constructor(readonly capability: string) {
-    const rule = "up to 8 words of ASCII letters, digits, - and _, joined by dots, and have at most 47 bytes";
-    checkText("capability", capability, /^(?=.{1,47}$)[\w-]+(\.[\w-]+){0,7}$/, rule);
-    this.#group = `task-${capability.replaceAll(".", "~")}`;
+    checkCapability(capability);
+    this.group = `task-${capability.replaceAll(".", "~")}`;
     this.subject = `$TASK.job.${capability}`;
-    this.stream = `GROUP_${this.#group}`;
-  }
-
-  name(replicas: number): string {
-    return `${this.#group};ack;durable;ordered=header:Task-Key;prefetch=1;replicas=${replicas}`;
+    this.stream = `GROUP_${this.group}`;
   }
 }

@@ -3,7 +3,7 @@
 import { Keeper } from "../agents/keeper.js";
 import type { Registration } from "../agents/types.js";
 import type { Connection } from "../core/connection.js";
-import { hasCode, type Reporter } from "../core/errors.js";
+import { hasCode, isDenial, type Reporter } from "../core/errors.js";
 import type { Limit } from "../core/time.js";
 
 /** The shortest time between two reports of the load. */
@@ -16,7 +16,7 @@ export class Presence {
   #hasLeft = false;
   #pause: ReturnType<typeof setTimeout> | undefined;
 
-  /** Undefined if the server has no registry. The worker does not subscribe to calls, so it gets none. */
+  /** Undefined without a registry, or the permission to use it. The worker does not subscribe to calls. */
   static async register(
     connection: Connection,
     report: Reporter,
@@ -26,7 +26,7 @@ export class Presence {
     try {
       return new Presence(await Keeper.register(connection, report, registration, limit));
     } catch (error) {
-      if (hasCode(error, "no_responders")) return undefined;
+      if (hasCode(error, "no_responders") || isDenial(error)) return undefined;
       throw error;
     }
   }

@@ -1,18 +1,14 @@
-// Creates and configures the stream of records and the queues.
+// Creates and configures the stream of records.
 
 import { checkInteger, DAY } from "../core/checks.js";
 import type { Connection } from "../core/connection.js";
 import { API, hasApiCode, RingboltError } from "../core/errors.js";
-import { DURATION_MAX } from "../core/headers.js";
-import { Mutex } from "../core/mutex.js";
 import { NANOS_PER_MILLI, type StreamConfig, type StreamInfo, Streams } from "../core/streams.js";
 import type { Limit } from "../core/time.js";
-import { EVENTS, QUEUE_STREAMS, RECORDS, STREAM, type TaskQueue } from "./names.js";
+import { EVENTS, QUEUE_STREAMS, RECORDS, STREAM } from "./names.js";
 
 const MAX_AGE = 14 * DAY;
 const CLUSTER_REPLICAS = 3;
-/** How long a handle relies on what it has learned about the streams. */
-const CACHE_TIME = 10_000;
 
 /** The settings that all tasks of an account share. */
 export interface TaskStorage {
@@ -30,21 +26,25 @@ export interface QueueLimits {
    * does not limit how long a job runs.
    */
   wait?: number | undefined;
+  /**
+   * Sets, for the whole queue, the delay after a failed attempt, which doubles from `min` to `max`. In a new
+   * queue the delays are 1, 5, 25 and 125 seconds.
+   */
+  backoff?: { min: number; max: number } | undefined;
+  /** Sets, for the whole queue, how long an attempt may run. A new queue has no limit, and 0 removes it. */
+  attemptTimeout?: number | undefined;
 }
 
-interface Settings {
-  replicas: number;
-  /** The latest deadline. Were a job to outlast its final record, the task could end a second time. */
-  lifetime: number;
-  expiry: number;
+export function needsStreams(): RingboltError {
+  return new RingboltError("unsupported", "tasks need streams: start the server with --streams-directory");
+}
+
+export function tooFewNodes(error: RingboltError): RingboltError {
+  return new RingboltError("api", `${error.message}; tasks.setup({ replicas }) chooses fewer`, error);
 }
 
 export class Storage {
   readonly #streams: Streams;
-  readonly #declared = new Set<string>();
-  /** Concurrent submissions share one lookup. */
-  readonly #mutex = new Mutex();
-  #settings: Settings | undefined;
 
   constructor(readonly connection: Connection) {
     this.#streams = new Streams(connection);
@@ -53,16 +53,14 @@ export class Storage {
   /** Throws if the server has none. */
   get streams(): Streams {
     const { info } = this.connection.nc;
-    if (info && "ringbolt" in info && !info.jetstream) {
-      throw new RingboltError("unsupported", "tasks need streams: start the server with --streams-directory");
-    }
+    if (info && "ringbolt" in info && !info.jetstream) throw needsStreams();
     return this.#streams;
   }
 
   async setup(wanted: Partial<TaskStorage>, limit: Limit): Promise<TaskStorage> {
     checkInteger("replicas", wanted.replicas, 1, 5);
     checkInteger("maxAge", wanted.maxAge, 10_000, 292 * 365 * DAY);
-    const found = await this.#findOrCreate(wanted, limit);
+    const found = await this.findOrCreate(wanted, limit);
     const num_replicas = wanted.replicas ?? found.num_replicas;
     const max_age = wanted.maxAge === undefined ? found.max_age : wanted.maxAge * NANOS_PER_MILLI;
     // The queues go first, because a queue with too few replicas refuses new members.
@@ -75,78 +73,10 @@ export class Storage {
       const duplicate_window = Math.min(found.duplicate_window ?? 0, max_age);
       await this.streams.update({ ...found, num_replicas, max_age, duplicate_window }, limit);
     }
-    this.forget();
     return { replicas: num_replicas, maxAge: max_age / NANOS_PER_MILLI };
   }
 
-  /** Makes sure that the stream of records exists. */
-  async settings(limit: Limit): Promise<Settings> {
-    return this.#cached() ?? this.#mutex.run(limit, async () => this.#cached() ?? this.#load(limit));
-  }
-
-  /** Makes sure that a queue exists, without becoming one of its workers. */
-  async declare(queue: TaskQueue, replicas: number, limit: Limit): Promise<void> {
-    if (this.#declared.has(queue.capability)) return;
-    await this.#mutex.run(limit, async () => {
-      if (this.#declared.has(queue.capability)) return;
-      await this.connection.declare(queue.subject, queue.name(replicas), limit);
-      this.#declared.add(queue.capability);
-    });
-  }
-
-  /**
-   * Creates a queue or changes its limits. Returns its wait, and the queue name that describes it, which a
-   * member repeats so that the server has no difference to report.
-   */
-  async configure(
-    queue: TaskQueue,
-    wanted: QueueLimits,
-    limit: Limit,
-  ): Promise<{ wait: number; group: string }> {
-    this.forget();
-    const { replicas } = await this.settings(limit);
-    await this.declare(queue, replicas, limit);
-    const found = await this.streams.members(queue.stream, limit);
-    const ack_wait = wanted.wait === undefined ? found.ack_wait : wanted.wait * NANOS_PER_MILLI;
-    const max_deliver = wanted.attempts ?? found.max_deliver;
-    if (ack_wait !== found.ack_wait || max_deliver !== found.max_deliver) {
-      const body = {
-        stream_name: queue.stream,
-        config: { ...found, ack_wait, max_deliver },
-        action: "update",
-      };
-      await this.streams.ask(`CONSUMER.CREATE.${queue.stream}.members`, body, limit);
-    }
-    const pending = (await this.streams.info(queue.stream, limit)).config.max_msgs ?? 0;
-    const wait = Math.floor(ack_wait / NANOS_PER_MILLI);
-    let group = queue.name(replicas);
-    // The JetStream API accepts values that no group option can express.
-    if (wait >= 1 && wait <= DAY) group += `;wait=${wait}ms`;
-    if (max_deliver >= 1 && max_deliver <= 65_535) group += `;max=${max_deliver}`;
-    if (pending >= 1 && pending <= 1 << 20) group += `;pending=${pending}`;
-    return { wait, group };
-  }
-
-  forget(): void {
-    this.#settings = undefined;
-    this.#declared.clear();
-  }
-
-  #cached(): Settings | undefined {
-    return this.#settings && performance.now() < this.#settings.expiry ? this.#settings : undefined;
-  }
-
-  async #load(limit: Limit): Promise<Settings> {
-    const config = await this.#findOrCreate({}, limit);
-    this.#settings = {
-      replicas: Math.max(config.num_replicas, 1),
-      lifetime: Math.min(config.max_age / NANOS_PER_MILLI / 2 || Infinity, DURATION_MAX),
-      expiry: performance.now() + CACHE_TIME,
-    };
-    return this.#settings;
-  }
-
-  async #findOrCreate(wanted: Partial<TaskStorage>, limit: Limit): Promise<StreamConfig> {
+  async findOrCreate(wanted: Partial<TaskStorage>, limit: Limit): Promise<StreamConfig> {
     const { config } = (await this.streams.find(STREAM, limit)) ?? (await this.#create(wanted, limit));
     if (
       config.max_msgs_per_subject !== 1 ||
@@ -179,7 +109,7 @@ export class Storage {
         return this.#create({ ...wanted, replicas: 1 }, limit);
       }
       if (!hasApiCode(error, API.noPeers)) throw error;
-      throw new RingboltError("api", `${error.message}; tasks.setup({ replicas }) chooses fewer`, error);
+      throw tooFewNodes(error);
     }
   }
 }

@@ -1,15 +1,21 @@
-// Submits a task. The job is stored before the record, so a task that has a record always has a job.
+// The checked arguments of a submission, and their headers.
 
-import { nuid, type Payload } from "@nats-io/nats-core";
-import { call } from "../core/api.js";
-import { checkChoice } from "../core/checks.js";
-import { API, hasApiCode, hasCode, invalid, RingboltError } from "../core/errors.js";
-import { buildHeaders, type Deadline, header, PRIORITIES, type Priority, toDate } from "../core/headers.js";
+import { type MsgHdrs, nuid, type Payload } from "@nats-io/nats-core";
+import { checkChoice, checkInteger } from "../core/checks.js";
+import { invalid } from "../core/errors.js";
+import { OutgoingHeaders } from "../core/header-block.js";
+import {
+  buildHeaders,
+  type Deadline,
+  DURATION_MAX,
+  PRIORITIES,
+  type Priority,
+  timeUntil,
+} from "../core/headers.js";
 import { toBytes } from "../core/payload.js";
-import type { PublishAck, StoredMessage } from "../core/streams.js";
 import { type Limit, limitOf, type WaitOptions } from "../core/time.js";
-import { Name, STREAM, TaskQueue } from "./names.js";
-import type { Records } from "./records.js";
+import { checkCapability, isReservedHeader, Name } from "./names.js";
+import type { TaskState } from "./status.js";
 
 export interface SubmitOptions extends WaitOptions {
   /** Submitting an id again returns the same task, which makes a retry safe. The default is random. */
@@ -19,114 +25,68 @@ export interface SubmitOptions extends WaitOptions {
   priority?: Priority | undefined;
   /** The task fails unless it ends by then. The default and the limit are half of the storage's `maxAge`. */
   deadline?: Deadline | undefined;
+  /** An attempt fails if it runs for longer. The default is the queue's. */
+  attemptTimeout?: number | undefined;
+  /** Passed to the handler, such as `traceparent`. */
+  headers?: MsgHdrs | Record<string, string> | undefined;
+}
+
+const OPTIONS = ["id", "key", "priority", "deadline", "attemptTimeout", "headers"] as const;
+
+export interface Receipt {
+  existed: boolean;
+  state: TaskState;
 }
 
 export class Submission {
   readonly id: Name;
-  readonly #records: Records;
-  readonly #key: Name | undefined;
-  readonly #queue: TaskQueue;
-  readonly #data: Uint8Array;
-  readonly #options: SubmitOptions;
-  readonly #limit: Limit;
+  readonly hasRandomId: boolean;
+  readonly key: Name | undefined;
+  readonly data: Uint8Array;
+  readonly priority: Priority | undefined;
+  readonly deadline: Deadline | undefined;
+  readonly attemptTimeout: number | undefined;
+  readonly headers: MsgHdrs | undefined;
+  readonly limit: Limit;
+  /** The server may have a task with this id. */
+  mayExist: boolean;
 
-  constructor(records: Records, capability: string, data: Payload, options: SubmitOptions) {
-    this.#limit = limitOf(options, ["id", "key", "priority", "deadline"]);
+  constructor(
+    readonly capability: string,
+    data: Payload,
+    options: SubmitOptions,
+  ) {
+    this.limit = limitOf(options, OPTIONS);
+    checkCapability(capability);
     checkChoice("priority", options.priority, PRIORITIES);
+    checkInteger("attemptTimeout", options.attemptTimeout, 1, DURATION_MAX);
     this.id = new Name("id", options.id ?? nuid.next());
-    this.#records = records;
-    this.#key = options.key === undefined ? undefined : new Name("key", options.key);
-    this.#queue = new TaskQueue(capability);
-    this.#data = toBytes(data);
-    this.#options = { ...options };
+    this.hasRandomId = options.id === undefined;
+    this.mayExist = !this.hasRandomId;
+    this.key = options.key === undefined ? undefined : new Name("key", options.key);
+    this.data = toBytes(data);
+    this.priority = options.priority;
+    this.deadline = options.deadline;
+    this.attemptTimeout = options.attemptTimeout;
+    this.headers = options.headers && buildHeaders({}, { headers: options.headers });
+    const reserved = this.headers?.keys().find(isReservedHeader);
+    if (reserved) throw invalid(`header ${reserved} of a task must not start with Task-, Nats- or Ringbolt-`);
   }
 
-  async send(): Promise<void> {
-    try {
-      await this.#store();
-    } catch (error) {
-      if (!hasCode(error, "no_responders")) throw error;
-      // A stream has been deleted since this handle saw it.
-      this.#records.storage.forget();
-      await this.#store();
-    }
+  get isLate(): boolean {
+    return this.deadline !== undefined && timeUntil(this.deadline) <= 0;
   }
 
-  async #store(): Promise<void> {
-    const { storage } = this.#records;
-    const { replicas, lifetime } = await storage.settings(this.#limit);
-    // This comes first, because the deadline of a repeated submission may have passed.
-    if (this.#options.id !== undefined && (await this.#exists())) return;
-    const deadline = formatDeadline(this.#options.deadline ?? lifetime, lifetime);
-    await storage.declare(this.#queue, replicas, this.#limit);
-    if (this.#options.id !== undefined) await this.#claim();
-    let ack = await this.#storeJob(this.id.token, deadline);
-    // A job leaves its queue only after the final record is stored, so the order of checks matters.
-    while (ack.duplicate && !(await storage.streams.get(this.#queue.stream, { seq: ack.seq }, this.#limit))) {
-      if (await this.#exists()) return;
-      // The queue remembers the id of a task whose records are gone.
-      ack = await this.#storeJob(`${this.id.token}.${ack.seq}`, deadline);
-    }
-    const fields = { "Task-Capability": this.#queue.capability, "Task-Deadline": deadline };
-    if (!(await this.#records.write(this.id.record("submitted"), fields, this.#limit))) await this.#exists();
+  /** Returns the headers of a request that is about to be sent. */
+  prepare(): OutgoingHeaders {
+    const headers = new OutgoingHeaders()
+      .put("Task-Id", this.id.token)
+      .put("Task-Key", this.key?.token)
+      .put("Ringbolt-Priority", this.priority)
+      .putDuration("Task-Deadline", this.deadline && Math.max(timeUntil(this.deadline), 1))
+      .putDuration("Task-Timeout", this.attemptTimeout);
+    for (const [name, values] of this.headers ?? []) headers.headers.set(name, values);
+    this.mayExist = true;
+    return headers;
   }
-
-  /** Throws if the id belongs to a task of another capability. */
-  async #exists(): Promise<boolean> {
-    const record = await this.#records.read(this.id.record("submitted"), this.#limit);
-    if (!record) return (await this.#records.read(this.id.record("final"), this.#limit)) !== undefined;
-    this.#checkCapability(record);
-    return true;
-  }
-
-  /** Each queue drops only its own duplicates, so concurrent submitters first agree on the capability. */
-  async #claim(): Promise<void> {
-    const subject = this.id.record("claimed");
-    if (await this.#records.write(subject, { "Task-Capability": this.#queue.capability }, this.#limit)) {
-      return;
-    }
-    this.#checkCapability(await this.#records.read(subject, this.#limit));
-  }
-
-  #checkCapability(record: StoredMessage | undefined): void {
-    const other = header(record, "Task-Capability");
-    if (other !== undefined && other !== this.#queue.capability) {
-      const text = `task ${JSON.stringify(this.id.text)} exists with the capability ${JSON.stringify(other)}`;
-      throw new RingboltError("api", text, { status: 409 });
-    }
-  }
-
-  async #storeJob(messageId: string, deadline: string): Promise<PublishAck> {
-    const { subject, capability } = this.#queue;
-    const fields = {
-      "Task-Id": this.id.token,
-      "Task-Key": this.#key?.token,
-      "Nats-Msg-Id": messageId,
-      "Ringbolt-Result": this.id.record("final"),
-      "Ringbolt-Deadline": deadline,
-    };
-    const job = {
-      subject,
-      data: this.#data,
-      headers: buildHeaders(fields, { priority: this.#options.priority }),
-    };
-    try {
-      return await call(this.#records.storage.connection, job, "write", this.#limit);
-    } catch (error) {
-      if (!hasApiCode(error, API.storeFailed)) throw error;
-      throw new RingboltError("api", `the queue of ${capability} refused the task: ${error.message}`, error);
-    }
-  }
-}
-
-function formatDeadline(deadline: Deadline, lifetime: number): string {
-  const date = toDate(deadline);
-  const time = typeof deadline === "number" ? deadline : date.getTime() - Date.now();
-  if (time <= 0 || time > lifetime) {
-    throw invalid(
-      `a task's deadline must be above 0 and at most ${lifetime} ms away, half of the max_age of ` +
-        `stream ${STREAM}, not ${time} ms`,
-    );
-  }
-  return date.toISOString();
 }

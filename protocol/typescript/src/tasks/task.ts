@@ -1,17 +1,18 @@
-// A handle to one task: its status, result, progress and cancellation.
-//
-// Events only say when to read the records, and a watcher also reads them at intervals, so a lost event costs
-// time but nothing else.
+// A handle to one task: its status, result, progress, cancellation and retry.
 
 import type { Msg } from "@nats-io/nats-core";
-import { isTransient, RingboltError, TaskCanceledError, TaskFailedError } from "../core/errors.js";
+import { persist } from "../core/api.js";
+import { checkInteger } from "../core/checks.js";
 import { type Feed, openFeed } from "../core/feed.js";
 import { numberHeader } from "../core/headers.js";
 import { Mailbox } from "../core/mailbox.js";
 import { Content } from "../core/payload.js";
-import { type Limit, limitOf, RETRY_DELAY, timeLeft, type WaitOptions } from "../core/time.js";
-import type { Name } from "./names.js";
-import { POLL_INTERVAL, type Records, statusOf, type TaskState, type TaskStatus } from "./records.js";
+import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
+import { type Operations, type Restart, resultOf, type RetryStatus, type Target } from "./operations.js";
+import type { TaskState, TaskStatus } from "./status.js";
+import type { Receipt } from "./submission.js";
+
+export interface RetryOptions extends Restart, WaitOptions {}
 
 /** A change of a task's state or attempt, or a report from its worker. */
 export interface TaskUpdate {
@@ -24,23 +25,26 @@ export interface TaskUpdate {
 /** A stored task. It reaches exactly one final state, but may run more than once. */
 export class Task {
   readonly id: string;
-  readonly #records: Records;
-  readonly #name: Name;
+  /** The id had a task before. That may be this call's own, if it had to repeat its request. */
+  readonly existed: boolean;
+  /** The state when `submit` or `get` returned this handle. `status()` has the current one. */
+  readonly state: TaskState;
+  readonly #operations: Operations;
+  /** Reads name a capability only if the caller did, so they need the same kind of permission. */
+  readonly #target: Target;
+  readonly #capability: string | undefined;
 
-  static async find(records: Records, name: Name, limit: Limit): Promise<Task> {
-    const task = new Task(records, name);
-    await task.#checkExists(limit);
-    return task;
-  }
-
-  constructor(records: Records, name: Name) {
-    this.id = name.text;
-    this.#records = records;
-    this.#name = name;
+  constructor(operations: Operations, target: Target, receipt: Receipt, capability = target.capability) {
+    this.id = target.id.text;
+    this.existed = receipt.existed;
+    this.state = receipt.state;
+    this.#operations = operations;
+    this.#target = target;
+    this.#capability = capability;
   }
 
   async status(options: WaitOptions = {}): Promise<TaskStatus> {
-    return this.#status(limitOf(options));
+    return this.#operations.status(this.#target, limitOf(options));
   }
 
   /**
@@ -48,23 +52,7 @@ export class Task {
    * `TaskFailedError` or `TaskCanceledError` if there is no result. Ending the wait does not cancel the task.
    */
   async result(options: WaitOptions = {}): Promise<Content> {
-    const limit = limitOf(options);
-    const events = new Mailbox(this.#records.storage.connection, this.#name.event("final")).open();
-    try {
-      const { result, reason, error } = await this.#persist(limit, async () => {
-        let isQuiet = false;
-        for (;;) {
-          const end = await this.#records.read(this.#name.record("final"), limit);
-          if (end) return statusOf(this.#name, { end });
-          if (isQuiet) await this.#checkExists(limit);
-          isQuiet = !(await events.next(limit, POLL_INTERVAL));
-        }
-      });
-      if (result) return result;
-      throw reason ? new TaskFailedError(reason, error) : new TaskCanceledError();
-    } finally {
-      events.close();
-    }
+    return resultOf(this.#target.id, await this.#operations.wait(this.#target, limitOf(options)));
   }
 
   /**
@@ -72,7 +60,7 @@ export class Task {
    * stored, so earlier ones are missed, and a loop that falls far behind misses the oldest.
    */
   progress(options: WaitOptions = {}): Feed<TaskUpdate> {
-    const events = new Mailbox(this.#records.storage.connection, this.#name.event(">"));
+    const events = new Mailbox(this.#operations.connection, this.#target.id.event(">"));
     return openFeed(events, limitOf(options), {
       open: (limit) => this.#persist(limit, () => events.openConfirmed(limit)),
       read: (limit) => this.#follow(events, limit),
@@ -81,57 +69,71 @@ export class Task {
 
   /** Cancels the task unless it has ended, and returns its final status. Its worker is told to stop. */
   async cancel(options: WaitOptions = {}): Promise<TaskStatus> {
-    const limit = limitOf(options);
-    const status = await this.#status(limit);
-    if (status.finished) return status;
-    await this.#records.write(this.#name.record("final"), { "Task-Canceled": "true" }, limit);
-    return this.#status(limit);
+    return this.#operations.cancel({ id: this.#target.id, capability: this.#capability }, limitOf(options));
   }
 
+  /**
+   * Starts a failed or canceled task again, with its input and all its attempts. An unfinished task stays as
+   * it is, and a completed one is an error with status 412.
+   */
+  async retry(options: RetryOptions = {}): Promise<RetryStatus> {
+    const limit = limitOf(options, ["generation", "deadline"]);
+    checkInteger("generation", options.generation, 1, Number.MAX_SAFE_INTEGER);
+    return this.#operations.retry({ id: this.#target.id, capability: this.#capability }, options, limit);
+  }
+
+  /** Events say when to read the status. They can be lost, so a request also waits for the end. */
   async *#follow(events: Mailbox, limit: Limit): AsyncGenerator<TaskUpdate> {
-    let seen: TaskUpdate | undefined;
+    let end: Watch | undefined;
+    let seen = { generation: 0, attempt: 0 };
     for (;;) {
-      const { state, attempt, finished } = await this.#persist(limit, () => this.#status(limit));
-      if (finished) {
+      const status = await this.#persist(limit, () => this.#operations.status(this.#target, limit));
+      const { state, generation, attempt } = status;
+      if (status.finished) {
         for (let event = events.take(); event; event = events.take()) {
           if (isReport(event)) yield toUpdate(event);
         }
         yield { state, attempt };
         return;
       }
-      if (seen?.state !== state || seen.attempt !== attempt) yield { state, attempt };
-      seen = { state, attempt };
-      // Reports do not put off the next reading, since a canceled handler may go on sending them.
-      const poll = { end: performance.now() + POLL_INTERVAL };
-      while (timeLeft(poll) > 0) {
-        const event = await events.next(limit, timeLeft(poll));
+      if (generation !== seen.generation || attempt > seen.attempt) {
+        seen = { generation, attempt };
+        yield { state, attempt };
+      }
+      end ??= this.#watchEnd(events, limit);
+      while (!end.isOver) {
+        const event = await events.next(limit);
         if (!event || !isReport(event)) break;
-        yield toUpdate(event);
+        const update = toUpdate(event);
+        // A report can overtake the record of its attempt.
+        if (update.attempt > seen.attempt) yield { state: "working", attempt: update.attempt };
+        seen.attempt = Math.max(seen.attempt, update.attempt);
+        yield update;
+      }
+      if (end.isOver) {
+        await end.outcome;
+        end = undefined;
       }
     }
   }
 
-  async #status(limit: Limit): Promise<TaskStatus> {
-    const status = await this.#records.status(this.#name, limit);
-    if (status) return status;
-    throw new RingboltError("not_found", `there is no task ${JSON.stringify(this.id)}`, { status: 404 });
+  #watchEnd(events: Mailbox, limit: Limit): Watch {
+    const watch = { isOver: false, outcome: this.#operations.wait(this.#target, limit) };
+    void watch.outcome.catch(ignore).then(() => {
+      watch.isOver = true;
+      events.interrupt();
+    });
+    return watch;
   }
 
-  async #checkExists(limit: Limit): Promise<void> {
-    if (!(await this.#records.read(this.#name.record("submitted"), limit))) await this.#status(limit);
+  #persist<T>(limit: Limit, action: () => Promise<T>): Promise<T> {
+    return persist(this.#operations.connection, this.#target.id.label, limit, action);
   }
+}
 
-  /** Repeats an action for as long as a retry can help. */
-  async #persist<T>(limit: Limit, action: () => Promise<T>): Promise<T> {
-    for (;;) {
-      try {
-        return await action();
-      } catch (error) {
-        if (!isTransient(error)) throw error;
-      }
-      await this.#records.storage.connection.sleep(RETRY_DELAY, limit, `task ${JSON.stringify(this.id)}`);
-    }
-  }
+interface Watch {
+  isOver: boolean;
+  outcome: Promise<unknown>;
 }
 
 function isReport(event: Msg): boolean {

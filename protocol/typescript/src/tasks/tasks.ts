@@ -1,29 +1,36 @@
 // Submits tasks by capability, finds them by id, and runs workers.
 
 import type { Payload } from "@nats-io/nats-core";
-import { checkInteger } from "../core/checks.js";
+import { checkChoice, checkInteger } from "../core/checks.js";
 import type { Connection } from "../core/connection.js";
 import type { Reporter } from "../core/errors.js";
+import type { Content } from "../core/payload.js";
 import { limitOf, type WaitOptions } from "../core/time.js";
 import type { Worker } from "../workers/member.js";
-import { Name, TaskQueue } from "./names.js";
-import { Records, type TaskStatus } from "./records.js";
-import { Storage, type TaskStorage } from "./storage.js";
+import { checkCapability, Name, TaskQueue } from "./names.js";
+import { type Filter, Operations } from "./operations.js";
+import { STATES, type TaskStatus } from "./status.js";
+import type { TaskStorage } from "./storage.js";
 import { Submission, type SubmitOptions } from "./submission.js";
 import { Task } from "./task.js";
 import { startWorker, type TaskHandler, type WorkOptions } from "./worker.js";
 
-export interface ListOptions extends WaitOptions {
+export interface GetOptions extends WaitOptions {
+  /** Finds only a task of this capability. A user whose permissions name capabilities must give it. */
+  capability?: string | undefined;
+}
+
+export interface ListOptions extends Filter, WaitOptions {
   /** How many tasks to return, 20 by default. */
   limit?: number | undefined;
 }
 
 export class Tasks {
-  readonly #records: Records;
+  readonly #operations: Operations;
   readonly #report: Reporter;
 
   constructor(connection: Connection, report: Reporter) {
-    this.#records = new Records(new Storage(connection));
+    this.#operations = new Operations(connection);
     this.#report = report;
   }
 
@@ -32,38 +39,46 @@ export class Tasks {
    * connection the task may exist: submit the same id again.
    */
   async submit(capability: string, data: Payload = "", options: SubmitOptions = {}): Promise<Task> {
-    const submission = new Submission(this.#records, capability, data, options);
-    await submission.send();
-    return new Task(this.#records, submission.id);
+    const submission = new Submission(capability, data, options);
+    const receipt = await this.#operations.submit(submission);
+    return new Task(this.#operations, { id: submission.id, capability }, receipt);
+  }
+
+  /** Submits a task and waits for its result, in one request. It waits and fails as `Task.result` does. */
+  async call(capability: string, data: Payload = "", options: SubmitOptions = {}): Promise<Content> {
+    return this.#operations.call(new Submission(capability, data, options));
   }
 
   /** Fails with the code `not_found` if there is no such task, or if its records have aged out. */
-  async get(id: string, options: WaitOptions = {}): Promise<Task> {
-    return Task.find(this.#records, new Name("id", id), limitOf(options));
+  async get(id: string, options: WaitOptions | GetOptions = {}): Promise<Task> {
+    const limit = limitOf<GetOptions>(options, ["capability"]);
+    const target = { id: new Name("id", id), capability: (options as GetOptions).capability };
+    if (target.capability !== undefined) checkCapability(target.capability);
+    const { state, capability } = await this.#operations.status(target, limit);
+    return new Task(this.#operations, target, { existed: true, state }, capability);
   }
 
-  /** The tasks that were submitted last, oldest first, without their results. */
+  /** The matching tasks that were submitted last, oldest first, without `result` and `errors`. */
   async list(options: ListOptions = {}): Promise<TaskStatus[]> {
-    const limit = limitOf(options, ["limit"]);
+    const limit = limitOf(options, ["limit", "state", "capability"]);
     checkInteger("limit", options.limit, 0, Number.MAX_SAFE_INTEGER);
-    const found: TaskStatus[] = [];
-    for (const id of await this.#records.latest(options.limit ?? 20, limit)) {
-      const status = await this.#records.status(id, limit);
-      if (status) found.push({ ...status, result: undefined });
-    }
-    return found;
+    checkChoice("state", options.state, STATES);
+    if (options.capability !== undefined) checkCapability(options.capability);
+    return this.#operations.list(options, options.limit ?? 20, limit);
   }
 
   /**
    * Starts a worker, and returns once it has joined the queue. The handler returns the result. An exception
-   * fails the attempt, and `Reject` fails the task.
+   * fails the attempt, `Retry` also names the delay until the next, and `Reject` fails the task.
    */
   async work(capability: string, handler: TaskHandler, options: WorkOptions = {}): Promise<Worker> {
-    return startWorker(this.#records, this.#report, new TaskQueue(capability), handler, options);
+    return startWorker(this.#operations, this.#report, new TaskQueue(capability), handler, options);
   }
 
   /** Creates or changes the storage of the account's tasks, and returns its settings. */
   async setup(options: Partial<TaskStorage> & WaitOptions = {}): Promise<TaskStorage> {
-    return this.#records.storage.setup(options, limitOf(options, ["replicas", "maxAge"]));
+    const settings = await this.#operations.storage.setup(options, limitOf(options, ["replicas", "maxAge"]));
+    this.#operations.released.queues.forget();
+    return settings;
   }
 }

@@ -2,17 +2,25 @@
 
 import type { Msg } from "@nats-io/nats-core";
 import type { Outgoing } from "../core/connection.js";
-import { describe, Reject } from "../core/errors.js";
-import { buildHeaders } from "../core/headers.js";
+import { describe, describeFully, Reject, Retry } from "../core/errors.js";
+import { OutgoingHeaders } from "../core/header-block.js";
+import { Content, toBytes } from "../core/payload.js";
+import { NANOS_PER_MILLI } from "../core/streams.js";
 
 const PREFIX = "$JS.ACK.";
-const RESULT_HEADERS = buildHeaders({ "Ringbolt-Ack": "result" });
+const RESULT_HEADERS = new OutgoingHeaders().put("Ringbolt-Ack", "result");
+const DETAIL_BYTES_MAX = 8 << 10;
+
+/** Only frees the slot of a delivery that the server has stopped. */
+export const STOPPED: Outcome = { isSuccess: false, data: "-NAK" };
 
 export interface AckSubject {
   subject: string;
   attempt: number;
   /** Identifies a durable job across deliveries, even if its group is created again and reuses sequences. */
   job: string;
+  /** How the server names this delivery when it stops it. */
+  delivery: string;
 }
 
 export interface Outcome extends Omit<Outgoing, "subject"> {
@@ -23,8 +31,13 @@ export function parseAckSubject({ reply }: Msg): AckSubject | undefined {
   if (!reply?.startsWith(PREFIX)) return undefined;
   const tokens = reply.slice(PREFIX.length).split(".");
   // The long form starts with a domain and an account.
-  const [attempt, sequence, , stored] = tokens.slice(tokens.length === 7 ? 2 : 4);
-  return { subject: reply, attempt: Number(attempt), job: [sequence, stored].join() };
+  const [attempt = "", sequence = "", , stored = ""] = tokens.slice(tokens.length === 7 ? 2 : 4);
+  return {
+    subject: reply,
+    attempt: Number(attempt),
+    job: `${sequence}.${stored}`,
+    delivery: `${attempt}.${sequence}`,
+  };
 }
 
 export function success(result?: Uint8Array): Outcome {
@@ -36,7 +49,16 @@ export function success(result?: Uint8Array): Outcome {
 /** The JSON form keeps a reason such as "5s" from passing for a delay. */
 export function failure(error: unknown, delayNanos?: number): Outcome {
   const reason = describe(error);
-  const data =
-    error instanceof Reject ? `+TERM ${reason}` : `-NAK ${JSON.stringify({ reason, delay: delayNanos })}`;
+  // A delay of 0 would stand for the backoff.
+  const delay = error instanceof Retry ? Math.max(Math.ceil(error.delay), 1) * NANOS_PER_MILLI : delayNanos;
+  const data = error instanceof Reject ? `+TERM ${reason}` : `-NAK ${JSON.stringify({ reason, delay })}`;
   return { isSuccess: false, data };
+}
+
+/** A failure with the stack and the causes, which the server keeps for a task. */
+export function detailedFailure(error: unknown): Outcome {
+  // The way through UTF-8 also replaces lone surrogates, which cannot be percent-encoded.
+  const detail = new Content(toBytes(describeFully(error)).subarray(0, DETAIL_BYTES_MAX)).string();
+  const encoded = detail.replace(/[^ -$&-~]+/g, encodeURIComponent);
+  return { ...failure(error), headers: new OutgoingHeaders().put("Task-Error-Detail", encoded) };
 }

@@ -3,11 +3,16 @@
 // The server takes back the jobs of a lost connection. A durable job without a key runs on, since the first
 // result wins. A job with a key is canceled, since the key may now be with another worker. So is a job of an
 // in-memory group, which accepts an outcome only on the connection that received the job.
+//
+// The server can stop the job of a task. Extensions then go on until the handler returns, which keeps the
+// slot taken.
 
 import type { Connection } from "../core/connection.js";
 import {
   describe,
   hasCode,
+  hasStatus,
+  isDeliberate,
   isDenial,
   isTransient,
   Reject,
@@ -15,8 +20,14 @@ import {
   RingboltError,
 } from "../core/errors.js";
 import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
-import { type AckSubject, failure, type Outcome, success } from "./acks.js";
+import { type AckSubject, detailedFailure, failure, type Outcome, STOPPED, success } from "./acks.js";
 
+export const DEFAULT_WAIT = 30_000;
+/** The server's answer to a message about a delivery that it has stopped. */
+const GONE = 410;
+/** How often a task is extended while only the answer can tell the worker to stop. */
+const UNSUBSCRIBED_INTERVAL = 1000;
+const ENDED = "the task was canceled, has expired or was finished elsewhere";
 /** A job that ends sooner needs no extension, and no watch on its task. */
 const ASSIST_DELAY = 100;
 /** Gives the server time to notice a deadline, and does not count against the circuit breaker. */
@@ -26,19 +37,22 @@ const EXPIRED_DELAY_NANOS = 1e9;
 export interface Context {
   readonly connection: Connection;
   readonly report: Reporter;
-  /** How long the server leaves a job with a silent worker. */
-  readonly wait: number;
   readonly isDurable: boolean;
+  readonly hasTasks: boolean;
   readonly stopping: AbortSignal;
 }
 
 /** What a queue or a task makes of a message. */
 export interface Assignment {
-  /** A worker never runs two jobs with the same id, or the same key, at once. */
+  /** A worker never runs two jobs with the same id or key at once, unless the server stopped one. */
   readonly id: string;
   readonly key: string | undefined;
   /** Names the job in error messages. */
   readonly label: string;
+  /** How long the server leaves a job with a silent worker. */
+  readonly wait: number;
+  /** How long the server lets this attempt run. */
+  readonly timeout?: number | undefined;
   /** Cancels the job by this host's clock. */
   readonly deadline?: Date | undefined;
   /** Precedes the handler, and returns false if the job needs only an acknowledgement. */
@@ -50,7 +64,12 @@ export interface Assignment {
 
 export class Delivery {
   readonly attempt: number;
+  /** When `assist` must be called. */
+  due: number;
+  readonly #arrival = performance.now();
   readonly #context: Context;
+  /** Receives the value of `Task-Stop`. */
+  readonly #onStop: (delivery: Delivery, reason: string) => void;
   /** The latest delivery of the job to this worker, and the connection that it came on. */
   #ack: AckSubject;
   #epoch: number | undefined;
@@ -69,15 +88,16 @@ export class Delivery {
     context: Context,
     readonly assignment: Assignment,
     ack: AckSubject,
+    onStop: (delivery: Delivery, reason: string) => void,
   ) {
+    this.#onStop = onStop;
     this.#context = context;
     this.attempt = ack.attempt;
     this.#ack = ack;
     this.#epoch = context.connection.epoch;
-    const arrival = performance.now();
     // The server's timer started before the job arrived.
-    this.#lease = arrival + 0.9 * context.wait;
-    this.#cleanUps.push(after(Math.min(ASSIST_DELAY, context.wait / 3), () => this.#assist(arrival)));
+    this.#lease = this.#arrival + 0.9 * assignment.wait;
+    this.due = this.#arrival + Math.min(ASSIST_DELAY, assignment.wait / 3);
     if (assignment.deadline) {
       const reason = "the job's deadline has passed";
       const expire = (): void => this.cancel(reason, failure(reason, EXPIRED_DELAY_NANOS));
@@ -114,9 +134,28 @@ export class Delivery {
     this.#controller?.abort(this.#cancellation);
   }
 
+  /** Obeys the server, if it names this delivery. */
+  stop(name: string, reason: string): void {
+    if (name !== this.#ack.delivery) return;
+    this.cancel(reason === "timeout" ? "the attempt has timed out" : ENDED, STOPPED);
+    this.#onStop(this, reason);
+  }
+
+  /** Reports a result that cannot be sent, and returns the job's error. A task does not run again for it. */
+  refuseResult(cause: unknown): unknown {
+    const text = `cannot send the result: ${describe(cause)}`;
+    if (!this.isCanceled()) this.#context.report(`cannot send the result of ${this.assignment.label}`, cause);
+    return this.#context.hasTasks ? new Reject(text, { cause }) : text;
+  }
+
   /** Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way to it. */
   adopt(ack: AckSubject): boolean {
     if (ack.job !== this.#ack.job) return false;
+    if (!this.#outcome && this.#hasTimedOut()) {
+      // The order to stop was lost. If the new delivery has the same name, this one must also keep quiet.
+      this.stop(this.#ack.delivery, "timeout");
+      if (ack.delivery !== this.#ack.delivery) return false;
+    }
     if (this.isCanceled() || this.#isLost || this.#outcome?.isSuccess === false) {
       this.#lose("the job was delivered again");
       return false;
@@ -131,37 +170,42 @@ export class Delivery {
     const { assignment } = this;
     let isAdmitted = false;
     try {
+      // Awaiting also keeps the handler from running inside the parser of nats.js.
       if (!this.isCanceled() && (await assignment.admit?.(this)) === false) this.#end();
       isAdmitted = true;
       this.#outcome = success(this.isCanceled() ? undefined : await assignment.run(this));
     } catch (error) {
       if (!isAdmitted && isDenial(error)) throw error;
-      if (!this.isCanceled() && !(error instanceof Reject)) {
+      if (!this.isCanceled() && !isDeliberate(error)) {
         this.#context.report(`attempt ${this.attempt} of ${assignment.label} failed`, error);
       }
-      this.#outcome = failure(error);
+      this.#outcome = this.#failure(error);
     }
     return this.#outcome;
   }
 
   /** Sends the outcome until the server confirms it, or the job must have passed to another worker. */
   async settle(outcome: Outcome): Promise<void> {
-    const { connection, isDurable, wait, stopping } = this.#context;
+    const { connection, isDurable, stopping } = this.#context;
+    const { wait } = this.assignment;
     const start = performance.now();
     for (;;) {
       this.checkHold();
       // The server has taken the job back, and anything but a success would be about its next attempt.
       if (this.#isLost || (!this.#isHeld() && (this.#replacement || !outcome.isSuccess))) return;
+      const { subject } = this.#ack;
+      const { data, headers } = this.#replacement ?? outcome;
       try {
-        await connection.request(
-          { ...(this.#replacement ?? outcome), subject: this.#ack.subject },
-          within(ATTEMPT_TIME),
-        );
+        await connection.request({ subject, data, headers }, within(ATTEMPT_TIME));
         return;
       } catch (error) {
-        if (outcome.isSuccess && error instanceof Error && error.name === "InvalidArgumentError") {
-          this.#context.report(`cannot send the result of ${this.assignment.label}`, error);
-          outcome = failure(`cannot send the result: ${describe(error)}`);
+        if (hasStatus(error, GONE)) {
+          if (subject === this.#ack.subject) return;
+          continue;
+        }
+        if (headers && error instanceof Error && error.name === "InvalidArgumentError") {
+          // The message is too large. A failure can do without its detail.
+          outcome = outcome.isSuccess ? this.#failure(this.refuseResult(error)) : { isSuccess: false, data };
           this.#outcome = outcome;
           continue;
         }
@@ -177,8 +221,24 @@ export class Delivery {
     }
   }
 
+  /** Starts what only a longer job needs. */
+  assist(): void {
+    this.due = Infinity;
+    const controller = new AbortController();
+    const limit = { signal: controller.signal };
+    this.#cleanUps.push(() => controller.abort());
+    // Both fail only when the delivery or the connection has ended.
+    this.#extend(limit).catch(ignore);
+    this.assignment.watch?.(limit).then(() => this.#end(), ignore);
+  }
+
   dispose(): void {
+    this.due = Infinity;
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+
+  #hasTimedOut(): boolean {
+    return performance.now() - this.#arrival >= (this.assignment.timeout ?? Infinity);
   }
 
   #isHeld(): boolean {
@@ -192,37 +252,47 @@ export class Delivery {
   }
 
   #end(): void {
-    this.cancel("the task was canceled, has expired or was finished elsewhere");
+    this.cancel(ENDED);
     this.#replacement = success();
   }
 
-  #assist(arrival: number): void {
-    const controller = new AbortController();
-    const limit = { signal: controller.signal };
-    this.#cleanUps.push(() => controller.abort());
-    // Both fail only when the delivery or the connection has ended.
-    this.#extend(arrival, limit).catch(ignore);
-    this.assignment.watch?.(limit).then(() => this.#end(), ignore);
+  #failure(error: unknown): Outcome {
+    return this.#context.hasTasks ? detailedFailure(error) : failure(error);
   }
 
   /** Restarts the server's timer, again and again. */
-  async #extend(arrival: number, limit: Limit): Promise<never> {
-    const { connection, wait } = this.#context;
+  async #extend(limit: Limit): Promise<never> {
+    const { connection, hasTasks, stopping } = this.#context;
+    const { wait } = this.assignment;
     const interval = wait / 3;
-    let due = arrival + interval;
+    let due = this.#arrival + interval;
     for (;;) {
-      await connection.sleep(due - performance.now(), limit);
+      const left = due - performance.now();
+      const isEarly = hasTasks && left > UNSUBSCRIBED_INTERVAL;
+      await connection.sleep(isEarly ? UNSUBSCRIBED_INTERVAL : left, limit);
+      if (isEarly && !stopping.aborted && this.#isHeld()) continue;
       this.checkHold();
       const sent = performance.now();
       const time = this.#lease > sent ? Math.min(this.#lease - sent, interval) : interval;
-      try {
-        await connection.request({ subject: this.#ack.subject, data: "+WPI" }, within(time, limit));
+      if (await this.#extendOnce(within(time, limit))) {
         this.#lease = sent + wait;
         due = sent + interval;
-      } catch {
+      } else {
         this.checkHold();
         due = performance.now() + RETRY_DELAY;
       }
     }
+  }
+
+  /** Returns whether the server has answered. */
+  async #extendOnce(limit: Limit): Promise<boolean> {
+    const ack = this.#ack;
+    try {
+      await this.#context.connection.request({ subject: ack.subject, data: "+WPI" }, limit);
+    } catch (error) {
+      if (!hasStatus(error, GONE) || ack !== this.#ack) return false;
+      this.stop(ack.delivery, this.#hasTimedOut() ? "timeout" : "ended");
+    }
+    return true;
   }
 }

@@ -3,6 +3,7 @@
 import { deferred, type Msg, type Subscription } from "@nats-io/nats-core";
 import type { ConnectionEvent } from "../core/connection.js";
 import { describe, isDenial, RingboltError } from "../core/errors.js";
+import { header } from "../core/headers.js";
 import { ignore, type Limit, limitOf, until, type WaitOptions } from "../core/time.js";
 import { type AckSubject, failure, parseAckSubject } from "./acks.js";
 import type { Assignment, Context } from "./delivery.js";
@@ -27,7 +28,9 @@ export interface Role extends Omit<Context, "stopping"> {
   readonly concurrency: number;
   /** The queue name, with its options. */
   readonly group: string;
-  /** Looks up the queue name again, after the server has refused it. */
+  /** Whether the server after a reconnect may need another queue name. */
+  isGroupOutdated?(): boolean;
+  /** Looks up the queue name again, if it is outdated or the server has refused it. */
   refreshGroup?(limit: Limit): Promise<string>;
   /** An exception fails the job. */
   assign(message: Msg, ack: AckSubject): Assignment;
@@ -110,6 +113,12 @@ export class Member implements Worker {
 
   #receive(message: Msg): void {
     const ack = parseAckSubject(message);
+    const reason = ack ? undefined : header(message, "Task-Stop");
+    if (reason) {
+      const name = header(message, "Task-Delivery") ?? "";
+      this.#slots.forEach((delivery) => delivery.stop(name, reason));
+      return;
+    }
     if (!ack) {
       const text = `a job on ${message.subject} cannot be acknowledged; connect workers to a ringbolt server`;
       this.#fail(new RingboltError("unsupported", text));
@@ -143,6 +152,10 @@ export class Member implements Worker {
     const limit = { signal: this.#stopping.signal, end: Infinity };
     let reported: string | undefined;
     for (;;) {
+      await connection.connected(limit);
+      if (reported !== undefined || this.#role.isGroupOutdated?.()) {
+        this.#group = (await this.#role.refreshGroup?.(limit).catch(ignore)) ?? this.#group;
+      }
       try {
         await this.#subscribe(limit);
         return;
@@ -150,7 +163,6 @@ export class Member implements Worker {
         await connection.sleep(REJOIN_DELAY, limit);
         if (reported !== describe(error)) report(`the worker of ${subject} keeps trying to rejoin`, error);
         reported = describe(error);
-        this.#group = (await this.#role.refreshGroup?.(limit).catch(ignore)) ?? this.#group;
       }
     }
   }
@@ -177,6 +189,7 @@ export class Member implements Worker {
   #checkEnd(): void {
     if (!this.#isDrained || !this.#slots.isEmpty) return;
     this.#stopListening();
+    this.#slots.dispose();
     this.#ended.resolve();
   }
 }

@@ -3,6 +3,7 @@
 // The server sends no more jobs than the worker has slots. A delivery waits here only while a job that the
 // server has taken back still has its slot, id or key, or if an in-memory group has a larger prefetch.
 
+import { Alarm } from "../core/alarm.js";
 import type { AckSubject, Outcome } from "./acks.js";
 import { type Assignment, type Context, Delivery } from "./delivery.js";
 
@@ -19,8 +20,15 @@ export class Slots {
   readonly #waiting = new Set<Delivery>();
   /** The deliveries that are running or sending their outcome, by id. */
   readonly #started = new Map<string, Delivery>();
-  readonly #runningKeys = new Set<string | undefined>();
+  readonly #runningKeys = new Map<string | undefined, Delivery>();
   readonly #all = new Set<Delivery>();
+  readonly #assists = new Alarm<Delivery>(this.#all, (delivery) => delivery.assist());
+  /** A stopped handler keeps its slot. One that ran out of time may hang, so its key does not wait for it. */
+  readonly #onStop = (delivery: Delivery, reason: string): void => {
+    this.#releaseId(delivery);
+    if (reason !== "ended") this.#releaseKey(delivery);
+    this.#schedule();
+  };
 
   constructor(
     readonly context: Context,
@@ -36,8 +44,9 @@ export class Slots {
     for (const own of [this.#started.get(assignment.id), ...this.#waiting]) {
       if (own?.assignment.id === assignment.id && own.adopt(ack)) return;
     }
-    const delivery = new Delivery(this.context, assignment, ack);
+    const delivery = new Delivery(this.context, assignment, ack, this.#onStop);
     this.#all.add(delivery);
+    this.#assists.expect(delivery.due);
     this.#waiting.add(delivery);
     this.#schedule();
     if (this.#waiting.has(delivery)) {
@@ -50,6 +59,20 @@ export class Slots {
 
   forEach(action: (delivery: Delivery) => void): void {
     this.#all.forEach(action);
+  }
+
+  dispose(): void {
+    this.#assists.stop();
+  }
+
+  #releaseId(delivery: Delivery): void {
+    const { id } = delivery.assignment;
+    if (this.#started.get(id) === delivery) this.#started.delete(id);
+  }
+
+  #releaseKey(delivery: Delivery): void {
+    const { key } = delivery.assignment;
+    if (this.#runningKeys.get(key) === delivery) this.#runningKeys.delete(key);
   }
 
   #schedule(): void {
@@ -67,12 +90,12 @@ export class Slots {
     const { id, key } = delivery.assignment;
     this.busy++;
     this.#started.set(id, delivery);
-    if (key !== undefined) this.#runningKeys.add(key);
+    if (key !== undefined) this.#runningKeys.set(key, delivery);
     try {
       return await delivery.run();
     } finally {
       this.busy--;
-      this.#runningKeys.delete(key);
+      this.#releaseKey(delivery);
       this.#schedule();
     }
   }
@@ -83,10 +106,9 @@ export class Slots {
     } catch (error) {
       this.events.failed(delivery, error);
     }
-    const { id } = delivery.assignment;
     delivery.dispose();
     this.#all.delete(delivery);
-    if (this.#started.get(id) === delivery) this.#started.delete(id);
+    this.#releaseId(delivery);
     this.#schedule();
   }
 }

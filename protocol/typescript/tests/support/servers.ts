@@ -43,8 +43,8 @@ export class Server {
   readonly directory = newDirectory();
   program: Program | undefined;
 
-  static async start(scope: Scope, flags = ["--streams-directory=data"]): Promise<Server> {
-    const server = new Server(scope, flags, await freeAddress(), await freeAddress());
+  static async start(scope: Scope, flags = ["--streams-directory=data"], cores?: number[]): Promise<Server> {
+    const server = new Server(scope, flags, await freeAddress(), await freeAddress(), cores);
     await server.start();
     return server;
   }
@@ -54,6 +54,7 @@ export class Server {
     readonly flags: string[],
     readonly nats: string,
     readonly native: string,
+    readonly cores: number[] | undefined,
   ) {}
 
   async start(flags = this.flags): Promise<void> {
@@ -62,7 +63,10 @@ export class Server {
     const listeners = [`--nats=${this.nats}`, `--native=${this.native}`, "--admin=127.0.0.1:0"];
     const shards = flags.includes("--shards=1") ? [] : ["--shards=2"];
     const args = [...shards, "--wait=efficient", "--ports-file=ports", ...listeners, ...flags];
-    const program = new Program(this.scope, setting("RINGBOLT_SERVER_PROGRAM"), args, this.directory);
+    const path = setting("RINGBOLT_SERVER_PROGRAM");
+    const program = this.cores
+      ? new Program(this.scope, "taskset", ["-c", this.cores.join(), path, ...args], this.directory)
+      : new Program(this.scope, path, args, this.directory);
     this.program = program;
     await eventually(() => program.hasEnded || existsSync(ports));
     assert.ok(!program.hasEnded, program.stderr);
@@ -104,11 +108,15 @@ export function writeConfig(text: string): string {
 }
 
 /** The name of a node is its index. */
-export async function startCluster(scope: Scope): Promise<[Server, Server, Server]> {
+export async function startCluster(
+  scope: Scope,
+  flags: string[] = [],
+  cores?: number[],
+): Promise<[Server, Server, Server]> {
   const routes = [await freeAddress(), await freeAddress(), await freeAddress()] as const;
   const shared = ["--streams-directory=data", "--cluster-name=test", `--cluster-routes=${routes.join()}`];
   const node = (index: 0 | 1 | 2): Promise<Server> =>
-    Server.start(scope, [...shared, `--name=${index}`, `--cluster=${routes[index]}`]);
+    Server.start(scope, [...shared, ...flags, `--name=${index}`, `--cluster=${routes[index]}`], cores);
   const nodes = await Promise.all([node(0), node(1), node(2)]);
   const { nc, bus } = await nodes[0].connect();
   await eventually(() => bus.tasks.setup().catch(() => false));

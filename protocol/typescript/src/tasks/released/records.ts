@@ -1,38 +1,14 @@
 // Writes and reads the records of a task: its submission, each run, and its final state.
 
-import { call } from "../core/api.js";
-import { API, type FailureReason, hasApiCode } from "../core/errors.js";
-import { buildHeaders, type Fields, header, numberHeader, timeHeader } from "../core/headers.js";
-import { Content } from "../core/payload.js";
-import type { StoredMessage } from "../core/streams.js";
-import type { Limit } from "../core/time.js";
-import { Name, STREAM, SUBMISSIONS } from "./names.js";
-import type { Storage } from "./storage.js";
-
-/** Events can be lost, so the records are also read this often. */
-export const POLL_INTERVAL = 2000;
-
-/** A task stays `working` between attempts. The last three states are final. */
-export type TaskState = "submitted" | "working" | "completed" | "failed" | "canceled";
-
-export interface TaskStatus {
-  id: string;
-  capability: string | undefined;
-  state: TaskState;
-  /** The latest attempt, or 0 before the first. */
-  attempt: number;
-  /** The name of the worker that started last. */
-  worker: string | undefined;
-  submitted: Date | undefined;
-  deadline: Date | undefined;
-  finished: Date | undefined;
-  /** Present if the task is completed. */
-  result: Content | undefined;
-  /** Why the task failed. */
-  reason: FailureReason | undefined;
-  /** What the last worker of a failed task reported. */
-  error: string | undefined;
-}
+import { call } from "../../core/api.js";
+import { API, type FailureReason, hasApiCode } from "../../core/errors.js";
+import { buildHeaders, type Fields, header, numberHeader, timeHeader } from "../../core/headers.js";
+import { Content } from "../../core/payload.js";
+import type { StoredMessage } from "../../core/streams.js";
+import type { Limit } from "../../core/time.js";
+import { Name, STREAM, SUBMISSIONS } from "../names.js";
+import type { TaskState, TaskStatus } from "../status.js";
+import type { Storage } from "../storage.js";
 
 type Found = Partial<Record<"submission" | "run" | "end", StoredMessage>>;
 
@@ -48,6 +24,7 @@ export function statusOf(id: Name, { submission, run, end }: Found): TaskStatus 
     id: id.text,
     capability: header(submission, "Task-Capability") ?? header(run, "Task-Capability"),
     state,
+    generation: 1,
     attempt: Math.max(numberHeader(run, "Task-Attempt"), numberHeader(end, "Ringbolt-Deliveries")),
     worker: header(run, "Task-Worker"),
     submitted: submission?.time,
@@ -56,6 +33,7 @@ export function statusOf(id: Name, { submission, run, end }: Found): TaskStatus 
     result: end && state === "completed" ? new Content(end.data) : undefined,
     reason: header(end, "Ringbolt-Reason") as FailureReason | undefined,
     error: header(end, "Ringbolt-Error"),
+    errors: [],
   };
 }
 

@@ -1,0 +1,131 @@
+// Sends a request to `$TASKAPI.`, repeats it across reconnects and elections, and turns refusals into errors.
+
+import type { Msg, ServerInfo } from "@nats-io/nats-core";
+import { NO_RESPONDERS_MAX, type Retry, uncertain } from "../core/api.js";
+import type { Connection } from "../core/connection.js";
+import { API, isTransient, RingboltError } from "../core/errors.js";
+import { HeaderBlock, type OutgoingHeaders } from "../core/header-block.js";
+import {
+  ATTEMPT_TIME,
+  bounded,
+  type Limit,
+  REQUEST_TIMEOUT,
+  RETRY_DELAY,
+  timeLeft,
+  within,
+} from "../core/time.js";
+import { needsStreams, tooFewNodes } from "./storage.js";
+
+/** How long the server holds a request that waits for a task. */
+const WAIT_TIME = 30_000;
+/** How long a cluster that had an older node is not asked again. */
+const OLDER_TIME = 3000;
+
+const LEADER_CHANGED = 409;
+const OTHER_CAPABILITY = 422;
+const BUSY = 429;
+const OLDER_NODE = 501;
+const UNAVAILABLE = 503;
+
+export interface Request {
+  verb: "submit" | "call" | "wait" | "get" | "cancel" | "retry" | "list" | "configure";
+  capability: string | undefined;
+  /** Called for each attempt. */
+  headers(): OutgoingHeaders;
+  data?: Uint8Array;
+  retry: Retry;
+}
+
+export interface Reply {
+  message: Msg;
+  headers: HeaderBlock;
+}
+
+export class Requester {
+  #olderUntil = 0;
+
+  constructor(readonly connection: Connection) {}
+
+  /** The server, or a node of its cluster, is older than 0.4.0. */
+  get isServerOlder(): boolean {
+    const info: (ServerInfo & { ringbolt?: string }) | undefined = this.connection.nc.info;
+    if (/^0\.[0-3]\./.test(info?.ringbolt ?? "")) return true;
+    return this.#olderUntil > 0 && performance.now() < this.#olderUntil;
+  }
+
+  /** Undefined if the server is older. `call` and `wait` have no default timeout. */
+  async ask(request: Request, callerLimit: Limit): Promise<Reply | undefined> {
+    const { connection } = this;
+    const { verb, capability, data, retry } = request;
+    const subject = capability === undefined ? `$TASKAPI.${verb}` : `$TASKAPI.${verb}.${capability}`;
+    const waits = verb === "call" || verb === "wait";
+    const limit = waits ? callerLimit : bounded(callerLimit);
+    let attemptTime = retry === "unapplied" ? Infinity : ATTEMPT_TIME;
+    let unanswered: Error | undefined;
+    let patience: Limit | undefined;
+    for (let repeats = 0; ; repeats++) {
+      if (connection.epoch === undefined) await connection.connected(limit);
+      if (this.isServerOlder) return undefined;
+      const waitTime = waits ? Math.max(Math.min(WAIT_TIME, timeLeft(limit)), 0) : undefined;
+      const outgoing = { subject, data, headers: request.headers().putDuration("Task-Wait", waitTime) };
+      let message: Msg;
+      try {
+        message = await connection.exchange(outgoing, within(attemptTime + (waitTime ?? 0), limit));
+      } catch (error) {
+        limit.signal?.throwIfAborted();
+        if (retry === "unapplied" || !isTransient(error) || timeLeft(limit) <= 0) throw error;
+        unanswered = error as Error;
+        attemptTime = Math.min(2 * attemptTime, REQUEST_TIMEOUT);
+        continue;
+      }
+      const headers = new HeaderBlock(message);
+      const { status } = headers;
+      if (status < 400) return { message, headers };
+      if (status === OLDER_NODE) {
+        this.#olderUntil = performance.now() + OLDER_TIME;
+        return undefined;
+      }
+      if (status === LEADER_CHANGED) {
+        unanswered ??= new RingboltError("uncertain", `the leader changed during a request on ${subject}`);
+        if (repeats === 0) continue;
+      } else if (status !== BUSY && status !== UNAVAILABLE) {
+        const error = refusal(subject, status, message);
+        // The other refusals would have met the earlier attempt too.
+        throw retry === "write" && unanswered && status >= 500 ? uncertain(error) : error;
+      } else if (verb !== "wait" && !unanswered && repeats >= NO_RESPONDERS_MAX && this.#lacksHub(message)) {
+        throw needsStreams();
+      }
+      // A call that is only ever refused has no task to wait for, so it gives up as a submission does.
+      const persists = verb === "wait" || (waits && unanswered);
+      patience ??= bounded(limit);
+      if (!persists && timeLeft(patience) <= RETRY_DELAY) {
+        throw unanswered ?? refusal(subject, status, message);
+      }
+      await connection.sleep(RETRY_DELAY, limit, `a reply on ${subject}`);
+    }
+  }
+
+  /** Whether this is "no responders" from a server that cannot store tasks itself. */
+  #lacksHub(answer: Msg): boolean {
+    const { info } = this.connection.nc;
+    return answer.data.length === 0 && info !== undefined && !("ringbolt" in info && info.jetstream);
+  }
+}
+
+function refusal(subject: string, status: number, answer: Msg): RingboltError {
+  let body: { code?: number; err_code?: number; description?: string } | undefined;
+  try {
+    body = answer.json<{ error?: typeof body }>().error;
+  } catch {
+    if (status === UNAVAILABLE) {
+      return new RingboltError("no_responders", `no responders on ${subject}`, { status });
+    }
+  }
+  const text = body?.description ?? `${subject}: status ${status}`;
+  const apiCode = body?.err_code === 0 ? undefined : body?.err_code;
+  if (status === OTHER_CAPABILITY) return new RingboltError("api", text, { status: 409 });
+  if (status === 404) return new RingboltError("not_found", text, { status });
+  if (status === 400 && !apiCode) return new RingboltError("invalid", text, { status });
+  const error = new RingboltError("api", text, { status: body?.code ?? status, apiCode });
+  return apiCode === API.noPeers ? tooFewNodes(error) : error;
+}
