@@ -34,7 +34,7 @@ def variants(options: argparse.Namespace, section: str, folder: Path) -> list[Va
         return [Variant(f"{title}, {name}", [*flags, *layout.split()]) for name, layout in layouts.items()]
 
     if section == "task-results":
-        return each("durable", ["results", *store], SHARDS)
+        return each("durable", ["results", *store], SHARDS) + each("tasks", ["calls", *store], SHARDS)
     if section == "task-cost":
         flags = ["saturated", "--inflight", "64"]
         found = each("ringbolt", flags, SHARDS)

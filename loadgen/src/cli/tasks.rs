@@ -23,6 +23,8 @@ enum Workload {
     Saturated,
     /// Like saturated, in a durable group, and a stream stores each job's result
     Results,
+    /// Whole tasks: one request submits a task and waits for its result
+    Calls,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -49,7 +51,7 @@ pub struct TasksArgs {
     /// Selects the arrival times, for waiting [default: 0]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Unfinished jobs at a time, for saturated and results [default: 4096]
+    /// Unfinished jobs at a time, except for waiting [default: 4096]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
     window: Option<u64>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
@@ -119,7 +121,7 @@ pub struct TasksArgs {
 impl TasksArgs {
     pub fn plan(&self) -> Result<Plan, String> {
         let is_open = self.workload == Workload::Waiting;
-        let has_results = self.workload == Workload::Results;
+        let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
         let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
         let addresses = self.address.iter().map(|text| tcp(text)).collect::<Result<Vec<_>, _>>()?;
         let plan = Plan {
@@ -131,6 +133,7 @@ impl TasksArgs {
                 Some(QueueName::Memory) => Queue::Memory,
                 Some(QueueName::Durable) => Queue::Durable,
                 Some(QueueName::Pull) => Queue::Pull,
+                None if self.workload == Workload::Calls => Queue::Tasks,
                 None if self.nats_server.is_some() => Queue::Pull,
                 None if has_results => Queue::Durable,
                 None => Queue::Memory,
@@ -156,12 +159,13 @@ impl TasksArgs {
 
     fn mistake(&self, plan: &Plan) -> Option<&'static str> {
         let (is_open, queue) = (self.workload == Workload::Waiting, plan.queue);
+        let is_calls = self.workload == Workload::Calls;
         let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let worker_places = plan.worker_places();
         let mistakes = [
             (!is_open && self.load.is_some(), "--load requires the workload waiting"),
             (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
-            (is_open && self.window.is_some(), "--window requires the workload saturated or results"),
+            (is_open && self.window.is_some(), "--window requires the workload saturated, results or calls"),
             (self.load == Some(0.0), "--load must be greater than 0"),
             (self.duration.is_zero(), "--duration must be greater than 0"),
             (
@@ -180,7 +184,15 @@ impl TasksArgs {
                 self.nats_server.is_some() && (queue != Queue::Pull || plan.has_results),
                 "--nats-server has no ack groups: use --queue pull with the workload waiting or saturated",
             ),
-            (plan.has_results && queue != Queue::Durable, "--queue must be durable in the workload results"),
+            (is_calls && self.queue.is_some(), "--queue does not apply to the workload calls"),
+            (
+                is_calls && self.replicas > 1 && !self.address.is_empty(),
+                "--replicas of a running server's tasks are chosen with `ringbolt task setup`",
+            ),
+            (
+                self.workload == Workload::Results && queue != Queue::Durable,
+                "--queue must be durable in the workload results",
+            ),
             (plan.uses_inflight && queue != Queue::Memory, "--inflight requires --queue memory"),
             (
                 self.group_options.is_some() && queue == Queue::Pull,
@@ -282,6 +294,9 @@ mod tests {
             "results --inflight 1",
             "results --nats-server x",
             "results --replicas 3",
+            "calls --queue durable",
+            "calls --nats-server x",
+            "calls --replicas 3 --address 127.0.0.1:1",
             "waiting --replicas 3 --nodes 3",
             "waiting --group-options max=1 --queue pull",
             "waiting --server-pid 1",

@@ -155,9 +155,14 @@ impl Client {
 
     /// Asks `$JS.API.<subject>`, while nothing else is under way.
     pub fn api(&mut self, subject: &str, body: &Value) -> Result<Value, String> {
+        self.request(&format!("$JS.API.{subject}"), body).map_err(|fault| format!("{subject}: {fault}"))
+    }
+
+    /// Sends one request, and returns its answer in JSON unless that is an error.
+    pub fn request(&mut self, subject: &str, body: &Value) -> Result<Value, String> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let mut call = Call { subject: format!("$JS.API.{subject}"), body, answer: None };
-        self.run(&mut call, Duration::ZERO).map_err(|fault| format!("{subject}: {fault}"))?;
+        let mut call = Call { subject: subject.to_owned(), body, answer: None };
+        self.run(&mut call, Duration::ZERO)?;
         Ok(call.answer.expect("it is settled"))
     }
 

@@ -4,7 +4,7 @@
 
 use super::connections::{Connections, Listener};
 use super::ledger::Ledger;
-use super::plan::{Arrivals, Plan};
+use super::plan::{Arrivals, Plan, Queue};
 use super::queue::Names;
 use crate::dialect::Dialect;
 use crate::dialect::nats::Delivery;
@@ -23,6 +23,9 @@ use std::time::{Duration, Instant};
 const JOBS: u32 = 1;
 const STORED: u32 = 2;
 const RESULTS: u32 = 3;
+/// Where a worker of tasks gets the confirmations of its results.
+const SETTLED: u32 = 4;
+const RESULT_HEADERS: &[u8] = b"NATS/1.0\r\nRingbolt-Ack: result\r\n\r\n";
 /// A result is this and the job's payload, so that it never reads as an acknowledgement verb.
 const RESULT_PREFIX: &[u8] = b"=";
 /// The silence after which the missing jobs of an in-memory group count as lost.
@@ -48,6 +51,7 @@ pub struct Load<'p> {
     epoch: Instant,
     active_at: u64,
     header_block: Vec<u8>,
+    result_subject: Vec<u8>,
 }
 
 /// What was measured since the warm-up. Times are in nanoseconds.
@@ -102,6 +106,7 @@ impl<'p> Load<'p> {
             epoch: Instant::now(),
             active_at: 0,
             header_block: Vec::new(),
+            result_subject: Vec::new(),
         }
     }
 
@@ -109,7 +114,12 @@ impl<'p> Load<'p> {
         for (index, inbox) in self.inboxes.iter().enumerate() {
             let out = connections.out(index);
             match (index.checked_sub(self.held.len()), &self.names.group) {
-                (None, Some(group)) => Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out),
+                (None, Some(group)) => {
+                    Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out);
+                    if self.plan.queue == Queue::Tasks {
+                        Dialect::Nats.subscribe(SETTLED, inbox, None, out);
+                    }
+                }
                 (None, None) => Dialect::Nats.subscribe(JOBS, inbox, None, out),
                 (Some(publisher), _) => {
                     Dialect::Nats.subscribe(STORED, inbox, None, out);
@@ -208,26 +218,47 @@ impl<'p> Load<'p> {
         let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
         let publisher = sequence as usize % (self.inboxes.len() - self.held.len());
         let index = self.held.len() + publisher;
-        let block = &mut self.header_block;
         if self.plan.has_results {
-            block.clear();
-            for part in ["NATS/1.0\r\n", headers::RESULT, ": ", &self.names.results] {
-                block.extend_from_slice(part.as_bytes());
-            }
-            for number in [publisher as u64, sequence.into()] {
-                block.push(b'.');
-                decimal::put(block, number);
-            }
-            block.extend_from_slice(b"\r\n\r\n");
+            self.address_result(publisher, sequence);
         }
         let (out, bytes) = (connections.out(index), self.plan.payload_bytes);
-        let reply = self.plan.is_stored().then(|| self.inboxes[index].as_bytes());
-        encode::publish_head_unchecked(out, self.names.jobs.as_bytes(), reply, block, bytes);
+        let reply = match self.plan.queue {
+            Queue::Memory => None,
+            Queue::Durable | Queue::Pull => Some(self.inboxes[index].as_bytes()),
+            Queue::Tasks => Some(&self.result_subject[..]),
+        };
+        let subject = self.names.submissions.as_bytes();
+        encode::publish_head_unchecked(out, subject, reply, &self.header_block, bytes);
         Stamp { intended: due, lateness: 0, sequence, publisher: 0 }.write(0, bytes, &self.pattern, out);
         out.extend_from_slice(encode::CRLF);
         self.figures.lateness.saturating_record(now - due);
         self.published += 1;
         Ok(())
+    }
+
+    /// Writes the subject of a job's result, and the job's headers.
+    fn address_result(&mut self, publisher: usize, sequence: u32) {
+        let subject = &mut self.result_subject;
+        subject.clear();
+        subject.extend_from_slice(self.names.results.as_bytes());
+        for number in [publisher as u64, sequence.into()] {
+            subject.push(b'.');
+            decimal::put(subject, number);
+        }
+        let block = &mut self.header_block;
+        block.clear();
+        block.extend_from_slice(b"NATS/1.0\r\n");
+        if self.plan.queue == Queue::Tasks {
+            for part in ["Task-Id: ", &self.names.own, "-"] {
+                block.extend_from_slice(part.as_bytes());
+            }
+            decimal::put(block, u64::from(sequence));
+        } else {
+            for part in [headers::RESULT.as_bytes(), b": ", subject] {
+                block.extend_from_slice(part);
+            }
+        }
+        block.extend_from_slice(b"\r\n\r\n");
     }
 
     /// The stamp of a job's payload, if it is whole and of this run.
@@ -283,7 +314,9 @@ impl<'p> Load<'p> {
     fn answer(&mut self, worker: usize, stamp: Stamp, is_first: bool, subject: &[u8], out: &mut Vec<u8>) {
         if self.plan.has_results {
             let bytes = self.plan.payload_bytes;
-            encode::publish_head_unchecked(out, subject, None, b"", RESULT_PREFIX.len() + bytes);
+            let reply = (self.plan.queue == Queue::Tasks).then(|| self.inboxes[worker].as_bytes());
+            let block = if reply.is_some() { RESULT_HEADERS } else { b"" };
+            encode::publish_head_unchecked(out, subject, reply, block, RESULT_PREFIX.len() + bytes);
             out.extend_from_slice(RESULT_PREFIX);
             stamp.write(0, bytes, &self.pattern, out);
         } else {
@@ -325,6 +358,10 @@ impl Listener for Load<'_> {
             JOBS if index < self.held.len() => self.take_job(index, message, out),
             RESULTS => self.take_result(message),
             STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
+                self.confirmed += 1;
+                Ok(())
+            }
+            SETTLED if !message.headers.starts_with(b"NATS/1.0 ") => {
                 self.confirmed += 1;
                 Ok(())
             }

@@ -46,6 +46,8 @@ pub enum Queue {
     Memory,
     Durable,
     Pull,
+    /// The queue of a capability, whose jobs are submitted with `call`.
+    Tasks,
 }
 
 /// A shard of a node.

@@ -5,18 +5,21 @@ use crate::interrupts;
 use crate::streams::{Client, PATIENCE};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const CONSUMER: &str = "workers";
 /// A cluster that is electing its leader may never answer a request.
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
 const POLL_PAUSE: Duration = Duration::from_millis(2);
+const TASK_AGE: Duration = Duration::from_secs(14 * 86_400);
 
 pub struct Names {
     /// Unique to the run. All other names contain it.
     pub own: String,
     pub jobs: String,
+    /// Where publishers send a job.
+    pub submissions: String,
     /// The group with its options, or none for a pull consumer.
     pub group: Option<String>,
     /// Where workers ask a pull consumer for a job.
@@ -36,10 +39,19 @@ pub struct Streams<'p> {
 
 impl Names {
     pub fn new(plan: &Plan) -> Names {
-        let own = format!("T{}", std::process::id());
-        let limit = if plan.uses_inflight { "inflight" } else { "prefetch" };
+        let is_tasks = plan.queue == Queue::Tasks;
+        let mut own = format!("T{}", std::process::id());
+        if is_tasks {
+            // The ids of tasks outlast the run, and a later one can have the same process id.
+            own += &format!("-{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        }
+        let limit = match plan.queue {
+            Queue::Tasks => "slots",
+            _ if plan.uses_inflight => "inflight",
+            _ => "prefetch",
+        };
         let mut options = format!("{limit}={}", plan.prefetch);
-        if plan.replicas > 1 {
+        if plan.replicas > 1 && !is_tasks {
             options += &format!(";replicas={}", plan.replicas);
         }
         if let Some(more) = &plan.group_options {
@@ -49,9 +61,14 @@ impl Names {
             Queue::Memory => (Some(format!("{own};ack;{options}")), String::new()),
             Queue::Durable => (Some(format!("{own};ack;durable;{options}")), format!("GROUP_{own}")),
             Queue::Pull => (None, format!("JOBS_{own}")),
+            Queue::Tasks => {
+                (Some(format!("task-{own};ack;durable;task;{options}")), format!("GROUP_task-{own}"))
+            }
         };
+        let jobs = if is_tasks { format!("$TASK.job.{own}") } else { format!("{own}.jobs") };
         Names {
-            jobs: format!("{own}.jobs"),
+            submissions: if is_tasks { format!("$TASKAPI.call.{own}") } else { jobs.clone() },
+            jobs,
             group,
             pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
             results: format!("{own}.results"),
@@ -73,7 +90,17 @@ impl<'p> Streams<'p> {
             let info = format!("STREAM.INFO.{name}");
             addresses.iter().try_for_each(|&address| insist(address, &info, &Value::Null))
         };
-        if plan.has_results {
+        if plan.queue == Queue::Tasks {
+            // A running server keeps its own settings. A started cluster would choose three replicas.
+            if plan.addresses.is_empty() && plan.nodes > 1 {
+                create("TASKS", task_records())?;
+            }
+            let subject = format!("$TASKAPI.configure.{}", names.own);
+            for &address in addresses {
+                repeat(address, |client| client.request(&subject, &Value::Null))
+                    .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))?;
+            }
+        } else if plan.has_results {
             let config = json!({
                 "subjects": [format!("{}.>", names.results)],
                 "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
@@ -103,7 +130,7 @@ impl<'p> Streams<'p> {
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
     pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
         let (names, mut client) = (self.names, Client::connect(self.address)?);
-        if self.plan.has_results {
+        if self.has_result_stream() {
             await_messages(&mut client, &names.result_stream, jobs)?;
         }
         await_messages(&mut client, &names.job_stream, 0)
@@ -111,12 +138,26 @@ impl<'p> Streams<'p> {
 
     pub fn delete(self) -> Result<(), String> {
         let mut client = Client::connect(self.address)?;
-        let results = self.plan.has_results.then_some(&self.names.result_stream);
+        let results = self.has_result_stream().then_some(&self.names.result_stream);
         for stream in [&self.names.job_stream].into_iter().chain(results) {
             client.api(&format!("STREAM.DELETE.{stream}"), &Value::Null)?;
         }
         Ok(())
     }
+
+    /// Tasks keep their results in a stream that the run does not own, and answer once they are stored.
+    fn has_result_stream(&self) -> bool {
+        self.plan.has_results && self.plan.queue != Queue::Tasks
+    }
+}
+
+/// The configuration that `ringbolt task setup` gives the stream of task records.
+fn task_records() -> Value {
+    json!({
+        "subjects": ["$TASK.state.>"], "max_age": TASK_AGE.as_nanos() as u64,
+        "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
+        "republish": { "src": "$TASK.state.>", "dest": "$TASK.event.>", "headers_only": true },
+    })
 }
 
 fn await_messages(client: &mut Client, stream: &str, expected: u64) -> Result<(), String> {
@@ -138,11 +179,15 @@ fn await_messages(client: &mut Client, stream: &str, expected: u64) -> Result<()
 
 /// Repeats a request of the API until it succeeds: a new cluster needs time to elect its leaders.
 fn insist(address: SocketAddr, subject: &str, body: &Value) -> Result<(), String> {
+    repeat(address, |client| client.api(subject, body))
+}
+
+fn repeat(address: SocketAddr, request: impl Fn(&mut Client) -> Result<Value, String>) -> Result<(), String> {
     let began = Instant::now();
     loop {
         let mut client = Client::connect(address)?;
         client.patience = ATTEMPT_TIME;
-        match client.api(subject, body) {
+        match request(&mut client) {
             Err(_) if began.elapsed() < PATIENCE => interrupts::check()?,
             answer => return answer.map(drop),
         }

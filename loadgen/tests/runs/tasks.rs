@@ -130,6 +130,14 @@ fn every_result_reaches_its_publisher_and_is_stored() {
 }
 
 #[test]
+fn every_call_of_a_task_returns_its_result() {
+    for layout in ["--nodes 1", "--nodes 3 --replicas 3"] {
+        let figures = passes(&format!("calls --window 64 --prefetch 4 {layout}"));
+        assert_eq!(figures["result"]["samples"], figures["jobs"]);
+    }
+}
+
+#[test]
 fn a_running_server_is_measured_without_a_claim_about_shards() {
     let Some(cores) = cores(1) else { return };
     let store = tempfile::tempdir().expect("a temporary directory");
