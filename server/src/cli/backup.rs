@@ -41,7 +41,10 @@ pub fn commands() -> [Command; 2] {
             "Create the streams of a backup on a running server",
             "The backup file, or - for standard input",
         )
-        .arg(arg!(--"skip-existing" "Skip streams that exist instead of failing"))
+        .arg(
+            arg!(--"skip-existing")
+                .help("Skip streams that exist, but replace unused TASKS, DEAD_LETTERS and group streams"),
+        )
         .arg(
             arg!(--"replace-existing" "Delete streams that exist, with their messages")
                 .conflicts_with("skip-existing"),

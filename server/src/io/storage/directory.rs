@@ -15,6 +15,10 @@ use std::time::{Duration, Instant};
 /// A server that was killed keeps the lock until the kernel has finished its writes.
 const LOCK_TIME_MAX: Duration = Duration::from_secs(10);
 const LOCK_POLL: Duration = Duration::from_millis(5);
+/// The file systems that report their free space from memory, by their magic numbers: ext4, XFS, btrfs, ZFS,
+/// F2FS, tmpfs and overlayfs.
+const LOCAL_SYSTEMS: [u32; 7] =
+    [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x0102_1994, 0x794c_7630];
 
 #[derive(Clone, Debug)]
 pub struct Directory {
@@ -24,6 +28,7 @@ pub struct Directory {
     /// NFS shows other hosts only the locks on regular files.
     lock_file: Option<Arc<File>>,
     pub(super) is_btrfs: bool,
+    is_local: bool,
     pub(super) power_cut: Option<PowerCut>,
 }
 
@@ -70,9 +75,17 @@ impl Directory {
         refuse_streams_of_nats_server(&path.join("jetstream"))?;
         lock_or_wait(&file, path)?;
         let (lock_file, is_btrfs) = (lock_file(path, false)?, btrfs::is_btrfs(&file));
+        let is_local =
+            rustix::fs::fstatfs(&file).is_ok_and(|system| LOCAL_SYSTEMS.contains(&(system.f_type as u32)));
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;
-        let directory =
-            Directory { path: path.to_owned(), file: Arc::new(file), lock_file, is_btrfs, power_cut };
+        let directory = Directory {
+            path: path.to_owned(),
+            file: Arc::new(file),
+            lock_file,
+            is_btrfs,
+            is_local,
+            power_cut,
+        };
         directory.check_access(Access::READ_OK)?;
         Ok(directory)
     }
@@ -99,10 +112,19 @@ impl Directory {
         Ok(files)
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        let system = rustix::fs::fstatvfs(&self.file).ok().filter(|system| system.f_blocks > 0)?;
+        Some(system.f_bavail.saturating_mul(system.f_frsize))
+    }
+
+    /// The free space, unless asking for it could block a shard, as on NFS.
+    pub(super) fn local_free_bytes(&self) -> Option<u64> {
+        if self.is_local { self.free_bytes() } else { None }
+    }
+
     /// File sizes that suit the space that the store has or can still get.
     pub(super) fn sizes(&self, shards: u16) -> Sizes {
-        let system = rustix::fs::fstatvfs(&self.file).ok().filter(|system| system.f_blocks > 0);
-        let free = system.map_or(u64::MAX, |system| system.f_bavail.saturating_mul(system.f_frsize));
+        let free = self.free_bytes().unwrap_or(u64::MAX);
         let files = self.list().unwrap_or_default();
         let volumes = files.iter().map(|(name, _)| name.volume.saturating_add(1)).fold(shards, u16::max);
         Sizes::for_disk(files.iter().map(|&(_, bytes)| bytes).fold(free, u64::saturating_add), volumes)

@@ -118,6 +118,9 @@ impl Disk {
                 _ => Err(Failure::Broken(format!("{name}: {error}"))),
             },
             FileOutcome::SyncFailed(error) => Err(Failure::Broken(format!("syncing {name}: {error}"))),
+            FileOutcome::Done(_) if job.operation.action == Action::SyncDirectory => {
+                Ok(self.directory.local_free_bytes().map_or(Vec::new(), |free| free.to_le_bytes().to_vec()))
+            }
             FileOutcome::Done(bytes) => Ok(bytes),
         };
         if let Some(open) = self.descriptors.get(name) {

@@ -66,7 +66,8 @@ pub enum Action {
     Write { offset: u64, bytes: Vec<u8>, sync: bool },
     /// Makes the file's written data and its length durable.
     Sync,
-    /// Makes the creation and removal of files durable.
+    /// Makes the creation and removal of files durable. May return the free bytes of the file system, as a
+    /// little-endian `u64`. The store then keeps space free for unfinished tasks.
     SyncDirectory,
     /// Reads at any offset. Returns fewer bytes than requested only at the end of the file.
     Read { offset: u64, bytes: usize },
@@ -120,7 +121,7 @@ impl fmt::Display for Failure {
 #[derive(Debug)]
 pub struct Done {
     pub tag: Tag,
-    /// On success, the bytes that an [`Action::Read`] has read.
+    /// On success, the bytes that an [`Action::Read`] has read, or the result of [`Action::SyncDirectory`].
     pub result: Result<Vec<u8>, Failure>,
 }
 

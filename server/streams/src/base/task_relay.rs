@@ -88,7 +88,7 @@ pub enum JobEvent {
 pub struct QueueLimits {
     pub jobs_max: u64,
     pub job_bytes_max: u64,
-    /// The queue has reached its `max_bytes`.
+    /// The queue has reached its `max_bytes`, or its node is full.
     pub is_full: bool,
 }
 

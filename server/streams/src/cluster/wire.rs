@@ -209,6 +209,9 @@ pub enum ReplicaMessage<'a> {
     Compare(Landmark),
     /// The response to `Compare`: whether the leader's history differs.
     Compared(Landmark, bool),
+    /// From a follower with a full disk: whether its log is too full even for accepted tasks. Needs
+    /// `Features::TASKS`.
+    LogFull(ReplicaId, bool),
 }
 
 /// A message between nodes. A *tenure* is a random number that identifies one period in which a node serves a

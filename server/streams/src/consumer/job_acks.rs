@@ -1,11 +1,14 @@
 //! The acknowledgements and results that reach a durable group or an ordered consumer.
 
+use std::task::Poll;
+
 use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
 
 use super::delivery::StreamView;
 use super::job_failures::Failure;
 use super::progress::Next;
 use super::state::Consumer;
+use super::task_attempts::STOPPED;
 use crate::base::delivery::Delivery;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -26,6 +29,16 @@ fn reported_load(argument: &[u8]) -> Option<u8> {
     let text = Some(argument.trim_ascii()).filter(|text| text.starts_with(b"{"))?;
     let value: serde_json::Value = serde_json::from_slice(text).ok()?;
     value.get("load")?.as_u64().map(|percent| percent.min(100) as u8)
+}
+
+/// Whether an ack subject is from before the stream was deleted or restored. Another job may have its
+/// sequence now, but not its timestamp.
+fn is_of_replaced_stream(sequence: u64, subject: &str, origin: &StreamView<'_>) -> bool {
+    let time = subject.rsplit('.').nth(1).and_then(|token| token.parse().ok());
+    match origin.messages.get(sequence) {
+        Poll::Ready(Some(job)) => time != Some(job.time),
+        Poll::Ready(None) | Poll::Pending => sequence >= origin.end,
+    }
 }
 
 impl Consumer {
@@ -73,6 +86,13 @@ impl Consumer {
         let verb = job_verb(input.headers, input.payload);
         self.times.active = Some(turn.clock.now);
         let is_progress = matches!(verb, Some((AckKind::Progress, _)));
+        if is_of_replaced_stream(sequence, input.subject, origin) {
+            if is_progress && self.group().members.is_worker(input.client, turn) {
+                turn.status(input.reply().within(input.account), &STOPPED);
+            }
+            // Without a confirmation, the member would keep repeating its result.
+            return !is_progress;
+        }
         let is_task = self.tasks().is_some();
         if is_task && self.on_attempt_message(delivery, is_progress, input, turn) {
             return false;

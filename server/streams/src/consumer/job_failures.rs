@@ -65,6 +65,13 @@ impl Consumer {
                     self.on_task_dead_letter(sequence, origin, turn);
                 }
             } else {
+                let is_inherited = group.tasks.is_some() && !group.histories.contains_key(&sequence);
+                if is_inherited && matches!(death, Death::Exhausted | Death::Rejected) {
+                    self.set_error(
+                        sequence,
+                        "the last attempt failed just before the queue's leader changed",
+                    );
+                }
                 self.report_failure(sequence, death, origin, turn);
             }
         } else if pending.next == Next::Unknown && pending.not_before > 0 {
@@ -91,8 +98,8 @@ impl Consumer {
         let is_exhausted = self.has_reached_max_deliver(sequence);
         let task_backoff = self.task_backoff(sequence, turn);
         let is_unexplained = self.tasks().is_some() && !matches!(failure, Failure::Nak(_));
-        // An orphan has lost its member through the server's own interruption, which costs a task no attempt.
-        if self.has_task_ended(sequence) || is_unexplained && self.group().orphans.contains(sequence) {
+        // The server's own interruption costs a task no attempt.
+        if self.has_task_ended(sequence) || is_unexplained && self.is_interrupted(sequence, failure, turn) {
             return self.recall(sequence);
         }
         let is_running =
@@ -151,6 +158,8 @@ impl Consumer {
 
     /// Makes a pending job a dead letter with the reason `rejected`. An empty `error` keeps the last one.
     pub(super) fn reject(&mut self, sequence: u64, error: &str) {
+        // A dead job without a history has failed under an earlier leader.
+        self.group().histories.entry(sequence).or_default();
         self.set_error(sequence, error);
         self.group().members.release(sequence);
         self.mark_dead_letter(sequence, Death::Rejected);

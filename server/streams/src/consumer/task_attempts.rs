@@ -4,6 +4,7 @@
 use ringbolt_protocol::headers::{self, DELIVERIES};
 
 use super::delivery::StreamView;
+use super::job_failures::Failure;
 use super::progress::Next;
 use super::state::Consumer;
 use super::task_jobs::Note;
@@ -25,7 +26,7 @@ const DEFAULT_GROWTH: u64 = 5;
 const DETAIL_BYTES_MAX: usize = 8 << 10;
 /// The interval at which a postponed attempt checks that its worker still exists.
 const POSTPONED_NANOS: u64 = 5 * SECOND;
-const STOPPED: Status = Status::new(410, "Attempt Ended");
+pub(super) const STOPPED: Status = Status::new(410, "Attempt Ended");
 
 impl Consumer {
     fn timeout_of(&self, job: Stored<'_>) -> Option<u64> {
@@ -133,6 +134,17 @@ impl Consumer {
         tasks.note(sequence, Note::AttemptFailed(Box::new(failure)));
     }
 
+    /// Whether a job has lost its member through the server's own interruption: a new leader has not heard of
+    /// the member, or the member's node has restarted or become unreachable since its last report.
+    pub(super) fn is_interrupted(&mut self, sequence: u64, failure: Failure, turn: &Turn<'_>) -> bool {
+        let group = self.group();
+        let is_cut_off = group.members.holder(sequence).is_some_and(|(key, _)| {
+            let member = &group.members.all[key];
+            member.node_changes != turn.common.network.view.changes(member.id.0)
+        });
+        group.orphans.contains(sequence) || is_cut_off && failure == Failure::TimedOut
+    }
+
     /// Names the cause of an attempt that has ended without a word from its member. Returns whether the
     /// member is still running it.
     pub(super) fn explain_attempt(&mut self, sequence: u64, is_member_gone: bool, turn: &Turn<'_>) -> bool {
@@ -151,7 +163,11 @@ impl Consumer {
     /// Stops the attempt of a task whose deadline has passed.
     pub(super) fn stop_expired_attempt(&mut self, sequence: u64, account: &str, turn: &mut Turn<'_>) {
         if self.tasks().is_some() && self.group().members.holders.contains_key(&sequence) {
-            self.note_attempt_error(sequence, ("expired", "the task's deadline passed"), b"", turn);
+            let error = "the task's deadline passed";
+            if self.group().histories.get(&sequence).is_none_or(|history| history.error.is_empty()) {
+                self.set_error(sequence, error);
+            }
+            self.note_attempt_error(sequence, ("expired", error), b"", turn);
             self.group().members.stop(sequence, "expired", account, turn);
         }
     }

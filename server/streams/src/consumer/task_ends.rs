@@ -4,7 +4,7 @@ use super::delivery::StreamView;
 use super::outcomes::publish;
 use super::progress::Next;
 use super::state::Consumer;
-use super::task_jobs::{Note, TaskJobs};
+use super::task_jobs::{HOLD_NANOS, Note, TaskJobs};
 use crate::base::delivery::Delivery;
 use crate::base::features::Features;
 use crate::base::task_protocol::{FINAL, record_subject};
@@ -12,8 +12,6 @@ use crate::base::task_relay::JobName;
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 
-/// How long a new leader waits to hear which of its jobs must no longer run.
-const HOLD_NANOS: u64 = 2 * SECOND;
 /// The timer of a relayed outcome matters only if an older node joins, which ends the relay.
 const RELAYED_NANOS: u64 = 10 * SECOND;
 /// A failed task keeps its input, so its job does not wait indefinitely for a dead letter to be stored.
@@ -49,6 +47,14 @@ impl Consumer {
 
     pub(super) fn has_task_ended(&self, sequence: u64) -> bool {
         self.tasks().is_some_and(|tasks| tasks.ended.contains(sequence))
+    }
+
+    /// Whether a job was dropped, and only waits for its handler or its dead letter. If restored records
+    /// open its task again, that task needs another job.
+    pub fn is_job_dropped(&self, sequence: u64) -> bool {
+        let history = self.dispatch.as_ref().and_then(|group| group.histories.get(&sequence));
+        self.has_task_ended(sequence) && self.progress.is_open(sequence)
+            || history.is_some_and(|history| history.dead_letter_attempts.is_some())
     }
 
     /// Call this before a job is removed from the stream.

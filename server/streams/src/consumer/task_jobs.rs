@@ -5,9 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use compact_str::CompactString;
 
 use crate::base::task_relay::AttemptError;
+use crate::base::time::SECOND;
 use crate::config::group_options::TaskOptions;
 use crate::index::sequences::Sequences;
 
+/// How long a queue waits to hear which of its jobs must no longer run.
+pub const HOLD_NANOS: u64 = 2 * SECOND;
 /// With this much in notes, the queue delivers no more jobs.
 const PAUSING_BYTES: usize = 8 << 20;
 const NOTE_BYTES: usize = 128;

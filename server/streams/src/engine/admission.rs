@@ -5,7 +5,8 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::base::error::{Result, SERVER_FULL, TOO_MANY_REQUESTS};
+use crate::base::error::{DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
+use crate::base::features::Features;
 use crate::base::members::METADATA;
 use crate::config::metadata_records::Phase;
 use crate::config::stream::Storage;
@@ -14,7 +15,9 @@ use crate::context::input::Input;
 use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Footprint;
-use crate::stream::conditions::Conditions;
+use crate::store::headroom::Shortage;
+use crate::stream::conditions::{Conditions, Overrun};
+use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
 
 /// Publishers pause when a stream's log holds this much. More would add latency and no throughput.
@@ -38,6 +41,7 @@ impl Engine {
             retained: here.retained() + self.directory.bytes + self.catalogue.bytes,
             pending: here.pending(),
             cached: here[Amount::Cached] as usize,
+            task_jobs: here[Amount::TaskJobs],
         }
     }
 
@@ -81,6 +85,9 @@ impl Engine {
 
     pub fn is_backlogged_after(&self, id: StreamId, hops: u8, common: &Common) -> bool {
         if self.blocked.get(&id).is_some_and(|&blocked_hops| blocked_hops > hops) {
+            return true;
+        }
+        if self.streams.get(&id).is_some_and(|(stream, _)| stream.has_task_backlog()) {
             return true;
         }
         if !common.network.is_enabled {
@@ -149,6 +156,12 @@ impl Engine {
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
             conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);
+            if volume.is_full && stream.is_for_tasks {
+                // Whatever is logged stays in memory until a checkpoint succeeds.
+                let has_memory = self.usage.all.here.pending() < self.pending_bytes_max(turn.common);
+                let left = volume.wal.entry_bytes_left(&volume.root, turn.common.settings.sizes);
+                conditions.log_bytes_left = Some(if has_memory { left as usize } else { 0 });
+            }
         }
         if turn.common.network.is_enabled {
             let storage = stream.machine.config.storage;
@@ -158,7 +171,21 @@ impl Engine {
                 && limit.is_some_and(|limit| self.usage.all.stored()[storage as usize] > limit);
             conditions.is_node_full = volume.is_full
                 || conditions.exceeds_storage_limit
+                || self.keeps_headroom(stream)
                 || self.retained_bytes() > turn.common.retained_bytes_max();
+            if conditions.is_node_full && stream.is_for_tasks && !volume.is_full {
+                let stored = self.usage.all.stored()[storage as usize];
+                let is_slight = limit.is_none_or(|limit| stored - stored / 5 <= limit)
+                    && volume.headroom.shortage < Shortage::RefusesMessages
+                    && self.retained_bytes() <= turn.common.retained_bytes_max();
+                conditions.overrun = if is_slight { Overrun::Allowed } else { Overrun::UnderFullLeader };
+            }
+            if stream.is_for_tasks
+                && stream.is_serving()
+                && stream.group().is_some_and(|group| !group.has_log_space(&turn.common.network.view))
+            {
+                conditions.log_bytes_left = Some(0);
+            }
             conditions.is_log_blocked = volume.is_log_blocked();
             conditions.is_behind_disk = self.is_behind_disk(id, turn.common);
             let is_avoided = self.cluster.avoided_accounts.iter().any(|name| name == stream.account());
@@ -168,6 +195,16 @@ impl Engine {
                     || self.is_near_storage_limit(storage, turn));
         }
         conditions
+    }
+
+    /// Whether a stream takes no new messages, because unfinished tasks need the rest of the disk.
+    fn keeps_headroom(&self, stream: &Stream) -> bool {
+        let is_refused = match self.volumes[&stream.id.volume].headroom.shortage {
+            Shortage::None => false,
+            Shortage::RefusesTasks => stream.is_for_tasks,
+            Shortage::RefusesMessages => stream.key.number != METADATA,
+        };
+        is_refused && stream.is_on_disk() && !stream.machine.is_restoring
     }
 
     /// Checks that a stream may store this many more bytes. The check is made once, before they enter the
@@ -191,6 +228,14 @@ impl Engine {
         {
             return self.admit_to_memory_and_disk(id, 0, true, turn);
         }
+        if admitted.is_err()
+            && let Some((stream, _)) = self.streams.get(&id)
+            && turn.common.network.has(Features::TASKS)
+            && stream.is_task_upkeep(&input)
+            && stream.can_log_for_tasks(self.conditions(id, turn))
+        {
+            return TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes());
+        }
         admitted
     }
 
@@ -201,6 +246,7 @@ impl Engine {
             TierLimits::of(stream.account(), Tier::of(stream.machine.config.num_replicas), turn)?;
         let tier = applicable.tier;
         self.admit_to_memory_and_disk(id, bytes, retains_nothing, turn)?;
+        DISK_FULL.when(self.keeps_headroom(stream))?;
         let server_max = turn.common.settings.stored_bytes_max[kind];
         let account_max = applicable.bytes_max(kind);
         let staged = stream.publishing.as_ref().map_or(0, |publishing| publishing.staged_bytes);

@@ -1,11 +1,17 @@
 //! Background work for a volume: checkpoints, compaction, and freeing space on a full disk.
 
 use super::state::Engine;
-use crate::base::disk::{Action, Failure, FileKind};
-use crate::context::host::StreamId;
+use super::usage::Amount;
+use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind};
+use crate::context::host::{Incident, StreamId};
 use crate::context::turn::Turn;
 use crate::index::chunks::Retired;
 use crate::store::checkpoint::{Cursor, Written};
+use crate::store::headroom::{Demand, Shortage};
+use crate::stream::conditions::LOG_MARGIN_BYTES;
+
+/// The unused space in the log for each unfinished task: a block for each flush of a task that runs alone.
+const TASK_LOG_BYTES: u64 = 4 * BLOCK_BYTES as u64;
 
 impl Engine {
     /// Starts the next flush, checkpoint or other disk operation of a volume. `is_last` means that the server
@@ -31,6 +37,7 @@ impl Engine {
             turn.host.disk(operation);
         }
         self.punch_holes(number);
+        self.review_headroom(number, turn);
         self.volume(number).shrink_log(now);
         let is_urgent = is_last || self.needs_checkpoint(turn);
         if self.volume(number).wants_checkpoint(sizes, is_urgent, now) {
@@ -46,6 +53,45 @@ impl Engine {
             for stream in std::mem::take(&mut self.volume(number).throttled) {
                 self.scheduler.wake(StreamId { volume: number, number: stream });
             }
+        }
+    }
+
+    /// Keeps space for the unfinished tasks, on the disk and in a volume's log.
+    fn review_headroom(&mut self, number: u16, turn: &mut Turn<'_>) {
+        let here = &self.usage.all.here;
+        let has_task_streams = here[Amount::TaskStreams] > 0;
+        let tasks = here[Amount::OpenTasks].max(here[Amount::TaskJobs] + self.usage.others.task_jobs);
+        let pending_bytes = (here.pending() + self.usage.others.pending) as u64;
+        let volume = self.volume(number);
+        let before = volume.headroom.shortage;
+        if (has_task_streams || tasks > 0) && !turn.common.is_stopping {
+            let demand = Demand {
+                tasks,
+                pending_bytes,
+                state_bytes: volume.root.state_bytes,
+                shards: turn.common.shards,
+            };
+            volume.headroom.review(demand, turn.common.settings.sizes);
+            volume.measure_space(turn.clock.now);
+        } else {
+            volume.headroom.shortage = Shortage::None;
+        }
+        let shortage = volume.headroom.shortage;
+        volume.wal.avoids_growth = shortage > Shortage::None;
+        volume.wal.unused_bytes_min =
+            if has_task_streams && tasks > 0 { tasks * TASK_LOG_BYTES + LOG_MARGIN_BYTES as u64 } else { 0 };
+        if shortage != before {
+            self.wake_volume(number);
+        }
+        if shortage > before {
+            let refused = if shortage == Shortage::RefusesTasks { "tasks" } else { "tasks and messages" };
+            turn.host.report(
+                Incident::Refused,
+                format_args!(
+                    "the disk is nearly full: volume {number} refuses new {refused}, so that {tasks} \
+                     unfinished tasks can end"
+                ),
+            );
         }
     }
 

@@ -31,6 +31,12 @@ pub enum Amount {
     Unwritten,
     /// The bytes in the read cache.
     Cached,
+    /// The file streams that hold the records or the jobs of tasks.
+    TaskStreams,
+    /// The jobs in those streams.
+    TaskJobs,
+    /// The unfinished tasks whose records this node serves. Their jobs may be on other nodes.
+    OpenTasks,
     /// The streams that have unanswered writes or requests.
     Busy,
 }
@@ -73,6 +79,11 @@ impl Amounts {
             set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
             set(Amount::Lost, machine.lost());
             set(Amount::Unwritten, if stream.is_on_disk() { unwritten as u64 } else { 0 });
+            if stream.is_for_tasks && stream.is_on_disk() {
+                set(Amount::TaskStreams, 1);
+                set(Amount::OpenTasks, stream.open_tasks() as u64);
+                set(Amount::TaskJobs, if machine.config.holds_tasks() { 0 } else { machine.messages.count });
+            }
         }
         amounts
     }
@@ -212,6 +223,7 @@ impl Usage {
             retained: sum.retained + now.retained - before.retained,
             pending: sum.pending + now.pending - before.pending,
             cached: sum.cached + now.cached - before.cached,
+            task_jobs: sum.task_jobs + now.task_jobs - before.task_jobs,
         };
     }
 

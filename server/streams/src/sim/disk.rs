@@ -65,6 +65,10 @@ impl Disk {
         self.files.values().map(|file| file.seen.len() - file.holes.values().sum::<u64>() as usize).sum()
     }
 
+    fn free_bytes(&self) -> usize {
+        self.capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.used()))
+    }
+
     /// The names of all files of a kind.
     pub fn of(&self, kind: FileKind) -> Vec<FileName> {
         self.files.keys().copied().filter(|name| name.kind == kind).collect()
@@ -124,7 +128,7 @@ impl Disk {
 
     /// Performs a write, a hole punch or a sync.
     fn change_file(&mut self, name: FileName, action: Action, fault: Option<Fault>) -> Result<(), Failure> {
-        let free_bytes = self.capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.used()));
+        let free_bytes = self.free_bytes();
         let file = self.files.get_mut(&name).ok_or_else(io_error)?;
         let (offset, mut bytes, sync) = match action {
             Action::Write { offset, bytes, sync } => {
@@ -218,6 +222,7 @@ impl Files for Disk {
                 if !self.lies.contains(&None) {
                     self.before.clear();
                 }
+                return Ok((self.free_bytes() as u64).to_le_bytes().to_vec());
             }
             (action, fault) => self.change_file(name, action, fault)?,
         }

@@ -9,6 +9,7 @@ pub mod bodies;
 pub mod checkpoint;
 pub mod encryption;
 pub mod flush;
+pub mod headroom;
 pub mod pages;
 pub mod recovery;
 pub mod replica;

@@ -4,6 +4,7 @@
 use super::background_io::{Appender, FileSet};
 use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
 use super::flush::Record;
+use super::headroom::{Headroom, Shortage};
 use super::root::Root;
 use super::scrub::Scrub;
 use super::segments::{SEGMENT_KINDS, Segments};
@@ -53,6 +54,7 @@ pub struct Volume {
     pub has_failed: bool,
     /// The disk is full. Messages are refused until a checkpoint succeeds.
     pub is_full: bool,
+    pub headroom: Headroom,
     /// The space of removed messages should be freed by punching holes, without waiting for a checkpoint.
     pub should_punch_holes: bool,
     /// After a failure: when to retry.
@@ -117,7 +119,7 @@ impl Volume {
     fn checkpoint_due(&self) -> Option<u64> {
         let delay = if self.scrub.is_stopping() {
             0
-        } else if self.is_converting {
+        } else if self.is_converting || self.headroom.shortage > Shortage::None {
             SECOND
         } else {
             CHECKPOINT_NANOS
@@ -176,7 +178,8 @@ impl Volume {
         let log_due = earliest([self.wal.sync_marker_due, self.sync_due(policy)])
             .filter(|_| self.wal.is_idle() && !self.scrub.blocks_flushes());
         let checkpoint_due = self.checkpoint_due().filter(|_| self.checkpoint.is_none());
-        earliest([log_due, self.retry_at.or(checkpoint_due), self.shrink_due()]).filter(|_| !self.has_failed)
+        earliest([log_due, self.retry_at.or(checkpoint_due), self.shrink_due(), self.headroom.due()])
+            .filter(|_| !self.has_failed)
     }
 
     fn shrink_due(&self) -> Option<u64> {
@@ -198,6 +201,16 @@ impl Volume {
         root.wal.pop();
         self.wal.shrink();
         self.begin_root(root);
+    }
+
+    /// Asks for the free space of the disk, if that is due.
+    pub fn measure_space(&mut self, now: u64) {
+        let measurement = (FileKind::Root.named(self.root.volume, 0), Action::SyncDirectory);
+        if self.headroom.begin_measurement(self.wal.flushes, now)
+            && self.cleanup_queue.back() != Some(&measurement)
+        {
+            self.cleanup_queue.push_back(measurement);
+        }
     }
 
     /// Takes over a stream's list of dead bodies.
@@ -346,7 +359,11 @@ impl Volume {
                 self.scrub.step_done(read);
                 return Ok(None);
             }
-            Ok(_) => return Ok(if job == Job::Root { self.on_root_written(sizes) } else { None }),
+            Ok(_) if job == Job::Root => return Ok(self.on_root_written(sizes)),
+            Ok(measured) => {
+                self.headroom.on_measured(&measured);
+                return Ok(None);
+            }
             Err(failure) => failure,
         };
         match job {

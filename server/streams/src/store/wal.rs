@@ -3,7 +3,7 @@
 
 use super::flush::{self, Header, Mark};
 use super::root::Root;
-use crate::base::disk::{Action, Failure, FileKind, FileName, Operation, Tag};
+use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Operation, Tag};
 use crate::base::frame;
 use crate::base::settings::Sizes;
 use crate::base::time::{MILLISECOND, SECOND};
@@ -53,6 +53,10 @@ pub struct Wal {
     pub sync_marker_due: Option<u64>,
     /// Set while a flush waits for a free file: the bytes that the file must have.
     pub needed_file_bytes: Option<u64>,
+    /// The unused bytes that the log should have. Tasks run on them if another program fills the disk.
+    pub unused_bytes_min: u64,
+    /// The disk is short of space, so the log grows only if it cannot work otherwise.
+    pub avoids_growth: bool,
     in_flight: Option<InFlight>,
     /// The operation in flight failed because the disk was full or busy, and must be repeated.
     pub is_stuck: bool,
@@ -75,13 +79,22 @@ impl Wal {
         self.in_flight.as_ref().filter(|_| !self.is_stuck).map(|flight| flight.started_at)
     }
 
-    /// The largest file that can be reused, because the last checkpoint includes all its flushes.
-    fn spare_file(&self, root: &Root) -> Option<usize> {
-        let is_free = |&file: &usize| {
+    /// The files that can be reused, because the last checkpoint includes all their flushes.
+    fn spare_files(&self, root: &Root) -> impl Iterator<Item = usize> {
+        (0..self.last_flushes.len()).filter(|&file| {
             self.last_flushes[file] <= root.checkpointed.number
                 && self.position.is_none_or(|position| position.file != file)
-        };
-        (0..self.last_flushes.len()).filter(is_free).max_by_key(|&file| root.wal[file])
+        })
+    }
+
+    /// The largest file that can be reused.
+    fn spare_file(&self, root: &Root) -> Option<usize> {
+        self.spare_files(root).max_by_key(|&file| root.wal[file])
+    }
+
+    fn lacks_unused_bytes(&self, root: &Root, sizes: Sizes) -> bool {
+        let spare_bytes = || self.spare_files(root).map(|file| root.wal[file]).sum::<u64>();
+        self.unused_bytes_min > 0 && self.room(root, sizes, true) + spare_bytes() < self.unused_bytes_min
     }
 
     /// The bytes available to the next flush. If there is no spare file, the end of the current file is
@@ -90,6 +103,13 @@ impl Wal {
         let reserved = if has_messages && self.spare_file(root).is_none() { sizes.wal_bytes / 2 } else { 0 };
         self.position
             .map_or(0, |Position { file, offset }| (root.wal[file] - offset).saturating_sub(reserved))
+    }
+
+    /// The largest entry that fits without a new file, and leaves the reserve.
+    pub fn entry_bytes_left(&self, root: &Root, sizes: Sizes) -> u64 {
+        let spare =
+            self.spare_file(root).map_or(0, |file| root.wal[file].saturating_sub(sizes.wal_bytes / 2));
+        spare.max(self.room(root, sizes, true)).saturating_sub(BLOCK_BYTES as u64)
     }
 
     /// Switches to a spare file with room for `bytes`, or records that one is needed. If the current file has
@@ -108,9 +128,10 @@ impl Wal {
     pub fn next_file_bytes(&self, root: &Root, sizes: Sizes) -> Option<u64> {
         let is_half_full =
             self.position.is_some_and(|Position { file, offset }| 2 * offset >= root.wal[file]);
-        let needs_spare = is_half_full && self.spare_file(root).is_none();
+        let needs_spare =
+            is_half_full && self.spare_file(root).is_none() || self.lacks_unused_bytes(root, sizes);
         let needed = self.needed_file_bytes.or(needs_spare.then_some(0))?;
-        let may_grow = root.wal.iter().sum::<u64>() < 8 * sizes.checkpoint_bytes
+        let may_grow = !self.avoids_growth && root.wal.iter().sum::<u64>() < 8 * sizes.checkpoint_bytes
             || root.wal.iter().filter(|&&bytes| bytes >= needed).count() < 2;
         if !may_grow {
             return None;
@@ -121,8 +142,10 @@ impl Wal {
 
     /// When the last file may be removed, if the log stays idle.
     pub fn shrink_due(&self) -> Option<u64> {
-        let can_shrink =
-            self.last_flushes.len() > FILES_MIN && self.is_idle() && self.needed_file_bytes.is_none();
+        let can_shrink = self.last_flushes.len() > FILES_MIN
+            && self.is_idle()
+            && self.needed_file_bytes.is_none()
+            && self.unused_bytes_min == 0;
         can_shrink.then_some(self.last_used + IDLE_NANOS)
     }
 

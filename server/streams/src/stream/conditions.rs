@@ -1,5 +1,20 @@
 //! The state of the disk, the limits and the node, which the engine passes to a stream.
 
+/// On a full disk, tasks stop this far before the reserve of the write-ahead log. Followers need the margin
+/// for the entries that are on their way.
+pub const LOG_MARGIN_BYTES: usize = 64 << 10;
+
+/// Whether a replica on a full node takes messages all the same. A replica that has dropped a new task gets
+/// no later entry, so it could not help to end the earlier tasks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Overrun {
+    #[default]
+    Refused,
+    /// Only from a leader that is full too, and therefore accepts no more tasks.
+    UnderFullLeader,
+    Allowed,
+}
+
 /// The engine measures these before it gives a stream a turn, a replica's message or imported records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conditions {
@@ -9,8 +24,12 @@ pub struct Conditions {
     pub is_disk_full: bool,
     /// The reserve of the write-ahead log is nearly used up too. The stream logs only purges and deletions.
     pub is_wal_reserve_low: bool,
+    /// For a stream of tasks on a full disk: the largest entry that the write-ahead log can still take. On a
+    /// leader, it is 0 if the logs of too many followers are full.
+    pub log_bytes_left: Option<usize>,
     /// In a cluster: this node's disk or memory is too full for more messages, or it exceeds its limit.
     pub is_node_full: bool,
+    pub overrun: Overrun,
     /// In a cluster: the streams with this kind of storage exceed the node's limit.
     pub exceeds_storage_limit: bool,
     /// In a cluster: the disk is full, and an entry that does not fit blocks the write-ahead log.
@@ -20,4 +39,16 @@ pub struct Conditions {
     /// In a cluster: this node lacks the stream's account, is near its storage limit, or was told not to
     /// lead streams.
     pub avoids_leading: bool,
+}
+
+impl Conditions {
+    /// Whether this many bytes of commands for accepted tasks can be written.
+    pub fn has_log_space_for(self, bytes: usize) -> bool {
+        self.log_bytes_left.is_none_or(|left| bytes < left)
+    }
+
+    /// Whether even accepted tasks have to wait for disk space.
+    pub fn lacks_log_space(self) -> bool {
+        !self.has_log_space_for(LOG_MARGIN_BYTES)
+    }
 }

@@ -126,6 +126,15 @@ struct Replicated {
     overwritten: Abandoned,
 }
 
+/// Whether an entry adds messages, or records or jobs of accepted tasks.
+pub fn needs_space(commands: &[u8]) -> bool {
+    command::may_add_messages(commands) || command::read_all(commands).any(|command| is_for_task(&command))
+}
+
+fn is_for_task(command: &Command<'_>) -> bool {
+    matches!(command, Command::TaskRecords(_) | Command::TaskJob(_))
+}
+
 impl Log {
     pub fn new(entry_bytes_max: usize, applied: u64) -> Log {
         Log { entry_bytes_max, applied, ..Log::default() }
@@ -155,7 +164,7 @@ impl Log {
 
     fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
         let bytes = commands.len();
-        let has_messages = !self.uses_reserve && command::may_add_messages(&commands);
+        let has_messages = !self.uses_reserve && needs_space(&commands);
         self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
@@ -311,6 +320,11 @@ impl Log {
         self.batches.range(..self.sealed()).any(|batch| command::may_add_messages(&batch.commands))
     }
 
+    /// The bytes of the largest entry whose commands can still be withdrawn.
+    pub fn largest_open_entry(&self) -> usize {
+        self.batches.range(self.closed()..).map(|batch| batch.commands.len()).max().unwrap_or(0)
+    }
+
     pub fn has_uncommitted_messages(&self) -> bool {
         let committed = (self.hard_state().commit - self.applied) as usize;
         self.batches.range(committed..).any(|batch| command::may_add_messages(&batch.commands))
@@ -455,9 +469,10 @@ impl Log {
         frame::append(&(time, command), &mut batch.commands);
         let bytes = batch.commands.len() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
-            Command::Progress(..) | Command::Handover(..) => Need::Write,
+            // A task whose job is lost gets another from its records.
+            Command::Progress(..) | Command::Handover(..) | Command::TaskJob(_) => Need::Write,
             Command::Release(_) | Command::Expire | Command::ForgetBatch(_) => Need::Policy,
-            _ if command.stores_messages() => Need::Policy,
+            _ if command.stores_messages() || is_for_task(command) => Need::Policy,
             _ => Need::Sync,
         });
         if self.needs_totals {
@@ -465,7 +480,7 @@ impl Log {
             // An API call may delete a counter's last message, which makes an older total the current one.
             batch.is_complete |= matches!(waiter, Waiter::Caller);
         }
-        batch.has_messages |= waiter.adds_message();
+        batch.has_messages |= waiter.adds_message() || is_for_task(command);
         batch.waiters.push(number, waiter);
         batch.bytes += bytes;
         self.bytes += bytes;

@@ -1,15 +1,16 @@
 //! Proposes the commands that no client requests: message releases, consumer progress and expiry.
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, LOG_MARGIN_BYTES};
 use super::state::Stream;
 use super::waiters::Waiter;
+use crate::base::error::{DISK_FULL, READ_ONLY};
 use crate::base::mqtt_protocol::RENEWAL_NANOS;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::metadata_records::Phase;
 use crate::config::stream::Retention;
 use crate::context::turn::Turn;
-use crate::machine::command::Command;
+use crate::machine::command::{Command, Outcome};
 use std::task::{Poll, ready};
 
 /// Acks that may wait for confirmation while the disk is full. Further acks take effect but are not
@@ -21,8 +22,34 @@ const PROGRESS_NANOS: u64 = 50 * MILLISECOND;
 const EXPIRY_NANOS: u64 = 10 * MILLISECOND;
 
 impl Stream {
+    /// Whether the commands in the log, which end accepted tasks, can be written and replicated.
+    pub fn can_log_for_tasks(&self, conditions: Conditions) -> bool {
+        !self.is_read_only && conditions.has_log_space_for(self.log.largest_open_entry() + LOG_MARGIN_BYTES)
+    }
+
+    /// Refuses the commands of tasks, so that they do not block purges. Returns whether there were any.
+    #[cold]
+    fn refuse_task_commands(&mut self, turn: &mut Turn<'_>) -> bool {
+        let error = if self.is_read_only { READ_ONLY } else { DISK_FULL };
+        let waiters = self.log.withdraw(|waiter| matches!(waiter, Waiter::Tasks { .. }));
+        let has_refused = !waiters.is_empty();
+        for waiter in waiters {
+            self.reply_to_waiter(waiter, Outcome::Refused(error.clone()), turn);
+        }
+        has_refused
+    }
+
     /// Proposes the maintenance commands that are due. Returns when to run again.
-    pub fn propose_maintenance(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+    pub fn propose_maintenance(&mut self, mut conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        if self.is_for_tasks {
+            // Heartbeats and keyed jobs wait for the consumer's progress, so that is logged without delay,
+            // but never in the reserve.
+            conditions.is_disk_full = !self.can_log_for_tasks(conditions);
+            conditions.is_wal_reserve_low = conditions.is_disk_full;
+            if conditions.is_disk_full && self.refuse_task_commands(turn) {
+                return Some(0);
+            }
+        }
         if self.is_read_only || self.machine.counters.index == 0 {
             self.releases.settled.clear();
             self.acknowledgers.clear();

@@ -17,7 +17,7 @@ use crate::base::error::{Error, READ_ONLY, Result, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::filter::Filter;
 use crate::base::group_protocol::GROUP_CONSUMER;
-use crate::base::task_protocol::{FINAL, RUNS, STREAM, split_record};
+use crate::base::task_protocol::{FINAL, RUNS, STREAM, SUBMITTED, split_record};
 use crate::base::task_relay::{Body, Relay};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -49,14 +49,20 @@ impl Stream {
 
     /// Whether a publish starts or cancels an unfinished task, as clients of version 0.3.0 do.
     pub fn is_task_upkeep(&self, input: &Input<'_>) -> bool {
-        let Some((ledger, (id, kind))) = self.ledger().zip(split_record(input.subject)) else { return false };
+        let Some((id, kind)) = split_record(input.subject).filter(|_| self.machine.config.holds_tasks())
+        else {
+            return false;
+        };
+        // A new leader's ledger does not know all tasks yet, so the records decide.
+        let has_record = |kind| self.machine.task_record(id, kind).map(|sequence| sequence.is_some());
         let is_run = |number: &str| {
             !number.starts_with(['0', '+']) && number.parse().is_ok_and(|run: u64| run <= SERIES_MAX)
         };
         (kind == FINAL || kind.strip_prefix(RUNS).is_some_and(is_run))
             && input.payload.is_empty()
             && input.headers.len() <= UPKEEP_BYTES_MAX
-            && ledger.is_open(id)
+            && has_record(SUBMITTED) == Poll::Ready(true)
+            && (kind == FINAL || has_record(FINAL) != Poll::Ready(true))
     }
 
     /// Whether the ledger has to read the applied records before the stream applies more.
@@ -105,16 +111,10 @@ impl Stream {
     #[inline(never)]
     pub(super) fn serve_tasks(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         let site = &mut Site { machine: &mut self.machine, log: &mut self.log, conditions, turn };
-        let due = match self.tasks.as_mut()? {
+        match self.tasks.as_mut()? {
             Role::Ledger(ledger) => ledger.work(site),
             Role::Feed(feed) => feed.obey(site).then_some(0),
-        };
-        if self.is_read_only && !self.log.is_empty() {
-            let bytes = self.log.bytes;
-            self.refuse(true, &READ_ONLY, turn);
-            return if self.log.bytes < bytes { Some(0) } else { due };
         }
-        due
     }
 
     /// The part of a turn after the consumers have had theirs.
@@ -242,7 +242,8 @@ impl Stream {
         if let Some(Role::Feed(feed)) = &mut self.tasks {
             // A full disk needs the space more than the cancellations.
             let may_remove =
-                ready!(feed.prepare_removal(&removal.jobs, turn.clock.now)) || conditions.is_disk_full;
+                ready!(feed.prepare_removal(&removal.jobs, conditions.is_disk_full, turn.clock.now))
+                    || conditions.is_disk_full;
             let text = "the tasks of these jobs cannot be canceled, because stream TASKS does not answer";
             Error::new(codes::NO_LEADER, text).when(!may_remove)?;
         }

@@ -4,6 +4,7 @@
 //! The replica changes in place. That is safe because it lacks a committed entry, and so cannot be elected.
 //! The stream never waits for a catch-up, and the node's budget limits how many run at once.
 
+use super::messages::takes_messages;
 use super::state::{CatchUpStart, Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
 use super::trimming::find_gaps;
 use crate::base::budget::Budget;
@@ -345,7 +346,8 @@ impl Replicator<'_> {
         turn: &mut Turn<'_>,
     ) -> Option<Vec<u8>> {
         let base = self.group.base;
-        let has_room = !conditions.is_node_full || self.log.uses_reserve;
+        let has_room =
+            takes_messages(conditions, self.group.health_of(message.leader)) || self.log.uses_reserve;
         let gaps = match message.step {
             CatchUpStep::Trim(below) => std::iter::once(0..below).collect(),
             CatchUpStep::Removed(ref gaps) => gaps.clone(),

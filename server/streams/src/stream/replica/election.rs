@@ -130,6 +130,14 @@ impl Replicator<'_> {
             let own = group.leader_rank(group.base.replica, turn.common.network.node, turn);
             let candidates = group.successors(&turn.common.network.view).into_iter().rev();
             let rank = |&(replica, node): &(ReplicaId, NodeId)| group.leader_rank(replica, node, turn);
+            // Nodes that reach a limit together learn that of each other only with the next heartbeat. Until
+            // then, they would hand the stream back and forth.
+            let is_recent =
+                turn.clock.now < group.leading.since + turn.common.network.settings.election_nanos;
+            let waits =
+                is_recent && group.health == Health::Unfit && !is_outgoing && !turn.common.is_shutting_down;
+            let candidates =
+                candidates.filter(|&(replica, _)| !waits || group.health_of(replica) == Health::Fit);
             let best = candidates.min_by_key(rank).filter(|best| is_outgoing || rank(best) < own);
             group.leading.successor = best.map(|(replica, _)| replica).or(group.leading.successor);
         }

@@ -192,7 +192,9 @@ impl Replicator<'_> {
                 && group.consensus.matched(replica) >= commit
         };
         let is_needed = self.is_serving && !group.consensus.members.voters.keys().any(could_win);
-        let is_blocked = group.id != METADATA && !group.has_capacity(view) && self.log.has_sealed_messages();
+        let is_blocked = group.id != METADATA
+            && !group.has_capacity(view)
+            && (self.log.has_sealed_messages() || !group.has_log_space(view));
         if is_stuck && is_blocked && !is_needed {
             group.consensus.disown_uncommitted();
             self.give_way("most replicas are too full for its messages", turn);

@@ -2,26 +2,62 @@
 
 use super::election::SLOW_TICKS;
 use super::state::{Cause, Contact, Leading, RaftJournal, Replicator};
+use crate::base::features::Features;
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
+use crate::base::task_protocol::{FINAL, RUNS, split_record};
 use crate::cluster::consensus::Consensus;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
 use crate::context::turn::Turn;
-use crate::machine::{command, supported};
-use crate::stream::conditions::Conditions;
+use crate::machine::command::{self, Command};
+use crate::machine::supported;
+use crate::stream::conditions::{Conditions, LOG_MARGIN_BYTES, Overrun};
+use crate::stream::log::needs_space;
 
 /// A leader with this many uncommitted entries collects further commands in one entry.
 const UNCOMMITTED_MAX: u64 = 2;
 
-/// Ends an append before the first entry that would add messages to this log.
+/// Whether a replica stores the new messages of a leader with this health.
+pub(super) fn takes_messages(conditions: Conditions, leader: Health) -> bool {
+    match conditions.overrun {
+        Overrun::Refused => !conditions.is_node_full,
+        Overrun::UnderFullLeader => leader == Health::Full,
+        Overrun::Allowed => true,
+    }
+}
+
+/// Whether an entry of the stream of task records only advances accepted tasks. Clients of version 0.3.0 do
+/// that with empty messages.
+fn only_advances_tasks(commands: &[u8]) -> bool {
+    command::read_all(commands).all(|command| match command {
+        Command::Publish(record) => {
+            let kind = split_record(record.subject).map_or("", |(_, kind)| kind);
+            record.payload.is_empty() && (kind == FINAL || kind.starts_with(RUNS))
+        }
+        Command::TaskRecords(records) => !records.is_new,
+        command => matches!(command, Command::Expire),
+    })
+}
+
+fn only_logs_progress(commands: &[u8]) -> bool {
+    let is_progress =
+        |command| matches!(command, Command::Progress(..) | Command::Release(_) | Command::Handover(..));
+    !commands.is_empty() && command::read_all(commands).all(is_progress)
+}
+
+/// Ends an append before the first new entry that `is_refused`.
 ///
 /// A full replica still needs the rest, because its uncommitted entries may be what fills it. The append
 /// either lets it apply them, or replaces them with the entry that begins the leader's term, which is empty.
-fn drop_new_messages(append: &mut RaftMessage<'_>, consensus: &Consensus) {
+fn drop_new_messages(
+    append: &mut RaftMessage<'_>,
+    consensus: &Consensus,
+    is_refused: impl Fn(&[u8]) -> bool,
+) {
     let mut index = append.log.index;
     let first = append.entries.iter().position(|&(term, commands)| {
         index = index.saturating_add(1);
-        !consensus.has_entry(Point { term, index }) && command::may_add_messages(commands)
+        !consensus.has_entry(Point { term, index }) && is_refused(commands)
     });
     if let Some(first) = first {
         append.entries.truncate(first);
@@ -101,6 +137,11 @@ impl Replicator<'_> {
             ReplicaMessage::Lagging(_) => {}
             ReplicaMessage::Compare(landmark) => self.on_compare(from, landmark, turn),
             ReplicaMessage::Compared(landmark, differs) => self.on_compared(landmark, differs, turn),
+            ReplicaMessage::LogFull(replica, is_full) => {
+                if let Some(contact) = self.group.contacts.get_mut(&replica) {
+                    contact.is_log_full = is_full;
+                }
+            }
             ReplicaMessage::Chosen => self.group.is_chosen = true,
             ReplicaMessage::Stray(replica) => {
                 let is_needed = consensus.members.node_of(replica).is_some()
@@ -125,10 +166,12 @@ impl Replicator<'_> {
             node,
             health: Health::Fit,
             received_at,
+            is_log_full: false,
             is_copied: false,
             behind_checks: 0,
         });
         contact.received_at = received_at;
+        contact.is_log_full &= health == Health::Full;
         if std::mem::replace(&mut contact.health, health) != health {
             self.group.wake(received_at);
         }
@@ -140,6 +183,27 @@ impl Replicator<'_> {
         let what = format_args!("{unknown} of stream {:?}", self.machine.config.name);
         *self.unsupported_until = turn.common.network.refuse_input(from, what, turn.clock.now, turn.host);
         false
+    }
+
+    /// Tells the leader when the log has no more space for tasks, and when the disk has space again. The
+    /// replica's health does not show that, because it may stay full for other reasons.
+    fn report_log_space(
+        &self,
+        leader: NodeId,
+        message: &RaftMessage<'_>,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) {
+        let group = &*self.group;
+        if group.health != Health::Full || !turn.common.network.has(Features::TASKS) {
+            return;
+        }
+        let largest = message.entries.iter().map(|(_, commands)| commands.len()).max().unwrap_or(0);
+        let is_full = !conditions.has_log_space_for(largest + LOG_MARGIN_BYTES);
+        let has_disk_space = conditions.overrun != Overrun::Refused;
+        if is_full && message.is_append() || has_disk_space && message.is_heartbeat() {
+            ReplicaMessage::LogFull(group.base.replica, is_full).send(leader, group.id, turn);
+        }
     }
 
     /// Passes a valid message to Raft, without the entries that this replica cannot store.
@@ -167,6 +231,7 @@ impl Replicator<'_> {
         } else if message.is_campaign() && message.term > self.group.consensus.term() {
             self.abandon_leader(message.from, Cause::SteppedDown);
         }
+        self.report_log_space(from, &message, conditions, turn);
         let group = &mut *self.group;
         if message.is_append() && message.log.index > group.consensus.last().index {
             group.is_confirmed = false;
@@ -182,8 +247,14 @@ impl Replicator<'_> {
         if message.is_append() && (group.base.is_partial || waits_for_disk) {
             return;
         }
-        if message.is_append() && conditions.is_node_full && group.id != METADATA {
-            drop_new_messages(&mut message, &group.consensus);
+        if message.is_append() && !takes_messages(conditions, message.health) && group.id != METADATA {
+            let holds_tasks = self.machine.config.holds_tasks();
+            drop_new_messages(&mut message, &group.consensus, |commands| {
+                if !conditions.has_log_space_for(commands.len()) {
+                    return needs_space(commands) || only_logs_progress(commands);
+                }
+                command::may_add_messages(commands) && !(holds_tasks && only_advances_tasks(commands))
+            });
         }
         if message.is_heartbeat()
             && message.term >= group.consensus.term()

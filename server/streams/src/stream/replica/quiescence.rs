@@ -24,6 +24,8 @@ impl Replicator<'_> {
         self.is_serving
             && group.idle_ticks >= IDLE_TICKS
             && self.log.is_empty()
+// Followers report new space in answer to heartbeats.
+&& group.has_log_space(view)
             && leading.catch_up.is_none()
             && leading.successor.is_none()
             // An unhealthy leader whose transfer has failed must try again.

@@ -47,6 +47,8 @@ pub struct Comparison {
 pub struct Contact {
     pub node: NodeId,
     pub health: Health,
+    /// The replica has sent [`crate::cluster::wire::ReplicaMessage::LogFull`], and is still full.
+    pub is_log_full: bool,
     /// When the last message arrived.
     pub received_at: u64,
     /// This leader has completed a catch-up of the replica, so the replica can become a learner.
@@ -324,6 +326,16 @@ impl Group {
         };
         self.contacts.values().all(|contact| contact.health != Health::Full)
             || self.consensus.members.has_quorum(check_accepts_messages)
+    }
+
+    /// On the leader: whether enough replicas have the log space that accepted tasks need.
+    pub fn has_log_space(&self, view: &View) -> bool {
+        let has_space = |replica| {
+            let is_full = self.contacts.get(&replica).is_some_and(|contact| contact.is_log_full);
+            replica == self.base.replica || !is_full && self.is_reachable(replica, view)
+        };
+        self.contacts.values().all(|contact| !contact.is_log_full)
+            || self.consensus.members.has_quorum(has_space)
     }
 
     pub fn is_reachable(&self, replica: ReplicaId, view: &View) -> bool {

@@ -15,7 +15,7 @@ use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::consumer::delivery::StreamView;
 use crate::consumer::lanes::parse_deadline;
-use crate::consumer::task_jobs::{Note, TaskJobs};
+use crate::consumer::task_jobs::{HOLD_NANOS, Note, TaskJobs};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
 use crate::machine::state::Machine;
@@ -27,6 +27,9 @@ const STEPS: i64 = 4096;
 const RELEASE_NANOS: u64 = 5 * MILLISECOND;
 /// How long a purge waits for a session.
 const REMOVAL_NANOS: u64 = 4 * SECOND;
+const REMOVAL_SESSIONS_MAX: u8 = 3;
+/// How much longer it waits for a ledger that answers.
+const CANCELLATION_NANOS: u64 = 60 * SECOND;
 
 /// The progress of one session.
 #[derive(Debug)]
@@ -49,6 +52,8 @@ struct Reporter {
 struct Removal {
     jobs: Range<u64>,
     until: u64,
+    /// The sessions that have opened meanwhile. A ledger that cannot write opens one after another.
+    sessions: u8,
 }
 
 #[derive(Debug)]
@@ -122,6 +127,9 @@ impl Feed {
         match relay.body {
             _ if now < self.paused_until => {}
             Body::Open => {
+                if let Some(removal) = &mut self.removal {
+                    removal.sessions = removal.sessions.saturating_add(1);
+                }
                 self.reporter = Some(Reporter {
                     session: Session::new(relay.session, relay.via, now),
                     limits: None,
@@ -143,15 +151,21 @@ impl Feed {
     }
 
     /// Has the tasks of these jobs canceled. Returns whether that is done, or false if it cannot be.
-    pub fn prepare_removal(&mut self, jobs: &Range<u64>, now: u64) -> Poll<bool> {
-        let removal = self.removal.get_or_insert(Removal { jobs: jobs.clone(), until: now + REMOVAL_NANOS });
+    pub fn prepare_removal(&mut self, jobs: &Range<u64>, is_disk_full: bool, now: u64) -> Poll<bool> {
+        let removal = self.removal.get_or_insert(Removal {
+            jobs: jobs.clone(),
+            until: now + REMOVAL_NANOS,
+            sessions: 0,
+        });
         let is_done = match &mut self.reporter {
             Some(Reporter { session, removal_in, .. }) => {
                 removal_in.take_if(|batch| session.is_confirmed(*batch)).is_some()
             }
             None => self.lacks_ledger,
         };
-        if !is_done && (self.reporter.is_some() || now < removal.until) {
+        let may_succeed = self.reporter.is_some() && removal.sessions < REMOVAL_SESSIONS_MAX && !is_disk_full;
+        let until = removal.until + if may_succeed { CANCELLATION_NANOS } else { 0 };
+        if !is_done && now < until {
             return Poll::Pending;
         }
         // The caller removes these jobs, and counts or erases them. The next session releases any that stay.
@@ -260,12 +274,14 @@ impl Feed {
 
     /// Fills the next batch. Returns whether more can be done at once.
     fn fill(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> bool {
-        self.on_confirmations(reporter, site.machine);
+        self.on_confirmations(reporter, site);
         let config = &site.machine.config;
         let limits = QueueLimits {
             jobs_max: config.max_msgs as u64,
             job_bytes_max: config.max_msg_size as u64,
-            is_full: config.sealed || site.machine.messages.bytes >= config.max_bytes as u64,
+            is_full: config.sealed
+                || site.conditions.is_node_full
+                || site.machine.messages.bytes >= config.max_bytes as u64,
         };
         if reporter.limits.replace(limits) != Some(limits) {
             reporter.session.push(Report::Limits(limits), 0);
@@ -288,7 +304,8 @@ impl Feed {
         noted == Some(true) || listed == Some(true) || has_removal_ended
     }
 
-    fn on_confirmations(&self, reporter: &mut Reporter, machine: &mut Machine) {
+    fn on_confirmations(&self, reporter: &mut Reporter, site: &mut Site<'_, '_>) {
+        let machine = &mut *site.machine;
         let session = &reporter.session;
         let confirmed = reporter.notes.iter().take_while(|&&batch| session.is_confirmed(batch)).count();
         let is_reconciled = reporter.listed_in.is_some_and(|batch| session.is_confirmed(batch));
@@ -297,7 +314,12 @@ impl Feed {
             let was_paused = !jobs.may_deliver();
             jobs.has_ledger = true;
             jobs.confirm_notes(confirmed);
-            jobs.held_until.take_if(|_| is_reconciled);
+            // No job starts while its records or its progress cannot be stored.
+            if site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled {
+                jobs.held_until = Some(site.turn.clock.now + HOLD_NANOS);
+            } else if is_reconciled {
+                jobs.held_until = None;
+            }
             was_paused && jobs.may_deliver()
         });
         if may_resume {
@@ -319,7 +341,8 @@ impl Feed {
             if consumers.all[self.consumer].has_settled(sequence) {
                 // A crash may have come between the consumer's progress and the job's removal.
                 self.settled.push(sequence);
-            } else if let Some(job) = ready!(read_in_order(messages, Some(sequence)))
+            } else if !consumers.all[self.consumer].is_job_dropped(sequence)
+                && let Some(job) = ready!(read_in_order(messages, Some(sequence)))
                 && let Some(name) = JobName::read(sequence, job.parts().0)
             {
                 // A job that the ledger has just added needs no adoption, and so no deadline.

@@ -75,7 +75,7 @@ impl Ledger {
             self.scheduler.forget(key);
             return None;
         };
-        if !site.conditions.is_behind_disk {
+        if !site.conditions.is_behind_disk && !site.conditions.lacks_log_space() {
             link.session.confirm(site.log, site.turn.clock.now);
         }
         if progress.contains(&Some(false)) || link.session.is_committing() {

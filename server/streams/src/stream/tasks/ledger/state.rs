@@ -104,10 +104,6 @@ impl Ledger {
         self.places.len()
     }
 
-    pub fn is_open(&self, id: &str) -> bool {
-        self.places.contains_key(id)
-    }
-
     pub fn push(&mut self, request: Box<Request>) {
         self.request_bytes += request.bytes();
         self.requests.push_back(request);

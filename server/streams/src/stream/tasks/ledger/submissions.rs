@@ -101,7 +101,7 @@ fn check_room(queue: &Queue, limits: QueueLimits, bytes: u64, site: &Site<'_, '_
     }
     let (amount, setting) = match queue.tasks.len() + queue.reserved {
         count if count as u64 >= limits.jobs_max => ("messages", "max_msgs"),
-        _ if limits.is_full => ("bytes", "max_bytes"),
+        _ if limits.is_full => ("bytes", "max_bytes and the free storage"),
         _ => return Ok(()),
     };
     let capability = &queue.capability;
