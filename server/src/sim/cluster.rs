@@ -108,6 +108,12 @@ pub struct Network {
     pub disks: BTreeMap<Host, Disk>,
     /// The sizes of the files and buffers of servers that start later.
     pub store_sizes: Sizes,
+    /// The limit on the file streams of servers that start later, as `max_file_store` sets it.
+    pub stored_bytes_max: Option<u64>,
+    /// The answers to [`Network::administer`], by ticket.
+    pub answers: BTreeMap<u64, Vec<u8>>,
+    /// The number of sends, mesh batches and disk operations so far.
+    pub transfers: u64,
     /// The number of times that a disk operation has failed or was held back.
     pub disk_faults_hit: u64,
     /// The number of blocks that have passed from a client's shard to another.
@@ -145,6 +151,9 @@ impl Network {
             random: Random::new(seed),
             disks: BTreeMap::new(),
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
+            stored_bytes_max: None,
+            answers: BTreeMap::new(),
+            transfers: 0,
             disk_faults_hit: 0,
             blocks_passed: 0,
             unix_epoch_nanos: 0,
@@ -182,8 +191,14 @@ impl Network {
         let interest = SharedIndex::new(seed);
         shards.iter_mut().for_each(|shard| shard.share_interest(&interest));
         if let Some(disk) = self.disks.get_mut(&host) {
-            let names = [identity.server_name.as_str(), &settings.cluster_name];
-            start_streams(&mut shards, disk, self.store_sizes, names, seed);
+            let store = Settings {
+                server_name: identity.server_name.clone(),
+                memory_bytes_max: 256 << 20,
+                stored_bytes_max: [None, self.stored_bytes_max],
+                sizes: self.store_sizes,
+                ..Settings::default()
+            };
+            start_streams(&mut shards, disk, &store, &settings.cluster_name, seed);
         }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
@@ -288,6 +303,35 @@ impl Network {
         self.sockets.clone().into_values().for_each(|socket| self.soon(Step::Receive(socket)));
     }
 
+    /// Breaks a server's connections to other servers, and loses the bytes that are on their way.
+    pub fn reset_links(&mut self, host: Host) {
+        let server = self.running[&host];
+        for ((core, _), socket) in self.sockets.clone() {
+            if core.server != server || self.ends[socket ^ 1].owner.is_none() {
+                continue;
+            }
+            for end in [socket, socket ^ 1] {
+                if let Some((core, id)) = self.ends[end].owner.filter(|_| !self.ends[end].is_closed) {
+                    self.close(end);
+                    self.handle(core, Event::Closed(id, Departure::Ordinary));
+                }
+            }
+        }
+    }
+
+    /// Sends an administrator's request to the streams of an account. Returns the ticket of its answer.
+    pub fn administer(&mut self, host: Host, account: &str, subject: &str, payload: &[u8]) -> u64 {
+        let core = Core { server: self.running[&host], shard: 0 };
+        let ticket = self.random.number();
+        self.handle(core, Event::Streams(StreamsEvent::Ask { ticket, account, subject, payload }));
+        ticket
+    }
+
+    /// Whether the caller's connection has bytes to read.
+    pub fn has_input(&self, socket: Socket) -> bool {
+        !self.ends[socket].unread.is_empty()
+    }
+
     /// Connects the caller to a port of a server.
     pub fn connect(&mut self, host: Host, port: u16) -> Socket {
         let socket = self.pair();
@@ -333,12 +377,20 @@ impl Network {
 
     /// Advances the time.
     pub fn run(&mut self, nanos: u64) {
+        self.run_until(nanos, |_| false);
+    }
+
+    /// Advances the time, but stops after the first step after which `is_done` returns true.
+    pub fn run_until(&mut self, nanos: u64, is_done: impl Fn(&Network) -> bool) {
         let until = Nanos(self.now.0 + nanos);
         while let Some(&(at, step)) = self.agenda.first().filter(|(at, _)| *at <= until) {
             self.agenda.pop_first();
             self.scheduled.remove(&step);
             self.now = at;
             self.take(step);
+            if is_done(self) {
+                return;
+            }
         }
         self.now = until;
     }
@@ -396,6 +448,7 @@ impl Network {
                 if let Some(batch) = self.shard(core)?.take_batch(shard) {
                     let blocks =
                         batch.records().filter(|read| matches!(read, Read::Control(Record::Block { .. })));
+                    self.transfers += 1;
                     self.blocks_passed += blocks.count() as u64;
                     self.handle(Core { shard, ..core }, Event::Mesh(core.shard, &batch));
                 }
@@ -447,6 +500,7 @@ impl Network {
         }
         let Operation { tag, file, action } = operations.pop_front()?;
         let result = disk.run(file, action);
+        self.transfers += 1;
         self.disk_faults_hit += u64::from(result.is_err());
         self.handle(core, Event::Streams(StreamsEvent::Disk(&mut Done { tag, result })));
         self.soon(Step::Disk(core));
@@ -505,6 +559,7 @@ impl Network {
         let mut segments = Vec::new();
         if self.shard(core)?.take_segments(now, id, &mut segments) > 0 {
             segments.iter().for_each(|segment| self.write(socket, segment.bytes()));
+            self.transfers += 1;
             self.ends[socket].is_sending = true;
             self.soon(Step::Send(socket));
         } else if closing.is_some() {
@@ -573,6 +628,7 @@ impl Network {
     }
 
     fn apply(&mut self, core: Core, effects: Effects) {
+        self.answers.extend(effects.stream_answers);
         for operation in effects.disk {
             self.operations.entry(core).or_default().push_back(operation);
             self.soon(Step::Disk(core));
@@ -609,18 +665,13 @@ impl Network {
 }
 
 /// A server without a cluster's name stands alone.
-fn start_streams(shards: &mut [Shard], disk: &mut Disk, sizes: Sizes, [server, name]: [&str; 2], seed: u64) {
+fn start_streams(shards: &mut [Shard], disk: &mut Disk, settings: &Settings, name: &str, seed: u64) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
-    let settings = Settings {
-        server_name: server.to_owned(),
-        memory_bytes_max: 256 << 20,
-        sizes,
-        ..Settings::default()
-    };
     cluster.name = name.to_owned();
     let roots = ringbolt_streams::open(disk, count, seed).expect("the store opens");
-    let recover =
-        |root| ringbolt_streams::recover(disk, root, sizes, Mode::Serve).expect("the volume recovers");
+    let recover = |root| {
+        ringbolt_streams::recover(disk, root, settings.sizes, Mode::Serve).expect("the volume recovers")
+    };
     let mut volumes: Vec<Recovered> = roots.into_iter().map(recover).collect();
     let all: Vec<_> = volumes.iter().flat_map(Recovered::listings).collect();
     for (id, shard) in (0..).zip(shards) {

@@ -19,5 +19,6 @@ mod random;
 mod registry;
 mod remote_streams;
 mod streams;
+mod tasks;
 mod work_sharing;
 mod world;

@@ -205,6 +205,22 @@ impl World {
         }
     }
 
+    /// The messages that have arrived. No time passes.
+    pub fn arrived(&mut self, socket: Socket) -> Vec<Message> {
+        if !self.has_input(socket) {
+            return Vec::new();
+        }
+        let client = self.clients.entry(socket).or_default();
+        client.read(&self.network.read(socket));
+        for heard in client.heard.extract_if(.., |heard| matches!(heard, Heard::Error(_) | Heard::Ping)) {
+            match heard {
+                Heard::Error(error) => self.network.log.push(format!("client {socket}: -ERR {error}")),
+                _ => self.network.write(socket, b"PONG\r\n"),
+            }
+        }
+        client.heard.drain(..).filter_map(message).collect()
+    }
+
     pub fn bodies(&mut self, socket: Socket) -> Vec<String> {
         self.messages(socket).into_iter().map(|message| message.body).collect()
     }

@@ -1,0 +1,169 @@
+//! Backups and restores with the client code of the command line, while callers and workers go on.
+
+use super::fleet::Version::{Current, Released};
+use super::fleet::{Fleet, QUEUE};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
+use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Selection, Server};
+use std::time::Duration;
+
+struct Administrator<'a> {
+    fleet: &'a mut Fleet,
+    /// Runs before each request.
+    meanwhile: &'a mut dyn FnMut(&mut Fleet),
+}
+
+impl Server for Administrator<'_> {
+    fn request(&mut self, account: &str, subject: &str, payload: &[u8]) -> Result<Vec<u8>, String> {
+        (self.meanwhile)(self.fleet);
+        let ticket = self.fleet.site.administer(0, account, subject, payload);
+        self.fleet.within(20 * SECOND, |fleet| fleet.site.answers.contains_key(&ticket));
+        self.fleet.site.answers.remove(&ticket).ok_or_else(|| format!("{subject} has timed out"))
+    }
+
+    fn back_off(&mut self) {
+        self.fleet.pass(10 * MILLISECOND);
+    }
+
+    fn elapsed(&self) -> Duration {
+        Duration::from_nanos(self.fleet.now())
+    }
+}
+
+struct Quiet;
+
+impl Observer for Quiet {
+    fn progress(&mut self, _: &str, _: u64, _: u64) {}
+
+    fn skipped(&mut self, _: &str, _: &str) {}
+}
+
+pub fn replacing() -> RestoreOptions {
+    RestoreOptions { replaces_existing: true, ..RestoreOptions::default() }
+}
+
+impl Fleet {
+    pub fn save(&mut self, meanwhile: &mut dyn FnMut(&mut Fleet)) -> Result<Vec<u8>, String> {
+        self.note("backup");
+        let mut server = Administrator { fleet: self, meanwhile };
+        let mut file = Vec::new();
+        let streams = backup::list(&mut server, &Selection::default())?;
+        backup::save(&mut server, &streams, &mut file, &mut Quiet)?;
+        Ok(file)
+    }
+
+    /// Restores the named streams, or all if none is named.
+    pub fn restore(&mut self, file: &[u8], streams: &[&str], options: &RestoreOptions) -> Result<(), String> {
+        self.note(&format!("restore of {streams:?}"));
+        self.checks_keys = false;
+        let read_at = |into: &mut [u8], offset| {
+            into.copy_from_slice(&file[offset as usize..][..into.len()]);
+            Ok(())
+        };
+        let mut reader = Reader::new(file.len() as u64, Box::new(read_at))?;
+        let all = backup::verify(&mut reader, drop)?;
+        let selection =
+            Selection { accounts: Vec::new(), streams: streams.iter().map(|&name| name.into()).collect() };
+        // The server has time to react between two steps of the restore.
+        let mut server = Administrator { fleet: self, meanwhile: &mut |fleet| fleet.pass(50 * MILLISECOND) };
+        backup::restore(&mut server, (&mut reader, &all), &selection, options, &mut Quiet).map(drop)
+    }
+
+    /// Submits `new` and `old`. Only the queue has the input of the second.
+    fn submit_both_kinds(&mut self) {
+        self.submit("new", &[], "echo");
+        let ticket = self.send_task(Released, "old", &[], "echo");
+        self.succeed(ticket);
+    }
+}
+
+#[test]
+fn every_task_of_a_backup_made_during_submissions_runs_or_ends() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit_both_kinds();
+        let mut count = 0;
+        let mut submit = |fleet: &mut Fleet| {
+            count += 1;
+            fleet.send_task(Current, &format!("new{count}"), &[], "echo");
+            fleet.send_task(Released, &format!("old{count}"), &[], "echo");
+            fleet.pass(20 * MILLISECOND);
+        };
+        let file = fleet.save(&mut submit).expect("a backup");
+        let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 1));
+        fleet.restore(&file, &[], &RestoreOptions::default()).expect("a restore");
+        fleet.check_jobs_match();
+        fleet.add_worker(Current, 4);
+        fleet.check_all_end();
+        let records = fleet.records("*.submitted");
+        assert!(records.len() > 4);
+        for id in records.iter().filter_map(|record| record.strip_suffix(".submitted")) {
+            let status = fleet.check_ended_once(id, None);
+            let is_lost = id.starts_with("old") && id != "old" && status["reason"] == "lost";
+            assert!(status["state"] == "completed" || is_lost, "{status}");
+        }
+    }
+}
+
+#[test]
+fn a_restore_replaces_the_streams_that_a_waiting_worker_has_created() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit_both_kinds();
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        let skipping = RestoreOptions { skips_existing: true, ..RestoreOptions::default() };
+        for options in [RestoreOptions::default(), skipping, replacing()] {
+            let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 2));
+            fleet.configure(&[]);
+            fleet.add_worker(Current, 1);
+            fleet.pass(SECOND);
+            fleet.restore(&file, &[], &options).expect("a restore");
+            fleet.ends("new", "completed");
+            fleet.ends("old", "completed");
+        }
+    }
+}
+
+#[test]
+fn streams_with_waiting_tasks_can_be_replaced_together_or_alone() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit_both_kinds();
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        for streams in [&[][..], &[QUEUE], &["TASKS"]] {
+            fleet.restore(&file, streams, &replacing()).expect("a restore");
+            fleet.pass(5 * SECOND);
+            assert_eq!(fleet.check_jobs_match(), ["new", "old"], "{streams:?}");
+        }
+        fleet.add_worker(Current, 1);
+        fleet.ends("new", "completed");
+        fleet.ends("old", "completed");
+    }
+}
+
+#[test]
+fn a_task_that_older_records_open_again_does_not_rely_on_its_dropped_job() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit("t", &["Task-Key: k"], "hang 8000");
+        fleet.add_worker(Current, 1);
+        fleet.await_starts("t", 1, 2 * SECOND);
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        fleet.verb("cancel", "t", &[], "");
+        fleet.restore(&file, &["TASKS"], &replacing()).expect("a restore");
+        fleet.ends("t", "completed");
+    }
+}
+
+#[test]
+fn an_older_queue_runs_no_finished_task_again_and_loses_no_later_one() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit_both_kinds();
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        fleet.add_worker(Current, 1);
+        fleet.check_all_end();
+        fleet.submit("running", &[], "echo 5000");
+        fleet.submit("waiting", &[], "echo");
+        fleet.restore(&file, &[QUEUE], &replacing()).expect("a restore");
+        fleet.check_all_end();
+        for id in ["running", "waiting"] {
+            assert_eq!(fleet.check_ended_once(id, None)["state"], "completed");
+        }
+        assert_eq!([fleet.starts_of("new").len(), fleet.starts_of("old").len()], [1, 1]);
+    }
+}

@@ -1,0 +1,309 @@
+//! Workers of both versions. A task's input is a script: an action, the milliseconds before it, and padding.
+//!
+//! | action | the handler |
+//! |---|---|
+//! | `echo` | returns the number of its run |
+//! | `hang` | does the same, and ignores requests to stop |
+//! | `fail` | fails |
+//! | `flaky` | fails in the first attempt, and names a delay of 1 ms |
+//! | `reject` | fails the task |
+
+use super::callers::{is_preceded, is_success};
+use super::fleet::{Fleet, Version};
+use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, publish};
+use ringbolt_server::sim::cluster::Socket;
+use std::rc::Rc;
+
+/// The interval of heartbeats, and of repeated requests.
+const REPEAT_NANOS: u64 = SECOND;
+/// No test sets a shorter ack wait.
+const LEASE_NANOS: u64 = 5 * SECOND;
+
+/// One run of a handler.
+#[derive(Debug)]
+pub struct Start {
+    pub id: String,
+    pub time: u64,
+    pub worker: usize,
+    pub job: Rc<Message>,
+    /// Why the server has told the handler to stop.
+    pub stop: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    /// A released worker stores the `working` record with this number.
+    Announcing(u32),
+    Running {
+        until: u64,
+    },
+    Reporting,
+    Done,
+}
+
+struct Run {
+    /// Identifies the run in reply subjects.
+    number: usize,
+    job: Rc<Message>,
+    phase: Phase,
+    /// The place in [`Fleet::starts`], once the handler runs.
+    start: usize,
+    send_at: u64,
+    confirmed_at: u64,
+}
+
+pub struct Worker {
+    version: Version,
+    slots: usize,
+    pub socket: Option<Socket>,
+    /// Every job fails at once.
+    pub is_broken: bool,
+    is_stopped: bool,
+    runs: Vec<Run>,
+    deliveries: usize,
+}
+
+impl Run {
+    fn id(&self) -> &str {
+        self.job.header("Task-Id").expect("a job has an id")
+    }
+
+    fn word(&self, place: usize) -> &str {
+        self.job.body.split(' ').nth(place).unwrap_or_default()
+    }
+
+    /// The delivery count and the sequence.
+    fn delivery(&self) -> [&str; 2] {
+        [4, 5].map(|place| self.job.reply.split('.').nth(place).expect("an ack subject"))
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running { .. })
+    }
+}
+
+impl Worker {
+    pub fn busy_slots(&self) -> usize {
+        self.runs.iter().filter(|run| run.is_running()).count()
+    }
+}
+
+impl Fleet {
+    /// Returns the worker's place. Its name is `w` and that number.
+    pub fn add_worker(&mut self, version: Version, slots: usize) -> usize {
+        self.workers.push(Worker {
+            version,
+            slots,
+            socket: None,
+            is_broken: false,
+            is_stopped: false,
+            runs: Vec::new(),
+            deliveries: 0,
+        });
+        self.workers.len() - 1
+    }
+
+    /// Ends a worker's process. Another one takes its place.
+    pub fn restart_worker(&mut self, place: usize) {
+        self.workers[place].runs.clear();
+        if let Some(socket) = self.workers[place].socket.take() {
+            self.site.close(socket);
+        }
+    }
+
+    pub fn stop_workers(&mut self) {
+        for place in 0..self.workers.len() {
+            self.restart_worker(place);
+            self.workers[place].is_stopped = true;
+        }
+    }
+
+    pub fn starts_of(&self, id: &str) -> Vec<&Start> {
+        self.starts.iter().filter(|start| start.id == id).collect()
+    }
+
+    /// Waits until a task has been started `count` times.
+    #[track_caller]
+    pub fn await_starts(&mut self, id: &str, count: usize, nanos: u64) {
+        assert!(self.within(nanos, |fleet| fleet.starts_of(id).len() >= count), "{id} has not started");
+    }
+
+    pub fn serve_workers(&mut self) {
+        for place in 0..self.workers.len() {
+            let worker = &self.workers[place];
+            match worker.socket {
+                _ if worker.is_stopped => {}
+                None => self.subscribe(place),
+                Some(socket) if self.site.is_closed(socket) => self.restart_worker(place),
+                Some(socket) => {
+                    for message in self.read(socket) {
+                        self.on_worker_message(place, message);
+                    }
+                    for run in 0..self.workers[place].runs.len() {
+                        if let Some(text) = self.advance(place, run, socket) {
+                            self.write(socket, &text);
+                        }
+                    }
+                    self.workers[place].runs.retain(|run| run.phase != Phase::Done);
+                }
+            }
+        }
+    }
+
+    fn subscribe(&mut self, place: usize) {
+        let Some(socket) = self.connect() else { return };
+        let worker = &mut self.workers[place];
+        worker.socket = Some(socket);
+        let options = match worker.version {
+            Version::Current => format!("task=w{place}"),
+            Version::Released => {
+                format!("ordered=header:Task-Key;prefetch=1;replicas={}", self.site.replicas())
+            }
+        };
+        let slots = worker.slots;
+        self.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;{options};slots={slots} jobs\r\n"));
+    }
+
+    fn on_worker_message(&mut self, place: usize, message: Message) {
+        let now = self.now();
+        let worker = &mut self.workers[place];
+        if message.sid == "inbox" {
+            return self.on_worker_answer(place, &message);
+        }
+        if message.reply.is_empty() {
+            assert_eq!(worker.version, Version::Current, "a released worker would run {message:?}");
+            let cause = message.header("Task-Stop").expect("a cause");
+            for run in worker.runs.iter().filter(|run| run.is_running()) {
+                if message.header("Task-Delivery") == Some(&run.delivery().join(".")) {
+                    self.starts[run.start].stop = Some(cause.to_owned());
+                }
+            }
+            return;
+        }
+        worker.deliveries += 1;
+        let run = worker.runs.len();
+        worker.runs.push(Run {
+            number: worker.deliveries,
+            job: Rc::new(message),
+            phase: Phase::Announcing(1),
+            start: 0,
+            send_at: now,
+            confirmed_at: now,
+        });
+        if worker.version == Version::Current {
+            self.start_handler(place, run);
+        }
+    }
+
+    fn on_worker_answer(&mut self, place: usize, answer: &Message) {
+        let now = self.now();
+        let tokens = Vec::from_iter(answer.subject.split('.'));
+        let runs = &mut self.workers[place].runs;
+        let Some(position) = runs.iter().position(|run| tokens[2].parse() == Ok(run.number)) else { return };
+        let run = &mut runs[position];
+        match (tokens[3], run.phase, answer.task_status()) {
+            ("working", Phase::Announcing(number), _) if is_preceded(answer) => {
+                run.phase = Phase::Announcing(number + 1);
+                run.send_at = now;
+            }
+            ("working", Phase::Announcing(_), _) if is_success(answer) => self.start_handler(place, position),
+            ("working", Phase::Announcing(_), _) if answer.body.contains(r#""err_code":10071"#) => {
+                run.phase = Phase::Done;
+                let text = publish(&run.job.reply, "", "+ACK");
+                self.write(tokens[1].parse().expect("a socket"), &text);
+            }
+            ("beat", Phase::Running { .. }, 410) => {
+                self.starts[run.start].stop.get_or_insert_with(|| "410".to_owned());
+            }
+            ("beat", _, 200) => run.confirmed_at = tokens[4].parse().expect("a time"),
+            ("result", Phase::Reporting, 200 | 410) => run.phase = Phase::Done,
+            _ => {}
+        }
+    }
+
+    fn start_handler(&mut self, place: usize, position: usize) {
+        let now = self.now();
+        self.check_key(&self.workers[place].runs[position]);
+        let worker = &mut self.workers[place];
+        let run = &mut worker.runs[position];
+        let millis = if worker.is_broken { 0 } else { run.word(1).parse().unwrap_or(0) };
+        run.phase = Phase::Running { until: now + millis * MILLISECOND };
+        run.start = self.starts.len();
+        run.send_at = now + REPEAT_NANOS;
+        self.starts.push(Start {
+            id: run.id().to_owned(),
+            time: now,
+            worker: place,
+            job: Rc::clone(&run.job),
+            stop: None,
+        });
+    }
+
+    /// A real worker stops a job with a key when its lease has run out or its task has ended.
+    fn check_key(&self, new: &Run) {
+        let has_lease = |run: &Run| self.now() < run.confirmed_at + LEASE_NANOS - SECOND;
+        let Some(key) = new.job.header("Task-Key").filter(|_| self.checks_keys && has_lease(new)) else {
+            return;
+        };
+        for run in self.workers.iter().flat_map(|worker| &worker.runs) {
+            let holds_key = run.job.header("Task-Key") == Some(key)
+                && run.is_running()
+                && has_lease(run)
+                && self.starts[run.start].stop.is_none()
+                && !self.callers.endings.contains_key(run.id());
+            assert!(!holds_key, "{:?} starts beside {:?}", new.job, run.job);
+        }
+    }
+
+    /// Returns what the worker sends for a run now.
+    fn advance(&mut self, place: usize, position: usize, socket: Socket) -> Option<String> {
+        let now = self.now();
+        let worker = &mut self.workers[place];
+        let run = &mut worker.runs[position];
+        if let Phase::Running { until } = run.phase {
+            let is_stopped = self.starts[run.start].stop.is_some();
+            if until <= now || is_stopped && run.word(0) != "hang" {
+                let failure = match run.word(0) {
+                    _ if is_stopped => Some("-NAK"),
+                    _ if worker.is_broken || self.is_provider_down => Some("-NAK no provider"),
+                    "fail" => Some("-NAK bad input"),
+                    "flaky" if run.delivery()[0] == "1" => Some(r#"-NAK {"reason":"busy","delay":1000000}"#),
+                    "reject" => Some("+TERM hopeless"),
+                    _ => None,
+                };
+                if let Some(words) = failure {
+                    let has_detail = worker.version == Version::Current && !is_stopped;
+                    let detail = if has_detail { "Task-Error-Detail: at%20one%0Aat%20two" } else { "" };
+                    run.phase = Phase::Done;
+                    return Some(publish(&run.job.reply, detail, words));
+                }
+                run.phase = Phase::Reporting;
+                run.send_at = now;
+            }
+        }
+        if now < run.send_at {
+            return None;
+        }
+        run.send_at = now + REPEAT_NANOS;
+        let inbox = format!("inbox.{socket}.{}", run.number);
+        let ack = &run.job.reply;
+        match run.phase {
+            Phase::Announcing(number) => {
+                let records = format!("$TASK.state.{}", run.id());
+                let headers = format!(
+                    "Task-Capability: c\r\nTask-Attempt: {}\r\nTask-Worker: w{place}\r\n\
+                     Nats-Expected-Last-Subject-Sequence: 0\r\n\
+                     Nats-Expected-Last-Subject-Sequence-Subject: {records}.final",
+                    run.delivery()[0]
+                );
+                Some(publish(&format!("{records}.working.{number} {inbox}.working"), &headers, ""))
+            }
+            Phase::Running { .. } => Some(publish(&format!("{ack} {inbox}.beat.{now}"), "", "+WPI")),
+            Phase::Reporting => {
+                let headers = "Ringbolt-Ack: result\r\nKind: run";
+                Some(publish(&format!("{ack} {inbox}.result"), headers, &run.start.to_string()))
+            }
+            Phase::Done => None,
+        }
+    }
+}
