@@ -37,7 +37,8 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
         ringbolt pub a x -s nats://localhost:4223
         prints 0 node1 ringbolt top
         (cd below; prints 0 'node1*node2*node3' ringbolt nodes list)
-        (cd ..; prints 3 'add --server*cluster status' ringbolt pub a x; prints 3 'add --admin' ringbolt top)
+        (cd ..; ringbolt pub a x -s 127.0.0.1:7700; prints 0 node1 ringbolt top)
+        (cd ..; prints 3 'add --server*cluster status' ringbolt pub a x -s nats://localhost:4223)
         prints 3 --admin-token-file ringbolt nodes balance
         export RINGBOLT_ADMIN_TOKEN_FILE=token
         prints 2 --accept-data-loss ringbolt nodes recover
@@ -47,7 +48,7 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
         prints 0 '"name":"S"' ringbolt nodes streams --json
         kill -KILL $("$SERVER" cluster status | awk '$1 == "node1" { print $2 }')
         await prints 0 'as seen by node2' ringbolt nodes list
-        ringbolt pub a x
+        (cd below; ringbolt pub a x)
         prints 3 refused ringbolt pub a x -s 127.0.0.1:7700"#,
     );
 }

@@ -15,6 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Child};
 use std::time::{Duration, Instant};
 
+/// The node with the default NATS port also takes the other default ports, if they are free.
+const NATS_PORT: u16 = 4222;
+const NATIVE_PORT: u16 = 7700;
+const ADMIN_PORT: u16 = 9090;
 const NODES_MAX: u16 = 64;
 /// A copy of the ports file that outlasts the node.
 const LAST_PORTS: &str = "last-ports";
@@ -150,7 +154,7 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
             command.args(["--cluster", "127.0.0.1:0", "--cluster-routes", &listeners(&cluster, "cluster")]);
         }
         if plan.clusters.is_some() {
-            command.args(["--gateway", &node.address("gateway")]);
+            command.args(["--gateway", &node.address("gateway", None)]);
             // The remaining clusters are discovered.
             if let Some((name, _)) = others.iter().find(|(other, _)| *other != cluster) {
                 command.args([
@@ -267,15 +271,17 @@ impl Node {
             .filter(|_| self.is_running())
     }
 
-    /// A listener's address. It keeps its last port if that is free, so that clients can reconnect.
-    fn address(&self, listener: &str) -> String {
+    /// A listener's address. Without a free `preferred` port, it keeps its last one if that is free, so that
+    /// clients can reconnect.
+    fn address(&self, listener: &str, preferred: Option<u16>) -> String {
         let last_port = || {
             let ports: Value =
                 serde_json::from_slice(&std::fs::read(self.folder.join(LAST_PORTS)).ok()?).ok()?;
-            let port = ports[listener].as_str()?.parse::<SocketAddr>().ok()?.port();
-            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok().then_some(port)
+            Some(ports[listener].as_str()?.parse::<SocketAddr>().ok()?.port())
         };
-        format!("127.0.0.1:{}", last_port().unwrap_or(0))
+        let last_port = last_port().filter(|port| ![NATIVE_PORT, ADMIN_PORT].contains(port));
+        let is_free = |&port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+        format!("127.0.0.1:{}", preferred.into_iter().chain(last_port).find(is_free).unwrap_or(0))
     }
 
     fn command(&self, port: u16, cluster: &str) -> std::io::Result<process::Command> {
@@ -287,9 +293,10 @@ impl Node {
         let mut command = process::Command::new(std::env::current_exe()?);
         command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
         command.args(["--name", &self.name, "--nats", &format!("127.0.0.1:{port}")]);
-        command.args(["--admin", &self.address("admin"), "--ports-file"]).arg(self.folder.join("ports"));
+        let admin = self.address("admin", (port == NATS_PORT).then_some(ADMIN_PORT));
+        command.args(["--admin", &admin, "--ports-file"]).arg(self.folder.join("ports"));
         // These are variables so that flags can override them.
-        let native = self.address("native");
+        let native = self.address("native", (port == NATS_PORT).then_some(NATIVE_PORT));
         let defaults =
             [("NATIVE", &*native), ("CLUSTER_NAME", cluster), ("SHARDS", "1"), ("WAIT", "efficient")];
         command.envs(defaults.map(|(key, value)| (format!("RINGBOLT_{key}"), value)));
