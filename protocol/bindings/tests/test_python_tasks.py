@@ -38,7 +38,7 @@ def test_task_is_run_and_found_again(client: Client) -> None:
     [
         (ValueError("bad \udc80"), "exhausted", "ValueError: bad ?"),
         (ringbolt.RejectTask("no"), "rejected", "no"),
-        (7, "exhausted", "TypeError: a payload must be bytes-like or str, not int"),
+        ({}, "rejected", "TypeError: a payload must be bytes-like or str, not dict"),
     ],
 )
 def test_failure_reaches_the_submitter(client: Client, outcome: bytes, reason: str, error: str) -> None:
@@ -47,9 +47,55 @@ def test_failure_reaches_the_submitter(client: Client, outcome: bytes, reason: s
             raise outcome
         return outcome
 
-    with client.tasks.work("work", handle, attempts=2), pytest.raises(ringbolt.TaskFailedError) as failure:
+    with (
+        client.tasks.work("work", handle, attempts=2, backoff=0.01),
+        pytest.raises(ringbolt.TaskFailedError) as failure,
+    ):
         client.tasks.submit("work").result()
     assert (failure.value.reason, failure.value.error) == (reason, error)
+
+
+def test_failed_task_keeps_its_tracebacks_and_is_retried(client: Client) -> None:
+    prices: dict[bytes, str] = {}
+
+    def look_up(job: ringbolt.Job) -> str:
+        try:
+            return f"{prices[job.data]} {job.headers} {job.timeout}"
+        except KeyError as error:
+            raise ringbolt.RetryTask("no price yet", delay=0.01) from error
+
+    with client.tasks.work("work", look_up, attempts=2, backoff=(3600, 7200), attempt_timeout=99):
+        with pytest.raises(ringbolt.TaskFailedError, match="no price yet"):
+            client.tasks.call("work", "rope", id="a", headers={"traceparent": "t"})
+        task = client.tasks.submit("work", "other", id="a")
+        assert (task.existed, task.existing_state) == (True, "failed")
+        first, second = task.status().errors
+        assert (first.attempt, second.attempt, second.cause, second.worker) == (1, 2, "failed", "work")
+        assert "KeyError: b'rope'" in first.detail and "in look_up" in first.detail
+        assert not client.tasks.submit("idle").existed
+        assert [status.id for status in client.tasks.list_tasks(state="failed", capability="work")] == ["a"]
+        prices[b"rope"] = "7"
+        assert client.tasks.get("a", capability="work").retry().generation == 2
+        assert task.result() == b"7 {'traceparent': 't'} 99.0"
+    with pytest.raises(TimeoutError):
+        client.tasks.call("idle", timeout=0.01)
+
+
+def test_asyncio_handler_that_hangs_past_its_timeout_is_cancelled(server: Server) -> None:
+    async def handle(job: aio.Job) -> None:
+        if job.data == b"hang":
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        async with (
+            await aio.connect(server.unix, request_timeout=30) as bus,
+            await bus.tasks.work("work", handle, attempts=1),
+        ):
+            with pytest.raises(ringbolt.TaskFailedError):
+                await bus.tasks.call("work", "hang", attempt_timeout=0.2)
+            assert await bus.tasks.call("work") == b""
+
+    asyncio.run(main())
 
 
 def test_handlers_run_on_threads_and_see_a_cancellation(client: Client) -> None:
@@ -116,7 +162,7 @@ def test_bad_arguments_are_refused(client: Client) -> None:
 
 @pytest.mark.parametrize("group", ["w;ack;prefetch=1", "w;ack;durable;prefetch=1"])
 def test_job_has_a_count_a_result_and_a_reason(client: Client, group: str) -> None:
-    jobs, results = client.subscribe("jobs", f"{group};max=2"), client.subscribe("results")
+    jobs, results = (client.subscribe("jobs", f"{group};max=2"), client.subscribe("results"))
     for _ in range(3):
         client.publish("jobs", headers={"Ringbolt-Result": "results"})
     client.respond(jobs.next(), "+TERM", headers={"A": "b"})

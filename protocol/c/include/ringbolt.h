@@ -544,13 +544,31 @@ ringbolt_status_t ringbolt_registry_watch(const ringbolt_client_t *client,
 ringbolt_status_t ringbolt_task_setup(const ringbolt_client_t *client, const char *config_json);
 
 // Stores a task for a worker of the capability. `options_json` is optional, as are its fields:
-// {"id":"a-7","key":"a","priority":"high","deadline":"10m"}. Submitting an id again gives the same task.
+// {"id":"a-7","key":"a","priority":"high","deadline":"10m","timeout":"1m","headers":{"traceparent":"..."}}.
+// The timeout applies to each attempt. Submitting an id again gives the same task.
 ringbolt_status_t ringbolt_task_submit(const ringbolt_client_t *client,
                                        const char *capability,
                                        const void *data,
                                        size_t size,
                                        const char *options_json,
                                        ringbolt_task_t **out_task);
+
+// Does ringbolt_task_submit() and ringbolt_task_result() with one request. After a timeout the task may
+// exist: give it an id to find it again.
+ringbolt_status_t ringbolt_task_call(const ringbolt_client_t *client,
+                                     const char *capability,
+                                     const void *data,
+                                     size_t size,
+                                     const char *options_json,
+                                     int32_t timeout_ms,
+                                     ringbolt_message_t **out_result);
+
+// Makes a handle to a task that may not exist, without a request. With the optional `capability`, the handle
+// needs only the permissions for that capability.
+ringbolt_status_t ringbolt_task_open(const ringbolt_client_t *client,
+                                     const char *id,
+                                     const char *capability,
+                                     ringbolt_task_t **out_task);
 
 // Finds a task by its id, or returns RINGBOLT_NOT_FOUND.
 ringbolt_status_t ringbolt_task_get(const ringbolt_client_t *client,
@@ -560,11 +578,24 @@ ringbolt_status_t ringbolt_task_get(const ringbolt_client_t *client,
 // Gives an array with the status of the latest tasks, up to `limit`.
 ringbolt_status_t ringbolt_task_list(const ringbolt_client_t *client, size_t limit, char **out_json);
 
+// Like ringbolt_task_list(), for a state such as "failed" and a capability. Both are optional.
+ringbolt_status_t ringbolt_task_list_with(const ringbolt_client_t *client,
+                                          size_t limit,
+                                          const char *state,
+                                          const char *capability,
+                                          char **out_json);
+
 // The task's id, which is valid as long as the handle.
 const char *ringbolt_task_id(const ringbolt_task_t *task);
 
-// Gives "id", "capability", "state", "attempt", "worker", "submitted_ns", "deadline_ns", "finished_ns", and
-// the "reason" and "error" of a failed task. Fields that do not apply are null.
+// NULL, unless ringbolt_task_submit() found the id in use and so ignored the input. Then it is the state
+// that the task had, which is valid as long as the handle.
+const char *ringbolt_task_existing_state(const ringbolt_task_t *task);
+
+// Gives "id", "capability", "state", "generation", "attempt", "worker", "submitted_ns", "deadline_ns",
+// "finished_ns", and the "reason" and "error" of a failed task. Each of its "errors" is a failed attempt,
+// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". Fields that do not apply
+// are null.
 ringbolt_status_t ringbolt_task_status(const ringbolt_task_t *task, char **out_json);
 
 // Waits for the result, across reconnects. A task without one gives RINGBOLT_TASK_FAILED or
@@ -583,11 +614,16 @@ ringbolt_status_t ringbolt_task_watch(const ringbolt_task_t *task, ringbolt_subs
 // Cancels the task unless it has ended. The optional `out_canceled` is false if it had completed or failed.
 ringbolt_status_t ringbolt_task_cancel(const ringbolt_task_t *task, bool *out_canceled);
 
+// Starts a failed or canceled task again, with its id and its input. An unfinished task is unchanged, and a
+// completed one is an error. `options_json` is optional: {"deadline":"10m"}.
+ringbolt_status_t ringbolt_task_retry(const ringbolt_task_t *task, const char *options_json);
+
 void ringbolt_task_free(ringbolt_task_t *task);
 
 // Joins the queue of a capability. `options_json` is optional, as are its fields:
-// {"name":"scanner","concurrency":4,"attempts":5,"wait":"30s"}. The worker has a thread that does the
-// client's I/O while the program holds a job, so a job may run for any time without a call.
+// {"name":"scanner","concurrency":4,"attempts":5,"wait":"30s","backoff":["1s","5m"],"timeout":"10m"}.
+// The last four apply to the whole queue. The backoff doubles within its range, or is one duration. The
+// worker has a thread that does the client's I/O while the program holds a job, so a job needs no calls.
 ringbolt_status_t ringbolt_worker_start(const ringbolt_client_t *client,
                                         const char *capability,
                                         const char *options_json,
@@ -607,11 +643,18 @@ ringbolt_status_t ringbolt_worker_stop(const ringbolt_worker_t *worker);
 // Stops the worker, and fails the attempts that it has not yielded. The other jobs continue.
 void ringbolt_worker_free(ringbolt_worker_t *worker);
 
+// The first value of a header that the task was submitted with, or NULL. It is valid as long as the job.
+const char *ringbolt_job_header(const ringbolt_job_t *job, const char *name);
+
+// How long this attempt may run, or 0 if it has no timeout.
+uint64_t ringbolt_job_timeout_ms(const ringbolt_job_t *job);
+
 // Sends a report to the task's current watchers.
 ringbolt_status_t ringbolt_job_progress(const ringbolt_job_t *job, const void *data, size_t size);
 
 // Whether the program should stop and free the job, because its outcome no longer counts: the task was
-// canceled, has expired or has passed to another worker, or the client has closed.
+// canceled, has expired or has passed to another worker, the attempt has timed out, or the client has
+// closed.
 bool ringbolt_job_is_canceled(const ringbolt_job_t *job);
 
 // Ends the attempt with a result, and waits for the server's confirmation, across reconnects. Only the first
@@ -623,6 +666,16 @@ ringbolt_status_t ringbolt_job_fail(const ringbolt_job_t *job, const char *reaso
 
 // Like ringbolt_job_fail(), but the task fails now.
 ringbolt_status_t ringbolt_job_reject(const ringbolt_job_t *job, const char *reason);
+
+// Like ringbolt_job_fail(). The optional `detail`, such as a stack, is kept in the task's "errors". Unless
+// `delay_ms` is 0, it is the time until the next attempt, in place of the queue's backoff.
+ringbolt_status_t ringbolt_job_fail_with(const ringbolt_job_t *job,
+                                         const char *reason,
+                                         const char *detail,
+                                         uint32_t delay_ms);
+
+// Like ringbolt_job_reject(), with an optional `detail`.
+ringbolt_status_t ringbolt_job_reject_with(const ringbolt_job_t *job, const char *reason, const char *detail);
 
 // Frees the job. If it has no outcome, the attempt fails.
 void ringbolt_job_free(ringbolt_job_t *job);

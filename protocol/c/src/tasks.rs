@@ -20,6 +20,7 @@ type Waiting = Pin<Box<dyn Future<Output = Result<Bytes>> + Send>>;
 pub struct Task {
     inner: tasks::Task,
     id: CString,
+    existing_state: Option<CString>,
     /// A wait outlives the call that started it, so that calls with short timeouts still reach the result.
     waiting: Mutex<Option<Waiting>>,
     client: Client,
@@ -30,6 +31,7 @@ impl Task {
         let inner = client.wait(start)?;
         Ok(export(Task {
             id: c_string(inner.id()),
+            existing_state: inner.existing_state().map(|state| c_string(&state.to_string())),
             inner,
             waiting: Mutex::default(),
             client: client.clone(),
@@ -60,7 +62,8 @@ pub extern "C" fn ringbolt_task_setup(client: Option<&Client>, config_json: Text
 }
 
 /// Stores a task for a worker of the capability. `options_json` is optional, as are its fields:
-/// {"id":"a-7","key":"a","priority":"high","deadline":"10m"}. Submitting an id again gives the same task.
+/// {"id":"a-7","key":"a","priority":"high","deadline":"10m","timeout":"1m","headers":{"traceparent":"..."}}.
+/// The timeout applies to each attempt. Submitting an id again gives the same task.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_task_submit(
     client: Option<&Client>,
@@ -75,7 +78,46 @@ pub unsafe extern "C" fn ringbolt_task_submit(
         let options = documents::submission(options_json.optional("options_json")?.unwrap_or("{}"))?;
         // SAFETY: `data` has `size` bytes.
         let data: &[u8] = unsafe { slice(data.cast(), size, "data") }?;
-        Task::start(client, client.tasks.submit(capability.get("capability")?, data, &options))
+        Task::start(client, client.tasks.submit_with(capability.get("capability")?, data, &options))
+    })
+}
+
+/// Does ringbolt_task_submit() and ringbolt_task_result() with one request. After a timeout the task may
+/// exist: give it an id to find it again.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_task_call(
+    client: Option<&Client>,
+    capability: Text,
+    data: *const c_void,
+    size: usize,
+    options_json: Text,
+    timeout_ms: i32,
+    out_result: Option<&mut MaybeUninit<*mut Message>>,
+) -> Status {
+    produce(out_result, || {
+        let client = required(client, "client")?;
+        let options = documents::submission(options_json.optional("options_json")?.unwrap_or("{}"))?;
+        // SAFETY: `data` has `size` bytes.
+        let data: &[u8] = unsafe { slice(data.cast(), size, "data") }?;
+        let call = client.tasks.call(capability.get("capability")?, data, &options);
+        let result = client.wait_for(timeout_ms, call)?;
+        Ok(export_message(Received::new(options.id.unwrap_or_default(), result)))
+    })
+}
+
+/// Makes a handle to a task that may not exist, without a request. With the optional `capability`, the handle
+/// needs only the permissions for that capability.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_open(
+    client: Option<&Client>,
+    id: Text,
+    capability: Text,
+    out_task: Option<&mut MaybeUninit<*mut Task>>,
+) -> Status {
+    produce(out_task, || {
+        let client = required(client, "client")?;
+        let task = client.tasks.task(id.get("id")?, capability.optional("capability")?);
+        Task::start(client, std::future::ready(task))
     })
 }
 
@@ -99,11 +141,27 @@ pub extern "C" fn ringbolt_task_list(
     limit: usize,
     out_json: Option<&mut MaybeUninit<*mut c_char>>,
 ) -> Status {
+    produce(out_json, || list(required(client, "client")?, limit, &tasks::Filter::new()))
+}
+
+/// Like ringbolt_task_list(), for a state such as "failed" and a capability. Both are optional.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_list_with(
+    client: Option<&Client>,
+    limit: usize,
+    state: Text,
+    capability: Text,
+    out_json: Option<&mut MaybeUninit<*mut c_char>>,
+) -> Status {
     produce(out_json, || {
-        let client = required(client, "client")?;
-        let tasks = client.wait(client.tasks.list(limit))?;
-        json::print(tasks.iter().map(documents::status).collect::<Vec<_>>()).map(export_string)
+        let filter = documents::filter(state.optional("state")?, capability.optional("capability")?)?;
+        list(required(client, "client")?, limit, &filter)
     })
+}
+
+fn list(client: &Client, limit: usize, filter: &tasks::Filter) -> Result<*mut c_char> {
+    let tasks = client.wait(client.tasks.list_with(limit, filter))?;
+    json::print(tasks.iter().map(documents::status).collect::<Vec<_>>()).map(export_string)
 }
 
 /// The task's id, which is valid as long as the handle.
@@ -112,8 +170,17 @@ pub extern "C" fn ringbolt_task_id(task: Option<&Task>) -> *const c_char {
     task.map_or(std::ptr::null(), |task| task.id.as_ptr())
 }
 
-/// Gives "id", "capability", "state", "attempt", "worker", "submitted_ns", "deadline_ns", "finished_ns", and
-/// the "reason" and "error" of a failed task. Fields that do not apply are null.
+/// NULL, unless ringbolt_task_submit() found the id in use and so ignored the input. Then it is the state
+/// that the task had, which is valid as long as the handle.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_existing_state(task: Option<&Task>) -> *const c_char {
+    task.and_then(|task| task.existing_state.as_ref()).map_or(std::ptr::null(), |state| state.as_ptr())
+}
+
+/// Gives "id", "capability", "state", "generation", "attempt", "worker", "submitted_ns", "deadline_ns",
+/// "finished_ns", and the "reason" and "error" of a failed task. Each of its "errors" is a failed attempt,
+/// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". Fields that do not apply
+/// are null.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_task_status(
     task: Option<&Task>,
@@ -177,6 +244,22 @@ pub extern "C" fn ringbolt_task_cancel(
     produce(out_canceled.or(Some(&mut MaybeUninit::uninit())), || {
         let Task { inner, client, .. } = required(task, "task")?;
         Ok(client.wait(inner.cancel())?.state == tasks::State::Canceled)
+    })
+}
+
+/// Starts a failed or canceled task again, with its id and its input. An unfinished task is unchanged, and a
+/// completed one is an error. `options_json` is optional: {"deadline":"10m"}.
+#[unsafe(no_mangle)]
+pub extern "C" fn ringbolt_task_retry(task: Option<&Task>, options_json: Text) -> Status {
+    guard(|| {
+        let Task { inner, client, waiting, .. } = required(task, "task")?;
+        let deadline = documents::retry_options(options_json.optional("options_json")?.unwrap_or("{}"))?;
+        // A kept wait may already have the outcome that this call replaces.
+        *waiting.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        match deadline {
+            Some(deadline) => client.wait(inner.retry_with_deadline(deadline)).map(drop),
+            None => client.wait(inner.retry()).map(drop),
+        }
     })
 }
 

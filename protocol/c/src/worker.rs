@@ -12,6 +12,7 @@ use std::ffi::{CString, c_char, c_void};
 use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 /// Receives the jobs of one capability, across reconnects.
 pub struct Worker {
@@ -42,6 +43,7 @@ struct OwnedJob {
     view: Job,
     inner: tasks::Job,
     _strings: (CString, Option<CString>),
+    header_values: Vec<CString>,
     _running: Running,
     client: Client,
 }
@@ -58,8 +60,9 @@ impl Worker {
             attempt: inner.attempt(),
             deadline_ns: inner.deadline().map_or(0, unix_nanos),
         };
+        let header_values = inner.headers().iter().map(|(_, value)| c_string(value)).collect();
         let (_running, client) = (self.heartbeat.begin_job(), self.client.clone());
-        Ok(export(OwnedJob { view, inner, _strings: (id, key), _running, client }).cast())
+        Ok(export(OwnedJob { view, inner, _strings: (id, key), header_values, _running, client }).cast())
     }
 }
 
@@ -71,8 +74,9 @@ unsafe fn owned<'a>(job: *const Job) -> Result<&'a OwnedJob> {
 }
 
 /// Joins the queue of a capability. `options_json` is optional, as are its fields:
-/// {"name":"scanner","concurrency":4,"attempts":5,"wait":"30s"}. The worker has a thread that does the
-/// client's I/O while the program holds a job, so a job may run for any time without a call.
+/// {"name":"scanner","concurrency":4,"attempts":5,"wait":"30s","backoff":["1s","5m"],"timeout":"10m"}.
+/// The last four apply to the whole queue. The backoff doubles within its range, or is one duration. The
+/// worker has a thread that does the client's I/O while the program holds a job, so a job needs no calls.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_worker_start(
     client: Option<&Client>,
@@ -82,9 +86,9 @@ pub extern "C" fn ringbolt_worker_start(
 ) -> Status {
     produce(out_worker, || {
         let client = required(client, "client")?;
-        let options = worker_options(options_json.optional("options_json")?.unwrap_or("{}"))?;
+        let (options, queue) = worker_options(options_json.optional("options_json")?.unwrap_or("{}"))?;
         let heartbeat = Heartbeat::start(client.clone())?;
-        let inner = client.wait(client.tasks.worker(capability.get("capability")?, &options))?;
+        let inner = client.wait(client.tasks.worker_with(capability.get("capability")?, &options, &queue))?;
         Ok(export(Worker { inner, heartbeat, client: client.clone() }))
     })
 }
@@ -138,6 +142,27 @@ pub extern "C" fn ringbolt_worker_free(worker: Option<Box<Worker>>) {
     });
 }
 
+/// The first value of a header that the task was submitted with, or NULL. It is valid as long as the job.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_job_header(job: *const Job, name: Text) -> *const c_char {
+    let value = guard_value(|| {
+        // SAFETY: The job came from this library.
+        let job = unsafe { owned(job) }.ok()?;
+        let name = name.get("name").ok()?;
+        let position = job.inner.headers().iter().position(|(own, _)| own == name)?;
+        Some(job.header_values[position].as_ptr())
+    });
+    value.unwrap_or(std::ptr::null())
+}
+
+/// How long this attempt may run, or 0 if it has no timeout.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_job_timeout_ms(job: *const Job) -> u64 {
+    // SAFETY: The job came from this library.
+    let timeout = guard_value(|| unsafe { owned(job) }.ok()?.inner.timeout());
+    timeout.map_or(0, |time| time.as_millis() as u64)
+}
+
 /// Sends a report to the task's current watchers.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_job_progress(job: *const Job, data: *const c_void, size: usize) -> Status {
@@ -149,7 +174,8 @@ pub unsafe extern "C" fn ringbolt_job_progress(job: *const Job, data: *const c_v
 }
 
 /// Whether the program should stop and free the job, because its outcome no longer counts: the task was
-/// canceled, has expired or has passed to another worker, or the client has closed.
+/// canceled, has expired or has passed to another worker, the attempt has timed out, or the client has
+/// closed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_job_is_canceled(job: *const Job) -> bool {
     // SAFETY: The job came from this library.
@@ -184,6 +210,38 @@ pub unsafe extern "C" fn ringbolt_job_reject(job: *const Job, reason: Text) -> S
         // SAFETY: The job came from this library.
         let job = unsafe { owned(job) }?;
         job.client.wait(job.inner.fail(Failure::reject(reason.get("reason")?)))
+    })
+}
+
+/// Like ringbolt_job_fail(). The optional `detail`, such as a stack, is kept in the task's "errors". Unless
+/// `delay_ms` is 0, it is the time until the next attempt, in place of the queue's backoff.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_job_fail_with(
+    job: *const Job,
+    reason: Text,
+    detail: Text,
+    delay_ms: u32,
+) -> Status {
+    guard(|| {
+        // SAFETY: The job came from this library.
+        let job = unsafe { owned(job) }?;
+        let detail = detail.optional("detail")?.unwrap_or_default();
+        let mut failure = Failure::retry(reason.get("reason")?).with_detail(detail);
+        if delay_ms > 0 {
+            failure = failure.after(Duration::from_millis(delay_ms.into()));
+        }
+        job.client.wait(job.inner.fail(failure))
+    })
+}
+
+/// Like ringbolt_job_reject(), with an optional `detail`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ringbolt_job_reject_with(job: *const Job, reason: Text, detail: Text) -> Status {
+    guard(|| {
+        // SAFETY: The job came from this library.
+        let job = unsafe { owned(job) }?;
+        let detail = detail.optional("detail")?.unwrap_or_default();
+        job.client.wait(job.inner.fail(Failure::reject(reason.get("reason")?).with_detail(detail)))
     })
 }
 

@@ -37,6 +37,11 @@ static void completed(void) {
     EXPECT(TIMED_OUT, ringbolt_task_result(task, 1, &message));
     take_job(1);
     assert(job->size == 3 && !memcmp(job->data, "a\0b", 3) && !strcmp(job->key, "k") && job->deadline_ns);
+    // The server records a run shortly after the delivery.
+    for (bool is_working = false; !is_working; ringbolt_string_free(string)) {
+        OK(ringbolt_task_status(task, &string));
+        is_working = strstr(string, "working");
+    }
     OK(ringbolt_task_watch(task, &watch));
     expect_update(watch, "working", "");
     OK(ringbolt_job_progress(job, "half", 4));
@@ -80,6 +85,29 @@ static void failed(void) {
     assert(strstr(ringbolt_last_error(), "unreadable"));
 }
 
+static void retried(void) {
+    submit("{\"id\":\"r\",\"timeout\":600,\"headers\":{\"traceparent\":\"t\"}}");
+    assert(!ringbolt_task_existing_state(task));
+    take_job(1);
+    assert(!strcmp(ringbolt_job_header(job, "traceparent"), "t") && !ringbolt_job_header(job, "Task-Id"));
+    assert(ringbolt_job_timeout_ms(job) == 600000);
+    OK(ringbolt_job_fail_with(job, "busy", "in main", 5));
+    take_job(2);
+    OK(ringbolt_job_reject_with(job, "no", NULL));
+    EXPECT(TASK_FAILED, ringbolt_task_result(task, PATIENCE, &message));
+    CONTAINS(ringbolt_task_status(task, &string), "\"detail\":\"in main\"");
+    CONTAINS(ringbolt_task_list_with(client, 1, "canceled", "work", &string), "\"state\":\"canceled\"");
+    submit("{\"id\":\"r\"}");
+    assert(!strcmp(ringbolt_task_existing_state(task), "failed"));
+    ringbolt_task_free(task);
+    OK(ringbolt_task_open(client, "r", "work", &task));
+    OK(ringbolt_task_retry(task, NULL));
+    take_job(1);
+    OK(ringbolt_job_complete(job, "done", 4));
+    OK(ringbolt_task_call(client, "work", "", 0, "{\"id\":\"r\"}", PATIENCE, &message));
+    consume(message, "done");
+}
+
 static void event_loop(void) {
     submit(NULL);
     ringbolt_job_free(job);
@@ -104,6 +132,8 @@ static void bad_arguments(void) {
     INVALID(ringbolt_task_submit(client, "work", "", 0, "{\"deadline\":-1}", &task), "deadline");
     INVALID(ringbolt_task_submit(client, "work", NULL, 1, NULL, &task), "data");
     INVALID(ringbolt_worker_start(client, "work", "{\"concurrency\":0}", &worker), "concurrency");
+    INVALID(ringbolt_worker_start(client, "work", "{\"backoff\":[1]}", &worker), "backoff");
+    INVALID(ringbolt_task_list_with(client, 1, "broken", NULL, &string), "state");
     INVALID(ringbolt_task_result(NULL, 0, &message), "task");
     INVALID(ringbolt_job_complete(NULL, "", 0), "job");
     EXPECT(NOT_FOUND, ringbolt_task_get(client, "none", &task));
@@ -112,11 +142,12 @@ static void bad_arguments(void) {
 static void outcomes(void) {
     OK(ringbolt_task_setup(client, "{\"max_age\":86400}"));
     bad_arguments();
-    OK(ringbolt_worker_start(worker_client, "work", "{\"name\":\"tester\"}", &worker));
+    OK(ringbolt_worker_start(worker_client, "work", "{\"name\":\"tester\",\"backoff\":0.01}", &worker));
     completed();
     canceled();
     event_loop();
     failed();
+    retried();
     // The handles are freed while a wait for a result is unfinished.
     submit(NULL);
     EXPECT(TIMED_OUT, ringbolt_task_result(task, 0, &message));

@@ -19,6 +19,17 @@ pub fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
     time.ok_or("expected a positive time with a unit, such as 500ms, 5s or 7d")
 }
 
+/// Parses arguments of the form `NAME:VALUE`.
+pub fn headers(arguments: &[String]) -> Result<Headers> {
+    let mut headers = Headers::new();
+    for header in arguments {
+        let malformed = || Status::Usage.because(format!("the header '{header}' is not NAME:VALUE"));
+        let (name, value) = header.split_once(':').ok_or_else(malformed)?;
+        headers.append(name, value.trim())?;
+    }
+    Ok(headers)
+}
+
 pub fn size(text: &str) -> std::result::Result<i64, &'static str> {
     let bytes = parse_size::parse_size(text).ok().and_then(|bytes| i64::try_from(bytes).ok());
     bytes.filter(|&bytes| bytes > 0).ok_or("expected a positive size, such as 4096, 512MiB or 10GiB")
@@ -163,13 +174,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     pub fn headers(&self) -> Result<Headers> {
-        let mut headers = Headers::new();
-        for header in &self.header {
-            let malformed = || Status::Usage.because(format!("the header '{header}' is not NAME:VALUE"));
-            let (name, value) = header.split_once(':').ok_or_else(malformed)?;
-            headers.append(name, value.trim())?;
-        }
-        Ok(headers)
+        headers(&self.header)
     }
 
     /// This message without its payload, with `{{Count}}` replaced in the subject and the headers.

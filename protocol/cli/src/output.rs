@@ -111,10 +111,12 @@ pub fn message_json(message: &Message) -> Value {
 
 /// A task without its result, and without the fields that it does not have.
 pub fn task_json(status: &tasks::Status) -> Value {
-    let mut object = json!({
+    let errors = Vec::from_iter(status.errors.iter().map(attempt_json));
+    without_nulls(json!({
         "id": status.id,
         "capability": status.capability,
         "state": status.state.to_string(),
+        "generation": status.generation,
         "attempt": status.attempt,
         "worker": status.worker,
         "submitted": status.submitted.map(time),
@@ -122,7 +124,23 @@ pub fn task_json(status: &tasks::Status) -> Value {
         "finished": status.finished.map(time),
         "reason": status.reason,
         "error": status.error,
-    });
+        "errors": (!errors.is_empty()).then_some(errors),
+    }))
+}
+
+fn attempt_json(error: &tasks::AttemptError) -> Value {
+    without_nulls(json!({
+        "generation": error.generation,
+        "attempt": error.attempt,
+        "worker": error.worker,
+        "time": error.time.map(time),
+        "cause": error.cause,
+        "error": error.error,
+        "detail": error.detail,
+    }))
+}
+
+fn without_nulls(mut object: Value) -> Value {
     object.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
     object
 }

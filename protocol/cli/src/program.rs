@@ -1,8 +1,12 @@
 //! Runs a shell command for one task or request.
 
+use crate::input::duration;
 use ringbolt_client::{Bytes, Client};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::ioctl_fionread;
 use rustix::process::{Pid, Signal, kill_process_group};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, PipeReader, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -17,20 +21,59 @@ const GRACE: Duration = Duration::from_secs(5);
 const REPORT_BYTES_MAX: u64 = 4096;
 /// With the exit status, this fits the 200 characters that the server keeps of a reason.
 const ERROR_CHARS_MAX: usize = 160;
+/// The server keeps this much of a failed attempt's detail.
+const ERROR_BYTES_MAX: usize = 8192;
 /// `EX_DATAERR` of sysexits.h: the input is wrong.
 const REJECTED: i32 = 65;
+/// `EX_TEMPFAIL`. The output may name a delay.
+const POSTPONED: i32 = 75;
 
 pub struct Failed {
     pub reason: String,
-    /// The program has rejected its input, so another attempt would fail too.
+    /// The program has rejected its input or written too much, so another attempt would fail too.
     pub is_final: bool,
+    /// The end of standard error.
+    pub errors: String,
+    /// The time until the next attempt, if the program has named one.
+    pub delay: Option<Duration>,
+}
+
+enum Event {
+    Exited(io::Result<ExitStatus>),
+    /// The output and the end of standard error.
+    Read(io::Result<(Option<Vec<u8>>, String)>),
+}
+
+/// A pipe that ends with the program, even if a child in the background keeps it open.
+struct Pipe<R> {
+    source: R,
+    /// Becomes readable when the program has ended.
+    ended: PipeReader,
+    /// What remains of the bytes that the pipe had by then.
+    bytes_left: Option<u64>,
+}
+
+impl<R: Read + AsFd> Read for Pipe<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.bytes_left.is_none() {
+            let mut both =
+                [PollFd::new(&self.ended, PollFlags::IN), PollFd::new(&self.source, PollFlags::IN)];
+            poll(&mut both, None)?;
+            if !both[0].revents().is_empty() {
+                self.bytes_left = Some(ioctl_fionread(&self.source)?);
+            }
+        }
+        let bytes = self.source.by_ref().take(self.bytes_left.unwrap_or(u64::MAX)).read(buffer)?;
+        self.bytes_left = self.bytes_left.map(|left| left - bytes as u64);
+        Ok(bytes)
+    }
 }
 
 /// What a program left behind.
 struct Ending {
     /// `None` if the output was too long.
     output: Option<Vec<u8>>,
-    error_tail: String,
+    errors: String,
     status: ExitStatus,
 }
 
@@ -69,15 +112,34 @@ pub fn run(
 ) -> Result<Vec<u8>, Failed> {
     let bytes_max = client.server_info().map_or(0, |server| server.payload_bytes_max);
     let ending = supervise(shell, input, bytes_max, report, is_canceled);
-    let is_final = ending.as_ref().is_ok_and(|ending| ending.status.code() == Some(REJECTED));
-    let outcome = match ending {
-        Ok(Ending { output: None, .. }) => Err(format!("the output exceeds the server's {bytes_max} bytes")),
-        Ok(Ending { output: Some(output), status, .. }) if status.success() => Ok(output),
-        Ok(Ending { status, error_tail, .. }) if error_tail.is_empty() => Err(status.to_string()),
-        Ok(Ending { status, error_tail, .. }) => Err(format!("{error_tail} ({status})")),
-        Err(error) => Err(format!("cannot run the command: {error}")),
+    let Ending { output, errors, status } = ending.map_err(|error| Failed {
+        reason: format!("cannot run the command: {error}"),
+        is_final: false,
+        errors: String::new(),
+        delay: None,
+    })?;
+    let Some(output) = output else {
+        let reason = format!("the output exceeds the server's {bytes_max} bytes");
+        return Err(Failed { reason, is_final: true, errors, delay: None });
     };
-    outcome.map_err(|reason| Failed { reason, is_final })
+    if status.success() {
+        return Ok(output);
+    }
+    let reason =
+        if errors.is_empty() { status.to_string() } else { format!("{} ({status})", last_words(&errors)) };
+    let delay = if status.code() == Some(POSTPONED) { parse_delay(&output) } else { None };
+    Err(Failed { reason, is_final: status.code() == Some(REJECTED), errors, delay })
+}
+
+/// The end of a text, on one line.
+fn last_words(text: &str) -> String {
+    let line = Vec::from_iter(text.lines().map(str::trim_ascii)).join(" ");
+    let start = line.char_indices().nth_back(ERROR_CHARS_MAX - 1).map_or(0, |(start, _)| start);
+    line[start..].trim_start().to_owned()
+}
+
+fn parse_delay(output: &[u8]) -> Option<Duration> {
+    duration(str::from_utf8(output).ok()?.trim()).ok()
 }
 
 /// Feeds the program and collects its output, and ends it if the job is canceled.
@@ -88,12 +150,18 @@ fn supervise(
     report: impl Fn(&[u8]) + Send + 'static,
     mut is_canceled: impl FnMut() -> bool,
 ) -> io::Result<Ending> {
+    let (ended, running) = io::pipe()?;
+    let also_ended = ended.try_clone()?;
     let watchdog = Watchdog::start()?;
     let group = Pid::from_child(&watchdog.0);
     let mut child = shell.process_group(group.as_raw_nonzero().get()).spawn()?;
     let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
     let ((mut input, output), errors) = pipes.expect("all are pipes");
-    let (sender, endings) = mpsc::channel();
+    let output = Pipe { source: output, ended, bytes_left: None };
+    let errors = Pipe { source: errors, ended: also_ended, bytes_left: None };
+    let (sender, events) = mpsc::channel();
+    let exits = sender.clone();
+    thread::Builder::new().spawn(move || drop(exits.send(Event::Exited(child.wait()))))?;
     // These threads are not joined, because a process that has left the group can keep a pipe open.
     // A program need not read its input.
     thread::Builder::new().spawn(move || drop(input.write_all(&data)))?;
@@ -105,13 +173,26 @@ fn supervise(
         if output.is_none() {
             signal_group(group, Signal::KILL);
         }
-        let error_tail = tail.join().unwrap_or_default();
-        _ = sender.send(read.and(child.wait()).map(|status| Ending { output, error_tail, status }));
+        let errors = tail.join().unwrap_or_default();
+        _ = sender.send(Event::Read(read.map(|_| (output, errors))));
     })?;
+    let mut running = Some(running);
     let mut canceled: Option<Instant> = None;
+    let mut status = None;
+    let mut texts = None;
     loop {
-        match (endings.recv_timeout(CHECK_INTERVAL), canceled) {
-            (Ok(ending), _) => return ending,
+        if let Some(status) = status
+            && let Some((output, errors)) = texts
+        {
+            return Ok(Ending { output, errors, status });
+        }
+        match (events.recv_timeout(CHECK_INTERVAL), canceled) {
+            (Ok(Event::Exited(exit)), _) => {
+                status = Some(exit?);
+                // The children of a canceled program are awaited, and killed after the grace period.
+                running.take_if(|_| canceled.is_none());
+            }
+            (Ok(Event::Read(read)), _) => texts = Some(read?),
             (Err(RecvTimeoutError::Disconnected), _) => return Err(io::ErrorKind::BrokenPipe.into()),
             (_, None) if is_canceled() => {
                 signal_group(group, Signal::TERM);
@@ -126,20 +207,20 @@ fn supervise(
     }
 }
 
-/// Sends each line as a report, and returns the end of the text on one line.
+/// Sends each line as a report, and returns the end of the text.
 fn forward_reports(errors: impl Read, send: impl Fn(&[u8])) -> String {
     let (mut errors, mut line, mut tail) = (BufReader::new(errors), Vec::new(), String::new());
     while errors.by_ref().take(REPORT_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
         let report = line.trim_ascii_end();
         if !report.is_empty() {
             send(report);
-            tail = format!("{tail} {}", String::from_utf8_lossy(report.trim_ascii_start()));
-            let start = tail.char_indices().nth_back(ERROR_CHARS_MAX - 1).map_or(0, |(start, _)| start);
-            tail.drain(..start);
+            tail += &String::from_utf8_lossy(report);
+            tail.push('\n');
+            tail.drain(..tail.ceil_char_boundary(tail.len().saturating_sub(ERROR_BYTES_MAX)));
         }
         line.clear();
     }
-    tail.trim_start().to_owned()
+    tail.trim_end().to_owned()
 }
 
 fn signal_group(group: Pid, signal: Signal) {

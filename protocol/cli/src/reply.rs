@@ -103,6 +103,8 @@ impl Runner {
             return Ok(Err(Failed {
                 reason: "the deadline of the request has passed".into(),
                 is_final: false,
+                errors: String::new(),
+                delay: None,
             }));
         }
         let mut shell = program::shell(&self.command);
@@ -127,11 +129,11 @@ impl Runner {
 
 /// Fails a job, or answers a request with a service error.
 async fn refuse(request: &Message, failed: &Failed, client: &Client) -> ringbolt_client::Result<()> {
-    let Failed { reason, is_final } = failed;
+    let Failed { reason, is_final, delay, .. } = failed;
     if request.deliveries() > 0 {
         return match is_final {
             true => client.term(request, reason).await,
-            false => client.nak(request, None, reason).await,
+            false => client.nak(request, *delay, reason).await,
         };
     }
     let mut headers = Headers::new();

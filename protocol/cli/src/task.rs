@@ -1,20 +1,28 @@
 //! `ringbolt task`.
 
-use crate::failure::{Failure, Result, Status};
-use crate::input::{Lane, Payload, duration};
+use crate::failure::{Result, Status};
+use crate::input::{Lane, Payload, duration, headers};
 use crate::output::{Output, task_json, with_bytes};
 use crate::task_worker::Work;
 use clap::{Args, Subcommand};
-use ringbolt_client::tasks::{Config, State, Submission, Task};
+use ringbolt_client::tasks::{AttemptError, Config, Filter, State, Submission, Task, TaskOptions};
 use ringbolt_client::{Client, Error};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 #[derive(Subcommand)]
 pub enum Action {
     /// Store a task for the workers of a capability, and print its id
-    Submit(Submit),
-    /// Show the state of a task
+    Submit {
+        #[command(flatten)]
+        task: NewTask,
+        /// Wait for the result, and print it instead of the id
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Submit a task and print its result, with one request
+    Call(NewTask),
+    /// Show the state of a task, and the error of each failed attempt
     Get(Id),
     /// Wait for the result of a task and print it
     Result {
@@ -28,12 +36,26 @@ pub enum Action {
     Watch(Id),
     /// Cancel a task that has not ended
     Cancel(Id),
+    /// Start a failed or canceled task again, with its id and its input
+    Retry {
+        #[command(flatten)]
+        task: Id,
+        /// Fail the task unless it ends within this time [default: half of setup's --max-age]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        deadline: Option<Duration>,
+    },
     /// List the tasks that were submitted last
     #[command(alias = "ls")]
     List {
         /// Number of tasks
         #[arg(long, value_name = "N", default_value = "20")]
         limit: usize,
+        /// Only tasks in this state: submitted, working, completed, failed or canceled
+        #[arg(long)]
+        state: Option<State>,
+        /// Only tasks of this capability
+        #[arg(long)]
+        capability: Option<String>,
     },
     /// Run a program for each task of a capability
     Work(Work),
@@ -49,7 +71,7 @@ pub enum Action {
 }
 
 #[derive(Args)]
-pub struct Submit {
+pub struct NewTask {
     /// The capability, such as summarize
     capability: String,
     #[command(flatten)]
@@ -66,53 +88,93 @@ pub struct Submit {
     /// Fail the task unless it ends within this time [default: half of setup's --max-age]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,
-    /// Wait for the result, and print it instead of the id
-    #[arg(long)]
-    wait: bool,
+    /// Fail each attempt that runs for longer [default: that of the workers]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    attempt_timeout: Option<Duration>,
+    /// Add a header for the worker, such as traceparent; may be repeated
+    #[arg(short = 'H', long, value_name = "NAME:VALUE")]
+    header: Vec<String>,
 }
 
 #[derive(Args)]
 pub struct Id {
     /// The task's id
     id: String,
+    /// The task's capability, for a user whose permissions name it
+    #[arg(long)]
+    capability: Option<String>,
+}
+
+impl NewTask {
+    fn options(&self) -> Result<TaskOptions> {
+        let mut options = TaskOptions::from(Submission {
+            id: self.id.clone(),
+            key: self.order_key.clone(),
+            priority: self.priority.into(),
+            deadline: self.deadline,
+        });
+        options.timeout = self.attempt_timeout;
+        Ok(options.headers(headers(&self.header)?))
+    }
+
+    async fn submit(&self, waits: bool, client: &Client, out: Output) -> Result {
+        let options = self.options()?;
+        let task =
+            client.tasks().submit_with(&self.capability, self.body.read(client, out)?, &options).await?;
+        match task.existing_state() {
+            Some(state) => {
+                out.note(format!("Task {} already exists ({state}); this input is ignored", task.id()));
+            }
+            None if waits => out.note(format!("Submitted {}", task.id())),
+            None => {}
+        }
+        if waits {
+            return print_result(Some(task.id()), &task.result().await?, out);
+        }
+        let state = task.existing_state().unwrap_or(State::Submitted).to_string();
+        out.line(&json!({ "id": task.id(), "existed": task.existed(), "state": state }), task.id())
+    }
 }
 
 impl Action {
     pub async fn run(self, client: &Client, out: Output) -> Result {
         let tasks = client.tasks();
+        let open = |task: &Id| tasks.task(&task.id, task.capability.as_deref());
         match self {
-            Self::Submit(Submit { capability, body, id, order_key, priority, deadline, wait }) => {
-                let options = Submission { id, key: order_key, priority: priority.into(), deadline };
-                let task = tasks.submit(&capability, body.read(client, out)?, &options).await?;
-                if !wait {
-                    return out.line(&json!({ "id": task.id() }), task.id());
-                }
-                out.note(format!("Submitted {}", task.id()));
-                print_result(&task, out).await
+            Self::Submit { task, wait } => task.submit(wait, client, out).await,
+            Self::Call(task) => {
+                let options = task.options()?;
+                let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await?;
+                print_result(task.id.as_deref(), &result, out)
             }
-            Self::Get(Id { id }) => {
-                let status = tasks.get(&id).await?.status().await?;
-                let object = task_json(&status);
-                match &status.result {
-                    Some(result) => out.fields(&with_bytes(object, "result", result)),
-                    None => out.fields(&object),
+            Self::Get(task) => print_status(&open(&task)?, out).await,
+            Self::Result { task, within } => {
+                match open(&task)?.result_within(within.unwrap_or(Duration::MAX)).await {
+                    Err(Error::TimedOut) => {
+                        Err(Status::Timeout.because(format!("task {} has not ended yet", task.id)))
+                    }
+                    result => print_result(Some(&task.id), &result?, out),
                 }
             }
-            Self::Result { task: Id { id }, within } => {
-                let task = tasks.get(&id).await?;
-                let printed = client.timeout(within.unwrap_or(Duration::MAX), print_result(&task, out)).await;
-                printed.map_err(|error| match error {
-                    Error::TimedOut => Status::Timeout.because(format!("task {id} has not ended yet")),
-                    error => Failure::from(error),
-                })?
-            }
-            Self::Watch(Id { id }) => watch(&tasks.get(&id).await?, out).await,
-            Self::Cancel(Id { id }) => match tasks.get(&id).await?.cancel().await? {
+            Self::Watch(task) => watch(&open(&task)?, out).await,
+            Self::Cancel(task) => match open(&task)?.cancel().await? {
                 status if status.state == State::Canceled => out.line(&task_json(&status), "Canceled"),
-                status => Err(Status::Failed.because(format!("task {id} has already {}", status.state))),
+                status => {
+                    Err(Status::Failed.because(format!("task {} has already {}", task.id, status.state)))
+                }
             },
-            Self::List { limit } => {
-                let rows: Vec<_> = tasks.list(limit).await?.iter().map(task_json).collect();
+            Self::Retry { task, deadline } => {
+                let status = match deadline {
+                    Some(deadline) => open(&task)?.retry_with_deadline(deadline).await?,
+                    None => open(&task)?.retry().await?,
+                };
+                out.line(&task_json(&status), format!("{}, generation {}", status.state, status.generation))
+            }
+            Self::List { limit, state, capability } => {
+                let mut filter = Filter::new();
+                filter.state = state;
+                filter.capability = capability;
+                let rows: Vec<_> = tasks.list_with(limit, &filter).await?.iter().map(task_json).collect();
                 out.table(&["/id", "/capability", "/state", "/attempt", "/worker", "/error"], &rows)
             }
             Self::Work(work) => work.run(client, out).await,
@@ -125,15 +187,36 @@ impl Action {
     }
 }
 
-async fn print_result(task: &Task, out: Output) -> Result {
-    let result = task.result().await?;
-    out.payload(&with_bytes(json!({ "id": task.id() }), "result", &result), &result, b"")
+fn print_result(id: Option<&str>, result: &[u8], out: Output) -> Result {
+    out.payload(&with_bytes(json!({ "id": id }), "result", result), result, b"")
+}
+
+async fn print_status(task: &Task, out: Output) -> Result {
+    let mut status = task.status().await?;
+    // As text, the errors need lines of their own.
+    let errors = if out.json { Vec::new() } else { std::mem::take(&mut status.errors) };
+    match &status.result {
+        Some(result) => out.fields(&with_bytes(task_json(&status), "result", result))?,
+        None => out.fields(&task_json(&status))?,
+    }
+    for AttemptError { generation, attempt, worker, cause, error, detail, .. } in errors {
+        let worker = worker.map(|name| format!(" on {name}")).unwrap_or_default();
+        out.line(
+            &Value::Null,
+            format!("generation {generation}, attempt {attempt}{worker} ({cause}): {error}"),
+        )?;
+        for line in detail.unwrap_or_default().lines() {
+            out.line(&Value::Null, format!("  {}", line.replace('\t', "    ")))?;
+        }
+    }
+    Ok(())
 }
 
 async fn watch(task: &Task, out: Output) -> Result {
     let updates = task.watch().await?;
+    let mut next = updates.next().await?;
     out.note(format!("Listening on task {}", task.id()));
-    while let Some(update) = updates.next().await? {
+    while let Some(update) = next {
         let object = json!({ "state": update.state.to_string(), "attempt": update.attempt });
         match (&update.progress, update.state) {
             (Some(report), _) => {
@@ -142,6 +225,7 @@ async fn watch(task: &Task, out: Output) -> Result {
             (None, State::Working) => out.line(&object, format!("working, attempt {}", update.attempt)),
             (None, state) => out.line(&object, state.to_string()),
         }?;
+        next = updates.next().await?;
     }
     Ok(())
 }

@@ -5,14 +5,17 @@ use crate::input::duration;
 use crate::output::Output;
 use crate::program::{self, Failed};
 use clap::Args;
-use ringbolt_client::tasks::{Failure, Job, Worker, WorkerOptions};
+use ringbolt_client::tasks::{Failure, Job, QueueOptions, Worker, WorkerOptions};
 use ringbolt_client::{Client, Error, Wait};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Linux starts no program with a variable of over 128 KiB.
+const HEADERS_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Args)]
 pub struct Work {
@@ -20,7 +23,7 @@ pub struct Work {
     capability: String,
     /// A shell command. It reads the task from standard input and writes the result to standard output.
     /// Each line on standard error is a progress report. An exit status other than 0 fails the attempt,
-    /// and 65 fails the task without a retry
+    /// and 65 fails the task without a retry. With 75, the output may be the time until the next attempt
     #[arg(long, value_name = "PROGRAM")]
     command: String,
     /// How many jobs run at once
@@ -35,6 +38,22 @@ pub struct Work {
     /// Set how long a silent worker keeps a job, for all workers of the capability [at first: 30s]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ack_wait: Option<Duration>,
+    /// Set the time between attempts, for all workers of the capability: fixed, or a range such as 1s..5m in
+    /// which it doubles [at first: 1s, 5s, 25s, 125s]
+    #[arg(long, value_name = "TIME[..TIME]", value_parser = backoff)]
+    backoff: Option<(Duration, Duration)>,
+    /// Set how long an attempt may run, for all workers of the capability; 0 is unlimited [at first: 0]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    attempt_timeout: Option<Duration>,
+}
+
+fn backoff(text: &str) -> std::result::Result<(Duration, Duration), &'static str> {
+    let (first, longest) = text.split_once("..").unwrap_or((text, text));
+    Ok((duration(first)?, duration(longest)?))
+}
+
+fn duration_or_zero(text: &str) -> std::result::Result<Duration, &'static str> {
+    if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { duration(text) }
 }
 
 impl Work {
@@ -43,9 +62,12 @@ impl Work {
         let mut signals = signals.map_err(|error| Status::Failed.because(error))?;
         let (name, concurrency) = (self.name.clone(), self.concurrency);
         let options = WorkerOptions { name, concurrency, attempts: self.attempts, wait: self.ack_wait };
+        let mut queue = QueueOptions::new();
+        queue.backoff = self.backoff;
+        queue.timeout = self.attempt_timeout;
         let worker = loop {
             let has_streams = client.server_info().is_some_and(|server| server.streams);
-            match client.tasks().worker(&self.capability, &options).await {
+            match client.tasks().worker_with(&self.capability, &options, &queue).await {
                 Err(error) if error.is_transient() && (has_streams || error != Error::NoResponders) => {
                     out.note(format!("Retrying to join the queue of {}: {error}", self.capability));
                     client.sleep(RETRY_DELAY).await;
@@ -79,6 +101,7 @@ impl Work {
         let mut shell = program::shell(&self.command);
         shell.env("TASK_ID", job.id()).env("TASK_ATTEMPT", job.attempt().to_string());
         shell.env("TASK_CAPABILITY", &self.capability).env("TASK_KEY", job.key().unwrap_or_default());
+        export_headers(job, &mut shell);
         let reporter = job.clone();
         // Progress is best effort.
         let report = move |line: &[u8]| drop(reporter.progress(line));
@@ -90,11 +113,15 @@ impl Work {
                 ("stopped".to_owned(), Ok(()))
             }
             Ok(output) => ("completed".to_owned(), job.complete(output).wait()),
-            Err(Failed { reason, is_final: true }) => {
-                (format!("rejected: {reason}"), job.fail(Failure::reject(reason)).wait())
+            Err(Failed { reason, is_final: true, errors, .. }) => {
+                (format!("rejected: {reason}"), job.fail(Failure::reject(reason).with_detail(errors)).wait())
             }
-            Err(Failed { reason, .. }) => {
-                (format!("failed: {reason}"), job.fail(Failure::retry(reason)).wait())
+            Err(Failed { reason, errors, delay, .. }) => {
+                let mut failure = Failure::retry(&reason).with_detail(errors);
+                if let Some(delay) = delay {
+                    failure = failure.after(delay);
+                }
+                (format!("failed: {reason}"), job.fail(failure).wait())
             }
         };
         let problem = sent
@@ -103,6 +130,23 @@ impl Work {
             .unwrap_or_default();
         out.note(format!("Task {}, attempt {}: {note}{problem}", job.id(), job.attempt()));
     }
+}
+
+/// A caller must not choose the names of variables, so only the trace context gets its own.
+fn export_headers(job: &Job, shell: &mut Command) {
+    let mut lines = String::new();
+    for (name, value) in job.headers().iter() {
+        let line = format!("{name}: {value}\n");
+        if line.contains('\0') || lines.len() + line.len() > HEADERS_BYTES_MAX {
+            continue;
+        }
+        lines += &line;
+        let variable = name.to_ascii_uppercase();
+        if ["TRACEPARENT", "TRACESTATE", "BAGGAGE"].contains(&&*variable) {
+            shell.env(variable, value);
+        }
+    }
+    shell.env("TASK_HEADERS", lines.trim_end());
 }
 
 /// The first signal lets the running jobs finish. The second closes the client, which cancels them.

@@ -47,9 +47,42 @@ fn script_turns_input_into_a_result_with_progress() {
 fn failing_script_is_retried_and_the_end_of_its_errors_is_the_reason() {
     let shell = shell();
     let script = r#"test "$TASK_ID" = big && exec yes; seq 5000 >&2; echo "try $TASK_ATTEMPT" >&2; exit 3"#;
-    let worker = work(&shell, &format!("--attempts 2 --command '{script}'"));
+    let worker = work(&shell, &format!("--attempts 2 --backoff 10ms --command '{script}'"));
     shell.fails("ringbolt task submit work x --wait", 1, "4999 5000 try 2 (exit status: 3)");
-    shell.fails("ringbolt task submit work x --id big --wait", 1, "the output exceeds");
+    shell.fails("ringbolt task submit work x --id big --wait", 1, "(rejected): the output exceeds");
+    stop(&shell, worker);
+}
+
+#[test]
+fn failed_task_shows_its_errors_and_is_retried() {
+    let shell = shell();
+    let script = r#"test -e fixed && exec echo "$(cat) $TRACEPARENT/$TASK_HEADERS"
+        seq 900 >&2; echo 10ms; exit 75"#;
+    let worker = work(&shell, &format!("--attempts 2 --backoff 1h..2h --command '{script}'"));
+    shell.fails("ringbolt task call work in --id a -H traceparent:t", 1, "exhausted");
+    let text = shell.run("ringbolt task get a --capability work");
+    assert!(text.contains("attempt 2 on work (failed): ") && text.contains("\n  1\n  2\n"), "{text}");
+    assert_eq!(shell.json("ringbolt task get a")[0]["errors"][1]["attempt"], 2);
+    shell.run("prints 0 'a already exists (failed)' ringbolt task submit work other --id a");
+    assert_eq!(shell.json("ringbolt task submit idle x")[0]["existed"], false);
+    assert_eq!(shell.json("ringbolt task list --state failed --capability work").len(), 1);
+    shell.fails("ringbolt task list --state broken", 2, "failed or canceled");
+    assert!(shell.run("touch fixed; ringbolt task retry a --deadline 1h").ends_with("generation 2\n"));
+    assert_eq!(shell.run("ringbolt task result a"), "in t/traceparent: t\n");
+    shell.fails("ringbolt task retry a", 1, "completed");
+    stop(&shell, worker);
+}
+
+#[test]
+fn attempt_ends_with_its_program_or_its_timeout() {
+    let shell = shell();
+    let worker = work(&shell, r#"--attempts 1 --command 'eval "$(cat)"'"#);
+    for child in ["sleep 300 >/dev/null", "sleep 300"] {
+        let call = format!("ringbolt task call work '{child} & echo $! >child; echo done' --deadline 60s");
+        assert_eq!(shell.run(&format!("{call}; kill $(<child)")), "done\n");
+    }
+    shell.fails("ringbolt task call work 'sleep 300' --id a --attempt-timeout 200ms", 1, "exhausted");
+    assert_eq!(shell.json("ringbolt task get a")[0]["errors"][0]["cause"], "timeout");
     stop(&shell, worker);
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 pub const ATTEMPT_TIME: Duration = Duration::from_millis(2500);
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// "No responders" usually means that there is no such stream, so it is retried only briefly.
-const NO_RESPONDERS_MAX: u32 = 5;
+pub const NO_RESPONDERS_MAX: u32 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
@@ -94,6 +94,11 @@ pub fn check_status(reply: &Message) -> Result<()> {
 }
 
 pub fn parse_reply<T: DeserializeOwned>(reply: &Message) -> Result<T> {
+    check_status(reply)?;
+    parse_body(&reply.payload)
+}
+
+pub fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     #[derive(Deserialize)]
     struct Envelope {
         error: Option<Failure>,
@@ -105,13 +110,12 @@ pub fn parse_reply<T: DeserializeOwned>(reply: &Message) -> Result<T> {
         err_code: u32,
         description: String,
     }
-    check_status(reply)?;
     let invalid = |error| Error::Protocol(format!("invalid JSON reply: {error}"));
-    match serde_json::from_slice::<Envelope>(&reply.payload).map_err(invalid)?.error {
+    match serde_json::from_slice::<Envelope>(body).map_err(invalid)?.error {
         Some(Failure { code, err_code, description }) => {
             Err(Error::Api { code, error_code: err_code, description })
         }
-        None => serde_json::from_slice(&reply.payload).map_err(invalid),
+        None => serde_json::from_slice(body).map_err(invalid),
     }
 }
 

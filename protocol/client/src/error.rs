@@ -43,12 +43,18 @@ pub enum Error {
 
 /// The error code of a stream whose nodes are all down.
 pub(crate) const OFFLINE: u32 = 10118;
+/// How the error of a request starts if the server has refused the subscription to its reply.
+pub(crate) const INBOX_REFUSED: &str = "cannot receive replies on";
 
 impl Error {
     /// Whether a reconnect or a leader election can cause this error, so that a retry may succeed.
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::TimedOut | Error::Uncertain(_) | Error::Disconnected(_) | Error::BufferFull)
             || self.is_unavailable()
+    }
+
+    pub(crate) fn is_inbox_refused(&self) -> bool {
+        matches!(self, Error::Uncertain(reason) if reason.starts_with(INBOX_REFUSED))
     }
 
     /// The outcome of a message that may not wait for the next connection.

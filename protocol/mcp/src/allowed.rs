@@ -8,7 +8,7 @@ use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 #[derive(Args)]
 #[command(next_help_heading = "Writes (none by default; each flag can be repeated)")]
 pub struct Allowed {
-    /// Allow calling agents and submitting or cancelling tasks by these capabilities, such as
+    /// Allow calling agents and submitting, cancelling or retrying tasks by these capabilities, such as
     /// 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
@@ -31,7 +31,7 @@ impl Allowed {
     /// The patterns of a tool, or `None` if the tool only reads.
     pub fn scope(&self, tool: &str) -> Option<&[String]> {
         match tool {
-            "agent_call" | "task_submit" | "task_cancel" => Some(&self.allow_call),
+            "agent_call" | "task_submit" | "task_cancel" | "task_retry" => Some(&self.allow_call),
             "request" | "agent_prompt" => Some(&self.allow_request),
             "publish" => Some(&self.allow_publish),
             "dead_letter_replay" => Some(&self.allow_replay),

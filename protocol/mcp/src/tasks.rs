@@ -1,18 +1,22 @@
-//! The tools for tasks. Submitting and cancelling need the permission to call the capability.
+//! The tools for tasks. Submitting, cancelling and retrying need the permission to call the capability.
 
 use crate::answers::Answers;
 use crate::bus::Bus;
-use crate::reply::{self, Outcome, Problem, Reply};
+use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use crate::writing::{Content, Lane};
 use ringbolt_cli::output::task_json;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Status, Submission, Task};
+use ringbolt_client::tasks::{Filter, Status, Submission, Task, TaskOptions};
 use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// A reply has this many of a task's latest errors, and both ends of the last one's detail.
+const ERRORS_MAX: usize = 5;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -29,6 +33,11 @@ struct Submit {
     priority: Lane,
     /// The task fails unless it ends within this many seconds.
     deadline_seconds: Option<u64>,
+    /// Each attempt fails if it runs for longer than this many seconds.
+    attempt_timeout_seconds: Option<u64>,
+    /// Headers for the worker, such as traceparent.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
     /// How long to wait for the task to end: not at all by default, at most 600.
     seconds: Option<usize>,
 }
@@ -38,55 +47,85 @@ struct Submit {
 struct Get {
     /// Without an id, lists the 20 tasks that were submitted last.
     id: Option<String>,
+    /// Lists only tasks in this state, such as failed.
+    state: Option<String>,
+    /// Finds only tasks of this capability.
+    capability: Option<String>,
     /// How long to wait for the task to end: not at all by default, at most 600.
     seconds: Option<usize>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Cancel {
+struct Target {
     id: String,
+    /// Needed only if the bus permits reading tasks by capability.
+    capability: Option<String>,
 }
 
 #[tool_router(router = task_tools, vis = "pub")]
 impl Bus {
     /// Stores a task for the workers of a capability, and returns its id and state. Unlike a call, it
-    /// waits for a free worker, is retried, and keeps its result for task_get.
+    /// waits for a free worker, is retried, and keeps its result for task_get. If `existed` is true, the id
+    /// was in use, and this payload was ignored.
     #[tool]
     async fn task_submit(&self, Parameters(wanted): Parameters<Submit>) -> Outcome {
-        let Submit { capability, payload, id, key, priority, deadline_seconds, seconds } = wanted;
-        self.authorize("task_submit", &capability, &Content::default())?;
-        let (time, deadline) = (waiting_time(seconds)?, deadline_seconds.map(Duration::from_secs));
-        let options = Submission { id, key, priority: priority.into(), deadline };
-        let task = self.client().await?.tasks().submit(&capability, payload, &options).await?;
-        let shown = show(&task, time, &self.answers).await;
-        shown
-            .map_err(|Problem(error)| Problem(format!("task {} was submitted, but then: {error}", task.id())))
+        let Submit { capability, payload, id, key, priority, headers, .. } = wanted;
+        let content = Content::of_headers(headers);
+        self.authorize("task_submit", &capability, &content)?;
+        let time = waiting_time(wanted.seconds)?;
+        let deadline = wanted.deadline_seconds.map(Duration::from_secs);
+        let mut options = TaskOptions::from(Submission { id, key, priority: priority.into(), deadline });
+        options.timeout = wanted.attempt_timeout_seconds.map(Duration::from_secs);
+        options.headers = content.headers(&self.allowed)?;
+        let task = self.client().await?.tasks().submit_with(&capability, payload, &options).await?;
+        let explain =
+            |Problem(error)| Problem(format!("task {} was submitted, but then: {error}", task.id()));
+        let Reply(mut shown) = show(&task, time, &self.answers).await.map_err(explain)?;
+        shown["existed"] = task.existed().into();
+        Ok(Reply(shown))
     }
 
     /// Returns the state of a task: submitted, working, completed, failed or canceled. The payload of a
-    /// completed task is its result.
+    /// completed task is its result, and `errors` explains its failed attempts.
     #[tool]
-    async fn task_get(&self, Parameters(Get { id, seconds }): Parameters<Get>) -> Outcome {
+    async fn task_get(&self, Parameters(Get { id, state, capability, seconds }): Parameters<Get>) -> Outcome {
         let (time, tasks) = (waiting_time(seconds)?, self.client().await?.tasks());
         match id {
-            Some(id) => show(&tasks.get(&id).await?, time, &self.answers).await,
+            Some(_) if state.is_some() => Err(Problem("give either id or state".into())),
+            Some(id) => show(&tasks.task(&id, capability.as_deref())?, time, &self.answers).await,
             None if time.is_some() => Err(Problem("seconds needs an id".into())),
-            None => Ok(Reply(
-                json!({ "tasks": Vec::from_iter(tasks.list(20).await?.iter().rev().map(task_json)) }),
-            )),
+            None => {
+                let mut filter = Filter::new();
+                filter.state = state.as_deref().map(str::parse).transpose()?;
+                filter.capability = capability;
+                let found = tasks.list_with(20, &filter).await?;
+                Ok(Reply(json!({ "tasks": Vec::from_iter(found.iter().rev().map(task_json)) })))
+            }
         }
     }
 
     /// Cancels a task unless it has ended, and returns its final state.
     #[tool]
-    async fn task_cancel(&self, Parameters(Cancel { id }): Parameters<Cancel>) -> Outcome {
-        let task = self.client().await?.tasks().get(&id).await?;
+    async fn task_cancel(&self, Parameters(target): Parameters<Target>) -> Outcome {
+        let task = self.allowed_task("task_cancel", target).await?;
+        Ok(status_reply(task.cancel().await?, &self.answers))
+    }
+
+    /// Starts a failed or canceled task again, with its id and its input, and returns its state.
+    #[tool]
+    async fn task_retry(&self, Parameters(target): Parameters<Target>) -> Outcome {
+        let task = self.allowed_task("task_retry", target).await?;
+        Ok(status_reply(task.retry().await?, &self.answers))
+    }
+
+    async fn allowed_task(&self, tool: &str, Target { id, capability }: Target) -> Outcome<Task> {
+        let task = self.client().await?.tasks().task(&id, capability.as_deref())?;
         let Some(capability) = task.status().await?.capability else {
             return Err(Problem(format!("task {id} has ended, and its capability is unknown")));
         };
-        self.authorize("task_cancel", &capability, &Content::default())?;
-        Ok(status_reply(&task.cancel().await?, &self.answers))
+        self.authorize(tool, &capability, &Content::default())?;
+        Ok(task)
     }
 }
 
@@ -97,17 +136,25 @@ fn waiting_time(seconds: Option<usize>) -> Outcome<Option<Duration>> {
 
 async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome {
     if let Some(time) = time {
-        match tokio::time::timeout(time, task.result()).await {
-            Ok(Ok(_) | Err(Error::TaskFailed { .. } | Error::TaskCanceled)) | Err(_) => {}
-            Ok(Err(error)) => return Err(error.into()),
+        match task.result_within(time).await {
+            Ok(_) | Err(Error::TaskFailed { .. } | Error::TaskCanceled | Error::TimedOut) => {}
+            Err(error) => return Err(error.into()),
         }
     }
-    Ok(status_reply(&task.status().await?, answers))
+    Ok(status_reply(task.status().await?, answers))
 }
 
-fn status_reply(status: &Status, answers: &Answers) -> Reply {
+fn status_reply(mut status: Status, answers: &Answers) -> Reply {
+    status.errors.drain(..status.errors.len().saturating_sub(ERRORS_MAX));
+    status.errors.iter_mut().rev().skip(1).for_each(|error| error.detail = None);
+    if let Some(detail) = status.errors.last_mut().and_then(|error| error.detail.as_mut())
+        && detail.len() > 2 * PREVIEW_BYTES
+    {
+        let end = detail.ceil_char_boundary(detail.len() - PREVIEW_BYTES);
+        detail.replace_range(detail.floor_char_boundary(PREVIEW_BYTES)..end, "\n[...]\n");
+    }
     Reply(match &status.result {
-        Some(result) => answers.first_page(task_json(status), result),
-        None => task_json(status),
+        Some(result) => answers.first_page(task_json(&status), result),
+        None => task_json(&status),
     })
 }

@@ -172,7 +172,11 @@ pub fn check_service_error(message: &Message) -> Outcome<()> {
 }
 
 impl Content {
-    fn headers(&self, allowed: &Allowed) -> Outcome<Headers> {
+    pub fn of_headers(headers: BTreeMap<String, String>) -> Content {
+        Content { headers, ..Content::default() }
+    }
+
+    pub fn headers(&self, allowed: &Allowed) -> Outcome<Headers> {
         let mut headers = Headers::new();
         for (name, value) in &self.headers {
             allowed.check_header(name, value)?;

@@ -47,6 +47,19 @@ async def main() -> None:
         assert (await call(deployer, "task_cancel", id="b"))["state"] == "canceled"
         listed = (await call(reader, "task_get"))["tasks"]
         assert [task["state"] for task in listed] == ["canceled", "failed", "completed"]
+        assert failed["errors"][0]["cause"] == "rejected" and not failed["existed"]
+        assert (await call(writer, "task_submit", capability="shout", id="a"))["existed"]
+        assert len((await call(reader, "task_get", state="failed", capability="shout"))["tasks"]) == 1
+        await fails("not allowed", writer, "task_retry", id="b")
+        await fails("no task", writer, "task_retry", id="b", capability="shout")
+        assert (await call(deployer, "task_retry", id="b"))["generation"] == 2
+
+        await fails("must not start", writer, "task_submit", capability="shout", headers={"Task-Id": "b"})
+        options = {"headers": {"traceparent": "t"}, "attempt_timeout_seconds": 99}
+        await call(deployer, "task_submit", capability="deploy", **options)
+        jobs = await bus.subscribe("$TASK.job.deploy", queue="task-deploy;ack;durable;task;slots=2")
+        headers = [(await jobs.next_msg(PATIENCE)).headers for _ in range(2)]
+        assert ("t", "99000ms") in [(own.get("traceparent"), own.get("Task-Timeout")) for own in headers]
 
 
 asyncio.run(main())

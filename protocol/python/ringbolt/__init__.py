@@ -42,6 +42,7 @@ from .errors import (
     ProtocolError,
     RefusedError,
     RejectTask,
+    RetryTask,
     SignatureError,
     SlowConsumerError,
     TaskCanceledError,
@@ -53,7 +54,7 @@ from .errors import (
     UncertainError,
     WrongRevisionError,
 )
-from .types import Entry, Event, PublishAck, TaskStatus, TaskUpdate
+from .types import Entry, Event, FailedAttempt, PublishAck, TaskStatus, TaskUpdate
 
 __all__ = [
     "Agent",
@@ -71,6 +72,7 @@ __all__ = [
     "Entry",
     "Error",
     "Event",
+    "FailedAttempt",
     "InvalidError",
     "Job",
     "KeyValue",
@@ -88,6 +90,7 @@ __all__ = [
     "RefusedError",
     "Registry",
     "RejectTask",
+    "RetryTask",
     "Sender",
     "SignatureError",
     "SlowConsumerError",

@@ -3,6 +3,7 @@
 import json
 import math
 import os
+import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -71,6 +72,11 @@ def printable(text: str) -> str:
 
 def describe(error: BaseException) -> str:
     return printable(f"{type(error).__name__}: {error}")
+
+
+def stack(error: BaseException) -> str:
+    """The traceback of an exception and of its causes."""
+    return printable("".join(traceback.format_exception(error)).rstrip())
 
 
 def _nanoseconds(name: str, seconds: object) -> int:

@@ -95,6 +95,14 @@ class RejectTask(Error):
     """A handler raises this to fail its task without further attempts."""
 
 
+class RetryTask(Error):
+    """A handler raises this to fail its attempt. The next starts after `delay` seconds, or the backoff."""
+
+    def __init__(self, description: str = "", delay: float | None = None) -> None:
+        super().__init__(description)
+        self.delay = None if delay is None else max(0.0, float(delay))
+
+
 class CodecError(Error, ValueError):
     """A typed message, an envelope or a transfer breaks its format."""
 

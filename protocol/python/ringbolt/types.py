@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from .messages import Codec
 
 Payload = bytes | bytearray | memoryview | str
+Headers = Mapping[str, str] | Sequence[tuple[str, str]]
 Priority = Literal["critical", "high", "normal", "low", "background"]
 Compression = Literal["none", "lz4", "zstd"]
 SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-publisher"]
@@ -59,7 +60,7 @@ class ConnectOptions(TypedDict, total=False):
 
 
 class MessageOptions(TypedDict, total=False):
-    headers: Mapping[str, str] | Sequence[tuple[str, str]] | None
+    headers: Headers | None
     priority: Priority
     deadline: float | None
     """When the server may drop the undelivered message, on the clock of time.time()."""
@@ -492,6 +493,21 @@ class AgentChange(TypedDict):
 
 
 @dataclass(frozen=True, slots=True)
+class FailedAttempt:
+    """Why one attempt at a task had no result."""
+
+    generation: int
+    attempt: int
+    worker: str | None
+    time: float | None
+    cause: str
+    """One of "failed", "rejected", "timeout", "silent", "disconnected" and "expired"."""
+    error: str
+    detail: str | None
+    """The stack and the chain of causes, if the worker has sent them."""
+
+
+@dataclass(frozen=True, slots=True)
 class TaskStatus:
     """What is known about a task. The three times are on the clock of time.time()."""
 
@@ -506,9 +522,13 @@ class TaskStatus:
     finished: float | None
     result: bytes | None
     reason: str | None
-    """Why the task failed: "exhausted", "expired", "rejected" or "poison"."""
+    """Why the task failed: "exhausted", "expired", "rejected", "poison" or "lost"."""
     error: str | None
     """What the last worker of a failed task reported."""
+    generation: int = 1
+    """Rises each time that the task is retried under its id."""
+    errors: tuple[FailedAttempt, ...] = ()
+    """Oldest first."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -200,7 +200,7 @@ impl Outgoing {
 }
 
 /// Reads `None`, a mapping or pairs.
-fn headers(value: Bound<'_, PyAny>) -> PyResult<Headers> {
+pub fn headers(value: Bound<'_, PyAny>) -> PyResult<Headers> {
     let mut headers = Headers::new();
     if !value.is_none() {
         let pairs =

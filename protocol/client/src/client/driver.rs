@@ -1,7 +1,8 @@
 //! Does a client's I/O and background work, on whichever thread calls it.
 
+use super::future_set::FutureSet;
 use super::handle::Client;
-use super::shared::{Shared, State, Task, lock};
+use super::shared::{Shared, State, lock};
 use crate::error::{Error, Result};
 use crate::io::{self, Bell, Link, local_error};
 use crate::options::{ConnectOptions, after};
@@ -23,7 +24,8 @@ pub struct Driver {
     epoll: Arc<OwnedFd>,
     wire_number: Arc<AtomicI32>,
     spin: Duration,
-    tasks: Mutex<Vec<(Task, Arc<TaskWaker>)>>,
+    tasks: Mutex<FutureSet<dyn Future<Output = ()> + Send>>,
+    task_waker: Waker,
     /// Kept for the next `block_on`.
     sleepers: Mutex<Vec<Arc<Sleeper>>>,
 }
@@ -41,10 +43,17 @@ impl ConnectOptions {
         let shared = Arc::new(Shared::new(link, bell));
         shared.with(State::notify);
         let client = Client::new(shared.clone(), request_timeout);
-        Ok((
-            client,
-            Driver { shared, epoll, wire_number, spin, tasks: Mutex::default(), sleepers: Mutex::default() },
-        ))
+        let task_waker = Arc::new(TaskWaker(Arc::downgrade(&shared))).into();
+        let driver = Driver {
+            shared,
+            epoll,
+            wire_number,
+            spin,
+            tasks: Mutex::default(),
+            task_waker,
+            sleepers: Mutex::default(),
+        };
+        Ok((client, driver))
     }
 }
 
@@ -53,13 +62,9 @@ impl Driver {
     /// time until the next call, which may be zero, or `None` once the client is closed.
     pub fn drive(&self) -> Option<Duration> {
         let (time, spawned) = self.shared.with(|state| (state.turn(), std::mem::take(&mut state.spawned)));
-        let waker = || Arc::new(TaskWaker { shared: Arc::downgrade(&self.shared), is_woken: true.into() });
         let mut tasks = lock(&self.tasks);
-        tasks.extend(spawned.into_iter().map(|task| (task, waker())));
-        tasks.retain_mut(|(task, waker)| {
-            !waker.is_woken.swap(false, SeqCst)
-                || task.as_mut().poll(&mut Context::from_waker(&waker.clone().into())).is_pending()
-        });
+        spawned.into_iter().for_each(|task| tasks.push(task));
+        tasks.poll(&self.task_waker);
         time
     }
 
@@ -164,15 +169,11 @@ impl Drop for Driver {
     }
 }
 
-struct TaskWaker {
-    shared: Weak<Shared>,
-    is_woken: AtomicBool,
-}
+struct TaskWaker(Weak<Shared>);
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.is_woken.store(true, SeqCst);
-        if let Some(shared) = self.shared.upgrade() {
+        if let Some(shared) = self.0.upgrade() {
             shared.with(State::notify);
         }
     }

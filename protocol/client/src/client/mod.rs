@@ -2,6 +2,7 @@
 
 mod background;
 mod driver;
+mod future_set;
 mod handle;
 mod queue;
 mod shared;
@@ -11,6 +12,7 @@ mod task;
 mod wait;
 
 pub use driver::Driver;
+pub(crate) use future_set::FutureSet;
 pub use handle::Client;
 pub(crate) use handle::Pending;
 pub(crate) use shared::{Topic, lock};

@@ -18,7 +18,7 @@ pub use outbox::Outbox;
 
 use crate::address::Transport;
 use crate::credentials::Credentials;
-use crate::error::{Error, Result};
+use crate::error::{Error, INBOX_REFUSED, Result};
 use crate::event::{Event, Events, ServerInfo, Statistics};
 use crate::message::{Publish, Subscribe};
 use crate::options::ConnectOptions;
@@ -375,7 +375,7 @@ impl Session {
         let Some(subscription) = self.subscriptions.remove(&id) else { return };
         self.link.inactive.remove(&id);
         if id == INBOX {
-            let reason = format!("cannot receive replies on {}: {error}", subscription.options.pattern);
+            let reason = format!("{INBOX_REFUSED} {}: {error}", subscription.options.pattern);
             return self.fail_requests(|request| request.uses_inbox, &Error::Uncertain(reason));
         }
         if subscription.was_active && matches!(error, Error::Refused { .. }) {

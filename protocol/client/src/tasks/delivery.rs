@@ -1,178 +1,101 @@
 //! The life of a job in a worker. Each delivery has a task on the client's driver, which waits for a slot,
-//! records the run, keeps the job from timing out, notices a final state, and sends the outcome.
+//! keeps the job from timing out, and sends the outcome.
 //!
 //! The server takes back the jobs of a lost connection. A job without a key runs on, since the first result
 //! wins. A job with a key is canceled, since the key may now be with another worker.
-//!
-//! Locks are taken in the order client, roster, hold.
 
+use super::crew::{Crew, change, until};
 use super::failure::Failure;
+use super::hold::{Delivery, Hold, Outcome, Stop, Terms};
 use super::names::{self, Name};
-use super::setup::Tasks;
-use super::task::POLL_INTERVAL;
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
-use crate::client::{Client, Topic, lock, race};
+use crate::client::{lock, race};
 use crate::error::{Error, Result};
-use crate::message::{Ack, Message, Publish, nak_payload, term_payload};
-use bytes::Bytes;
-use std::collections::VecDeque;
+use crate::message::{Message, Publish, term_payload};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// A job that ends sooner needs no subscription to the end of its task.
-const WATCH_DELAY: Duration = Duration::from_millis(100);
-
-/// What a worker shares with its jobs.
-pub struct Crew {
-    pub tasks: Tasks,
-    name: String,
-    capability: String,
-    pub concurrency: usize,
-    /// How long the server leaves a job with a silent worker.
-    wait: Duration,
-    pub roster: Mutex<Roster>,
-}
-
-#[derive(Default)]
-pub struct Roster {
-    pub deliveries: Vec<Arc<Delivery>>,
-    /// The running deliveries that the program has yet to take.
-    pub ready: VecDeque<Arc<Delivery>>,
-    pub is_stopping: bool,
-    /// No more deliveries arrive.
-    pub is_drained: bool,
-    /// The program takes no more jobs.
-    pub is_abandoned: bool,
-    /// Why the worker cannot go on.
-    pub failure: Option<Error>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// A job of an earlier connection still has the slot or the key.
-    Waiting,
-    Running,
-    /// The handler has returned.
-    Finishing,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stop {
-    /// The task has a final state, so the job only needs an acknowledgement.
-    Ended,
-    /// The job has a key and may be with another worker, which a message about it could disturb.
-    Lost,
-}
-
-#[derive(Clone)]
-pub enum Outcome {
-    Result(Bytes),
-    Failure(Failure),
-}
-
-pub struct Delivery {
-    pub id: Name,
-    pub key: Option<String>,
-    pub message: Message,
-    hold: Mutex<Hold>,
-}
-
-struct Hold {
-    stage: Stage,
-    /// The latest delivery of the job to this worker, and the connection that it came on.
-    latest: Message,
-    connection: Option<u64>,
-    /// Until when the server leaves the job with this worker.
-    lease: Instant,
-    stop: Option<Stop>,
-    outcome: Option<Outcome>,
-    verdict: Option<Result<()>>,
-}
-
-fn topic<T>(object: &T) -> Topic {
-    Topic::Object(std::ptr::from_ref(object).addr())
-}
-
-/// Waits until `check` returns a value, or the client has closed.
-async fn until<S, T>(
-    client: &Client,
-    object: &Mutex<S>,
-    mut check: impl FnMut(&mut S) -> Option<T>,
-) -> Result<T> {
-    let found = client.shared().until(topic(object), |state| match check(&mut lock(object)) {
-        Some(value) => Some(Ok(value)),
-        None => state.link.session.check_open().err().map(Err),
-    });
-    found.await
-}
-
-fn change<S, T>(client: &Client, object: &Mutex<S>, action: impl FnOnce(&mut S) -> T) -> T {
-    let result = action(&mut lock(object));
-    client.shared().with(|state| state.wake(topic(object)));
-    result
-}
-
-impl Crew {
-    pub fn new(tasks: &Tasks, (name, capability): (&str, &str), concurrency: usize, wait: Duration) -> Crew {
-        let (name, capability) = (name.to_owned(), capability.to_owned());
-        Crew { tasks: tasks.clone(), name, capability, concurrency, wait, roster: Mutex::default() }
-    }
-
-    pub async fn until<T>(&self, check: impl FnMut(&mut Roster) -> Option<T>) -> Result<T> {
-        until(&self.tasks.client, &self.roster, check).await
-    }
-
-    pub fn change<T>(&self, action: impl FnOnce(&mut Roster) -> T) -> T {
-        change(&self.tasks.client, &self.roster, action)
-    }
-
-    fn connection(&self) -> Option<u64> {
-        self.tasks.client.session(|session| session.connection())
-    }
-
-    /// Waits before a retry. Fails if the client has closed.
-    async fn pause(&self) -> Result<()> {
-        self.tasks.client.sleep(RETRY_DELAY).await;
-        self.tasks.client.session(|session| session.check_open())
-    }
-}
-
-impl Roster {
-    pub fn count(&self, stage: Stage) -> usize {
-        self.deliveries.iter().filter(|delivery| delivery.stage() == stage).count()
-    }
-}
+/// The status with which the server answers a message about a job that should stop.
+const GONE: u16 = 410;
+/// Without a subscription, a worker learns that a job should stop only by extending it.
+const DRAINING_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Delivery {
     /// Takes a message from the queue.
-    pub fn accept(crew: &Arc<Crew>, message: Message) -> Result<()> {
+    pub fn accept(crew: &Arc<Crew>, message: Message, terms: Terms) -> Result<()> {
         let client = &crew.tasks.client;
-        let Some(id) = message.headers.get(names::ID).and_then(Name::from_token) else {
-            if let Ok(subject) = message.view().ack_subject() {
-                client.request_and_forget(subject, term_payload("the job has no valid Task-Id").as_bytes());
-            }
-            return Ok(());
-        };
-        let key = message.headers.get(names::KEY).filter(|key| !key.is_empty()).map(names::decode);
-        // The server's timer started before the job arrived.
-        let (connection, lease) = (crew.connection(), Instant::now() + crew.wait * 9 / 10);
-        if lock(&crew.roster).deliveries.iter().any(|own| own.id == id && own.adopt(&message, connection)) {
+        if message.reply.is_none() {
+            Delivery::accept_stop(crew, &message);
             return Ok(());
         }
-        let (stage, latest) = (Stage::Waiting, message.clone());
-        let hold = Hold { stage, latest, connection, lease, stop: None, outcome: None, verdict: None };
-        let delivery = Arc::new(Delivery { id, key, message, hold: Mutex::new(hold) });
-        crew.change(|roster| roster.deliveries.push(delivery.clone()));
+        let sequence = message.view().ack_tokens().and_then(|mut tokens| tokens.nth(3)?.parse().ok());
+        let Some(sequence) = sequence else { return Ok(()) };
+        let Some(id) = message.headers.get(names::ID).and_then(Name::from_token) else {
+            let refusal = term_payload("the job has no valid Task-Id");
+            client.request_and_forget(message.view().ack_subject()?, refusal.as_bytes());
+            return Ok(());
+        };
+        let message = Arc::new(message);
+        if crew.deliveries_of(sequence).iter().any(|own| own.id == id && own.adopt(crew, &message)) {
+            return Ok(());
+        }
+        let key = message.headers.get(names::KEY).filter(|key| !key.is_empty()).map(names::decode);
+        let terms = Terms { wait: names::millis(&message, names::LEASE).unwrap_or(terms.wait), ..terms };
+        let received = Instant::now();
+        let hold = Mutex::new(Hold {
+            latest: message.clone(),
+            received,
+            connection: crew.connection(),
+            // The server's timer started before the job arrived.
+            lease: received + terms.wait * 9 / 10,
+            has_slot: false,
+            is_draining: false,
+            stop: None,
+            outcome: None,
+            verdict: None,
+        });
+        let place = lock(&crew.roster).new_place(sequence);
+        let delivery = Arc::new(Delivery { place, id, key, message, terms, hold });
+        crew.change(|roster| roster.add(&delivery));
         client.spawn(delivery.keep(crew.clone()))
+    }
+
+    fn accept_stop(crew: &Crew, notice: &Message) {
+        let tokens = notice.headers.get(names::STOP).and(notice.headers.get(names::DELIVERY));
+        let Some((attempt, sequence)) = tokens.and_then(|tokens| tokens.split_once('.')) else { return };
+        let (Ok(attempt), Ok(sequence)) = (attempt.parse::<u64>(), sequence.parse()) else { return };
+        for delivery in crew.deliveries_of(sequence) {
+            if delivery.latest().deliveries() == attempt {
+                delivery.stop(crew, Stop::Ended);
+            }
+        }
+    }
+
+    /// Records that the delivery has a slot.
+    pub fn admit(&self, crew: &Crew) {
+        change(&crew.tasks.client, &self.hold, |hold| hold.has_slot = true);
+    }
+
+    /// Records that the delivery's subscription has ended.
+    pub fn drain(&self, crew: &Crew) {
+        change(&crew.tasks.client, &self.hold, |hold| hold.is_draining = !self.terms.is_released);
     }
 
     /// Cancels a job with a key, unless it came on the `current` connection.
     pub fn leave_connection(&self, crew: &Crew, current: Option<u64>) {
-        let is_lost =
-            |hold: &Hold| current.is_none() || hold.connection != current || hold.lease <= Instant::now();
-        if self.key.is_some() && is_lost(&lock(&self.hold)) {
+        let hold = lock(&self.hold);
+        let is_lost = self.key.is_some() && (!hold.is_on(current) || hold.lease <= Instant::now());
+        drop(hold);
+        if is_lost {
             self.stop(crew, Stop::Lost);
         }
+    }
+
+    /// Whether the server stopped the job on another connection than the `current` one.
+    pub fn is_left_over(&self, current: Option<u64>) -> bool {
+        let hold = lock(&self.hold);
+        hold.stop == Some(Stop::Ended) && !hold.is_on(current)
     }
 
     pub fn is_canceled(&self, crew: &Crew) -> bool {
@@ -189,82 +112,95 @@ impl Delivery {
     /// Frees the slot, and has the outcome sent unless the job has one already.
     pub fn conclude(&self, crew: &Crew, outcome: Outcome) {
         change(&crew.tasks.client, &self.hold, |hold| {
-            hold.stage = Stage::Finishing;
             hold.outcome.get_or_insert(outcome);
         });
-        crew.change(|_| ());
+        crew.change(|roster| roster.free_slot(self));
     }
 
     /// Fails the attempt unless it has an outcome.
     pub fn abandon(&self, crew: &Crew) {
-        self.conclude(crew, Outcome::Failure(Failure::retry("the worker dropped the job")));
+        if lock(&self.hold).outcome.is_none() {
+            self.conclude(crew, Outcome::Failure(Failure::retry("the worker dropped the job")));
+        }
     }
 
     pub async fn verdict(&self, crew: &Crew) -> Result<()> {
         until(&crew.tasks.client, &self.hold, |hold| hold.verdict.clone()).await?
     }
 
+    /// Tells the handler to stop. The first reason counts.
+    pub fn stop(&self, crew: &Crew, stop: Stop) {
+        if lock(&self.hold).stop.is_some() {
+            return;
+        }
+        change(&crew.tasks.client, &self.hold, |hold| hold.stop = hold.stop.or(Some(stop)));
+        // The handler may hang, and the server decides when the next job of its key starts.
+        if stop == Stop::Ended {
+            crew.change(|roster| roster.free_key(self));
+        }
+    }
+
+    fn latest(&self) -> Arc<Message> {
+        lock(&self.hold).latest.clone()
+    }
+
     /// Continues this run under a new delivery of the same job, if that is possible.
-    fn adopt(&self, message: &Message, connection: Option<u64>) -> bool {
-        let sequence = |message: &Message| message.view().ack_tokens()?.nth(3).map(str::to_owned);
+    fn adopt(&self, crew: &Crew, message: &Arc<Message>) -> bool {
+        // A queue that was created again repeats its sequences.
+        if self.message.headers.get(names::TICKET) != message.headers.get(names::TICKET) {
+            return false;
+        }
+        if lock(&self.hold).has_timed_out_before(message) {
+            self.stop(crew, Stop::Ended);
+        }
+        let connection = crew.connection();
         let mut hold = lock(&self.hold);
         // A result that is not confirmed yet goes to the new delivery, whereas a failed job runs again.
         let continues = !matches!(hold.outcome, Some(Outcome::Failure(_)))
             && hold.stop.is_none()
-            && (self.key.is_none() || hold.connection == connection)
-            && sequence(&hold.latest) == sequence(message);
+            && (self.key.is_none() || hold.connection == connection);
         if continues {
-            (hold.latest, hold.connection) = (message.clone(), connection);
+            hold.latest = message.clone();
+            hold.received = Instant::now();
+            hold.connection = connection;
+        } else if hold.stop.is_none() || hold.latest.deliveries() == message.deliveries() {
+            // The server would take another message about this run for one about the next.
+            hold.connection = None;
         }
         continues
-    }
-
-    fn stage(&self) -> Stage {
-        lock(&self.hold).stage
-    }
-
-    fn stop(&self, crew: &Crew, stop: Stop) {
-        change(&crew.tasks.client, &self.hold, |hold| {
-            hold.stop = hold.stop.filter(|&own| own == Stop::Lost).or(Some(stop));
-        });
     }
 
     async fn keep(self: Arc<Self>, crew: Arc<Crew>) {
         let run = async {
             self.start(&crew).await?;
             let outcome = until(&crew.tasks.client, &self.hold, |hold| hold.outcome.clone()).await?;
-            self.settle(&crew, outcome).await
+            Box::pin(self.settle(&crew, outcome)).await
         };
         let assist = async {
-            race(self.extend(&crew), self.watch_end(&crew)).await;
+            if self.terms.is_released {
+                Box::pin(race(self.extend(&crew), self.watch_final_record(&crew))).await;
+            } else {
+                self.extend(&crew).await;
+            }
             std::future::pending().await
         };
         let verdict = race(Box::pin(run), Box::pin(assist)).await;
         crew.change(|roster| {
-            roster.deliveries.retain(|other| !Arc::ptr_eq(other, &self));
+            roster.remove(&self);
             // Without a permission, the worker would use up the attempts of every task.
-            if matches!(verdict, Err(Error::Refused { .. }))
-                && !verdict.as_ref().is_err_and(Error::is_transient)
-            {
+            if matches!(&verdict, Err(error @ Error::Refused { .. }) if !error.is_transient()) {
                 roster.failure = verdict.clone().err();
             }
         });
         change(&crew.tasks.client, &self.hold, |hold| hold.verdict = Some(verdict));
     }
 
-    /// Takes a slot, records the run, and offers the job to the program.
+    /// Waits for a slot, and offers the job to the program.
     async fn start(self: &Arc<Self>, crew: &Crew) -> Result<()> {
-        let admit = async {
-            crew.until(|roster| self.take_slot(roster, crew.concurrency).then_some(())).await?;
-            crew.change(|_| ());
-            self.record_run(crew).await
-        };
-        let canceled = async {
-            self.canceled(crew).await;
-            Ok(false)
-        };
+        let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(());
+        until(&crew.tasks.client, &self.hold, is_decided).await?;
         let is_offered = !self.is_canceled(crew)
-            && race(canceled, admit).await?
+            && (!self.terms.is_released || Box::pin(self.record_run(crew)).await?)
             && crew.change(|roster| {
                 roster.ready.extend((!roster.is_abandoned).then(|| self.clone()));
                 !roster.is_abandoned
@@ -275,147 +211,117 @@ impl Delivery {
         Ok(())
     }
 
-    fn take_slot(&self, roster: &Roster, concurrency: usize) -> bool {
-        let is_in_the_way = |other: &Arc<Delivery>| match other.stage() {
-            Stage::Waiting => false,
-            Stage::Running => other.id == self.id || self.key.is_some() && other.key == self.key,
-            Stage::Finishing => other.id == self.id,
-        };
-        let is_free =
-            roster.count(Stage::Running) < concurrency && !roster.deliveries.iter().any(is_in_the_way);
-        if is_free {
-            lock(&self.hold).stage = Stage::Running;
-        }
-        is_free
-    }
-
-    /// Returns whether the task should run.
-    async fn record_run(&self, crew: &Crew) -> Result<bool> {
-        let attempt = self.message.deliveries().to_string();
-        let fields =
-            [(names::CAPABILITY, &*crew.capability), (names::ATTEMPT, &attempt), (names::WORKER, &crew.name)];
-        let start = Instant::now();
-        loop {
-            match crew.tasks.record_run(&self.id, &fields).await {
-                Ok(true) => return Ok(true),
-                Ok(false) => {
-                    self.stop(crew, Stop::Ended);
-                    return Ok(false);
-                }
-                Err(error @ Error::Refused { .. }) if !error.is_transient() => return Err(error),
-                Err(error) if start.elapsed() > crew.wait => {
-                    self.conclude(
-                        crew,
-                        Outcome::Failure(Failure::retry(format!("cannot record the run: {error}"))),
-                    );
-                    return Ok(false);
-                }
-                // The stream may have been deleted.
-                Err(Error::NoResponders) => drop(crew.tasks.settings().await),
-                Err(_) => {}
-            }
-            crew.pause().await?;
-        }
-    }
-
     /// Sends the outcome until the server confirms it, or the job must have passed to another worker.
     async fn settle(&self, crew: &Crew, mut outcome: Outcome) -> Result<()> {
-        let (client, start, mut verdict) = (&crew.tasks.client, Instant::now(), Ok(()));
+        let start = Instant::now();
+        let mut verdict = Ok(());
         loop {
-            let connection = crew.connection();
-            self.leave_connection(crew, connection);
-            let (latest, is_held, stop) = {
-                let hold = lock(&self.hold);
-                (hold.latest.clone(), connection.is_some() && hold.connection == connection, hold.stop)
-            };
-            let payload: Bytes = match (stop, &outcome) {
-                (Some(Stop::Lost), _) => return verdict,
-                (None, Outcome::Result(result)) => result.clone(),
-                // The server has taken the job back, and this is not about its next attempt.
-                _ if !is_held => return verdict,
-                (Some(Stop::Ended), _) => Ack::Ack.payload().into_owned().into(),
-                (None, Outcome::Failure(Failure { reason, is_permanent: true })) => {
-                    term_payload(reason).into()
-                }
-                (None, Outcome::Failure(Failure { reason, .. })) => nak_payload(None, reason).into(),
-            };
-            let is_result = matches!((stop, &outcome), (None, Outcome::Result(_)));
-            let publish = match is_result {
-                true => latest.view().response(&payload)?.correlation_id(0),
-                false => Publish::new(latest.view().ack_subject()?, &payload),
-            };
-            let attempt = client.timeout(ATTEMPT_TIME, async {
-                client.connected().await?;
-                // Only a result without a key is valid on a later connection.
-                if crew.connection() != connection && (self.key.is_some() || !is_result) {
-                    return Err(Error::TimedOut);
-                }
-                check_status(&client.send_request(publish, ATTEMPT_TIME).await?)
-            });
-            match attempt.await.flatten() {
-                Ok(()) => return verdict,
-                Err(error @ Error::Invalid(_)) if is_result => {
-                    outcome = Outcome::Failure(Failure::retry(format!("cannot send the result: {error}")));
+            match (self.send_outcome(crew, &outcome).await, &outcome) {
+                (Ok(()), _) => return verdict,
+                (Err(Error::Api { code: GONE, .. }), _) => return verdict,
+                // Another run would only produce the same result.
+                (Err(error @ Error::Invalid(_)), Outcome::Result(_)) => {
+                    outcome = Outcome::Failure(Failure::reject(format!("cannot send the result: {error}")));
                     verdict = Err(error);
                 }
-                Err(error) if !error.is_transient() || self.should_give_up(crew, start, &error) => {
+                (Err(Error::Invalid(_)), Outcome::Failure(failure)) if failure.has_detail() => {
+                    outcome = Outcome::Failure(failure.clone().with_detail(""));
+                }
+                (Err(error), _) if !error.is_transient() || self.should_give_up(crew, start, &error) => {
                     return Err(error);
                 }
-                Err(_) => crew.pause().await?,
+                (Err(_), _) => crew.pause().await?,
             }
         }
+    }
+
+    /// Makes one attempt, unless the outcome no longer concerns the server.
+    async fn send_outcome(&self, crew: &Crew, outcome: &Outcome) -> Result<()> {
+        let connection = crew.connection();
+        self.leave_connection(crew, connection);
+        let (latest, is_held, stop) = {
+            let hold = lock(&self.hold);
+            (hold.latest.clone(), hold.is_on(connection), hold.stop)
+        };
+        let subject = latest.view().ack_subject()?;
+        let (payload, headers);
+        let publish = match (stop, outcome) {
+            (Some(Stop::Lost), _) => return Ok(()),
+            (None, Outcome::Result(result)) => latest.view().response(result)?.correlation_id(0),
+            // The server has taken the job back, and this is not about its next attempt.
+            _ if !is_held => return Ok(()),
+            (Some(Stop::Ended), _) if self.terms.is_released => Publish::new(subject, b"+ACK"),
+            (Some(Stop::Ended), _) => Publish::new(subject, b"-NAK"),
+            (None, Outcome::Failure(failure)) => {
+                payload = failure.payload();
+                headers = failure.headers()?;
+                Publish::new(subject, payload.as_bytes()).headers(&headers)
+            }
+        };
+        confirm(crew, connection, publish, ATTEMPT_TIME).await
     }
 
     /// A result is worth waiting for a server, unless the program wants to exit or the queue is gone.
     fn should_give_up(&self, crew: &Crew, start: Instant, error: &Error) -> bool {
-        start.elapsed() > crew.wait && (*error == Error::NoResponders || lock(&crew.roster).is_stopping)
+        start.elapsed() > self.terms.wait && (*error == Error::NoResponders || lock(&crew.roster).is_stopping)
     }
 
-    /// Restarts the server's timer, until the job is lost.
+    /// Restarts the server's timer, for as long as the job has a slot there.
     async fn extend(&self, crew: &Crew) {
-        let client = &crew.tasks.client;
-        let mut delay = crew.wait / 3;
-        while client.timeout(delay, std::future::pending::<()>()).await == Err(Error::TimedOut) {
+        let interval = self.terms.wait / 3;
+        let mut delay = interval;
+        while self.await_extension(crew, delay).await.is_ok() {
             let connection = crew.connection();
             self.leave_connection(crew, connection);
             let (latest, lease) = match &*lock(&self.hold) {
                 Hold { stop: Some(Stop::Lost), .. } => return,
+                hold if hold.stop.is_some() && !hold.is_on(connection) => return,
                 hold => (hold.latest.clone(), hold.lease),
             };
-            let (sent, subject) = (Instant::now(), latest.reply.as_deref().unwrap_or_default());
-            let time =
-                lease.checked_duration_since(sent).map_or(crew.wait / 3, |left| left.min(crew.wait / 3));
-            let is_confirmed = connection.is_some()
-                && client
-                    .send_request(Publish::new(subject, b"+WPI"), time)
-                    .await
-                    .is_ok_and(|reply| check_status(&reply).is_ok());
-            if is_confirmed {
-                lock(&self.hold).lease = sent + crew.wait;
+            let sent = Instant::now();
+            let time = lease.checked_duration_since(sent).map_or(interval, |left| left.min(interval));
+            let extension = Publish::new(latest.reply.as_deref().unwrap_or_default(), b"+WPI");
+            let answer = Box::pin(confirm(crew, connection, extension, time)).await;
+            delay = interval.saturating_sub(sent.elapsed());
+            match answer {
+                Ok(()) => lock(&self.hold).lease = sent + self.terms.wait,
+                Err(Error::Api { code: GONE, .. }) if lock(&self.hold).is_running(&latest) => {
+                    self.stop(crew, Stop::Ended);
+                }
+                Err(_) => delay = RETRY_DELAY,
             }
-            delay = if is_confirmed { (crew.wait / 3).saturating_sub(sent.elapsed()) } else { RETRY_DELAY };
         }
     }
 
-    /// Cancels the job when its task has a final state. It returns only when the client closes.
-    async fn watch_end(&self, crew: &Crew) {
+    /// Waits until the next extension is due. Fails if the client has closed.
+    async fn await_extension(&self, crew: &Crew, delay: Duration) -> Result<()> {
         let client = &crew.tasks.client;
-        client.sleep(WATCH_DELAY).await;
-        // Without the events, the end is only noticed later.
-        let events = client.subscribe(self.id.event("final")).await.ok();
-        while !matches!(crew.tasks.read(&self.id.end()).await, Ok(Some(_))) {
-            let event = async {
-                match &events {
-                    Some(events) if events.receive().await.is_ok() => {}
-                    _ => std::future::pending().await,
-                }
-            };
-            if client.timeout(POLL_INTERVAL, event).await.is_err_and(|error| error != Error::TimedOut) {
-                return;
-            }
+        let draining = async {
+            until(client, &self.hold, |hold| hold.is_draining.then_some(())).await.ok();
+            client.sleep(DRAINING_INTERVAL).await;
+        };
+        race(client.sleep(delay), draining).await;
+        client.session(|session| session.check_open())
+    }
+}
+
+/// Sends a message about a job on this connection or not at all, and waits for the server's confirmation.
+async fn confirm(crew: &Crew, connection: Option<u64>, publish: Publish<'_>, time: Duration) -> Result<()> {
+    let client = &crew.tasks.client;
+    let connection = connection.ok_or(Error::TimedOut)?;
+    if crew.lacks_inbox.load(Relaxed) {
+        return client.try_send(Publish { is_best_effort: true, ..publish }).map(drop);
+    }
+    let request = async {
+        let pending = client.start(|session| session.request_on(connection, publish)).await?;
+        check_status(&pending.answer().await?.expect("only a reply completes a request"))
+    };
+    match client.timeout(time, request).await? {
+        // The request is sent nevertheless.
+        Err(error) if error.is_inbox_refused() => {
+            crew.lacks_inbox.store(true, Relaxed);
+            Ok(())
         }
-        self.stop(crew, Stop::Ended);
-        drop(events);
-        std::future::pending::<()>().await;
+        answer => answer,
     }
 }

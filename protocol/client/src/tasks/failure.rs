@@ -1,28 +1,86 @@
 //! The outcome of an attempt that has no result.
 
+use super::names;
+use crate::error::Result;
+use crate::headers::Headers;
+use crate::message::{nak_payload, term_payload};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
+use std::time::Duration;
 
-/// Why an attempt has no result. Any error converts to a failure that is retried.
+/// The server keeps no more of a detail.
+const DETAIL_BYTES_MAX: usize = 8192;
+const OMISSION: &str = "\n[...]\n";
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// Why an attempt has no result. Any error converts to a failure that is retried. Its detail is then the
+/// chain of causes, and the stack if `RUST_BACKTRACE` is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    pub(super) reason: String,
-    pub(super) is_permanent: bool,
+    reason: String,
+    is_permanent: bool,
+    delay: Option<Duration>,
+    detail: String,
 }
 
 impl Failure {
     /// The task runs again if it has attempts left. The server keeps the first 200 characters of the reason.
     pub fn retry(reason: impl Display) -> Failure {
-        Failure { reason: reason.to_string(), is_permanent: false }
+        Failure { reason: reason.to_string(), is_permanent: false, delay: None, detail: String::new() }
     }
 
     /// The task fails now.
     pub fn reject(reason: impl Display) -> Failure {
-        Failure { reason: reason.to_string(), is_permanent: true }
+        Failure { is_permanent: true, ..Failure::retry(reason) }
+    }
+
+    /// Sets the time until the next attempt, in place of the queue's backoff.
+    #[must_use]
+    pub fn after(self, delay: Duration) -> Failure {
+        // The server takes a delay of zero for none.
+        Failure { delay: Some(delay.clamp(Duration::from_millis(1), names::CENTURY)), ..self }
+    }
+
+    /// Adds a longer text to the task's `errors`, such as a stack. One of over 8 KiB loses its middle.
+    #[must_use]
+    pub fn with_detail(self, detail: impl Display) -> Failure {
+        let mut detail = detail.to_string();
+        if detail.len() > DETAIL_BYTES_MAX {
+            let half = (DETAIL_BYTES_MAX - OMISSION.len()) / 2;
+            let middle = detail.floor_char_boundary(half)..detail.ceil_char_boundary(detail.len() - half);
+            detail.replace_range(middle, OMISSION);
+        }
+        Failure { detail, ..self }
+    }
+
+    pub(super) fn has_detail(&self) -> bool {
+        !self.detail.is_empty()
+    }
+
+    pub(super) fn payload(&self) -> String {
+        if self.is_permanent { term_payload(&self.reason) } else { nak_payload(self.delay, &self.reason) }
+    }
+
+    pub(super) fn headers(&self) -> Result<Headers> {
+        let mut headers = Headers::new();
+        if self.has_detail() {
+            headers.append(names::ERROR_DETAIL, &utf8_percent_encode(&self.detail, ESCAPED).to_string())?;
+        }
+        Ok(headers)
     }
 }
 
 impl<E: std::error::Error> From<E> for Failure {
     fn from(error: E) -> Failure {
-        Failure::retry(error)
+        let mut detail = error.to_string();
+        for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+            detail += &format!("\nCaused by: {cause}");
+        }
+        let stack = Backtrace::capture();
+        if stack.status() == BacktraceStatus::Captured {
+            detail += &format!("\n{stack}");
+        }
+        Failure::retry(error).with_detail(detail)
     }
 }

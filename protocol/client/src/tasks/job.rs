@@ -1,16 +1,17 @@
 //! One attempt at a task, as its handler sees it.
 
-use super::delivery::{Crew, Delivery, Outcome};
+use super::crew::Crew;
 use super::failure::Failure;
-use super::names;
-use super::records::headers;
+use super::hold::{Delivery, Outcome};
+use super::names::{self, headers};
 use crate::client::race;
 use crate::error::Result;
+use crate::headers::Headers;
 use crate::message::Publish;
 use bytes::Bytes;
 use std::fmt;
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 
 /// An attempt at a task. The client keeps the job from timing out until it has an outcome. Dropping the last
 /// clone without one fails the attempt.
@@ -20,11 +21,12 @@ pub struct Job(Arc<Handle>);
 struct Handle {
     crew: Arc<Crew>,
     delivery: Arc<Delivery>,
+    headers: OnceLock<Headers>,
 }
 
 impl Job {
     pub(super) fn new(crew: Arc<Crew>, delivery: Arc<Delivery>) -> Job {
-        Job(Arc::new(Handle { crew, delivery }))
+        Job(Arc::new(Handle { crew, delivery, headers: OnceLock::new() }))
     }
 
     /// The id of the task.
@@ -49,6 +51,24 @@ impl Job {
         self.0.delivery.message.deadline()
     }
 
+    /// How long this attempt may run.
+    pub fn timeout(&self) -> Option<Duration> {
+        names::millis(&self.0.delivery.message, names::TIMEOUT)
+    }
+
+    /// The headers that the task was submitted with, such as `traceparent`.
+    pub fn headers(&self) -> &Headers {
+        self.0.headers.get_or_init(|| {
+            let mut headers = Headers::new();
+            let all = self.0.delivery.message.headers.iter();
+            for (name, value) in all.filter(|(name, _)| !names::is_reserved(name)) {
+                // A header that this client could not have sent is left out.
+                headers.append(name, value).ok();
+            }
+            headers
+        })
+    }
+
     /// Sends a report to those who are watching the task now. It is dropped if the client is disconnected
     /// or its send buffer is full.
     pub fn progress(&self, report: impl AsRef<[u8]>) -> Result<()> {
@@ -66,8 +86,8 @@ impl Job {
     }
 
     /// Whether the handler should stop, because its outcome no longer counts: the task was canceled, has
-    /// expired or was finished elsewhere, the client has closed, or the job has a key and may have passed to
-    /// another worker.
+    /// expired or was finished elsewhere, the attempt has timed out, the client has closed, or the job has a
+    /// key and may have passed to another worker. The job keeps its slot until it is ended or dropped.
     pub fn is_canceled(&self) -> bool {
         self.0.delivery.is_canceled(&self.0.crew)
     }
@@ -79,6 +99,7 @@ impl Job {
 
     /// Ends the attempt with a result, and waits for the server's confirmation. The client goes on trying if
     /// this future is dropped. Only the first outcome of a job counts, and none once it is canceled.
+    /// A result that is too large for the server fails the task without another attempt.
     pub async fn complete(&self, result: impl Into<Bytes>) -> Result<()> {
         self.finish(Outcome::Result(result.into())).await
     }

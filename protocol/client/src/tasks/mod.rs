@@ -17,20 +17,30 @@
 //! # }
 //! ```
 
+mod crew;
 mod delivery;
 mod failure;
+mod hold;
 mod job;
+mod list;
+mod membership;
 mod names;
-mod records;
+mod options;
+mod released;
+mod request;
 mod setup;
+mod status;
 mod submit;
 mod task;
+mod watch;
 mod worker;
 
 pub use failure::Failure;
 pub use job::Job;
-pub use records::{State, Status};
+pub use list::Filter;
+pub use options::{QueueOptions, Submission, TaskOptions, WorkerOptions};
 pub use setup::{Config, Tasks};
-pub use submit::Submission;
-pub use task::{Task, Update, Watch};
-pub use worker::{Worker, WorkerOptions};
+pub use status::{AttemptError, State, Status};
+pub use task::Task;
+pub use watch::{Update, Watch};
+pub use worker::Worker;

@@ -1,7 +1,10 @@
 //! The subjects, headers and names of tasks.
 
 use crate::error::{Error, Result};
+use crate::headers::Headers;
+use crate::message::Message;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use std::time::Duration;
 
 /// The stream of all records. It keeps the first message of each subject.
 pub const STREAM: &str = "TASKS";
@@ -20,6 +23,24 @@ pub const DEADLINE: &str = "Task-Deadline";
 pub const ATTEMPT: &str = "Task-Attempt";
 pub const WORKER: &str = "Task-Worker";
 pub const CANCELED: &str = "Task-Canceled";
+pub const STATE: &str = "Task-State";
+pub const EXISTED: &str = "Task-Existed";
+pub const WAIT: &str = "Task-Wait";
+pub const TIMEOUT: &str = "Task-Timeout";
+pub const GENERATION: &str = "Task-Generation";
+pub const LIMIT: &str = "Task-Limit";
+pub const CURSOR: &str = "Task-Cursor";
+pub const ATTEMPTS: &str = "Task-Attempts";
+pub const ACK_WAIT: &str = "Task-Ack-Wait";
+pub const BACKOFF: &str = "Task-Backoff";
+pub const LEASE: &str = "Task-Lease";
+pub const TICKET: &str = "Task-Ticket";
+pub const STOP: &str = "Task-Stop";
+pub const DELIVERY: &str = "Task-Delivery";
+pub const ERROR_DETAIL: &str = "Task-Error-Detail";
+
+/// The longest duration that is sent to the server.
+pub const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// These limits leave room for the rest of a subject or a group's name.
 const TOKEN_BYTES_MAX: usize = 200;
@@ -36,7 +57,7 @@ pub struct Name {
 
 impl Name {
     pub fn new(kind: &str, text: &str) -> Result<Name> {
-        let token = utf8_percent_encode(text, ESCAPED).to_string();
+        let token = encode(text);
         if text.is_empty() || text.contains(char::is_control) {
             Err(Error::Invalid(format!("task {kind} {text:?} is empty or has a control character")))
         } else if token.len() > TOKEN_BYTES_MAX {
@@ -55,31 +76,56 @@ impl Name {
         Name::new("id", &decode(token)).ok().filter(|name| name.token == token)
     }
 
-    pub fn claim(&self) -> String {
-        format!("$TASK.state.{}.claimed", self.token)
-    }
-
-    pub fn submitted(&self) -> String {
-        format!("$TASK.state.{}.submitted", self.token)
-    }
-
-    /// Runs are numbered from 1 without gaps, so that they can be found without a search of the stream.
-    pub fn run(&self, number: u64) -> String {
-        format!("$TASK.state.{}.working.{number}", self.token)
-    }
-
-    pub fn end(&self) -> String {
-        format!("$TASK.state.{}.final", self.token)
-    }
-
     /// `kind` is `progress`, the end of a record's subject, or a wildcard.
     pub fn event(&self, kind: &str) -> String {
         format!("$TASK.event.{}.{kind}", self.token)
     }
 }
 
+pub fn encode(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
 pub fn decode(token: &str) -> String {
     percent_decode_str(token).decode_utf8_lossy().into_owned()
+}
+
+/// A duration as the value of a header, rounded up to milliseconds.
+pub fn duration(time: Duration) -> String {
+    format!("{}ms", time.min(CENTURY).as_nanos().div_ceil(1_000_000))
+}
+
+/// Reads a positive duration from a header of a job.
+pub fn millis(job: &Message, header: &str) -> Option<Duration> {
+    let count = job.headers.get(header)?.strip_suffix("ms")?.parse().ok()?;
+    (count > 0).then(|| Duration::from_millis(count).min(CENTURY))
+}
+
+/// Whether a header belongs to the protocol, and so does not pass from a caller to a handler.
+pub fn is_reserved(header: &str) -> bool {
+    let is_own = |word: &str| ["Task", "Nats", "Ringbolt"].iter().any(|own| own.eq_ignore_ascii_case(word));
+    header.split_once('-').is_some_and(|(first, _)| is_own(first))
+}
+
+pub fn headers(fields: &[(&str, &str)]) -> Result<Headers> {
+    let mut headers = Headers::new();
+    fields.iter().try_for_each(|(name, value)| headers.append(name, value))?;
+    Ok(headers)
+}
+
+pub fn check_capability(capability: &str) -> Result<&str> {
+    let is_word = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let parts = capability.split('.');
+    let fits = capability.len() <= CAPABILITY_BYTES_MAX && parts.clone().count() <= CAPABILITY_PARTS_MAX;
+    if !fits || !parts.clone().all(is_word) {
+        return Err(Error::Invalid(format!(
+            "capability {capability:?} must be up to {CAPABILITY_PARTS_MAX} words of ASCII letters, \
+                 digits, - and _, joined by dots, and have at most {CAPABILITY_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(capability)
 }
 
 /// The durable group of a capability.
@@ -90,27 +136,8 @@ pub struct Queue {
 
 impl Queue {
     pub fn of(capability: &str) -> Result<Queue> {
-        let is_word = |part: &str| {
-            !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-        };
-        let parts = capability.split('.');
-        let fits = capability.len() <= CAPABILITY_BYTES_MAX && parts.clone().count() <= CAPABILITY_PARTS_MAX;
-        if !fits || !parts.clone().all(is_word) {
-            return Err(Error::Invalid(format!(
-                "capability {capability:?} must be up to {CAPABILITY_PARTS_MAX} words of ASCII letters, \
-                 digits, - and _, joined by dots, and have at most {CAPABILITY_BYTES_MAX} bytes"
-            )));
-        }
+        check_capability(capability)?;
         let group = format!("task-{}", capability.replace('.', "~"));
         Ok(Queue { subject: format!("$TASK.job.{capability}"), group })
-    }
-
-    pub fn stream(&self) -> String {
-        format!("GROUP_{}", self.group)
-    }
-
-    /// The queue name of a subscription. `options` is empty or starts with `;`.
-    pub fn name(&self, replicas: usize, options: &str) -> String {
-        format!("{};ack;durable;ordered=header:{KEY};prefetch=1;replicas={replicas}{options}", self.group)
     }
 }

@@ -1,195 +1,153 @@
-//! A handle to one task: its status, result, progress and cancellation.
-//!
-//! Events only say when to read the records, and a watcher also reads them at intervals, so a lost event
-//! costs time but nothing else.
+//! A handle to one task: its status, its result, and cancelling or retrying it.
 
 use super::names::{self, Name};
-use super::records::{State, Status, headers};
+use super::released::needs_upgrade;
+use super::request::{Request, WAIT_TIME, pause_after};
 use super::setup::Tasks;
-use crate::api::RETRY_DELAY;
-use crate::client::{Client, Subscriber, lock};
+use super::status::{State, Status, outcome_of};
 use crate::error::{Error, Result};
-use crate::message::{Message, Subscribe};
 use bytes::Bytes;
-use ringbolt_protocol::native::control::SlowConsumer;
-use std::sync::Mutex;
+use std::sync::OnceLock;
 use std::time::Duration;
-
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub struct Task {
-    tasks: Tasks,
-    id: Name,
-}
-
-/// A change of a task's state or attempt, or a report from its worker.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Update {
-    pub state: State,
-    pub attempt: u64,
-    /// Present for a report.
-    pub progress: Option<Bytes>,
-}
-
-/// The updates of one task.
-pub struct Watch {
-    task: Task,
-    events: Subscriber,
-    seen: Mutex<Seen>,
-}
-
-#[derive(Default)]
-struct Seen {
-    /// The last state and attempt that `next` returned.
-    state: Option<(State, u64)>,
-    /// The records have been read since the last sign of a change.
-    is_current: bool,
-    /// The final update, which waits for the reports that have arrived.
-    end: Option<Update>,
+    pub(super) tasks: Tasks,
+    pub(super) id: Name,
+    /// The capability that the caller has named. Reads name it too, since permissions may require that.
+    scope: Option<String>,
+    /// The capability that a status has shown.
+    capability: OnceLock<String>,
+    pub(super) existing_state: Option<State>,
 }
 
 impl Tasks {
     /// Finds a task by its id. Fails with status 404 if there is none, or if its records have aged out.
     pub async fn get(&self, id: &str) -> Result<Task> {
-        let task = Task::new(self, Name::new("id", id)?);
-        if self.read(&task.id.submitted()).await?.is_none() {
-            task.status().await?;
-        }
+        let task = self.task(id, None)?;
+        task.status().await?;
         Ok(task)
+    }
+
+    /// A handle to a task that may not exist, without a request. With a capability, the handle needs only
+    /// the permissions for that capability, and finds no task of another.
+    pub fn task(&self, id: &str, capability: Option<&str>) -> Result<Task> {
+        Ok(Task {
+            tasks: self.clone(),
+            id: Name::new("id", id)?,
+            scope: capability.map(names::check_capability).transpose()?.map(str::to_owned),
+            capability: OnceLock::new(),
+            existing_state: None,
+        })
     }
 }
 
 impl Task {
-    pub(super) fn new(tasks: &Tasks, id: Name) -> Task {
-        Task { tasks: tasks.clone(), id }
-    }
-
     pub fn id(&self) -> &str {
         &self.id.text
     }
 
+    /// Whether `submit` found the caller's id in use, and so ignored the input and the options. That includes
+    /// a submission that the client repeated because the first answer was lost.
+    pub fn existed(&self) -> bool {
+        self.existing_state.is_some()
+    }
+
+    /// The state in which `submit` found the task, if it [existed](Self::existed).
+    pub fn existing_state(&self) -> Option<State> {
+        self.existing_state
+    }
+
     pub async fn status(&self) -> Result<Status> {
-        self.tasks.status(&self.id).await?.ok_or_else(|| Error::Api {
-            code: 404,
-            error_code: 0,
-            description: format!("there is no task {:?}", self.id.text),
-        })
+        let status = match self.tasks.ask(&self.read("get")?).await? {
+            Some(answer) => Status::from_answer(&answer)?,
+            None => Box::pin(self.read_records()).await?,
+        };
+        if let Some(capability) = &status.capability {
+            self.capability.get_or_init(|| capability.clone());
+        }
+        Ok(status)
     }
 
     /// Waits for the final state, across reconnects and elections. Without a result, the error is
     /// [`Error::TaskFailed`] or [`Error::TaskCanceled`].
     pub async fn result(&self) -> Result<Bytes> {
-        let (client, mut events) = (&self.tasks.client, None);
-        loop {
-            match Box::pin(self.await_outcome(&mut events)).await {
-                Ok(Some(outcome)) => return outcome,
-                Ok(None) => {}
-                Err(error) => pause_after(client, error).await?,
-            }
-        }
+        self.await_outcome(WAIT_TIME).await?
+    }
+
+    /// Like `result`, but fails with [`Error::TimedOut`] after this time, which does not affect the task.
+    pub async fn result_within(&self, time: Duration) -> Result<Bytes> {
+        self.tasks.client.timeout(time, self.await_outcome(time.min(WAIT_TIME))).await??
     }
 
     /// Cancels the task unless it has a final state, and returns the status that it then has. A worker that
     /// is running the task is told to stop.
     pub async fn cancel(&self) -> Result<Status> {
-        let status = self.status().await?;
-        if status.state.is_final() {
-            return Ok(status);
+        if self.known_capability().is_none() {
+            let status = self.status().await?;
+            if status.state.is_final() {
+                return Ok(status);
+            }
         }
-        self.tasks.write(&self.id.end(), &headers(&[(names::CANCELED, "true")])?).await?;
-        self.status().await
+        match self.tasks.ask(&self.write("cancel")?).await? {
+            Some(answer) => Status::from_answer(&answer),
+            None => Box::pin(self.record_cancellation()).await,
+        }
     }
 
-    /// Follows the task, starting with its current state. Reports are not stored, so earlier ones are missed.
-    pub async fn watch(&self) -> Result<Watch> {
-        // A slow watcher must not hold up the worker.
-        let events = Subscribe::new(self.id.event(">")).slow_consumer(SlowConsumer::DropOldest);
-        let events = self.tasks.client.subscribe(events).await?;
-        Ok(Watch { task: self.clone(), events, seen: Mutex::default() })
+    /// Starts a failed or canceled task again, with its id, its input and all its attempts, and returns its
+    /// status. An unfinished task is unchanged. For a completed one, this fails with status 412.
+    pub async fn retry(&self) -> Result<Status> {
+        self.restart(None).await
     }
 
-    /// Looks for the final record, and otherwise waits until it is time to look again.
-    async fn await_outcome(&self, events: &mut Option<Subscriber>) -> Result<Option<Result<Bytes>>> {
-        let client = &self.tasks.client;
-        if let Some(end) = self.tasks.read(&self.id.end()).await? {
-            return Ok(Status::new(&self.id, None, None, Some(&end)).outcome());
-        }
-        match events {
-            None => *events = Some(client.subscribe(self.id.event("final")).await?),
-            Some(events) => match client.timeout(POLL_INTERVAL, events.receive()).await {
-                Err(Error::TimedOut) => drop(self.tasks.get(self.id()).await?),
-                event => drop(event??),
-            },
-        }
-        Ok(None)
+    /// Like `retry`, with a new deadline.
+    pub async fn retry_with_deadline(&self, deadline: Duration) -> Result<Status> {
+        self.restart(Some(deadline)).await
     }
-}
 
-impl Watch {
-    /// The next update, or `None` after the final state. Cancelling this future loses nothing.
-    pub async fn next(&self) -> Result<Option<Update>> {
-        let client = &self.task.tasks.client;
+    async fn restart(&self, deadline: Option<Duration>) -> Result<Status> {
+        // With the generation, a repeated request cannot start the task twice.
+        let generation = self.status().await?.generation;
+        let request = self
+            .write("retry")?
+            .with(names::GENERATION, &generation.to_string())?
+            .with_optional(names::DEADLINE, deadline.map(names::duration))?;
+        let answer = self.tasks.ask(&request).await?;
+        Status::from_answer(&answer.ok_or_else(|| needs_upgrade("retrying a task"))?)
+    }
+
+    /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
+    pub(super) async fn await_outcome(&self, wait: Duration) -> Result<Result<Bytes>> {
+        let request = self.read("wait")?.waiting(wait)?;
+        let mut events = None;
         loop {
-            let (state, is_current, end) = {
-                let seen = lock(&self.seen);
-                (seen.state, seen.is_current, seen.end.clone())
+            let outcome = match self.tasks.keep_asking(&request).await? {
+                Some(answer) => outcome_of(&answer),
+                None => Box::pin(self.poll_final_record(&mut events)).await,
             };
-            let update = if state.is_some_and(|(state, _)| state.is_final()) {
-                return Ok(None);
-            } else if let Some(end) = end {
-                let mut queued = std::iter::from_fn(|| self.events.try_next().ok().flatten());
-                queued.find_map(|event| report(&event)).or(Some(end))
-            } else if is_current {
-                self.receive().await?
-            } else {
-                match Box::pin(self.task.status()).await {
-                    Ok(status) => self.compare(&status),
-                    Err(error) => pause_after(client, error).await.map(|()| None)?,
-                }
-            };
-            if let Some(update) = update {
-                if update.progress.is_none() {
-                    lock(&self.seen).state = Some((update.state, update.attempt));
-                }
-                return Ok(Some(update));
+            match outcome {
+                Ok(Some(outcome)) => return Ok(outcome),
+                Ok(None) => {}
+                Err(error) => pause_after(&self.tasks.client, error).await?,
             }
         }
     }
 
-    async fn receive(&self) -> Result<Option<Update>> {
-        let report = match self.task.tasks.client.timeout(POLL_INTERVAL, self.events.receive()).await {
-            Ok(Ok(event)) => report(&event),
-            Ok(Err(Error::SlowConsumer { .. })) | Err(Error::TimedOut) => None,
-            Ok(Err(error)) | Err(error) => return Err(error),
-        };
-        lock(&self.seen).is_current = report.is_some();
-        Ok(report)
+    pub(super) fn known_capability(&self) -> Option<&str> {
+        self.scope.as_ref().or(self.capability.get()).map(String::as_str)
     }
 
-    fn compare(&self, &Status { state, attempt, .. }: &Status) -> Option<Update> {
-        let (mut seen, update) = (lock(&self.seen), Update { state, attempt, progress: None });
-        seen.is_current = true;
-        if state.is_final() {
-            seen.end = Some(update);
-            return None;
-        }
-        (seen.state != Some((state, attempt))).then_some(update)
+    fn read(&self, verb: &str) -> Result<Request<'static>> {
+        Request::read(verb, self.scope.as_deref()).with(names::ID, &self.id.token)
     }
-}
 
-fn report(event: &Message) -> Option<Update> {
-    let attempt = event.headers.get(names::ATTEMPT).and_then(|text| text.parse().ok()).unwrap_or(0);
-    let progress = Some(event.payload.clone());
-    event.subject.ends_with(".progress").then_some(Update { state: State::Working, attempt, progress })
-}
-
-/// Waits before a retry, or returns the error if a retry cannot help.
-pub(super) async fn pause_after(client: &Client, error: Error) -> Result<()> {
-    if !error.is_transient() {
-        return Err(error);
+    fn write(&self, verb: &str) -> Result<Request<'static>> {
+        let capability = self.known_capability().ok_or_else(|| Error::Api {
+            code: 412,
+            error_code: 0,
+            description: format!("the submission of task {:?} has aged out", self.id.text),
+        })?;
+        Request::write(verb, capability).with(names::ID, &self.id.token)
     }
-    client.sleep(RETRY_DELAY).await;
-    client.session(|session| session.check_open())
 }

@@ -17,4 +17,5 @@ mod simulation;
 mod storage;
 mod support;
 mod task_faults;
+mod task_requests;
 mod tasks;

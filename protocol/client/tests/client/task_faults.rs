@@ -4,6 +4,7 @@
 
 use crate::cluster::cluster;
 use crate::support::*;
+use crate::tasks::quick_retries;
 use ringbolt_client::streams::DeliverPolicy;
 use ringbolt_client::tasks::{Job, Submission, WorkerOptions};
 use ringbolt_client::{Client, ConnectOptions, Wait};
@@ -194,7 +195,7 @@ fn play(role: &str) {
         "worker" => {
             let wait = Some(Duration::from_secs(6));
             let options = WorkerOptions { name: None, concurrency: 4, attempts: Some(100), wait };
-            let worker = retry(|| tasks.worker("work", &options).wait());
+            let worker = retry(|| tasks.worker_with("work", &options, &quick_retries()).wait());
             while let Some(job) = worker.next().wait().unwrap() {
                 scope.spawn(move || handle(&job));
             }

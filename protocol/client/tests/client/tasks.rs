@@ -2,44 +2,50 @@
 
 use crate::support::*;
 use ringbolt_client::streams::StreamConfig;
-use ringbolt_client::tasks::{Config, Failure, Job, State, Submission, Task, Tasks, Worker, WorkerOptions};
+use ringbolt_client::tasks::{
+    Config, Failure, Job, QueueOptions, State, Submission, Task, Tasks, Worker, WorkerOptions,
+};
 use ringbolt_client::*;
 use std::time::Duration;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub const SECOND: Duration = Duration::from_secs(1);
 
-fn bus() -> (Server, Client, Tasks) {
+pub fn bus() -> (Server, Client, Tasks) {
     let server = start(&["--shards", "2"]);
     let client = client_of(&server.native);
     let tasks = client.tasks();
     (server, client, tasks)
 }
 
-fn with_id(id: &str) -> Submission {
+pub fn with_id(id: &str) -> Submission {
     Submission { id: Some(id.into()), ..Submission::default() }
 }
 
-fn submit(tasks: &Tasks, id: &str) -> Task {
+pub fn submit(tasks: &Tasks, id: &str) -> Task {
     tasks.submit("work", id, &with_id(id)).done()
 }
 
-fn submit_keyed(tasks: &Tasks, id: &str, key: &str) -> Task {
+pub fn submit_keyed(tasks: &Tasks, id: &str, key: &str) -> Task {
     tasks.submit("work", id, &Submission { key: Some(key.into()), ..with_id(id) }).done()
 }
 
+pub fn quick_retries() -> QueueOptions {
+    QueueOptions::new().backoff(SECOND / 100, SECOND / 100)
+}
+
 /// A worker with a connection of its own.
-fn worker(server: &Server, options: WorkerOptions) -> (Client, Worker) {
+pub fn worker(server: &Server, options: WorkerOptions) -> (Client, Worker) {
     let client = client_of(&server.native);
-    let worker = client.tasks().worker("work", &options).done();
+    let worker = client.tasks().worker_with("work", &options, &quick_retries()).done();
     (client, worker)
 }
 
-fn slots(concurrency: usize) -> WorkerOptions {
+pub fn slots(concurrency: usize) -> WorkerOptions {
     WorkerOptions { concurrency, ..WorkerOptions::default() }
 }
 
 #[track_caller]
-fn take(worker: &Worker) -> Job {
+pub fn take(worker: &Worker) -> Job {
     worker.next().done().expect("the worker has stopped")
 }
 
@@ -47,7 +53,7 @@ fn queued(client: &Client) -> u64 {
     client.streams().stream_info("GROUP_task-work").done().state.messages
 }
 
-fn failed(reason: &str, error: &str) -> Error {
+pub fn failed(reason: &str, error: &str) -> Error {
     Error::TaskFailed { reason: reason.into(), error: error.into() }
 }
 
@@ -81,27 +87,29 @@ fn task_waits_for_a_worker_reports_progress_and_keeps_its_result() {
 fn same_id_is_the_same_task() {
     let (server, client, tasks) = bus();
     std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(|| submit(&client.tasks(), "a")))));
-    assert_eq!(queued(&client), 1);
+    eventually(|| queued(&client) == 1);
     assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
     let (_, worker) = worker(&server, slots(1));
     take(&worker).complete("").done();
-    assert_eq!(tasks.submit("work", "new input", &with_id("a")).done().result().done(), "");
+    let finished = tasks.submit("work", "new input", &with_id("a")).done();
+    assert_eq!((finished.existing_state(), finished.result().done()), (Some(State::Completed), "".into()));
     eventually(|| queued(&client) == 0);
 
     // The queue still remembers the id when the records are gone.
     client.streams().purge_stream("TASKS", None).done();
     let again = submit(&tasks, "a");
+    assert!(!again.existed());
     take(&worker).complete("again").done();
     assert_eq!(again.result().done(), "again");
 }
 
 #[test]
-fn submitter_that_died_before_the_record_leaves_one_job() {
+fn task_that_is_submitted_again_after_a_purge_has_one_job() {
     let (_server, client, tasks) = bus();
     submit(&tasks, "a");
     client.streams().purge_stream("TASKS", None).done();
     assert_eq!(submit(&tasks, "a").status().done().state, State::Submitted);
-    assert_eq!(queued(&client), 1);
+    eventually(|| queued(&client) == 1);
 }
 
 #[test]
@@ -120,7 +128,7 @@ fn urgent_tasks_start_first_and_a_busy_worker_takes_no_more() {
     }
     let listed = tasks.list(2).done();
     assert_eq!(Vec::from_iter(listed.iter().map(|status| &*status.id)), ["b", "c"]);
-    assert_eq!(tasks.list(100).done()[1].state, State::Working);
+    eventually(|| tasks.list(100).done()[1].state == State::Working);
 }
 
 #[test]
@@ -132,7 +140,8 @@ fn failures_are_retried_and_the_last_reason_is_kept() {
     // This reason looks like a delay.
     take(&worker).fail(Failure::retry("24h")).done();
     let last = take(&worker);
-    assert_eq!((last.attempt(), task.status().done().attempt), (3, 3));
+    assert_eq!(last.attempt(), 3);
+    eventually(|| task.status().done().attempt == 3);
     last.fail(Failure::retry("out of\nmemory")).done();
     assert_eq!(task.result().error(), failed("exhausted", "out of memory"));
 
@@ -143,15 +152,16 @@ fn failures_are_retried_and_the_last_reason_is_kept() {
 }
 
 #[test]
-fn oversized_result_fails_the_attempt() {
+fn oversized_result_fails_the_task_after_one_run() {
     let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, WorkerOptions { attempts: Some(1), ..slots(1) });
+    let (_, worker) = worker(&server, slots(1));
     let task = submit(&tasks, "a");
     assert!(matches!(take(&worker).complete(vec![0; 2 << 20]).error(), Error::Invalid(_)));
     assert!(task.result().error().to_string().contains("exceeds the server's limit"));
     let task = submit(&tasks, "b");
     take(&worker).complete(vec![7; 1_000_000]).done();
     assert_eq!(task.result().done().len(), 1_000_000);
+    assert_eq!(task.status().done().result.unwrap().len(), 1_000_000);
 }
 
 #[test]
@@ -260,7 +270,9 @@ fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
         });
         assert_ne!(accepted[0], accepted[1]);
     }
-    assert_eq!(queued(&client) + client.streams().stream_info("GROUP_task-other").done().state.messages, 12);
+    eventually(|| {
+        queued(&client) + client.streams().stream_info("GROUP_task-other").done().state.messages == 12
+    });
 }
 
 #[test]
@@ -314,8 +326,12 @@ fn full_queue_refuses_a_task_and_leaves_no_record() {
     assert_eq!(submit(&tasks, "a").id(), "a");
 
     client.streams().delete_stream("GROUP_task-work").done();
+    // The queue is created again with its task and the default limit.
+    eventually(|| {
+        client.streams().stream_info("GROUP_task-work").wait().is_ok_and(|own| own.state.messages == 1)
+    });
     submit(&tasks, "b");
-    assert_eq!(queued(&client), 1);
+    eventually(|| queued(&client) == 2);
 }
 
 #[test]

@@ -5,6 +5,7 @@ import threading
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager
 from typing import ClassVar, TypeVar
 
 from .. import _native
@@ -40,6 +41,10 @@ class Runner:
     async def pause(self) -> None:
         """Lets other tasks and the client's I/O run."""
         await asyncio.sleep(0)
+
+    def time_limit(self, seconds: float | None) -> AbstractAsyncContextManager[object]:
+        """Cancels the block after this time, which then raises TimeoutError."""
+        return asyncio.timeout(seconds)
 
 
 class _LoopDriver:

@@ -3,6 +3,7 @@
 import threading
 import weakref
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import ClassVar, TypeVar
 
 from .. import _native
@@ -29,6 +30,10 @@ class Runner:
 
     def pause(self) -> None:
         """Does nothing, because threads are preempted."""
+
+    def time_limit(self, _seconds: float | None) -> AbstractContextManager[object]:
+        """Does nothing, because a thread cannot be interrupted."""
+        return nullcontext()
 
     def start_closing(self) -> None:
         Activity(self._close)

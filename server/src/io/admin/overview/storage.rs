@@ -60,7 +60,7 @@ pub const DEAD_LETTERS: Layout = Layout {
     name: "dead-letters",
     title: "Dead letters",
     sort: "count",
-    note: "Read and replay them with 'ringbolt-server dlq'.",
+    note: "Read and replay them with 'ringbolt-server dlq'. For tasks, use 'ringbolt task retry'.",
     empty: "There are no dead letters.",
     columns: &[
         Column("subject", "Subject", Text),

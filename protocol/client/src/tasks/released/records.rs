@@ -1,86 +1,43 @@
 //! Writes and reads the records of a task: its submission, each run, and its final state.
 
-use super::names::{self, Name};
-use super::setup::{NO_STREAM, Tasks};
+use super::POLL_INTERVAL;
 use crate::api::{Retry, parse_reply};
+use crate::client::Subscriber;
 use crate::error::{Error, Result};
 use crate::headers::Headers;
 use crate::kv::WRONG_REVISION;
 use crate::message::{Publish, parse_time};
 use crate::streams::{DeliverPolicy, PublishAck, StoredMessage};
+use crate::tasks::names::{self, Name, headers};
+use crate::tasks::setup::NO_STREAM;
+use crate::tasks::{State, Status, Task, Tasks};
 use bytes::Bytes;
 use ringbolt_protocol::headers::{DELIVERIES, ERROR, REASON};
 use std::collections::VecDeque;
-use std::fmt;
-use std::time::SystemTime;
 
 pub(super) const STORE_FAILED: u32 = 10077;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum State {
-    Submitted,
-    /// A worker has started the task. It stays in this state between attempts.
-    Working,
-    Completed,
-    Failed,
-    Canceled,
-}
-
-impl State {
-    pub fn is_final(self) -> bool {
-        !matches!(self, State::Submitted | State::Working)
+impl Name {
+    pub fn claim(&self) -> String {
+        format!("$TASK.state.{}.claimed", self.token)
     }
-}
 
-impl fmt::Display for State {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            State::Submitted => "submitted",
-            State::Working => "working",
-            State::Completed => "completed",
-            State::Failed => "failed",
-            State::Canceled => "canceled",
-        })
+    pub fn submitted(&self) -> String {
+        format!("$TASK.state.{}.submitted", self.token)
     }
-}
 
-/// What is known about a task.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Status {
-    pub id: String,
-    pub capability: Option<String>,
-    pub state: State,
-    /// The latest attempt, or 0 before the first.
-    pub attempt: u64,
-    /// The name of the worker that started last.
-    pub worker: Option<String>,
-    pub submitted: Option<SystemTime>,
-    pub deadline: Option<SystemTime>,
-    pub finished: Option<SystemTime>,
-    /// Present if the task is completed.
-    pub result: Option<Bytes>,
-    /// Why the task failed: `exhausted`, `expired`, `rejected` or `poison`.
-    pub reason: Option<String>,
-    /// What the last worker of a failed task reported.
-    pub error: Option<String>,
+    /// Runs are numbered from 1 without gaps, so that they can be found without a search of the stream.
+    pub fn run(&self, number: u64) -> String {
+        format!("$TASK.state.{}.working.{number}", self.token)
+    }
+
+    pub fn end(&self) -> String {
+        format!("$TASK.state.{}.final", self.token)
+    }
 }
 
 impl Status {
-    /// The result or its error, or `None` while the task has no final state.
-    pub fn outcome(&self) -> Option<Result<Bytes>> {
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        match self.state {
-            State::Submitted | State::Working => None,
-            State::Completed => Some(Ok(self.result.clone().unwrap_or_default())),
-            State::Failed => {
-                Some(Err(Error::TaskFailed { reason: text(&self.reason), error: text(&self.error) }))
-            }
-            State::Canceled => Some(Err(Error::TaskCanceled)),
-        }
-    }
-
-    pub(super) fn new(
+    fn from_records(
         id: &Name,
         submission: Option<&StoredMessage>,
         run: Option<&StoredMessage>,
@@ -99,6 +56,7 @@ impl Status {
             id: id.text.clone(),
             capability: header(submission, names::CAPABILITY).or(header(run, names::CAPABILITY)),
             state,
+            generation: 1,
             attempt: u64::max(number(run, names::ATTEMPT), number(end, DELIVERIES)),
             worker: header(run, names::WORKER),
             submitted: submission.map(|record| record.time),
@@ -107,6 +65,7 @@ impl Status {
             result: end.filter(|_| state == State::Completed).map(|record| record.payload.clone()),
             reason,
             error: header(end, ERROR).filter(|text| !text.is_empty()),
+            errors: Vec::new(),
         }
     }
 }
@@ -115,15 +74,9 @@ fn header(record: Option<&StoredMessage>, name: &str) -> Option<String> {
     record?.headers.get(name).map(str::to_owned)
 }
 
-pub(super) fn headers(fields: &[(&str, &str)]) -> Result<Headers> {
-    let mut headers = Headers::new();
-    fields.iter().try_for_each(|(name, value)| headers.append(name, value))?;
-    Ok(headers)
-}
-
 impl Tasks {
     /// The tasks that were submitted last, oldest first, without their results.
-    pub async fn list(&self, limit: usize) -> Result<Vec<Status>> {
+    pub(in crate::tasks) async fn list_records(&self, limit: usize) -> Result<Vec<Status>> {
         self.check_streams()?;
         let streams = self.client.streams();
         let state = match streams.stream_info(names::STREAM).await {
@@ -161,7 +114,7 @@ impl Tasks {
         }
         let submission = self.read(&id.submitted()).await?;
         let exists = submission.is_some() || run.is_some() || end.is_some();
-        Ok(exists.then(|| Status::new(id, submission.as_ref(), run.as_ref(), end.as_ref())))
+        Ok(exists.then(|| Status::from_records(id, submission.as_ref(), run.as_ref(), end.as_ref())))
     }
 
     /// Records that a worker starts the task. Returns false, and records nothing, if it has a final state.
@@ -199,5 +152,48 @@ impl Tasks {
             }
             result => result.map(|_| true),
         }
+    }
+}
+
+impl Task {
+    pub(in crate::tasks) async fn read_records(&self) -> Result<Status> {
+        let is_in_scope = |status: &Status| {
+            status.capability.as_deref().zip(self.known_capability()).is_none_or(|(own, named)| own == named)
+        };
+        self.tasks.status(&self.id).await?.filter(is_in_scope).ok_or_else(|| Error::Api {
+            code: 404,
+            error_code: 0,
+            description: format!("there is no task {:?}", self.id.text),
+        })
+    }
+
+    pub(in crate::tasks) async fn record_cancellation(&self) -> Result<Status> {
+        let status = self.read_records().await?;
+        if status.state.is_final() {
+            return Ok(status);
+        }
+        self.tasks.write(&self.id.end(), &headers(&[(names::CANCELED, "true")])?).await?;
+        self.read_records().await
+    }
+
+    /// Looks for the final record, and otherwise waits until it is time to look again.
+    pub(in crate::tasks) async fn poll_final_record(
+        &self,
+        events: &mut Option<Subscriber>,
+    ) -> Result<Option<Result<Bytes>>> {
+        let client = &self.tasks.client;
+        let events = match events {
+            Some(events) => events,
+            None => events.insert(client.subscribe(self.id.event("final")).await?),
+        };
+        if let Some(outcome) = self.read_records().await?.outcome() {
+            return Ok(Some(outcome));
+        }
+        match client.timeout(POLL_INTERVAL, events.receive()).await {
+            Err(Error::TimedOut) => return Ok(None),
+            event => event??,
+        };
+        let end = self.tasks.read(&self.id.end()).await?;
+        Ok(Status::from_records(&self.id, None, None, end.as_ref()).outcome())
     }
 }

@@ -1,0 +1,77 @@
+//! A job that a worker has received, and the state of its hold on that job.
+
+use super::failure::Failure;
+use super::names::{self, Name};
+use crate::error::Result;
+use crate::message::Message;
+use bytes::Bytes;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// A job's sequence in its queue, and a number that tells its deliveries to this worker apart.
+pub type Place = (u64, u64);
+
+/// How a subscription receives its jobs.
+#[derive(Clone, Copy)]
+pub struct Terms {
+    /// How long the server leaves a job with a silent worker, unless the job names its lease.
+    pub wait: Duration,
+    /// The worker follows the steps of version 0.3.0.
+    pub is_released: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stop {
+    /// The task or the attempt has ended. The server keeps the slot taken until the handler has returned.
+    Ended,
+    /// The job has a key and may be with another worker, which a message about it could disturb.
+    Lost,
+}
+
+#[derive(Clone)]
+pub enum Outcome {
+    Result(Bytes),
+    Failure(Failure),
+}
+
+pub struct Delivery {
+    pub place: Place,
+    pub id: Name,
+    pub key: Option<String>,
+    pub message: Arc<Message>,
+    pub terms: Terms,
+    pub hold: Mutex<Hold>,
+}
+
+pub struct Hold {
+    /// The latest delivery of the job to this worker, and when it came.
+    pub latest: Arc<Message>,
+    pub received: Instant,
+    /// The connection on which the server has the job with this worker.
+    pub connection: Option<u64>,
+    /// Until when the server leaves the job with this worker.
+    pub lease: Instant,
+    pub has_slot: bool,
+    pub is_draining: bool,
+    pub stop: Option<Stop>,
+    pub outcome: Option<Outcome>,
+    pub verdict: Option<Result<()>>,
+}
+
+impl Hold {
+    pub fn is_on(&self, connection: Option<u64>) -> bool {
+        connection.is_some() && self.connection == connection
+    }
+
+    pub fn is_running(&self, delivery: &Arc<Message>) -> bool {
+        self.outcome.is_none() && Arc::ptr_eq(&self.latest, delivery)
+    }
+
+    /// Whether `next` follows a timeout of this run, whose notice has not arrived.
+    pub fn has_timed_out_before(&self, next: &Message) -> bool {
+        let timeout = names::millis(&self.latest, names::TIMEOUT);
+        self.outcome.is_none()
+            && next.deliveries() > self.latest.deliveries()
+            && timeout.is_some_and(|timeout| self.received.elapsed() >= timeout * 9 / 10)
+    }
+}

@@ -1,0 +1,154 @@
+//! Keeps a worker subscribed to its queue. It subscribes again when the version of its servers changes, or
+//! the number of slots that it can offer.
+
+use super::crew::Crew;
+use super::hold::{Delivery, Terms};
+use super::names::{self, Queue};
+use super::options::{QueueOptions, WorkerOptions};
+use super::released::needs_upgrade;
+use super::request::{Request, is_denied, pause_after};
+use super::setup::NOT_ENABLED;
+use crate::client::{Subscriber, Topic, lock, race};
+use crate::error::{Error, Result};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Applies to a job that does not name its lease.
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+
+pub struct Membership {
+    jobs: Arc<Subscriber>,
+    terms: Terms,
+    slots: usize,
+}
+
+impl Crew {
+    /// Sets the options of the queue that are given, and subscribes.
+    pub async fn join(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<Membership> {
+        if self.tasks.check_streams().is_err() {
+            let description =
+                "workers need streams: start the server with --streams-directory, or connect to its hub";
+            return Err(Error::Api { code: 503, error_code: NOT_ENABLED, description: description.into() });
+        }
+        let queue = Queue::of(&self.capability)?;
+        let (terms, group) = if self.configure(worker, options).await? {
+            let group = format!("{};ack;durable;task={}", queue.group, names::encode(&self.name));
+            (Terms { wait: DEFAULT_WAIT, is_released: false }, group)
+        } else if *options == QueueOptions::new() {
+            let (wait, group) = self.tasks.configure_consumer(&queue, worker.attempts, worker.wait).await?;
+            (Terms { wait, is_released: true }, group)
+        } else {
+            return Err(needs_upgrade("a worker's backoff or timeout"));
+        };
+        let slots = lock(&self.roster).slots().max(1);
+        let group = format!("{group};slots={slots}");
+        let jobs = Arc::new(self.tasks.client.queue_subscribe(&queue.subject, group).await?);
+        lock(&self.roster).subscription = Some(jobs.clone());
+        Ok(Membership { jobs, terms, slots })
+    }
+
+    /// Returns false if a server is older than 0.4.0.
+    pub async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<bool> {
+        let range = |(first, last)| format!("{}..{}", names::duration(first), names::duration(last));
+        let request = Request::write("configure", &self.capability)
+            .with_optional(names::ATTEMPTS, worker.attempts)?
+            .with_optional(names::ACK_WAIT, worker.wait.map(names::duration))?
+            .with_optional(names::BACKOFF, options.backoff.map(range))?
+            .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?;
+        match self.tasks.ask(&request).await {
+            // A worker that changes nothing needs only its subscription.
+            Err(error) if is_denied(&error) && request.headers.is_empty() => Ok(true),
+            answer => Ok(answer?.is_some()),
+        }
+    }
+
+    /// Takes each delivery and each change of the connection, until all deliveries have ended.
+    pub async fn serve(self: Arc<Self>, first: Membership) {
+        let receive = async {
+            let ended = Box::pin(self.stay_subscribed(first)).await;
+            self.unsubscribe();
+            self.change(|roster| {
+                if !roster.is_stopping || ended != Err(Error::Closed) {
+                    roster.failure = roster.failure.take().or(ended.err());
+                }
+                roster.is_stopping = true;
+                roster.is_drained = true;
+            });
+            self.until(|roster| roster.is_empty().then_some(())).await.ok();
+        };
+        race(receive, self.follow_connection()).await;
+    }
+
+    async fn stay_subscribed(self: &Arc<Self>, mut membership: Membership) -> Result<()> {
+        loop {
+            let leave = async {
+                self.await_reason_to_leave(&membership).await;
+                self.unsubscribe();
+                std::future::pending().await
+            };
+            let ended = race(self.receive(&membership), leave).await;
+            self.deliveries().iter().for_each(|delivery| delivery.drain(self));
+            let has_left = lock(&self.roster).subscription.take().is_none();
+            match ended {
+                Error::Closed if has_left => {}
+                // The client has reconnected to a server that lacks the group option `task`.
+                Error::Refused { .. } if !membership.terms.is_released && self.tasks.has_older_server() => {}
+                error => return Err(error),
+            }
+            let stopped = self.until(|roster| roster.should_end().then_some(None));
+            let Some(next) = race(stopped, Box::pin(self.rejoin())).await? else { return Ok(()) };
+            membership = next;
+        }
+    }
+
+    /// Returns why the subscription has ended.
+    async fn receive(self: &Arc<Self>, membership: &Membership) -> Error {
+        loop {
+            let message = membership.jobs.receive().await;
+            match message.and_then(|message| Delivery::accept(self, message, membership.terms)) {
+                // Dropped jobs return after the queue's wait.
+                Ok(()) | Err(Error::SlowConsumer { .. }) => {}
+                Err(error) => return error,
+            }
+        }
+    }
+
+    async fn await_reason_to_leave(&self, membership: &Membership) {
+        let changed =
+            self.until(|roster| (roster.should_end() || roster.slots() != membership.slots).then_some(()));
+        if membership.terms.is_released {
+            race(changed, Box::pin(self.await_upgrade())).await.ok();
+        } else {
+            changed.await.ok();
+        }
+    }
+
+    /// Leaves the queue's options as they are, since another worker may have changed them.
+    async fn rejoin(&self) -> Result<Option<Membership>> {
+        loop {
+            self.until(|roster| (roster.slots() > 0).then_some(())).await?;
+            match self.join(&WorkerOptions::default(), &QueueOptions::new()).await {
+                Ok(membership) => return Ok(Some(membership)),
+                Err(error) => pause_after(&self.tasks.client, error).await?,
+            }
+        }
+    }
+
+    async fn follow_connection(&self) {
+        let client = &self.tasks.client;
+        let mut seen = self.connection();
+        while client.session(|session| session.check_open()).is_ok() {
+            let change = client.shared().until(Topic::Status, |state| {
+                let session = &state.link.session;
+                (session.connection() != seen || session.is_closed()).then(|| session.connection())
+            });
+            seen = change.await;
+            for delivery in self.deliveries() {
+                delivery.leave_connection(self, seen);
+                if delivery.is_left_over(seen) {
+                    self.change(|roster| roster.mark_hung(&delivery));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Requests to `$TASKAPI`. Each is safe to repeat, and is repeated across reconnects and elections.
+
+use super::names;
+use super::setup::{Tasks, needs_streams};
+use crate::api::{ATTEMPT_TIME, NO_RESPONDERS_MAX, RETRY_DELAY, parse_body};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::headers::Headers;
+use crate::message::{Message, Publish};
+use crate::options::after;
+use ringbolt_protocol::command::Priority;
+use ringbolt_protocol::native::control::RefusalCode;
+use serde::de::IgnoredAny;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// How long the server keeps a request for a result. This bounds what a lost request or caller costs.
+pub const WAIT_TIME: Duration = Duration::from_secs(30);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+const ACCOUNT_LACKS_STREAMS: u32 = 10039;
+
+/// The statuses of answers.
+const LEADER_CHANGED: u16 = 409;
+const OTHER_CAPABILITY: u16 = 422;
+const BUSY: u16 = 429;
+const OLDER_NODE: u16 = 501;
+const UNAVAILABLE: u16 = 503;
+
+pub struct Request<'a> {
+    subject: String,
+    pub headers: Headers,
+    pub payload: &'a [u8],
+    pub priority: Priority,
+    /// How long the server may delay its answer.
+    wait: Duration,
+    is_write: bool,
+}
+
+impl Request<'_> {
+    pub fn read(verb: &str, capability: Option<&str>) -> Self {
+        let subject = match capability {
+            Some(capability) => format!("$TASKAPI.{verb}.{capability}"),
+            None => format!("$TASKAPI.{verb}"),
+        };
+        Request {
+            subject,
+            headers: Headers::new(),
+            payload: &[],
+            priority: Priority::Normal,
+            wait: Duration::ZERO,
+            is_write: false,
+        }
+    }
+
+    pub fn write(verb: &str, capability: &str) -> Self {
+        Request { is_write: true, ..Request::read(verb, Some(capability)) }
+    }
+
+    pub fn with(mut self, name: &str, value: &str) -> Result<Self> {
+        self.headers.append(name, value)?;
+        Ok(self)
+    }
+
+    pub fn with_optional(self, name: &str, value: Option<impl ToString>) -> Result<Self> {
+        match value {
+            Some(value) => self.with(name, &value.to_string()),
+            None => Ok(self),
+        }
+    }
+
+    pub fn waiting(self, wait: Duration) -> Result<Self> {
+        Request { wait, ..self }.with(names::WAIT, &names::duration(wait))
+    }
+}
+
+impl Tasks {
+    /// Repeats a request for up to the request timeout. `None` means that a server is older than 0.4.0.
+    pub(super) async fn ask(&self, request: &Request<'_>) -> Result<Option<Message>> {
+        let deadline = after(Instant::now(), self.client.request_timeout());
+        let mut attempt_time = ATTEMPT_TIME;
+        let mut delay = Duration::ZERO;
+        let mut unanswered = 0;
+        let mut may_be_applied = false;
+        loop {
+            self.client.timeout(deadline - Instant::now(), self.client.connected()).await??;
+            let time = request.wait + attempt_time.min(deadline - Instant::now());
+            let error = match Box::pin(self.client.timeout(time, self.ask_once(request))).await.flatten() {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let refuses_any_attempt = matches!(error, Error::Invalid(_) | Error::Api { code: 400..500, .. });
+            if may_be_applied && !refuses_any_attempt && !is_worth_repeating(&error) {
+                let reason = format!("one attempt got no answer, and the next failed: {error}");
+                return Err(Error::Uncertain(reason));
+            } else if !is_worth_repeating(&error) {
+                return Err(error);
+            }
+            if error == Error::NoResponders {
+                unanswered += 1;
+                if unanswered == NO_RESPONDERS_MAX && !self.was_answered.load(Relaxed) {
+                    Box::pin(self.check_account()).await?;
+                }
+            }
+            may_be_applied |= request.is_write && !error.is_unavailable();
+            if error == Error::TimedOut {
+                attempt_time = attempt_time.saturating_mul(2);
+            }
+            if error.is_unavailable() {
+                delay = delay.max(RETRY_DELAY);
+            }
+            if Instant::now() + delay >= deadline {
+                return Err(if may_be_applied { Error::TimedOut } else { self.explain(error) });
+            }
+            self.client.sleep(delay).await;
+            delay = (delay * 5 / 4).clamp(RETRY_DELAY, RETRY_DELAY_MAX);
+        }
+    }
+
+    /// Like `ask`, without a time limit.
+    pub(super) async fn keep_asking(&self, request: &Request<'_>) -> Result<Option<Message>> {
+        loop {
+            match self.ask(request).await {
+                Err(error) => pause_after(&self.client, error).await?,
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn ask_once(&self, request: &Request<'_>) -> Result<Option<Message>> {
+        // The request is tied to this connection, because the next one may lead to an older server.
+        let connection = self.client.statistics().connects;
+        if self.has_older_server() {
+            return Ok(None);
+        }
+        let publish = Publish::new(&request.subject, request.payload);
+        let publish = publish.headers(&request.headers).priority(request.priority);
+        let pending = self.client.start(|session| session.request_on(connection, publish)).await?;
+        let answer = pending.answer().await?.expect("only a reply completes a request");
+        self.was_answered.store(true, Relaxed);
+        match answer.headers.status() {
+            Some((OLDER_NODE, _)) => {
+                self.note_older_node();
+                Ok(None)
+            }
+            Some((status @ 400.., text)) => Err(refusal(status, text, &answer.payload)),
+            _ => Ok(Some(answer)),
+        }
+    }
+
+    /// Whether "no responders" is an outage. A server without streams may or may not be the leaf of a hub.
+    fn expects_answers(&self) -> bool {
+        self.was_answered.load(Relaxed) || self.check_streams().is_ok()
+    }
+
+    /// Fails if requests have no responders because the account has no streams.
+    async fn check_account(&self) -> Result<()> {
+        if !self.expects_answers() {
+            return Err(needs_streams());
+        }
+        let info = self.client.send_request(Publish::new("$JS.API.INFO", b""), ATTEMPT_TIME).await;
+        match info.and_then(|info| parse_body::<IgnoredAny>(&info.payload)) {
+            Err(error @ Error::Api { error_code: ACCOUNT_LACKS_STREAMS, .. }) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn explain(&self, error: Error) -> Error {
+        match error {
+            Error::NoResponders if self.expects_answers() => {
+                unavailable(format!("the leader of stream {} is unreachable", names::STREAM))
+            }
+            Error::NoResponders => needs_streams(),
+            error => error,
+        }
+    }
+}
+
+fn refusal(status: u16, text: &str, body: &[u8]) -> Error {
+    let (code, error_code, description) = match parse_body::<IgnoredAny>(body) {
+        Err(Error::Api { code, error_code, description }) => (code, error_code, description),
+        _ => (status, 0, text.to_owned()),
+    };
+    match status {
+        400 if error_code == 0 => Error::Invalid(description),
+        403 => Error::Refused { code: RefusalCode::NotPermitted, message: description },
+        LEADER_CHANGED => Error::Uncertain(format!("the leader of stream {} has changed", names::STREAM)),
+        OTHER_CAPABILITY => Error::Api { code: 409, error_code: 0, description },
+        BUSY | UNAVAILABLE => unavailable(description),
+        _ => Error::Api { code, error_code, description },
+    }
+}
+
+fn unavailable(description: String) -> Error {
+    Error::Api { code: UNAVAILABLE, error_code: 0, description }
+}
+
+fn is_worth_repeating(error: &Error) -> bool {
+    error.is_transient() && !error.is_inbox_refused()
+}
+
+/// Whether the user lacks a permission for a request or for its reply.
+pub fn is_denied(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: RefusalCode::NotPermitted, .. }) || error.is_inbox_refused()
+}
+
+/// Waits before a retry, or returns the error if a retry cannot help.
+pub async fn pause_after(client: &Client, error: Error) -> Result<()> {
+    if !is_worth_repeating(&error) {
+        return Err(error);
+    }
+    client.sleep(RETRY_DELAY).await;
+    client.session(|session| session.check_open())
+}

@@ -1,0 +1,200 @@
+//! The state of a task, and how the server's answers describe it.
+
+use super::names;
+use crate::error::{Error, Result};
+use crate::message::{Message, parse_time};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use ringbolt_protocol::headers::{ERROR, REASON};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::fmt;
+use std::str::FromStr;
+use std::time::SystemTime;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum State {
+    Submitted,
+    /// A worker has started the task. It stays in this state between attempts.
+    Working,
+    Completed,
+    Failed,
+    Canceled,
+}
+
+impl State {
+    pub fn is_final(self) -> bool {
+        !matches!(self, State::Submitted | State::Working)
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            State::Submitted => "submitted",
+            State::Working => "working",
+            State::Completed => "completed",
+            State::Failed => "failed",
+            State::Canceled => "canceled",
+        })
+    }
+}
+
+impl FromStr for State {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<State> {
+        match text {
+            "submitted" => Ok(State::Submitted),
+            "working" => Ok(State::Working),
+            "completed" => Ok(State::Completed),
+            "failed" => Ok(State::Failed),
+            "canceled" => Ok(State::Canceled),
+            _ => Err(Error::Invalid(format!(
+                "a task's state is submitted, working, completed, failed or canceled, not {text:?}"
+            ))),
+        }
+    }
+}
+
+/// What is known about a task.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    pub id: String,
+    pub capability: Option<String>,
+    pub state: State,
+    /// Counts from 1, and rises each time that the task is [retried](super::Task::retry).
+    pub generation: u64,
+    /// The latest attempt, or 0 before the first.
+    pub attempt: u64,
+    /// The name of the worker that started last.
+    pub worker: Option<String>,
+    pub submitted: Option<SystemTime>,
+    pub deadline: Option<SystemTime>,
+    pub finished: Option<SystemTime>,
+    /// Present if the task is completed.
+    pub result: Option<Bytes>,
+    /// Why the task failed: `exhausted`, `expired`, `rejected`, `poison` or `lost`.
+    pub reason: Option<String>,
+    /// What the last worker of a failed task reported.
+    pub error: Option<String>,
+    /// The attempts that have failed, oldest first.
+    pub errors: Vec<AttemptError>,
+}
+
+/// Why one attempt had no result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct AttemptError {
+    pub generation: u64,
+    pub attempt: u64,
+    pub worker: Option<String>,
+    pub time: Option<SystemTime>,
+    /// `failed`, `rejected`, `timeout`, `silent`, `disconnected` or `expired`.
+    pub cause: String,
+    pub error: String,
+    /// The chain of causes and the stack, if the worker has sent them.
+    pub detail: Option<String>,
+}
+
+impl Status {
+    /// The result or its error, or `None` while the task has no final state.
+    pub fn outcome(&self) -> Option<Result<Bytes>> {
+        let text = |field: &Option<String>| field.clone().unwrap_or_default();
+        match self.state {
+            State::Submitted | State::Working => None,
+            State::Completed => Some(Ok(self.result.clone().unwrap_or_default())),
+            State::Failed => {
+                Some(Err(Error::TaskFailed { reason: text(&self.reason), error: text(&self.error) }))
+            }
+            State::Canceled => Some(Err(Error::TaskCanceled)),
+        }
+    }
+
+    pub(super) fn from_answer(answer: &Message) -> Result<Status> {
+        parse_json::<StatusJson>(answer)?.into_status()
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct StatusJson {
+    id: String,
+    capability: Option<String>,
+    state: String,
+    generation: Option<u64>,
+    attempt: Option<u64>,
+    worker: Option<String>,
+    submitted: Option<String>,
+    deadline: Option<String>,
+    finished: Option<String>,
+    result: Option<String>,
+    reason: Option<String>,
+    error: Option<String>,
+    #[serde(default)]
+    errors: Vec<ErrorJson>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ErrorJson {
+    generation: u64,
+    attempt: u64,
+    worker: Option<String>,
+    time: String,
+    cause: String,
+    error: String,
+    detail: Option<String>,
+}
+
+impl StatusJson {
+    pub fn into_status(self) -> Result<Status> {
+        let result = self.result.map(|text| BASE64_STANDARD.decode(text)).transpose().map_err(malformed)?;
+        Ok(Status {
+            id: self.id,
+            capability: self.capability,
+            state: self.state.parse().map_err(malformed)?,
+            generation: self.generation.unwrap_or(1),
+            attempt: self.attempt.unwrap_or(0),
+            worker: self.worker,
+            submitted: self.submitted.as_deref().and_then(parse_time),
+            deadline: self.deadline.as_deref().and_then(parse_time),
+            finished: self.finished.as_deref().and_then(parse_time),
+            result: result.map(Bytes::from),
+            reason: self.reason,
+            error: self.error.filter(|text| !text.is_empty()),
+            errors: self.errors.into_iter().map(ErrorJson::into_error).collect(),
+        })
+    }
+}
+
+impl ErrorJson {
+    fn into_error(self) -> AttemptError {
+        let ErrorJson { generation, attempt, worker, time, cause, error, detail } = self;
+        AttemptError { generation, attempt, worker, time: parse_time(&time), cause, error, detail }
+    }
+}
+
+pub(super) fn parse_json<T: DeserializeOwned>(answer: &Message) -> Result<T> {
+    serde_json::from_slice(&answer.payload).map_err(malformed)
+}
+
+/// The state in an answer to `submit`, `call` or `wait`.
+pub(super) fn state_of(answer: &Message) -> Result<State> {
+    answer.headers.get(names::STATE).unwrap_or_default().parse().map_err(malformed)
+}
+
+/// Like [`Status::outcome`], for an answer to `call` or `wait`.
+pub(super) fn outcome_of(answer: &Message) -> Result<Option<Result<Bytes>>> {
+    let text = |name| answer.headers.get(name).unwrap_or_default().to_owned();
+    Ok(match state_of(answer)? {
+        State::Submitted | State::Working => None,
+        State::Completed => Some(Ok(answer.payload.clone())),
+        State::Failed => Some(Err(Error::TaskFailed { reason: text(REASON), error: text(ERROR) })),
+        State::Canceled => Some(Err(Error::TaskCanceled)),
+    })
+}
+
+fn malformed(error: impl fmt::Display) -> Error {
+    Error::Protocol(format!("invalid answer about a task: {error}"))
+}

@@ -1,0 +1,295 @@
+//! What tasks gain from being operations of the server, and how the client works with an older server.
+
+use crate::support::*;
+use crate::tasks::*;
+use ringbolt_client::tasks::{Failure, Filter, QueueOptions, State, TaskOptions, WorkerOptions};
+use ringbolt_client::*;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread::scope;
+
+fn traced() -> TaskOptions {
+    let mut options = TaskOptions::new();
+    options.headers.append("traceparent", "00-1-2-01").unwrap();
+    options
+}
+
+#[test]
+fn call_is_one_request_and_its_headers_reach_the_job() {
+    let (server, client, tasks) = bus();
+    let (_, worker) = worker(&server, WorkerOptions { name: Some("; é".repeat(32)), ..slots(1) });
+    scope(|scope| {
+        let call = scope.spawn(|| tasks.call("work", "in", &traced().id("a")).done());
+        let job = take(&worker);
+        assert_eq!((job.headers(), job.timeout()), (&traced().headers, None));
+        job.complete("out").done();
+        assert_eq!(call.join().unwrap(), "out");
+    });
+    assert_eq!(client.statistics().published, 1);
+    assert_eq!(tasks.get("a").done().status().done().worker, Some("; é".repeat(32)));
+    let mut forged = TaskOptions::new();
+    forged.headers.append("Task-Key", "k").unwrap();
+    assert!(matches!(tasks.call("work", "", &forged).error(), Error::Invalid(_)));
+}
+
+#[test]
+fn waiting_and_watching_do_not_poll() {
+    let (_server, client, tasks) = bus();
+    let task = submit(&tasks, "a");
+    let watch = task.watch().done();
+    watch.next().done();
+    let before = client.statistics().published;
+    scope(|scope| {
+        scope.spawn(|| assert!(task.result().wait_timeout(3 * SECOND).is_none()));
+        (0..30).for_each(|_| assert!(watch.next().wait_timeout(SECOND / 10).is_none()));
+    });
+    // The watch reads the status again if it has seen the event of the submission.
+    assert!(client.statistics().published <= before + 3);
+    assert_eq!(task.result_within(SECOND / 100).error(), Error::TimedOut);
+    task.cancel().done();
+    assert_eq!(watch.next().done().unwrap().state, State::Canceled);
+}
+
+#[derive(Debug)]
+struct Outage(std::io::Error);
+
+impl std::fmt::Display for Outage {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("the provider is down")
+    }
+}
+
+impl std::error::Error for Outage {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.0)
+    }
+}
+
+#[test]
+fn failed_task_keeps_each_error_and_is_retried_under_its_id() {
+    let (_server, _client, tasks) = bus();
+    let hourly = QueueOptions::new().backoff(3600 * SECOND, 3600 * SECOND);
+    let worker = tasks.worker_with("work", &slots(1), &hourly).done();
+    let task = tasks.submit_with("work", "in", &traced().id("a")).done();
+    let outage = Outage(std::io::Error::other("100%25 busy"));
+    take(&worker).fail(Failure::from(outage).after(std::time::Duration::ZERO)).done();
+    take(&worker).fail(Failure::reject("no").with_detail(format!("top{}end", "é\n".repeat(9000)))).done();
+    assert_eq!(task.result().error(), failed("rejected", "no"));
+    let errors = task.status().done().errors;
+    let causes = Vec::from_iter(errors.iter().map(|own| (own.attempt, &*own.cause, &*own.error)));
+    assert_eq!(causes, [(1, "failed", "the provider is down"), (2, "rejected", "no")]);
+    let details = Vec::from_iter(errors.iter().flat_map(|own| &own.detail));
+    assert!(details[0].contains("\nCaused by: 100%25 busy"), "{details:?}");
+    assert!(details[1].starts_with("top") && details[1].ends_with("end"));
+
+    tasks.submit("other", "", &with_id("b")).done();
+    let ids = |filter| Vec::from_iter(tasks.list_with(9, &filter).done().into_iter().map(|own| own.id));
+    assert_eq!(ids(Filter::new().state(State::Failed)), ["a"]);
+    assert_eq!(ids(Filter::new().capability("other")), ["b"]);
+
+    assert_eq!([task.retry().done().generation, task.retry().done().generation], [2, 2]);
+    let job = take(&worker);
+    assert_eq!((&job.data()[..], job.attempt(), job.headers()), (&b"in"[..], 1, &traced().headers));
+    job.complete("out").done();
+    assert_eq!(task.result().done(), "out");
+    assert!(matches!(task.retry().error(), Error::Api { code: 412, .. }));
+}
+
+#[test]
+fn attempt_after_a_timeout_runs_beside_the_hung_handler() {
+    let (_server, _client, tasks) = bus();
+    let options = WorkerOptions { attempts: Some(2), ..slots(2) };
+    let worker = tasks.worker_with("work", &options, &quick_retries().timeout(SECOND)).done();
+    let task = submit_keyed(&tasks, "a", "k");
+    let (hung, next) = (take(&worker), take(&worker));
+    assert_eq!((hung.is_canceled(), next.attempt(), next.timeout()), (true, 2, Some(SECOND)));
+    assert!(matches!(task.result().error(), Error::TaskFailed { .. }));
+    assert_eq!(Vec::from_iter(task.status().done().errors.iter().map(|own| &*own.cause)), ["timeout"; 2]);
+    drop(hung);
+    tasks.submit_with("work", "", &TaskOptions::new().timeout(99 * SECOND)).done();
+    assert_eq!(take(&worker).timeout(), Some(99 * SECOND));
+}
+
+#[test]
+fn worker_with_a_hung_handler_takes_no_job_even_after_a_restart() {
+    let (mut server, _client, tasks) = bus();
+    let (client, full) = worker(&server, slots(1));
+    let task = submit(&tasks, "hangs");
+    let hung = take(&full);
+    task.cancel().done();
+    hung.canceled().wait_timeout(PATIENCE).unwrap();
+    for id in ["before", "after"] {
+        if id == "after" {
+            server.restart();
+            eventually(|| client.statistics().connects == 2);
+        }
+        submit(&tasks, id);
+        let (_, idle) = worker(&server, slots(1));
+        take(&idle).complete("").done();
+        idle.stop();
+        assert!(idle.next().done().is_none());
+    }
+    drop(hung);
+    submit(&tasks, "last");
+    assert_eq!(take(&full).id(), "last");
+}
+
+#[test]
+fn permissions_for_one_capability_are_enough() {
+    let users = r#"authorization { users: [
+        { user: caller, password: p, permissions: { publish: "$TASKAPI.*.work", subscribe: "_INBOX.>" } }
+        { user: plain, password: p, permissions: { publish: a, subscribe: ["$TASK.job.work", "_INBOX.>"] } }
+        { user: bare, password: p, permissions: { publish: a, subscribe: "$TASK.job.work" } }
+    ] }"#;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, users).unwrap();
+    let server = start(&["--shards", "2", "--access-file", file.path().to_str().unwrap()]);
+    let login = |user: &str| client_of(&format!("ringbolt://{user}:p@{}", server.native));
+    let tasks = login("caller").tasks();
+    for user in ["bare", "plain"] {
+        let client = login(user);
+        assert!(client.tasks().worker_with("work", &slots(1), &quick_retries()).wait().is_err());
+        let worker = client.tasks().worker("work", &slots(1)).done();
+        let task = submit(&tasks, user);
+        take(&worker).fail(Failure::retry("again").after(SECOND / 100)).done();
+        let job = take(&worker);
+        job.progress("denied").unwrap();
+        job.complete("done").done();
+        assert_eq!(task.result().done(), "done");
+        assert_eq!(tasks.task(user, Some("work")).unwrap().cancel().done().attempt, 2);
+        worker.stop();
+        assert!(worker.next().done().is_none());
+        client.close().done();
+    }
+    assert!(matches!(tasks.submit("other", "", &with_id("x")).error(), Error::Refused { .. }));
+}
+
+#[test]
+fn account_without_streams_is_explained() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "accounts { A { users: [{ user: a, password: p }] } }").unwrap();
+    let server = start(&["--access-file", file.path().to_str().unwrap()]);
+    let tasks = client_of(&format!("ringbolt://a:p@{}", server.native)).tasks();
+    assert!(matches!(tasks.call("work", "", &traced()).error(), Error::Api { error_code: 10039, .. }));
+}
+
+#[test]
+fn leaf_without_streams_uses_the_tasks_of_its_hub() {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    let link = format!("127.{}.{low}.42:23423", high % 60 + 192);
+    let hub = start(&["--name", "hub", "--shards", "2", "--leaf", &link]);
+    let leaf = start(&["--name", "edge", "--streams-directory", "", "--leaf-remote-urls", &link]);
+    let tasks = client_of(&leaf.native).tasks();
+    eventually(|| tasks.list(1).wait().is_ok());
+    let (_, worker) = worker(&hub, slots(1));
+    let task = submit(&tasks, "a");
+    let watch = task.watch().done();
+    assert!(!watch.next().done().unwrap().state.is_final());
+    take(&worker).complete("done").done();
+    assert_eq!(task.result().done(), "done");
+    assert_eq!(std::iter::from_fn(|| watch.next().done()).last().unwrap().state, State::Completed);
+    assert!(tasks.worker("work", &slots(1)).error().to_string().contains("connect to its hub"));
+}
+
+/// Forwards connections. While the flag is set, the server appears to have version 0.3.0.
+fn older_proxy(target: &str, is_older: Arc<AtomicBool>) -> String {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), target.to_owned());
+    let address = listener.local_addr().unwrap().to_string();
+    let forward = move |client: &TcpStream, mut server: &TcpStream| {
+        let (version, mut welcome) = (env!("CARGO_PKG_VERSION").as_bytes(), Vec::new());
+        while !welcome.ends_with(version) {
+            let mut byte = [0];
+            server.read_exact(&mut byte)?;
+            welcome.extend(byte);
+        }
+        if is_older.load(SeqCst) {
+            let start = welcome.len() - version.len();
+            welcome[start..][..4].copy_from_slice(b"0.3.");
+        }
+        { client }.write_all(&welcome)?;
+        std::io::copy(&mut server, &mut { client })
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(&target) else { continue };
+            client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
+            scope(|scope| {
+                scope.spawn(|| std::io::copy(&mut &client, &mut &server));
+                forward(&client, &server).ok();
+                client.shutdown(Shutdown::Both).ok();
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn released_steps_are_used_until_the_server_is_upgraded() {
+    let (mut server, direct, _) = bus();
+    let is_older = Arc::new(AtomicBool::new(true));
+    let client = client_of(&older_proxy(&server.native, is_older.clone()));
+    let tasks = client.tasks();
+    let task = submit(&tasks, "a");
+    assert_eq!((task.existed(), submit(&tasks, "a").existing_state()), (false, Some(State::Submitted)));
+    assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
+    let watch = task.watch().done();
+    let worker = tasks.worker("work", &slots(1)).done();
+    take(&worker).fail(Failure::retry("again").with_detail("stack")).done();
+    take(&worker).complete("done").done();
+    assert_eq!(tasks.call("work", "", &TaskOptions::new().id("a")).done(), "done");
+    assert_eq!(std::iter::from_fn(|| watch.next().done()).last().unwrap().state, State::Completed);
+    let (canceled, job) = (submit(&tasks, "b"), take(&worker));
+    canceled.cancel().done();
+    job.canceled().wait_timeout(PATIENCE).unwrap();
+    job.complete("too late").done();
+    assert_eq!(Vec::from_iter(tasks.list(9).done().iter().map(|own| own.attempt)), [2, 1]);
+    for error in [
+        tasks.submit_with("work", "", &traced()).error(),
+        tasks.list_with(1, &Filter::new().state(State::Failed)).error(),
+        tasks.worker_with("work", &slots(1), &quick_retries()).error(),
+        canceled.retry().error(),
+    ] {
+        assert!(error.to_string().contains("needs ringbolt 0.4.0"), "{error}");
+    }
+
+    is_older.store(false, SeqCst);
+    server.restart();
+    eventually(|| client.statistics().connects == 2);
+    // A worker that has subscribed with the option `task` no longer publishes the records of its runs.
+    let runs = direct.subscribe("$TASK.state.*.working.*").done();
+    eventually(|| {
+        let task = tasks.submit_with("work", "", &traced()).done();
+        take(&worker).complete("").done();
+        task.result().done();
+        runs.next().wait_timeout(SECOND / 2).is_none()
+    });
+}
+
+#[test]
+fn requests_are_repeated_after_an_election_and_not_sent_to_a_cluster_with_an_older_node() {
+    let server = start(&["--streams-directory", ""]);
+    let (hub, tasks) = (client_of(&server.native), client_of(&server.native).tasks());
+    let requests = hub.subscribe("$TASKAPI.>").done();
+    let answer = |verb: &str, head: &str| {
+        let request = next(&requests);
+        assert_eq!(request.subject, format!("$TASKAPI.{verb}.work"));
+        let headers = Headers::from_bytes(format!("NATS/1.0{head}\r\n\r\n").as_bytes());
+        hub.publish_with_headers(request.reply.unwrap(), &headers, "").done();
+    };
+    scope(|scope| {
+        scope.spawn(|| {
+            assert_eq!(tasks.call("work", "", &traced()).error(), Error::TaskCanceled);
+            for _ in 0..2 {
+                assert!(matches!(tasks.call("work", "", &traced()).error(), Error::Api { code: 501, .. }));
+            }
+        });
+        for head in [" 409", " 503", " 429 busy", "\r\nTask-State: working"] {
+            answer("call", head);
+        }
+        answer("wait", "\r\nTask-State: working");
+        answer("wait", "\r\nTask-State: canceled");
+        answer("call", " 501 older");
+    });
+}
