@@ -139,6 +139,16 @@ fn store_with_batches_counters_schedules_pauses_and_resets_opens_whole() {
 }
 
 #[test]
+fn store_with_named_rows_and_task_commands_opens_whole() {
+    assert_store_opens("tasks-1/store-killed", &["A", "B"], |client, tag| {
+        client.publish("$TASKAPI.wait", INBOX, &[&format!("Task-Id: {tag}7")], "");
+        assert_eq!(client.message(INBOX).payload, b"7");
+        client.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;task;slots=1"));
+        assert_eq!(client.message(&format!("$TASK.job.{tag}")).payload, b"retried");
+    });
+}
+
+#[test]
 fn store_of_a_killed_0_2_0_server_opens_whole() {
     assert_store_opens("0.2.0/store-killed", &["A", "B"], |client, tag| {
         assert_work_resumes(client, tag);

@@ -33,14 +33,17 @@ fn record(client: &mut Nats, id: &str, kind: &str) -> Option<String> {
 
 pub fn assert_tasks_resume(worker: &mut Nats, tag: &str) {
     let mut inputs = Vec::new();
-    for _ in 0..5 {
+    while inputs.len() < 4 {
         let job = worker.message(&format!("$TASK.job.{tag}"));
         let input = String::from_utf8(job.payload).expect("text");
         worker.publish(&job.reply, INBOX, &["Ringbolt-Ack: result"], "resumed");
         worker.message(INBOX);
-        inputs.push(input);
+        // The server drops the job of the canceled task, unless a worker receives it first.
+        if input != "canceled" {
+            inputs.push(input);
+        }
     }
-    inputs.retain(|input| input != "submitted" && input != "canceled");
+    inputs.retain(|input| input != "submitted");
     assert_eq!(inputs, ["working", "second", "third"], "the jobs of one key keep their order");
 
     for (name, kind, content) in [
