@@ -22,6 +22,7 @@ pub use remote_patterns::IndexView;
 pub use subscribers::Target;
 
 use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet, StreamTarget};
+use crate::base::task_requests::is_task_request;
 use crate::collections::segmented_map::SegmentedMap;
 use compact_str::CompactString;
 use entry::Entry;
@@ -204,6 +205,14 @@ impl Router {
                 match_set.remote = match_set.remote.union(shards);
                 has_exact |= ending == Ending::Literal && !shards.is_empty();
             });
+        }
+        // A subscriber would see the input of a task, and could answer in the server's place.
+        if !(match_set.streams().is_empty() && match_set.peers.is_empty())
+            && is_task_request(subject.as_str())
+        {
+            match_set.plain.clear();
+            match_set.groups.clear();
+            match_set.remote = ShardSet::default();
         }
         match_set.settle(nodes);
         ignores_last_token && !has_exact

@@ -573,6 +573,19 @@ impl Host for ShardHost<'_, '_> {
         self.send_outcome_to_subscribers(to, outcome);
     }
 
+    fn may_be_received(&mut self, account: &str, subject: &str, with_streams: bool) -> bool {
+        let Some(&account) = self.state.accounts.get(account) else { return false };
+        if self.bus.accounts.imports.involves(account) || !self.match_subject(account, subject) {
+            return true;
+        }
+        let found = &self.state.match_set;
+        !(found.plain.is_empty()
+            && found.groups.is_empty()
+            && found.remote.is_empty()
+            && found.peers.is_empty())
+            || with_streams && !found.streams().is_empty()
+    }
+
     fn lane_shares(&self) -> [u16; 5] {
         self.bus.limits().lane_shares.0
     }

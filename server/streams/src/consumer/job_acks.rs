@@ -1,6 +1,6 @@
 //! The acknowledgements and results that reach a durable group or an ordered consumer.
 
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
 
@@ -31,16 +31,6 @@ fn reported_load(argument: &[u8]) -> Option<u8> {
     value.get("load")?.as_u64().map(|percent| percent.min(100) as u8)
 }
 
-/// Whether an ack subject is from before the stream was deleted or restored. Another job may have its
-/// sequence now, but not its timestamp.
-fn is_of_replaced_stream(sequence: u64, subject: &str, origin: &StreamView<'_>) -> bool {
-    let time = subject.rsplit('.').nth(1).and_then(|token| token.parse().ok());
-    match origin.messages.get(sequence) {
-        Poll::Ready(Some(job)) => time != Some(job.time),
-        Poll::Ready(None) | Poll::Pending => sequence >= origin.end,
-    }
-}
-
 impl Consumer {
     /// Like [`Consumer::acknowledge`], for a consumer that has lanes.
     #[inline(never)]
@@ -68,6 +58,17 @@ impl Consumer {
         is_known
     }
 
+    /// Whether an ack subject is from before the stream was deleted or restored. Another job may have its
+    /// sequence now, but not its timestamp.
+    fn is_of_replaced_stream(&mut self, sequence: u64, subject: &str, origin: &StreamView<'_>) -> Poll<bool> {
+        let stored_at = match self.group().members.holder(sequence).and_then(|(_, hold)| hold.stored_at) {
+            None => ready!(origin.messages.get(sequence)).map(|job| job.time),
+            known => known,
+        };
+        let named = subject.rsplit('.').nth(1).and_then(|token| token.parse().ok());
+        Poll::Ready(if stored_at.is_some() { named != stored_at } else { sequence >= origin.end })
+    }
+
     /// Whether the message is parked, or was sent again after this delivery.
     fn is_superseded(&self, delivery: Delivery) -> bool {
         self.progress.exhausted.contains(delivery.sequence)
@@ -86,7 +87,12 @@ impl Consumer {
         let verb = job_verb(input.headers, input.payload);
         self.times.active = Some(turn.clock.now);
         let is_progress = matches!(verb, Some((AckKind::Progress, _)));
-        if is_of_replaced_stream(sequence, input.subject, origin) {
+        let is_replaced = self.is_of_replaced_stream(sequence, input.subject, origin);
+        // The member repeats its result, by when the job's index page has been read.
+        if is_replaced.is_pending() && verb.is_none() && !input.reply.is_empty() {
+            return false;
+        }
+        if is_replaced == Poll::Ready(true) {
             if is_progress && self.group().members.is_worker(input.client, turn) {
                 turn.status(input.reply().within(input.account), &STOPPED);
             }

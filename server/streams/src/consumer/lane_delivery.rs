@@ -361,7 +361,9 @@ impl Consumer {
         // A member may already have this delivery from an earlier leader.
         let members = &group.members;
         let mut strays = members.strays_of(sequence).map(|key| (key, members.all[key].held[&sequence]));
-        let running = strays.find(|(_, hold)| hold.deliveries >= deliveries);
+        // After a restore, a member may hold another job with this sequence.
+        let is_inherited = group.tasks.as_ref().is_none_or(|tasks| sequence < tasks.inherited_end);
+        let running = strays.find(|(_, hold)| is_inherited && hold.deliveries >= deliveries);
         drop(strays);
         if let Some((key, hold)) = running {
             group.members.assign(key, sequence, hold);
@@ -373,7 +375,13 @@ impl Consumer {
             return Some(StopReason::Blocked);
         };
         group.serial += 1;
-        let hold = Hold { deliveries, serial: group.serial, since: turn.clock.now, may_want_outcome };
+        let hold = Hold {
+            deliveries,
+            serial: group.serial,
+            since: turn.clock.now,
+            stored_at: Some(job.time),
+            may_want_outcome,
+        };
         group.members.assign(key, sequence, hold);
         let mut info = self.delivery_info(stream.name, job, deliveries);
         info.pending += self.waiting_besides(sequence);

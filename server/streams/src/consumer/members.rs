@@ -48,6 +48,8 @@ pub struct Hold {
     pub serial: u64,
     /// The monotonic time of the delivery.
     pub since: u64,
+    /// The job's timestamp, unless an earlier leader made the delivery.
+    pub stored_at: Option<u64>,
     /// False if the job is known to have no result subject.
     pub may_want_outcome: bool,
 }

@@ -44,6 +44,9 @@ pub(super) fn result_subject<'a>(job: Stored<'a>, turn: &Turn<'_>) -> Result<Opt
 /// The headers of a member's result that are passed on.
 fn result_headers(input: Input<'_>) -> Vec<u8> {
     let flags = Flags(input.client.requester.flags);
+    if input.headers == b"NATS/1.0\r\nRingbolt-Ack: result\r\n\r\n" && !headers::needed(flags, 0) {
+        return Vec::new();
+    }
     let mut block = headers::without_owned(input.headers).unwrap_or_else(|| input.headers.to_vec());
     // A native member sends its priority and compression as flags.
     if headers::needed(flags, 0) && ServerHeaders::read(&block).flags != flags {

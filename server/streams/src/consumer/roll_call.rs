@@ -169,7 +169,13 @@ impl Consumer {
             if member.held.contains_key(&sequence) || member.stopping.contains_key(&(sequence, deliveries)) {
                 continue;
             }
-            let hold = Hold { deliveries, serial: 0, since: turn.clock.now, may_want_outcome: true };
+            let hold = Hold {
+                deliveries,
+                serial: 0,
+                since: turn.clock.now,
+                stored_at: None,
+                may_want_outcome: true,
+            };
             if member.is_listed {
                 stale.push((sequence, deliveries));
             } else if logged.is_some_and(|logged| logged <= deliveries) && group.orphans.remove(sequence) {

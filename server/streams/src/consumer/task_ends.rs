@@ -36,7 +36,8 @@ impl Consumer {
             tasks.held_until.take_if(|until| *until <= now);
         } else if origin.config.task_capability().is_some() {
             let held_until = (origin.messages.count > 0).then_some(now + HOLD_NANOS);
-            self.group().tasks = Some(Box::new(TaskJobs::new(self.config.task_options(), held_until)));
+            self.group().tasks =
+                Some(Box::new(TaskJobs::new(self.config.task_options(), origin.end, held_until)));
         }
     }
 
@@ -108,7 +109,9 @@ impl Consumer {
         let is_open = self.progress.is_open(sequence);
         let group = self.group();
         let is_in_flight = group.is_in_flight(sequence);
-        if let Some(outcome) = group.take_outcome(sequence).filter(|_| has_outcome) {
+        if let Some(outcome) = group.take_outcome(sequence).filter(|_| has_outcome)
+            && turn.host.may_be_received(origin.account, &outcome.subject, false)
+        {
             publish(&outcome, origin.account, turn);
         }
         let Some(tasks) = &mut group.tasks else { return };

@@ -49,6 +49,8 @@ pub struct TaskJobs {
     pub(super) postponed: Sequences,
     /// The monotonic time at which each attempt with a timeout fails.
     pub(super) timeouts: BTreeMap<u64, u64>,
+    /// The stream's next sequence when this leader began. No earlier leader has delivered a later job.
+    pub(super) inherited_end: u64,
     /// Until this monotonic time, dead letters are sent only once.
     pub(super) lacks_dead_letters_until: u64,
     /// A new leader delivers nothing until this monotonic time, or until it knows which tasks have ended.
@@ -60,8 +62,8 @@ pub struct TaskJobs {
 }
 
 impl TaskJobs {
-    pub fn new(options: TaskOptions, held_until: Option<u64>) -> TaskJobs {
-        TaskJobs { options, held_until, ..TaskJobs::default() }
+    pub fn new(options: TaskOptions, inherited_end: u64, held_until: Option<u64>) -> TaskJobs {
+        TaskJobs { options, inherited_end, held_until, ..TaskJobs::default() }
     }
 
     pub fn bytes(&self) -> usize {

@@ -213,6 +213,13 @@ pub trait Host {
     #[doc(hidden)]
     fn prepare_task_queue(&mut self, _account: &str, _capability: &str) {}
 
+    /// False only if a message on the subject is certain to reach no subscriber and, `with_streams`, no
+    /// stream.
+    #[doc(hidden)]
+    fn may_be_received(&mut self, _account: &str, _subject: &str, _with_streams: bool) -> bool {
+        true
+    }
+
     /// Whether gateways are configured, so that a job of version 0.3.0 may be in another cluster's queue.
     #[doc(hidden)]
     fn has_other_clusters(&self) -> bool {

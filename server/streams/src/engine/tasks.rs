@@ -62,6 +62,7 @@ impl Engine {
                 _ => Refusal::no_task(&request.id).send(to, turn),
             };
         };
+        request.lacks_memory = self.memory_for(input.account, turn).bytes_left == 0;
         if request.verb.adds_work() {
             // The input is stored with the task and in its queue.
             let bytes = 2 * request.bytes() + self.streams[&id].0.task_request_bytes();

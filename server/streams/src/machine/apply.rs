@@ -56,7 +56,9 @@ impl Machine {
                 ready!(self.fire(time, schedule, fired_to, message, budget));
             }
             Command::Remove(sequence) => {
-                return self.messages.get(sequence).map(|entry| self.remove_one(sequence, entry, budget));
+                return self
+                    .find_for_removal(sequence, budget)
+                    .map(|entry| self.remove_one(sequence, entry, budget));
             }
             Command::Erase(sequence) => return self.erase(sequence, budget),
             Command::Release(ref sequences) => ready!(self.release(sequences, budget)),
@@ -155,7 +157,7 @@ impl Machine {
     }
 
     fn erase(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Outcome> {
-        let entry = ready!(self.messages.get(sequence));
+        let entry = ready!(self.find_for_removal(sequence, budget));
         if entry.is_some() {
             self.messages.erase(sequence);
             if self.replication.base.is_some() {
@@ -190,6 +192,7 @@ impl Machine {
         if filter.is_all() && purge.keep == 0 {
             self.counters.last = self.counters.last.max(end - 1);
             self.remove_from_lost(&(0..end));
+            self.has_removed_open_task |= self.first() < end;
             self.cleanup = Some(Cleanup::Clear { end, next_consumer: 0 });
             return Outcome::Purged(0);
         }

@@ -45,10 +45,11 @@ impl Machine {
             && !self.replication.is_partial()
         {
             ready!(budget.take(1));
-            self.remove(
-                ready!(self.messages.at_least(0)).expect("a stream over its limit has messages"),
-                budget,
-            );
+            let oldest = ready!(self.messages.at_least(0)).expect("a stream over its limit has messages");
+            if self.is_task_job(oldest) {
+                break;
+            }
+            self.remove(oldest, budget);
         }
         Poll::Ready(())
     }
@@ -61,7 +62,11 @@ impl Machine {
                     ready!(budget.take(1));
                 }
                 while let Some(entry) = ready!(self.messages.next(filter, range, budget)) {
-                    self.remove(entry, budget);
+                    range.start = entry.sequence;
+                    if !ready!(self.remove_dependent_record(entry, budget)) {
+                        self.remove(entry, budget);
+                        range.start += 1;
+                    }
                     self.count_purged(1);
                 }
             }
@@ -170,7 +175,7 @@ impl Machine {
         loop {
             ready!(budget.take(2));
             if let Some((_, entry)) = ready!(self.next_by_age()).filter(|&(due, _)| due <= time) {
-                if self.config.holds_tasks() && ready!(self.expire_with_task(entry, budget)) {
+                if entry.flags & IS_AGELESS == 0 && ready!(self.remove_dependent_record(entry, budget)) {
                     continue;
                 }
                 self.max_age_cursor = entry.sequence + 1;

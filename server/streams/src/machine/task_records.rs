@@ -10,7 +10,7 @@ use super::command::{Message, Outcome, TaskRecords};
 use super::state::{Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::SEALED;
-use crate::base::task_protocol::{ERRORS, FINAL, INPUT, SUBMITTED, record_subject, split_record};
+use crate::base::task_protocol::{ERRORS, FINAL, INPUT, RUNS, SUBMITTED, record_subject, split_record};
 use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS};
 
@@ -99,8 +99,14 @@ impl Machine {
     ) -> Poll<()> {
         let Message { subject: kind, headers, payload } = record;
         let mut subject = record_subject(id, kind);
+        let mut flags = if kind == FINAL { 0 } else { IS_AGELESS };
         if kind.ends_with('.') {
-            let (length, _) = ready!(self.task_series(id, kind, budget));
+            let (length, last) = ready!(self.task_series(id, kind, budget));
+            // A run that a client has recorded expires by itself, and later ones could not be found behind
+            // the gap.
+            if let Some(sequence) = last {
+                flags &= ready!(self.messages.get(sequence)).map_or(0, |previous| previous.flags);
+            }
             subject += &SERIES_MAX.min(length + 1).to_string();
         }
         let before = ready!(self.messages.last_of(&subject, &mut Budget::unbounded()));
@@ -109,20 +115,33 @@ impl Machine {
         {
             self.remove(replaced, budget);
         }
-        let flags = if matches!(kind, SUBMITTED | INPUT | ERRORS) { IS_AGELESS } else { 0 };
+        let record = Message { subject: &subject, headers, payload };
+        self.store_for_task(time, before.unwrap_or(0), record, flags, budget);
+        Poll::Ready(())
+    }
+
+    /// `before` is the previous sequence of the subject.
+    fn store_for_task(
+        &mut self,
+        time: u64,
+        before: u64,
+        message: Message<'_>,
+        flags: u8,
+        budget: &mut Budget,
+    ) {
+        let Message { subject, headers, payload } = message;
         let stamp = self.stamp(time);
-        self.store(stamp, NewMessage { subject: &subject, headers, payload, flags, ttl_seconds: 0 }, budget);
+        self.store(stamp, NewMessage { subject, headers, payload, flags, ttl_seconds: 0 }, budget);
         budget.charge(8);
-        if self.config.republish.is_some() && kind != INPUT {
+        if self.config.republish.is_some() && !matches!(split_record(subject), Some((_, INPUT))) {
             self.derived.push(Derived {
-                subject,
+                subject: subject.to_owned(),
                 headers: headers.to_vec(),
                 payload: payload.to_vec(),
                 at: (self.counters.last, stamp),
-                before: before.unwrap_or(0),
+                before,
             });
         }
-        Poll::Ready(())
     }
 
     #[inline(never)]
@@ -136,25 +155,59 @@ impl Machine {
             return Poll::Ready(Outcome::Refused(SEALED));
         }
         let previous = ready!(self.previous_for_republish(job.subject, budget));
-        self.accept_derived(self.stamp(time), previous, job, budget);
+        self.store_for_task(time, previous, job, IS_AGELESS, budget);
+        self.overfull_subject = None;
         Poll::Ready(Outcome::Stored(self.counters.last, None))
     }
 
-    /// If `expired` is a final record, removes one record that has waited for it. Returns whether it did.
+    /// Whether a message is the job of an accepted task, which no limit of its queue removes.
+    pub(super) fn is_task_job(&self, entry: Entry) -> bool {
+        entry.flags & IS_AGELESS != 0 && self.config.task_capability().is_some()
+    }
+
+    /// Call this before a message expires or an administrator removes it. A final record takes along those
+    /// that the server has written for its task, which would otherwise count as unfinished. Returns true
+    /// after removing one of those, and must then be called again.
+    #[inline]
+    pub(super) fn remove_dependent_record(&mut self, removed: Entry, budget: &mut Budget) -> Poll<bool> {
+        if self.config.holds_tasks() {
+            self.remove_record_before(removed, budget)
+        } else {
+            Poll::Ready(false)
+        }
+    }
+
     #[inline(never)]
-    pub(super) fn expire_with_task(&mut self, expired: Entry, budget: &mut Budget) -> Poll<bool> {
-        let Some((id, FINAL)) = split_record(self.messages.subject(expired)) else {
-            return Poll::Ready(false);
+    fn remove_record_before(&mut self, removed: Entry, budget: &mut Budget) -> Poll<bool> {
+        let id = match split_record(self.messages.subject(removed)) {
+            Some((id, FINAL)) => id.to_owned(),
+            Some((id, SUBMITTED)) => {
+                self.has_removed_open_task |= ready!(self.task_record(id, FINAL)).is_none();
+                return Poll::Ready(false);
+            }
+            _ => return Poll::Ready(false),
         };
-        let id = id.to_owned();
-        for kind in [ERRORS, INPUT, SUBMITTED] {
+        let is_ageless = |entry: &Entry| entry.flags & IS_AGELESS != 0;
+        let is_of_server = ready!(self.task_entry(&id, SUBMITTED, budget)).as_ref().is_some_and(is_ageless);
+        for kind in [RUNS, ERRORS, INPUT, SUBMITTED] {
             budget.charge(4);
-            let entry = ready!(self.task_entry(&id, kind, budget));
-            if let Some(entry) = entry.filter(|entry| entry.flags & IS_AGELESS != 0) {
+            if let Some(entry) =
+                ready!(self.task_entry(&id, kind, budget)).filter(|entry| is_of_server || is_ageless(entry))
+            {
                 self.remove(entry, budget);
                 return Poll::Ready(true);
             }
         }
         Poll::Ready(false)
+    }
+
+    /// Finds a message that an administrator removes, and removes the records that depend on it.
+    pub(super) fn find_for_removal(&mut self, sequence: u64, budget: &mut Budget) -> Poll<Option<Entry>> {
+        while let Some(entry) = ready!(self.messages.get(sequence)) {
+            if !ready!(self.remove_dependent_record(entry, budget)) {
+                return Poll::Ready(Some(entry));
+            }
+        }
+        Poll::Ready(None)
     }
 }

@@ -19,7 +19,6 @@ use super::replica::state::Group;
 use super::tasks::role::Role;
 use crate::api::requests::{Call, Define, Page};
 use crate::base::settings::Sizes;
-use crate::base::task_protocol;
 use crate::base::time::Time;
 use crate::base::transform::Transform;
 use crate::config::metadata_records::StreamRecord;
@@ -113,7 +112,7 @@ pub struct Stream {
     pub copies: Copies,
     /// Allocated only if the stream uses batches, counters, schedules or dead-letter eviction.
     pub publishing: Option<Box<Publishing>>,
-    /// The stream has the name of the records or of a queue of tasks.
+    /// The stream holds the records or a queue of tasks, or has yet to give up that role.
     pub is_for_tasks: bool,
     pub(super) tasks: Option<Role>,
     /// The backup in ringbolt's format that a client is pulling.
@@ -177,8 +176,7 @@ impl Stream {
             reads: Reads::default(),
             copies: Copies::default(),
             publishing: None,
-            is_for_tasks: machine.config.name == task_protocol::STREAM
-                || machine.config.name.starts_with(task_protocol::QUEUES),
+            is_for_tasks: false,
             tasks: None,
             export: None,
             snapshots: Vec::new(),
@@ -216,6 +214,8 @@ impl Stream {
         self.republish =
             config.republish.as_ref().and_then(|rule| Transform::new(&rule.src, &rule.dest).ok());
         self.copies.configure(config);
+        self.is_for_tasks =
+            config.holds_tasks() || config.task_capability().is_some() || self.tasks.is_some();
         self.releases.restart_sweep();
         self.configure_publishing();
     }

@@ -13,7 +13,7 @@ use super::tasks::role::Role;
 use super::tasks::site::Site;
 use crate::api::requests::StepDown;
 use crate::base::codes;
-use crate::base::error::{Error, READ_ONLY, Result, TOO_MANY_REQUESTS};
+use crate::base::error::{Error, Result, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::filter::Filter;
 use crate::base::group_protocol::GROUP_CONSUMER;
@@ -100,7 +100,7 @@ impl Stream {
     fn new_task_role(&self) -> Option<Role> {
         let machine = &self.machine;
         if machine.config.holds_tasks() {
-            return Some(Role::Ledger(Box::new(Ledger::new(machine.end()))));
+            return Some(Role::Ledger(Box::new(Ledger::new(machine.end(), machine.birth.seed))));
         }
         let key = machine.consumers.find(GROUP_CONSUMER)?;
         let group = machine.consumers.all[key].dispatch.as_ref().filter(|group| group.tasks.is_some())?;
@@ -138,9 +138,7 @@ impl Stream {
                 Refusal::new(503, format!("stream {STREAM} is not available"))
             }
             _ => {
-                let text = format!(
-                    "stream {STREAM} exists, but does not keep the first message of each subject in $TASK.state.>"
-                );
+                let text = "stream TASKS exists, but does not keep the first message of each subject";
                 Error::new(codes::NAME_IN_USE, text).into()
             }
         };
@@ -188,7 +186,8 @@ impl Stream {
     pub(super) fn on_removed_task_messages(&mut self, turn: &mut Turn<'_>) {
         match &mut self.tasks {
             Some(Role::Feed(feed)) => feed.restart(),
-            _ => self.end_task_role(turn),
+            _ if std::mem::take(&mut self.machine.has_removed_open_task) => self.end_task_role(turn),
+            _ => {}
         }
     }
 

@@ -294,6 +294,10 @@ impl Stream {
         else {
             return;
         };
+        // Each task has several events, which usually nobody receives.
+        if self.is_for_tasks && !turn.host.may_be_received(self.account(), &subject, true) {
+            return;
+        }
         let hops =
             message.headers.split(|&byte| byte == b'\n').filter(|line| line.starts_with(b"Nats-Stream:"));
         let hops = hops.count();

@@ -83,6 +83,8 @@ pub struct Request {
     pub cursor: Option<u64>,
     /// Why the server or the account had no room for a new task when the request arrived.
     pub shortage: Option<Error>,
+    /// Only the memory that consumers need was left then.
+    pub lacks_memory: bool,
     /// The answer says that the request has changed nothing.
     pub existed: bool,
 }
@@ -186,9 +188,9 @@ impl Request {
             }
             DEADLINE if verb.adds_work() => self.limit_lifetime(duration(name, value)?),
             headers::DEADLINE if verb.adds_work() => {
-                let deadline = parse_deadline(value.as_bytes()).filter(|&deadline| deadline > unix);
+                let deadline = parse_deadline(value.as_bytes());
                 self.limit_lifetime(
-                    deadline.ok_or_else(|| wrong(name, "a future time in RFC 3339", value))? - unix,
+                    deadline.ok_or_else(|| wrong(name, "a time in RFC 3339", value))?.saturating_sub(unix),
                 );
             }
             TIMEOUT if verb.submits() => {

@@ -125,8 +125,7 @@ impl StatusRead {
         let sequence = ready!(naming_record(&self.id, machine));
         let record = ready!(read(&mut machine.messages, sequence));
         let block = record.map_or(&[][..], |record| record.parts().0);
-        let is_other =
-            header_text(block, CAPABILITY).is_some_and(|capability| capability != request.capability);
+        let is_other = header_text(block, CAPABILITY) != Some(&request.capability);
         if is_other && !request.capability.is_empty() {
             return Poll::Ready(false);
         }

@@ -9,6 +9,7 @@ mod fuzz;
 mod oracle;
 mod queues;
 mod random;
+mod records;
 mod sweep;
 mod verbs;
 mod workers;

@@ -75,7 +75,7 @@ impl Ledger {
         let proposal = self.starting.get(&task.id).copied().filter(|_| task.ticket == 0);
         self.insert(Place { queue, position }, task);
         // The client's own record has overtaken the adoption of its job.
-        if let Some(Proposal { place, purpose: Purpose::Adopt(job, epoch) }) =
+        if let Some(Proposal { place, purpose: Purpose::Adopt(job, epoch), .. }) =
             proposal.map(|number| &self.proposals[&number])
             && (place.queue, *epoch) == (queue, self.queues[queue].epoch)
         {
@@ -105,7 +105,7 @@ impl Ledger {
 
     fn on_decided(
         &mut self,
-        Proposal { place, purpose }: Proposal,
+        Proposal { place, purpose, followers }: Proposal,
         outcome: Outcome,
         site: &mut Site<'_, '_>,
     ) {
@@ -117,6 +117,7 @@ impl Ledger {
         };
         queue.reserved -= usize::from(started.and_then(|id| self.starting.remove(id)).is_some());
         queue.proposed -= 1;
+        followers.into_iter().rev().for_each(|request| self.requests.push_front(request));
         self.scheduler.wake(place.queue);
         if matches!(outcome, Outcome::Done) {
             // Had the task ended, it would have left the table.

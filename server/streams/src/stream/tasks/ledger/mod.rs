@@ -5,6 +5,7 @@
 //! that it expects.
 
 mod follow;
+mod id_map;
 mod queue;
 mod relay;
 mod reports;

@@ -36,10 +36,17 @@ enum Decision {
 impl Ledger {
     pub(super) fn serve_requests(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         while let Some(first) = self.requests.front() {
-            if self.starting.contains_key(&first.id) {
-                return Poll::Pending;
-            }
             ready!(site.turn.budget.take(16));
+            if let Some(proposal) =
+                self.starting.get(&first.id).and_then(|number| self.proposals.get_mut(number))
+            {
+                proposal.followers.extend(self.requests.pop_front());
+                continue;
+            }
+            if let Some((key, until)) = self.held_ahead_of(first, site) {
+                self.queues[key].held.extend(self.requests.pop_front().map(|request| (until, request)));
+                continue;
+            }
             let decision = ready!(self.decide(first, site));
             let mut request = self.requests.pop_front().expect("there is a first");
             request.existed |= request.verb.adds_work() && !matches!(decision, Ok(Decision::Start(_)));
@@ -60,6 +67,15 @@ impl Ledger {
         Poll::Ready(())
     }
 
+    /// The queue that holds a submission which this request must not overtake, and when it refuses its last.
+    fn held_ahead_of(&self, request: &Request, site: &mut Site<'_, '_>) -> Option<(usize, u64)> {
+        let key = *self.capabilities.get(&request.capability).filter(|_| !request.verb.submits())?;
+        let held = &self.queues[key].held;
+        let &(until, _) = held.back()?;
+        site.turn.budget.charge(held.len() / 4);
+        held.iter().any(|(_, earlier)| earlier.id == request.id).then_some((key, until))
+    }
+
     fn decide(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Result<Decision, Refusal>> {
         let id = &request.id;
         if let Some(&place) = self.places.get(id) {
@@ -75,7 +91,12 @@ impl Ledger {
             return Poll::Ready(starts.then_some(Decision::Start(start)).ok_or_else(|| Refusal::no_task(id)));
         };
         let (capability, generation) = ready!(read_submission(id, site.machine));
-        check_capability(request, capability.as_ref().unwrap_or(&request.capability))?;
+        match capability {
+            Some(capability) => check_capability(request, &capability)?,
+            // Only the final record is left. Its result may be that of any capability.
+            None if request.capability.is_empty() || request.is_replay || request.verb == Verb::Submit => {}
+            None => return Poll::Ready(Err(Refusal::no_task(id))),
+        }
         let record = ready!(read(&mut site.machine.messages, Some(end))).ok_or(LOST)?;
         let state = State::of_end(record.parts().0);
         let to = request.reply.within(&site.machine.birth.account);
@@ -114,7 +135,7 @@ impl Ledger {
             }
             Verb::Call | Verb::Wait => {
                 TOO_MANY_REQUESTS
-                    .when(site.turn.common.is_out_of_memory && self.waits.bytes() > WAITS_LOW_MEMORY_BYTES)?;
+                    .when(request.lacks_memory && self.waits.bytes() > WAITS_LOW_MEMORY_BYTES)?;
                 Decision::Wait(place)
             }
             Verb::Cancel => Decision::Cancel(place),
@@ -223,8 +244,11 @@ fn job_for_retry(
     let job = ready!(read(&mut machine.messages, sequence)).and_then(job_in).map(Parts::new);
     Poll::Ready(match job {
         _ if state == State::Completed => Err(refusal("it has completed")),
+        Some(job) if request.is_replay && job.payload != request.input => {
+            Err(refusal("the dead letter is of an earlier task with this id"))
+        }
         None if !request.is_replay => {
-            Err(refusal("its input was not kept; replay its dead letter, or submit it under a new id"))
+            Err(refusal("its input was not kept; replay its dead letter if it has one, or use a new id"))
         }
         job => Ok(job),
     })

@@ -6,6 +6,7 @@ use std::ops::Range;
 use compact_str::CompactString;
 use slab::Slab;
 
+use super::id_map::IdMap;
 use super::queue::{Queue, Task};
 use crate::base::scheduler::Scheduler;
 use crate::base::task_relay::JobName;
@@ -50,6 +51,8 @@ pub(super) struct Proposal {
     /// The position is that which the command expects.
     pub place: Place,
     pub purpose: Purpose,
+    /// Later requests for the id that the command starts.
+    pub followers: VecDeque<Box<Request>>,
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +61,7 @@ pub struct Ledger {
     pub(super) earlier: Range<u64>,
     /// The next later record to read.
     pub(super) next_record: u64,
-    pub(super) places: BTreeMap<CompactString, Place>,
+    pub(super) places: IdMap<Place>,
     task_bytes: usize,
     pub(super) queues: Slab<Queue>,
     pub(super) capabilities: BTreeMap<CompactString, usize>,
@@ -69,7 +72,7 @@ pub struct Ledger {
     pub(super) proposals: BTreeMap<u64, Proposal>,
     pub(super) decided: VecDeque<(u64, Outcome)>,
     /// The ids for which a record `submitted` is proposed, each with its proposal number.
-    pub(super) starting: BTreeMap<CompactString, u64>,
+    pub(super) starting: IdMap<u64>,
     pub(super) requests: VecDeque<Box<Request>>,
     pub(super) readings: VecDeque<Reading>,
     pub(super) lists: VecDeque<Reading>,
@@ -79,13 +82,19 @@ pub struct Ledger {
 }
 
 fn bytes_of(id: &CompactString) -> usize {
-    TASK_BYTES + if id.is_heap_allocated() { 2 * (id.len() + 16) } else { 0 }
+    TASK_BYTES + if id.is_heap_allocated() { id.len() + 16 } else { 0 }
 }
 
 impl Ledger {
-    /// `end` is the stream's next sequence.
-    pub fn new(end: u64) -> Ledger {
-        Ledger { earlier: 0..end, next_record: end, ..Ledger::default() }
+    /// `end` is the stream's next sequence, and `seed` its secret.
+    pub fn new(end: u64, seed: u64) -> Ledger {
+        Ledger {
+            earlier: 0..end,
+            next_record: end,
+            places: IdMap::new(seed),
+            starting: IdMap::new(seed),
+            ..Ledger::default()
+        }
     }
 
     pub fn bytes(&self) -> usize {
@@ -111,7 +120,7 @@ impl Ledger {
 
     /// Takes the outcome of a command, before its records are read.
     pub fn on_outcome(&mut self, number: u64, outcome: Outcome) {
-        let Some(Proposal { place, purpose }) = self.proposals.get(&number) else { return };
+        let Some(Proposal { place, purpose, .. }) = self.proposals.get(&number) else { return };
         if matches!((purpose, &outcome), (Purpose::Outcome, Outcome::Stored(..)))
             && let Some(task) = self.queues[place.queue].tasks.get_mut(&place.position)
         {
@@ -136,7 +145,8 @@ impl Ledger {
         let deferred = queues().flat_map(|queue| &queue.deferred).map(|deferred| &deferred.request);
         let held = queues().flat_map(|queue| &queue.held).map(|(_, request)| request);
         let reading = self.readings.iter().chain(&self.lists).map(|reading| &reading.request);
-        deferred.chain(held).chain(&self.requests).chain(reading).map(|request| &**request)
+        let followers = self.proposals.values().flat_map(|proposal| &proposal.followers);
+        deferred.chain(followers).chain(held).chain(&self.requests).chain(reading).map(|request| &**request)
     }
 
     /// The key of a capability's queue, which is added if necessary, and gets a turn.
@@ -152,7 +162,7 @@ impl Ledger {
 
     pub(super) fn insert(&mut self, place: Place, task: Task) {
         self.task_bytes += bytes_of(&task.id);
-        let before = self.places.insert(task.id.clone(), place);
+        let before = self.places.insert(&task.id, place);
         debug_assert!(before.is_none(), "an id has one unfinished task");
         self.queues[place.queue].tasks.insert(place.position, task);
     }
@@ -185,11 +195,11 @@ impl Ledger {
         let number = site.log.proposed + 1;
         let place = Place { queue, position: records.submitted };
         if matches!(purpose, Purpose::Start(_) | Purpose::Adopt(..)) {
-            self.starting.insert(records.id.into(), number);
+            self.starting.insert(records.id, number);
             self.queues[queue].reserved += 1;
         }
         self.queues[queue].proposed += 1;
-        self.proposals.insert(number, Proposal { place, purpose });
+        self.proposals.insert(number, Proposal { place, purpose, followers: VecDeque::new() });
         site.turn
             .budget
             .charge_bytes(records.stored.iter().map(|record| 1024 + 2 * record.payload.len()).sum());

@@ -73,7 +73,7 @@ fn deadline_of(request: &Request, site: &Site<'_, '_>) -> Result<u64, Refusal> {
     let age = site.machine.config.max_age;
     let longest = if age > 0 { CENTURY.min(age as u64 / 2) } else { CENTURY };
     match (request.lifetime.unwrap_or(longest), site.turn.expiry_time()) {
-        (lifetime, _) if lifetime > longest => Err(Refusal::invalid(format!(
+        (lifetime, _) if lifetime == 0 || lifetime > longest => Err(Refusal::invalid(format!(
             "a task's deadline must be above 0 and at most {} away, half of the max_age of stream {STREAM}, \
              not {}",
             duration_text(longest),
@@ -93,7 +93,7 @@ fn check_room(queue: &Queue, limits: QueueLimits, bytes: u64, site: &Site<'_, '_
     SEALED.when(config.sealed)?;
     refuse! {
         bytes > bytes_max
-            => codes::MESSAGE_TOO_LARGE, "the task has {bytes} bytes with its headers, and may have {bytes_max}";
+            => codes::MESSAGE_TOO_LARGE, "a task may have {bytes_max} bytes with its headers, not {bytes}";
         messages.count >= config.max_msgs as u64
             => codes::STORE_FAILED, "stream {STREAM} refused the task: maximum messages exceeded";
         messages.bytes + site.log.bytes as u64 + bytes > config.max_bytes as u64
