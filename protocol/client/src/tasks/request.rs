@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// How long the server keeps a request for a result. This bounds what a lost request or caller costs.
 pub const WAIT_TIME: Duration = Duration::from_secs(30);
+/// The same through a leaf, which does not tell its clients when it loses its hub.
+const LEAF_WAIT_TIME: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
@@ -114,6 +116,10 @@ impl Tasks {
             self.client.sleep(delay).await;
             delay = (delay * 5 / 4).clamp(RETRY_DELAY, RETRY_DELAY_MAX);
         }
+    }
+
+    pub(super) fn longest_wait(&self) -> Duration {
+        if self.check_streams().is_ok() { WAIT_TIME } else { LEAF_WAIT_TIME }
     }
 
     /// Like `ask`, without a time limit.

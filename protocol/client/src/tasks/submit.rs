@@ -2,7 +2,7 @@
 
 use super::names::{self, Name};
 use super::options::{Submission, TaskOptions};
-use super::request::{Request, WAIT_TIME, is_denied, pause_after};
+use super::request::{Request, is_denied, pause_after};
 use super::setup::Tasks;
 use super::status::{outcome_of, state_of};
 use super::task::Task;
@@ -50,7 +50,7 @@ impl Tasks {
     ) -> Result<Bytes> {
         let data = data.as_ref();
         let (task, request) = self.prepare("call", capability, data, options)?;
-        let request = request.waiting(WAIT_TIME)?;
+        let request = request.waiting(self.longest_wait())?;
         let mut may_wait = true;
         loop {
             let Some(answer) = self.keep_asking(&request).await? else {

@@ -119,7 +119,7 @@ impl Task {
 
     /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
     pub(super) async fn await_outcome(&self, wait: Duration) -> Result<Result<Bytes>> {
-        let request = self.read("wait")?.waiting(wait)?;
+        let request = self.read("wait")?.waiting(wait.min(self.tasks.longest_wait()))?;
         let mut events = None;
         loop {
             let outcome = match self.tasks.keep_asking(&request).await? {

@@ -72,7 +72,22 @@ export class Operations {
     const reply = submission.isLate ? undefined : await this.#send("call", submission);
     if (!reply) await this.submit(submission);
     const ending = reply && endingOf(reply);
-    return resultOf(submission.id, ending ?? (await this.wait(submission, submission.limit)));
+    return resultOf(submission.id, ending ?? (await this.#awaitCall(submission)));
+  }
+
+  /** Waits without sending the input again, unless the user may only call. */
+  async #awaitCall(submission: Submission): Promise<Ending> {
+    try {
+      return await this.wait(submission, submission.limit);
+    } catch (error) {
+      while (isDenial(error)) {
+        const reply = await this.#send("call", submission);
+        if (!reply) break;
+        const ending = endingOf(reply);
+        if (ending) return ending;
+      }
+      throw error;
+    }
   }
 
   async wait(target: Target, limit: Limit): Promise<Ending> {

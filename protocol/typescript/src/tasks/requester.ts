@@ -18,6 +18,8 @@ import { needsStreams, tooFewNodes } from "./storage.js";
 
 /** How long the server holds a request that waits for a task. */
 const WAIT_TIME = 30_000;
+/** The same through a leaf, which does not tell its clients when it loses its hub. */
+const LEAF_WAIT_TIME = 5000;
 /** How long a cluster that had an older node is not asked again. */
 const OLDER_TIME = 3000;
 
@@ -43,6 +45,8 @@ export interface Reply {
 
 export class Requester {
   #olderUntil = 0;
+  /** A request has succeeded, so a leaf without responders has only lost its hub for now. */
+  #wasServed = false;
 
   constructor(readonly connection: Connection) {}
 
@@ -66,7 +70,8 @@ export class Requester {
     for (let repeats = 0; ; repeats++) {
       if (connection.epoch === undefined) await connection.connected(limit);
       if (this.isServerOlder) return undefined;
-      const waitTime = waits ? Math.max(Math.min(WAIT_TIME, timeLeft(limit)), 0) : undefined;
+      const longest = this.#lacksStreams ? LEAF_WAIT_TIME : WAIT_TIME;
+      const waitTime = waits ? Math.max(Math.min(longest, timeLeft(limit)), 0) : undefined;
       const outgoing = { subject, data, headers: request.headers().putDuration("Task-Wait", waitTime) };
       let message: Msg;
       try {
@@ -80,6 +85,7 @@ export class Requester {
       }
       const headers = new HeaderBlock(message);
       const { status } = headers;
+      this.#wasServed ||= status < 400;
       if (status < 400) return { message, headers };
       if (status === OLDER_NODE) {
         this.#olderUntil = performance.now() + OLDER_TIME;
@@ -107,8 +113,12 @@ export class Requester {
 
   /** Whether this is "no responders" from a server that cannot store tasks itself. */
   #lacksHub(answer: Msg): boolean {
+    return answer.data.length === 0 && this.#lacksStreams && !this.#wasServed;
+  }
+
+  get #lacksStreams(): boolean {
     const { info } = this.connection.nc;
-    return answer.data.length === 0 && info !== undefined && !("ringbolt" in info && info.jetstream);
+    return info !== undefined && !("ringbolt" in info && info.jetstream);
   }
 }
 
