@@ -1,7 +1,7 @@
 //! Places each kind of fault after each transfer of a task's life: a send on a connection, a batch between
 //! shards or a disk operation. Every case repeats the same run up to its fault.
 
-use super::callers::Ticket;
+use super::callers::{Ticket, is_success};
 use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, MINUTE, QUEUE, Version};
 use crate::simulation::cluster::world::{SECOND, World};
@@ -91,7 +91,11 @@ impl Case {
         }
         assert!(self.live(), "request {} gets no answer", self.tickets.len());
         let Case { mut fleet, life, tickets, .. } = self;
-        let answers = Vec::from_iter(tickets.into_iter().map(|ticket| fleet.succeed(ticket)));
+        let answers = Vec::from_iter(tickets.into_iter().map(|ticket| fleet.answer(ticket)));
+        for answer in &answers {
+            // A task that has completed before its cancellation cannot be retried.
+            assert!(is_success(answer) || answer.body.contains("it has completed"), "{answer:?}");
+        }
         let status = fleet.check_ended_once("t", answers.last());
         assert_eq!(status["state"], if life.input == "reject" { "failed" } else { "completed" }, "{status}");
         // The worker's only slot and the key are free again.
