@@ -94,8 +94,8 @@ fn no_message_of_the_server_becomes_a_request() {
             assert!(site.text(client).contains("-ERR"), "{text}");
         }
         let login = v5("").as_user("A", "p").with_will(Message::new("$TASKAPI/submit/echo", "x", 0));
-        let mut device = Device::open(&mut *site, near, login);
-        device.answer(&mut *site);
+        let mut device = Device::open(&mut site, near, login);
+        device.answer(&mut site);
         site.close(device.socket);
         site.run(SECOND);
         assert_eq!(task_count(&mut site, (near, "A")), 1);
