@@ -569,6 +569,10 @@ impl Host for ShardHost<'_, '_> {
         self.send_outcome_to_stream(outcome)
     }
 
+    fn publish_in_other_cluster(&mut self, message: Incoming<'_>) -> bool {
+        self.send_to_remote_stream(message)
+    }
+
     fn publish_outcome(&mut self, to: Address<'_>, outcome: Outgoing<'_>) {
         self.send_outcome_to_subscribers(to, outcome);
     }

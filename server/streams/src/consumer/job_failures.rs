@@ -46,6 +46,9 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             return self.settle_task_job(sequence, origin, turn);
         }
+        if self.on_shared_records(sequence, None, origin, turn) {
+            return;
+        }
         let pending = self.progress.pending[&sequence];
         let now = turn.clock.now;
         if pending.death == Some(Death::Expired) {

@@ -228,7 +228,7 @@ impl Consumer {
     }
 
     /// Counts the next delivery of a message without sending it.
-    fn reserve(&mut self, sequence: u64) {
+    pub(super) fn reserve(&mut self, sequence: u64) {
         self.set_pending(sequence, self.sent_deliveries(sequence) + 1, NEVER);
         self.lanes_mut().unsent.insert(sequence);
     }
@@ -348,6 +348,9 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) -> Option<StopReason> {
         let sequence = job.sequence;
+        if self.ask_shared_records(job, stream, turn) {
+            return None;
+        }
         let may_want_outcome = match result_subject(job, turn) {
             Ok(subject) => subject.is_some(),
             Err(error) => {

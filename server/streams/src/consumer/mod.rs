@@ -32,4 +32,5 @@ pub mod state;
 mod task_attempts;
 mod task_ends;
 pub mod task_jobs;
+mod task_regions;
 mod task_workers;

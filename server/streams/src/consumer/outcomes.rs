@@ -164,6 +164,9 @@ impl Consumer {
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
+        if ticket == self.group().tenure && self.on_shared_records(sequence, Some(&answer), origin, turn) {
+            return;
+        }
         let outcome = self.group().outcomes.get(&sequence);
         let Some(outcome) = outcome.filter(|outcome| outcome.ticket == ticket) else { return };
         if let StoreAnswer::Unavailable(why) | StoreAnswer::Refused(why) = &answer {

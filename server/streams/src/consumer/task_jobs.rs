@@ -47,6 +47,9 @@ pub struct TaskJobs {
     pub(super) ended: Sequences,
     /// The jobs whose last attempt waits for another worker.
     pub(super) postponed: Sequences,
+    /// The jobs about which another cluster was asked, and those that wait for its answer.
+    pub(super) asked: Sequences,
+    pub(super) unanswered: Sequences,
     /// The monotonic time at which each attempt with a timeout fails.
     pub(super) timeouts: BTreeMap<u64, u64>,
     /// The stream's next sequence when this leader began. No earlier leader has delivered a later job.
@@ -67,7 +70,8 @@ impl TaskJobs {
     }
 
     pub fn bytes(&self) -> usize {
-        let sets = [&self.relayed, &self.ended, &self.postponed].map(Sequences::heap_bytes);
+        let sets = [&self.relayed, &self.ended, &self.postponed, &self.asked, &self.unanswered]
+            .map(Sequences::heap_bytes);
         size_of::<TaskJobs>()
             + self.note_bytes
             + self.timeouts.len() * TIMEOUT_BYTES
@@ -96,6 +100,8 @@ impl TaskJobs {
         self.relayed.remove(sequence);
         self.ended.remove(sequence);
         self.postponed.remove(sequence);
+        self.asked.remove(sequence);
+        self.unanswered.remove(sequence);
         self.timeouts.remove(&sequence);
     }
 

@@ -204,6 +204,12 @@ pub trait Host {
         false
     }
 
+    /// Like [`Host::store_outcome`], for a stream of another cluster that is reachable now.
+    #[doc(hidden)]
+    fn publish_in_other_cluster(&mut self, _message: Incoming<'_>) -> bool {
+        false
+    }
+
     /// Sends a job's outcome to the subscribers of its subject, but not to the stream that stores it.
     #[doc(hidden)]
     fn publish_outcome(&mut self, _to: Address<'_>, _outcome: Outgoing<'_>) {}

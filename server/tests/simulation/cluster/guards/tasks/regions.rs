@@ -84,3 +84,26 @@ fn records_in_another_regions_stream_stay_readable() {
         assert_eq!(final_record(&mut world, "unknown")["error"]["err_code"], 10037);
     }
 }
+
+#[test]
+fn a_job_that_was_canceled_in_another_regions_stream_does_not_run() {
+    for mut world in regions() {
+        for call in ["CREATE", "UPDATE"] {
+            world.call(EAST, &format!("$JS.API.STREAM.{call}.TASKS"), &records_config().to_string());
+        }
+        let group = "task-echo;ack;durable;ordered=header:Task-Key;prefetch=1;declare";
+        world.client(WEST.0, "", &format!("SUB $TASK.job.echo {group} 1\r\n"));
+        world.run(3 * SECOND);
+        let key = if world.seed % 2 == 0 { "" } else { "\r\nTask-Key: same" };
+        for id in ["canceled", "wanted"] {
+            let headers = format!("Task-Id: {id}\r\nRingbolt-Result: $TASK.state.{id}.final{key}");
+            request(&mut world, WEST, "$TASK.job.echo", &headers, "");
+        }
+        request(&mut world, WEST, "$TASK.state.canceled.final", "Task-Canceled: true", "");
+        let member = worker(&mut world, WEST);
+        world.run(3 * SECOND);
+        complete(&mut world, member, WEST, "wanted");
+        let task = json_of(&ask(&mut world, WEST, "get", "Task-Id: canceled"));
+        assert_eq!((&task["state"], &task["attempt"]), (&json!("canceled"), &json!(0)));
+    }
+}
