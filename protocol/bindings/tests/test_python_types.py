@@ -54,7 +54,7 @@ def test_program_passes_mypy(tmp_path: Path) -> None:
 def test_every_setting_is_declared(file: str, struct: str, declared: str) -> None:
     source = (ROOT / f"server/streams/src/config/{file}.rs").read_text()
     body = source.split(f"pub struct {struct} {{")[1].split("\n}")[0]
-    assert set(re.findall(r"(?m)^    (?:pub )?(\w+):", body)) == set(get_type_hints(getattr(types, declared)))
+    assert set(re.findall(r"(?m)^    (?:pub\S* )?(\w+):", body)) == set(get_type_hints(getattr(types, declared)))
 
 
 def test_every_returned_key_is_declared(cluster: list[Server]) -> None:

@@ -181,11 +181,13 @@ async def lost_start_is_counted(source: Client, target: Client) -> None:
         "ack_policy": "explicit",
         "deliver_policy": "last",
     }
-    await api(
+    # The consumer starts earlier if its node has yet to apply the last message.
+    created = await api(
         source, "CONSUMER.CREATE.LATEST.idle", stream_name="LATEST", config=config
     )
     count = migrate(0, "LATEST", "--redeliver")[1]["redelivered"]
-    await assert_backlog(target, "LATEST", "idle", [1, 2, 3][2 - count :])
+    skipped = created["delivered"]["stream_seq"]
+    await assert_backlog(target, "LATEST", "idle", [1, 2, 3][skipped - count :])
 
 
 async def scenario() -> None:
