@@ -14,7 +14,7 @@ from typing import Any
 import nats
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from nats.js.errors import ServiceUnavailableError
+from nats.js.errors import NoStreamResponseError, ServiceUnavailableError
 
 NATS_SERVER, COMMAND, TARGET = sys.argv[1:]
 PATIENCE = 60
@@ -62,8 +62,14 @@ async def create(client: Client, stream: str, keys: str, **config: object) -> No
         num_replicas=3,
         **config,
     )
-    for key in keys:
-        await client.jetstream(timeout=PATIENCE).publish(f"{stream}.{key}", b"")
+    async with asyncio.timeout(PATIENCE):
+        while keys:
+            try:
+                await client.jetstream(timeout=PATIENCE).publish(f"{stream}.{keys[0]}")
+                keys = keys[1:]
+            except NoStreamResponseError:
+                # A new stream's leader has not announced itself to this node yet.
+                await asyncio.sleep(0.1)
 
 
 async def consume(
@@ -181,12 +187,13 @@ async def lost_start_is_counted(source: Client, target: Client) -> None:
         "ack_policy": "explicit",
         "deliver_policy": "last",
     }
-    # The consumer starts earlier if its node has yet to apply the last message.
-    created = await api(
+    await api(
         source, "CONSUMER.CREATE.LATEST.idle", stream_name="LATEST", config=config
     )
     count = migrate(0, "LATEST", "--redeliver")[1]["redelivered"]
-    skipped = created["delivered"]["stream_seq"]
+    # The consumer starts earlier if its node has yet to apply the last message.
+    skipped = 3 - (await api(source, "CONSUMER.INFO.LATEST.idle"))["num_pending"]
+    assert count <= skipped
     await assert_backlog(target, "LATEST", "idle", [1, 2, 3][skipped - count :])
 
 
