@@ -88,8 +88,13 @@ impl Consumer {
         self.times.active = Some(turn.clock.now);
         let is_progress = matches!(verb, Some((AckKind::Progress, _)));
         let is_replaced = self.is_of_replaced_stream(sequence, input.subject, origin);
-        // The member repeats its result, by when the job's index page has been read.
-        if is_replaced.is_pending() && verb.is_none() && !input.reply.is_empty() {
+        // The member repeats its result, by when the job's index page has been read. If it does not, a task
+        // runs again rather than end with another's outcome.
+        let is_repeated_result = verb.is_none() && !input.reply.is_empty();
+        let may_end_task =
+            self.tasks().is_some() && !matches!(verb, Some((AckKind::Nak(_) | AckKind::Progress, _)));
+        if is_replaced.is_pending() && (is_repeated_result || may_end_task && self.progress.is_open(sequence))
+        {
             return false;
         }
         if is_replaced == Poll::Ready(true) {
