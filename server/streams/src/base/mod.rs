@@ -22,6 +22,7 @@ pub mod scheduler;
 pub mod settings;
 pub mod task_protocol;
 pub mod task_relay;
+pub mod task_run;
 pub mod time;
 pub mod transform;
 pub mod varint;

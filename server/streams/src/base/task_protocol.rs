@@ -1,11 +1,14 @@
 //! The subjects, headers and names of tasks. `docs/reference/tasks.md` describes the protocol.
 
+use compact_str::ToCompactString;
 use serde_json::json;
 
 use crate::base::error::Error;
 
 /// The stream of an account's task records.
 pub const STREAM: &str = "TASKS";
+/// The stream of their stored output.
+pub const OUTPUT_STREAM: &str = "TASK_OUTPUT";
 /// The prefix of requests, before the verb and the capability.
 pub const REQUESTS: &str = "$TASKAPI.";
 /// The prefix of records, before the task's id and the kind of record.
@@ -21,6 +24,11 @@ pub const INPUT: &str = "input";
 pub const RUNS: &str = "working.";
 pub const ERRORS: &str = "error.";
 pub const FINAL: &str = "final";
+pub const CURRENT_STEP: &str = "step";
+pub const CHECKPOINT: &str = "checkpoint";
+pub const SIGNALS: &str = "signal.";
+/// See [`series_subject`].
+pub const CHILD_LINKS: &str = "child.";
 
 /// The keys of a queue's options in the metadata of its consumer: a range such as `1s..5m`, and a duration.
 pub const BACKOFF_KEY: &str = "ringbolt.task_backoff";
@@ -44,6 +52,25 @@ pub const CURSOR: &str = "Task-Cursor";
 pub const ERROR_DETAIL: &str = "Task-Error-Detail";
 pub const STOP: &str = "Task-Stop";
 pub const DELIVERY: &str = "Task-Delivery";
+pub const TENANT: &str = "Task-Tenant";
+pub const DELAY: &str = "Task-Delay";
+pub const START: &str = "Task-Start";
+pub const PARENT: &str = "Task-Parent";
+pub const PARENT_CAPABILITY: &str = "Task-Parent-Capability";
+pub const SIGNAL: &str = "Task-Signal";
+pub const SIGNAL_ID: &str = "Task-Signal-Id";
+pub const UNTIL: &str = "Task-Until";
+pub const RUN: &str = "Task-Run";
+pub const STEP: &str = "Task-Step";
+pub const RESUME: &str = "Task-Resume";
+pub const SUSPEND: &str = "Task-Suspend";
+pub const CHILDREN: &str = "Task-Children";
+pub const NOTE: &str = "Task-Note";
+pub const WAITING: &str = "Task-Waiting";
+/// Marks the job of a task that has kept its key through a suspension.
+pub const HOLDS_KEY: &str = "Task-Holds-Key";
+/// A child's number among the links of its parent.
+pub const CHILD: &str = "Task-Child";
 /// A random number that ties a job to one submission of its id. Clients of version 0.3.0 write none.
 pub const TICKET: &str = "Task-Ticket";
 /// Only the server may send this header with `retry`, to replay a dead letter. The payload is then a job: a
@@ -96,6 +123,16 @@ pub fn split_record(subject: &str) -> Option<(&str, &str)> {
 
 pub fn record_subject(id: &str, kind: &str) -> String {
     [RECORDS, id, ".", kind].concat()
+}
+
+/// The subject of a record in a series. The index hashes the token of the id, so each of the many links to
+/// children has a token of its own.
+pub fn series_subject(id: &str, kind: &str, number: u64) -> String {
+    let number = &number.to_compact_string();
+    match kind {
+        CHILD_LINKS => [RECORDS, id, "~", number, ".child"].concat(),
+        _ => [RECORDS, id, ".", kind, number].concat(),
+    }
 }
 
 /// The answer to a refused request, and the length of its header block. `err_code` is JetStream's, or 0.

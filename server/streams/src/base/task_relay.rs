@@ -1,6 +1,7 @@
 //! The messages between the leader of an account's task records and the leader of a queue. They pass between
 //! nodes, so these types are part of the wire format. Any of them may be lost, but none arrives twice.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use compact_str::CompactString;
@@ -31,6 +32,25 @@ pub enum Body {
     Open,
     Orders(Batch<Order>),
     Reports(Batch<Report>),
+    /// The leader of the stored output asks about the tasks with these ids.
+    Ask(Vec<CompactString>),
+    /// The answer, which repeats the question's `session` and `via`. `None` stands for an unknown id.
+    Tell(Vec<(CompactString, Option<TaskView>)>),
+    /// Tasks about which that leader has asked have ended.
+    Ended(Vec<CompactString>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TaskView {
+    pub capability: CompactString,
+    /// The Unix time of the first submission, which tells apart the tasks that have had one id.
+    pub origin: u64,
+    pub generation: u64,
+    /// The current step, and the ticket of its job. Both are 0 once the task has ended.
+    pub step: u64,
+    pub ticket: u64,
+    /// The name of the final state.
+    pub end: Option<CompactString>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +76,18 @@ pub enum Order {
     Flush,
     /// The same, after a commit that shows that the queue's leader still leads.
     Commit,
+    /// A task keeps the key with this hash from its first suspension to its end. `task` is a unique number.
+    /// Both orders may be repeated.
+    HoldKey {
+        key: u64,
+        task: u64,
+    },
+    ReleaseKey {
+        key: u64,
+        task: u64,
+    },
+    /// This session has named all keys that are held.
+    KeysListed,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -82,14 +114,18 @@ pub enum JobEvent {
     Completed(Parts),
     /// The headers of the failure, and the job itself.
     Failed(ByteBuf, Parts),
+    /// A result that suspends the task, and the job itself.
+    Suspended(Box<(Parts, Parts)>),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct QueueLimits {
     pub jobs_max: u64,
     pub job_bytes_max: u64,
     /// The queue has reached its `max_bytes`, or its node is full.
     pub is_full: bool,
+    /// The limit on the unfinished tasks of each tenant, by encoded name. The empty name has the default.
+    pub tenant_tasks: BTreeMap<CompactString, u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use super::entry_points::Streams;
 use super::state::Engine;
 use crate::base::error::{NO_LEADER, NOT_ENABLED};
 use crate::base::features::Features;
-use crate::base::task_protocol::{STREAM, queue_stream};
+use crate::base::task_protocol::{OUTPUT_STREAM, STREAM, queue_stream};
 use crate::base::task_relay::{Body, Relay};
 use crate::cluster::wire::{self, Message};
 use crate::context::host::StreamId;
@@ -63,7 +63,7 @@ impl Engine {
             };
         };
         request.lacks_memory = self.memory_for(input.account, turn).bytes_left == 0;
-        if request.verb.adds_work() {
+        if request.verb.adds_work() || request.verb == Verb::Signal {
             // The input is stored with the task and in its queue.
             let bytes = 2 * request.bytes() + self.streams[&id].0.task_request_bytes();
             request.shortage = self.check_capacity(id, bytes, turn).err();
@@ -76,7 +76,8 @@ impl Engine {
     pub(super) fn send_relays(&mut self, sender: StreamId, turn: &mut Turn<'_>) {
         for relay in std::mem::take(&mut turn.common.relays) {
             let name = match relay.body {
-                Body::Knock | Body::Reports(_) => STREAM,
+                Body::Knock | Body::Reports(_) | Body::Ask(_) => STREAM,
+                Body::Tell(_) | Body::Ended(_) => OUTPUT_STREAM,
                 Body::Open | Body::Orders(_) => &queue_stream(&relay.capability),
             };
             let Some(listing) = self.directory.get(self.streams[&sender].0.account(), name) else {

@@ -149,6 +149,17 @@ pub struct TaskRecords<'a> {
     #[serde(borrow)]
     pub stored: Vec<Message<'a>>,
     pub removed: Vec<&'a str>,
+    pub link: Option<ChildLink<'a>>,
+}
+
+/// The record that a parent has of a child. It changes when the child starts or ends.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ChildLink<'a> {
+    /// 0 adds a link, whose number becomes a header of the child's record `submitted`.
+    pub number: u64,
+    /// Its subject is the parent's id.
+    #[serde(borrow)]
+    pub record: Message<'a>,
 }
 
 /// `Assign` and `Members` are replicated. The other commands occur only in local entries, which Raft does not

@@ -157,6 +157,8 @@ pub struct Machine {
     pub(super) cursor: Option<u64>,
     /// The records that the current `Command::TaskRecords` has stored, once it has passed its check.
     pub(super) task_step: Option<usize>,
+    /// The number of the link that this command has added.
+    pub(super) added_link: Option<u64>,
     /// The record `submitted` of an unfinished task may have been removed. The leader clears this.
     pub has_removed_open_task: bool,
     /// The subject of the message just stored, if it now exceeds its limit.
@@ -190,6 +192,7 @@ impl Machine {
             cleanup: None,
             cursor: None,
             task_step: None,
+            added_link: None,
             has_removed_open_task: false,
             overfull_subject: None,
             copied: None,

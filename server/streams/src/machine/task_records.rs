@@ -4,18 +4,23 @@
 
 use std::task::{Poll, ready};
 
-use compact_str::format_compact;
-
-use super::command::{Message, Outcome, TaskRecords};
+use super::command::{ChildLink, Message, Outcome, TaskRecords};
 use super::state::{Derived, Machine};
 use crate::base::budget::Budget;
-use crate::base::error::SEALED;
-use crate::base::task_protocol::{ERRORS, FINAL, INPUT, RUNS, SUBMITTED, record_subject, split_record};
+use crate::base::codes;
+use crate::base::error::{Error, SEALED};
+use crate::base::headers::with_header;
+use crate::base::task_protocol::{
+    CHECKPOINT, CHILD, CHILD_LINKS, CURRENT_STEP, ERRORS, FINAL, INPUT, RUNS, SIGNALS, SUBMITTED,
+    record_subject, series_subject, split_record,
+};
 use crate::index::messages::NewMessage;
 use crate::index::page::{Entry, IS_AGELESS};
 
 /// A series of records has at most this many. Further ones replace the last.
 pub const SERIES_MAX: u64 = 128;
+/// The children of one task. Further ones are refused.
+const CHILDREN_MAX: u64 = 65_536;
 
 impl Machine {
     /// The sequence of a task's record.
@@ -23,16 +28,21 @@ impl Machine {
         self.messages.last_of(&record_subject(id, kind), &mut Budget::unbounded())
     }
 
+    /// The sequence of a record in a series.
+    pub fn series_record(&self, id: &str, kind: &str, number: u64) -> Poll<Option<u64>> {
+        self.messages.last_of(&series_subject(id, kind, number), &mut Budget::unbounded())
+    }
+
     /// The length of a series of records, and the sequence of its last.
     pub fn task_series(&self, id: &str, kind: &str, budget: &mut Budget) -> Poll<(u64, Option<u64>)> {
         let mut length = 0;
         let mut last = None;
-        let mut absent = SERIES_MAX + 1;
+        let mut absent = if kind == CHILD_LINKS { CHILDREN_MAX } else { SERIES_MAX } + 1;
         while length + 1 < absent {
-            // Most series are short, so the search doubles before it bisects.
-            let number = (2 * length).clamp(1, absent.midpoint(length));
+            // Most series are short, so the search gallops before it bisects.
+            let number = absent.midpoint(length).min(length * length + 1);
             budget.charge(4);
-            match ready!(self.task_record(id, &format_compact!("{kind}{number}"))) {
+            match ready!(self.series_record(id, kind, number)) {
                 None => absent = number,
                 sequence => {
                     length = number;
@@ -76,9 +86,25 @@ impl Machine {
             if (submitted, end) != (change.submitted, change.end) {
                 return Poll::Ready(Outcome::Done);
             }
+            self.added_link = None;
+            match change.link {
+                Some(link) if link.number > 0 => {
+                    ready!(self.replace_link(time, link, submitted.max(end), budget));
+                }
+                Some(link) => {
+                    if let Some(refusal) = ready!(self.add_link(time, link.record, budget)) {
+                        return Poll::Ready(refusal);
+                    }
+                }
+                None => {}
+            }
         }
         for step in *self.task_step.get_or_insert(0)..change.stored.len() {
-            ready!(self.store_task_record(time, id, change.stored[step], budget));
+            let record = change.stored[step];
+            let number = self.added_link.filter(|_| record.subject == SUBMITTED);
+            let numbered = number.map(|number| with_header(record.headers, CHILD, &number.to_string()));
+            let headers = numbered.as_deref().unwrap_or(record.headers);
+            ready!(self.store_task_record(time, id, Message { headers, ..record }, budget));
             self.task_step = Some(step + 1);
         }
         for kind in &change.removed {
@@ -88,6 +114,46 @@ impl Machine {
         }
         self.task_step = None;
         Poll::Ready(Outcome::Stored(self.counters.last, None))
+    }
+
+    /// Returns the command's outcome if the parent takes no child.
+    fn add_link(&mut self, time: u64, link: Message<'_>, budget: &mut Budget) -> Poll<Option<Outcome>> {
+        let parent = link.subject;
+        let refusal =
+            |text: String| Poll::Ready(Some(Outcome::Refused(Error::new(codes::STORE_FAILED, text))));
+        if ready!(self.task_record(parent, FINAL)).is_some() {
+            return Poll::Ready(Some(Outcome::Done));
+        }
+        if ready!(self.task_record(parent, SUBMITTED)).is_none() {
+            return refusal("the records of the parent were removed".to_owned());
+        }
+        let (length, _) = ready!(self.task_series(parent, CHILD_LINKS, budget));
+        if length == CHILDREN_MAX {
+            return refusal(format!("a task may have {CHILDREN_MAX} children"));
+        }
+        let subject = &series_subject(parent, CHILD_LINKS, length + 1);
+        self.store_for_task(time, 0, Message { subject, ..link }, IS_AGELESS, budget);
+        self.added_link = Some(length + 1);
+        Poll::Ready(None)
+    }
+
+    /// A link precedes its child's `latest` record. A later one belongs to a new task with the parent's id.
+    fn replace_link(
+        &mut self,
+        time: u64,
+        ChildLink { number, record }: ChildLink<'_>,
+        latest: u64,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let before = ready!(self.series_record(record.subject, CHILD_LINKS, number));
+        if let Some(sequence) = before.filter(|&sequence| sequence < latest)
+            && let Some(replaced) = ready!(self.messages.get(sequence))
+        {
+            let subject = &series_subject(record.subject, CHILD_LINKS, number);
+            self.remove(replaced, budget);
+            self.store_for_task(time, sequence, Message { subject, ..record }, IS_AGELESS, budget);
+        }
+        Poll::Ready(())
     }
 
     fn store_task_record(
@@ -133,7 +199,10 @@ impl Machine {
         let stamp = self.stamp(time);
         self.store(stamp, NewMessage { subject, headers, payload, flags, ttl_seconds: 0 }, budget);
         budget.charge(8);
-        if self.config.republish.is_some() && !matches!(split_record(subject), Some((_, INPUT))) {
+        let is_content = |(_, kind): (&str, &str)| {
+            matches!(kind, INPUT | CHECKPOINT | "child") || kind.starts_with(SIGNALS)
+        };
+        if self.config.republish.is_some() && !split_record(subject).is_some_and(is_content) {
             self.derived.push(Derived {
                 subject: subject.to_owned(),
                 headers: headers.to_vec(),
@@ -189,7 +258,7 @@ impl Machine {
         };
         let is_ageless = |entry: &Entry| entry.flags & IS_AGELESS != 0;
         let is_of_server = ready!(self.task_entry(&id, SUBMITTED, budget)).as_ref().is_some_and(is_ageless);
-        for kind in [RUNS, ERRORS, INPUT, SUBMITTED] {
+        for kind in [RUNS, ERRORS, INPUT, CHILD_LINKS, SIGNALS, CHECKPOINT, CURRENT_STEP, SUBMITTED] {
             budget.charge(4);
             if let Some(entry) =
                 ready!(self.task_entry(&id, kind, budget)).filter(|entry| is_of_server || is_ageless(entry))
@@ -207,6 +276,7 @@ impl Machine {
             if !ready!(self.remove_dependent_record(entry, budget)) {
                 return Poll::Ready(Some(entry));
             }
+            ready!(budget.take(1));
         }
         Poll::Ready(None)
     }

@@ -150,7 +150,7 @@ impl Stream {
         let may_move = match &relay.body {
             Body::Orders(batch) => batch.number.is_power_of_two(),
             Body::Reports(batch) => batch.number.is_power_of_two(),
-            Body::Knock | Body::Open => false,
+            _ => false,
         };
         // The clients on either side of a cut reach the node in between, so that one should lead. The detour
         // goes on if it cannot.

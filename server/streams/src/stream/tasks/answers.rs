@@ -7,7 +7,7 @@ use ringbolt_protocol::headers::{DELIVERIES, ERROR, PRIORITY, REASON};
 use super::records::{Block, State, is_passed_on};
 use crate::base::codes;
 use crate::base::error::Error;
-use crate::base::task_protocol::{EXISTED, ID, STATE, decode, refusal};
+use crate::base::task_protocol::{EXISTED, ID, SIGNAL, STATE, decode, refusal};
 use crate::context::content::{Content, Response, Status};
 use crate::context::host::Outgoing;
 use crate::context::reply::Destination;
@@ -32,6 +32,15 @@ impl Refusal {
 
     pub fn no_task(id: &str) -> Refusal {
         Refusal::new(404, format!("there is no task {:?}", decode(id.as_bytes())))
+    }
+
+    /// Tells a worker that its job is no longer its own.
+    pub fn superseded() -> Refusal {
+        Refusal::new(410, "this run of the task is over")
+    }
+
+    pub fn description(&self) -> &str {
+        &self.description
     }
 
     pub fn send(&self, to: Destination<'_>, turn: &mut Turn<'_>) {
@@ -59,7 +68,7 @@ impl From<Error> for Refusal {
     }
 }
 
-fn send(to: Destination<'_>, block: Block, existed: bool, payload: &[u8], turn: &mut Turn<'_>) {
+pub fn send(to: Destination<'_>, block: Block, existed: bool, payload: &[u8], turn: &mut Turn<'_>) {
     let mut whole = if existed { block.text(EXISTED, "true") } else { block }.finish();
     let header_bytes = whole.len();
     whole.extend_from_slice(payload);
@@ -69,6 +78,12 @@ fn send(to: Destination<'_>, block: Block, existed: bool, payload: &[u8], turn: 
 
 pub fn send_state(to: Destination<'_>, id: &str, state: State, existed: bool, turn: &mut Turn<'_>) {
     send(to, Block::new(0).text(ID, id).text(STATE, state.name()), existed, b"", turn);
+}
+
+/// Says that a task is suspended until it gets this signal.
+pub fn send_awaited(to: Destination<'_>, id: &str, signal: &str, existed: bool, turn: &mut Turn<'_>) {
+    let block = Block::new(0).text(ID, id).text(STATE, State::Working.name()).text(SIGNAL, signal);
+    send(to, block, existed, b"", turn);
 }
 
 /// Sends the headers and the payload of a final record.

@@ -11,6 +11,7 @@ use ringbolt_protocol::headers;
 use super::session::{Session, detour, next_second, post};
 use super::site::{Site, read, read_in_order};
 use crate::base::scheduler::earliest;
+use crate::base::task_protocol::SUSPEND;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits, Relay, Report};
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::consumer::delivery::StreamView;
@@ -146,7 +147,7 @@ impl Feed {
                     post(&self.capability, relay.session, relay.via, Body::Knock, turn);
                 }
             }
-            Body::Knock | Body::Reports(_) => {}
+            _ => {}
         }
     }
 
@@ -193,7 +194,11 @@ impl Feed {
 
     fn carry_out(&mut self, order: Order, site: &mut Site<'_, '_>) {
         let command = match &order {
-            Order::Ping | Order::Flush => return,
+            Order::Ping
+            | Order::Flush
+            | Order::HoldKey { .. }
+            | Order::ReleaseKey { .. }
+            | Order::KeysListed => return,
             &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
             Order::Commit => Command::Release(Vec::new()),
             Order::Add(job) => {
@@ -278,12 +283,14 @@ impl Feed {
         let config = &site.machine.config;
         let limits = QueueLimits {
             jobs_max: config.max_msgs as u64,
+            tenant_tasks: Default::default(),
             job_bytes_max: config.max_msg_size as u64,
             is_full: config.sealed
                 || site.conditions.is_node_full
                 || site.machine.messages.bytes >= config.max_bytes as u64,
         };
-        if reporter.limits.replace(limits) != Some(limits) {
+        if reporter.limits.as_ref() != Some(&limits) {
+            reporter.limits = Some(limits.clone());
             reporter.session.push(Report::Limits(limits), 0);
         }
         let noted = site.run(STEPS, |site| self.report_notes(reporter, site));
@@ -385,6 +392,10 @@ impl Feed {
                             JobEvent::Failed(outcome.headers.clone().into(), Parts::new(job.parts())),
                             job.whole.len(),
                         )
+                    } else if headers::find(&outcome.headers, SUSPEND).is_some() {
+                        let parts =
+                            (Parts::new((&outcome.headers, &outcome.payload)), Parts::new(job.parts()));
+                        (JobEvent::Suspended(Box::new(parts)), outcome.payload.len() + job.whole.len())
                     } else {
                         (
                             JobEvent::Completed(Parts::new((&outcome.headers, &outcome.payload))),

@@ -5,15 +5,21 @@
 //! a session: after a gap, a silence or a new leader, the ledger opens another. The feed then lists its jobs,
 //! and the ledger adds the missing ones, drops those of ended tasks, and adopts those without a record.
 //!
+//! A delayed or suspended task has no job. Its record `step` says what it waits for, and the ledger adds a
+//! job with a new ticket when that has happened.
+//!
 //! Neither side stores anything besides the records and the jobs.
 
 pub mod answers;
 pub mod feed;
 pub mod ledger;
+mod reading;
 mod records;
 pub mod request;
 pub mod role;
 mod session;
 pub mod site;
 mod status;
+mod step;
+mod step_reads;
 mod waits;

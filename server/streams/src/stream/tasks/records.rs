@@ -1,10 +1,13 @@
 //! The headers of a task's records and of its job.
 
+use compact_str::CompactString;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LINE};
+use twox_hash::XxHash3_64;
 
 use crate::base::task_protocol::{
-    CANCELED, CAPABILITY, DEADLINE, FINAL, GENERATION, ID, KEY, RETRY_INPUT, TICKET, TIMEOUT, record_subject,
+    CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, GENERATION, ID, KEY, PARENT, RETRY_INPUT, STATE, TENANT,
+    TICKET, TIMEOUT, is_token, record_subject,
 };
 use crate::base::task_relay::header_number;
 use crate::base::time::Time;
@@ -12,6 +15,10 @@ use crate::index::messages::Stored;
 
 /// The limit on the headers of a request or a result. It leaves room for those that the server adds.
 pub const HEADER_BYTES_MAX: usize = 60 << 10;
+/// The headers that only the record `submitted` has.
+const KEY_HASH: &str = "Task-Key-Hash";
+const ORIGIN: &str = "Task-Origin";
+const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
@@ -76,6 +83,20 @@ impl Block {
         self.with(name, |out| Time(unix).put(out))
     }
 
+    /// Adds a header unless its value is empty.
+    pub fn text_if_any(self, name: &str, value: &str) -> Block {
+        if value.is_empty() { self } else { self.text(name, value) }
+    }
+
+    /// Adds a number if it is above the one that an absent header stands for.
+    pub fn number_above(self, name: &str, value: u64, default: u64) -> Block {
+        if value > default { self.number(name, value) } else { self }
+    }
+
+    pub fn flag(self, name: &str, is_set: bool) -> Block {
+        if is_set { self.text(name, "true") } else { self }
+    }
+
     /// Adds complete header lines.
     pub fn lines(mut self, lines: &[u8]) -> Block {
         self.0.extend_from_slice(lines);
@@ -138,44 +159,96 @@ pub fn is_passed_on(name: &str) -> bool {
         && !CONTROLS.iter().any(|control| control.eq_ignore_ascii_case(name))
 }
 
-/// One submission of an id.
-#[derive(Clone, Copy)]
-pub struct Submission<'a> {
-    pub id: &'a str,
-    pub capability: &'a str,
+/// One submission of an id, as its record `submitted` describes it.
+#[derive(Clone, Debug, Default)]
+pub struct Submission {
+    pub capability: CompactString,
     pub ticket: u64,
     pub generation: u64,
-    /// Unix time in nanoseconds.
-    pub deadline: Option<u64>,
+    /// The caller has chosen the deadline, so it also runs while the task waits.
+    pub has_fixed_deadline: bool,
+    pub key: Option<u64>,
+    /// These two may be empty.
+    pub tenant: CompactString,
+    pub parent: CompactString,
+    /// Its number among the parent's links, or 0.
+    pub child: u64,
+    /// The Unix time at which the first generation was stored, or 0 before that.
+    pub origin: u64,
 }
 
-impl Submission<'_> {
-    /// The headers of the record `submitted`.
-    pub fn record(self) -> Vec<u8> {
-        let mut block = Block::new(0).text(CAPABILITY, self.capability).number(TICKET, self.ticket);
-        if let Some(deadline) = self.deadline {
+/// The hash of a job's key, by which its queue orders it.
+pub fn key_of(block: &[u8]) -> Option<u64> {
+    headers::find(block, KEY).map(XxHash3_64::oneshot)
+}
+
+impl Submission {
+    pub fn read(record: Option<Stored<'_>>) -> Submission {
+        let mut found = Submission { generation: 1, ..Submission::default() };
+        let Some(record) = record else { return found };
+        found.origin = record.time;
+        for (name, value) in fields(record.parts().0).flatten() {
+            let number = || value.parse().ok();
+            match name {
+                CAPABILITY => found.capability = value.into(),
+                TICKET => found.ticket = number().unwrap_or(0),
+                GENERATION => found.generation = number().unwrap_or(1).min(u32::MAX.into()),
+                FIXED_DEADLINE => found.has_fixed_deadline = true,
+                KEY_HASH => found.key = number(),
+                TENANT if is_token(value) => found.tenant = value.into(),
+                PARENT if is_token(value) => found.parent = value.into(),
+                CHILD => found.child = number().unwrap_or(0),
+                ORIGIN => found.origin = number().unwrap_or(0),
+                _ => {}
+            }
+        }
+        // A client of version 0.3.0 writes a deadline that its own records outlast.
+        found.has_fixed_deadline |= found.ticket == 0;
+        found
+    }
+
+    /// Adds the headers that the record and the job share.
+    fn describe(&self, block: Block) -> Block {
+        block
+            .number(TICKET, self.ticket)
+            .number_above(GENERATION, self.generation, 1)
+            .text_if_any(TENANT, &self.tenant)
+            .text_if_any(PARENT, &self.parent)
+    }
+
+    /// The headers of the record `submitted`. The deadline is a Unix time in nanoseconds.
+    pub fn record(&self, deadline: Option<u64>) -> Vec<u8> {
+        let mut block = self.describe(Block::new(0).text(CAPABILITY, &self.capability));
+        if let Some(deadline) = deadline {
             block = block.time(DEADLINE, deadline);
         }
-        if self.generation > 1 {
-            block = block.number(GENERATION, self.generation);
-        }
-        block.finish()
+        block
+            .flag(FIXED_DEADLINE, self.has_fixed_deadline)
+            .number_above(KEY_HASH, self.key.unwrap_or(0), 0)
+            .number_above(CHILD, self.child, 0)
+            .number_above(ORIGIN, self.origin, 0)
+            .finish()
     }
 
     /// The job, and the length of its header block. `block` is that of a request or of an earlier job.
-    pub fn job(self, (block, input): (&[u8], &[u8])) -> (Vec<u8>, usize) {
-        let mut job = Block::new(block.len() + input.len())
-            .text(ID, self.id)
-            .text(RESULT, &record_subject(self.id, FINAL))
-            .number(TICKET, self.ticket);
-        if let Some(deadline) = self.deadline {
-            job = job.time(headers::DEADLINE, deadline);
-        }
+    pub fn job(&self, id: &str, deadline: u64, (block, input): (&[u8], &[u8])) -> (Vec<u8>, usize) {
+        let job = Block::new(block.len() + input.len()).text(ID, id).text(RESULT, &record_subject(id, FINAL));
+        let job = self.describe(job).time(headers::DEADLINE, deadline);
         let mut whole = job.copy(block, |name| matches!(name, KEY | TIMEOUT) || is_passed_on(name)).finish();
         let header_bytes = whole.len();
         whole.extend_from_slice(input);
         (whole, header_bytes)
     }
+}
+
+/// The headers of a parent's link to a child. `end` has those of the child's final record.
+pub fn link_headers(id: &str, capability: &str, end: Option<&[u8]>) -> Vec<u8> {
+    Block::new(0)
+        .text(ID, id)
+        .text(CAPABILITY, capability)
+        .text_if_any(STATE, end.map_or("", |end| State::of_end(end).name()))
+        .copy(end.unwrap_or_default(), |name| matches!(name, REASON | ERROR | headers::COMPRESSION))
+        .finish()
 }
 
 /// The headers of the record `input`. Its payload is the whole job, so that no event shows the caller's

@@ -3,15 +3,17 @@
 use compact_str::{CompactString, format_compact};
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeaders, VERSION_LINE};
+use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::task_protocol::{
-    CURSOR, DEADLINE, GENERATION, ID, KEY, LIMIT, RETRY_INPUT, STATE, TIMEOUT, TOKEN_BYTES_MAX, WAIT,
-    is_capability, is_token,
+    CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LIMIT, PARENT, PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL,
+    SIGNAL_ID, START, STATE, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
 };
+use crate::base::task_run::Run;
 use crate::base::time::{DAY, MILLISECOND, parse_duration};
 use crate::consumer::lanes::parse_deadline;
 use crate::context::input::Input;
@@ -32,6 +34,10 @@ pub enum Verb {
     List,
     Cancel,
     Retry,
+    Signal,
+    Resume,
+    Checkpoint,
+    Children,
 }
 
 impl Verb {
@@ -44,6 +50,10 @@ impl Verb {
             "list" => Verb::List,
             "cancel" => Verb::Cancel,
             "retry" => Verb::Retry,
+            "signal" => Verb::Signal,
+            "resume" => Verb::Resume,
+            "checkpoint" => Verb::Checkpoint,
+            "children" => Verb::Children,
             _ => return None,
         })
     }
@@ -54,6 +64,11 @@ impl Verb {
 
     pub fn adds_work(self) -> bool {
         self.submits() || self == Verb::Retry
+    }
+
+    /// Whether a worker sends it for one of its runs.
+    pub fn is_of_worker(self) -> bool {
+        matches!(self, Verb::Resume | Verb::Checkpoint | Verb::Children)
     }
 
     fn only_reads(self) -> bool {
@@ -79,6 +94,19 @@ pub struct Request {
     pub wait: Option<u64>,
     pub generation: Option<u64>,
     pub state: Option<State>,
+    /// A list selects only those tasks in that state that are delayed or suspended.
+    pub only_waiting: bool,
+    pub until_signal: bool,
+    /// The Unix time before which the task does not start.
+    pub start: Option<u64>,
+    /// These three may be empty.
+    pub tenant: CompactString,
+    pub parent: CompactString,
+    pub parent_capability: CompactString,
+    /// The name of a signal, and the hash of its id.
+    pub signal: Option<CompactString>,
+    pub signal_id: Option<u64>,
+    pub run: Option<Run>,
     pub limit: usize,
     pub cursor: Option<u64>,
     /// Why the server or the account had no room for a new task when the request arrived.
@@ -89,12 +117,12 @@ pub struct Request {
     pub existed: bool,
 }
 
-fn wrong(name: &str, expected: &str, value: &str) -> Refusal {
+pub fn wrong(name: &str, expected: &str, value: &str) -> Refusal {
     let shown: String = value.chars().take(64).collect();
     Refusal::invalid(format!("{name} must be {expected}, not {shown:?}"))
 }
 
-fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
+pub fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
     let expected = || {
         format!(
             "1 to {TOKEN_BYTES_MAX} bytes of text without control characters, with each byte other than an \
@@ -104,12 +132,22 @@ fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
     is_token(value).then_some(value).ok_or_else(|| wrong(name, &expected(), value))
 }
 
-fn duration(name: &str, value: &str) -> Result<u64, Refusal> {
-    let nanos = parse_duration(value).filter(|&nanos| nanos <= CENTURY && (nanos > 0 || name == WAIT));
+pub fn duration(name: &str, value: &str) -> Result<u64, Refusal> {
+    let nanos = parse_duration(value)
+        .filter(|&nanos| nanos <= CENTURY && (nanos > 0 || matches!(name, WAIT | DELAY)));
     nanos.ok_or_else(|| wrong(name, "a duration such as 1500ms or 10m, above 0 and up to 100 years", value))
 }
 
-fn number(name: &str, value: &str) -> Result<u64, Refusal> {
+/// Reads `Task-Delay` or `Task-Start` as a Unix time.
+pub fn start_time(name: &str, value: &str, unix: u64) -> Result<u64, Refusal> {
+    if name == DELAY {
+        return Ok(unix.saturating_add(duration(name, value)?));
+    }
+    let time = parse_deadline(value.as_bytes()).filter(|&time| time.saturating_sub(unix) <= CENTURY);
+    time.ok_or_else(|| wrong(name, "a time in RFC 3339, within 100 years", value))
+}
+
+pub fn number(name: &str, value: &str) -> Result<u64, Refusal> {
     value.parse().ok().filter(|&number| number > 0).ok_or_else(|| wrong(name, "a number above 0", value))
 }
 
@@ -117,7 +155,8 @@ impl Request {
     /// `tokens` are those of the subject after the prefix of requests.
     pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
         let (name, capability) = tokens.split_once('.').unwrap_or((tokens, ""));
-        let verbs = "submit, call, wait, get, list, cancel, retry or configure";
+        let verbs = "submit, call, wait, get, list, cancel, retry, signal, output, configure, \
+                     schedule, unschedule, schedules, resume, checkpoint, children or write";
         let verb = Verb::parse(name).ok_or_else(|| wrong("the verb", verbs, name))?;
         if !(is_capability(capability) || capability.is_empty() && verb.only_reads()) {
             let expected =
@@ -140,6 +179,10 @@ impl Request {
             request.complete_submission(input, turn)?;
         } else if request.id.is_empty() && verb != Verb::List {
             return Err(Refusal::invalid(format!("{name} needs the header {ID}")));
+        } else if request.run.is_none() && verb.is_of_worker() {
+            return Err(Refusal::invalid(format!("{name} needs the job's header {RUN}")));
+        } else if matches!(verb, Verb::Signal | Verb::Checkpoint) {
+            request.input = input.payload.to_vec();
         } else if !input.payload.is_empty() && !request.is_replay {
             return Err(Refusal::invalid(format!("{name} takes its options in headers, and no payload")));
         }
@@ -150,6 +193,8 @@ impl Request {
         size_of::<Request>()
             + self.reply.subject.len()
             + self.id.len()
+            + self.tenant.len()
+            + self.parent.len()
             + self.headers.len()
             + self.input.len()
     }
@@ -199,15 +244,31 @@ impl Request {
             }
             WAIT if matches!(verb, Verb::Call | Verb::Wait) => self.wait = Some(duration(name, value)?),
             GENERATION if verb == Verb::Retry => self.generation = Some(number(name, value)?),
-            STATE if verb == Verb::List => {
-                let states = "submitted, working, completed, failed or canceled";
-                self.state = Some(State::parse(value).ok_or_else(|| wrong(name, states, value))?);
+            STATE if verb == Verb::List => self.select_state(value)?,
+            UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {
+                "signal" => self.until_signal = true,
+                _ => return Err(wrong(name, "signal", value)),
+            },
+            DELAY | START if self.start.is_some() => {
+                return Err(Refusal::invalid(format!("a task takes {DELAY} or {START}, not both")));
+            }
+            DELAY | START if verb.submits() => self.start = Some(start_time(name, value, unix)?),
+            TENANT if verb.submits() || verb == Verb::List => self.tenant = token(name, value)?.into(),
+            PARENT if verb.submits() || verb == Verb::List => self.parent = token(name, value)?.into(),
+            PARENT_CAPABILITY if !is_capability(value) => return Err(wrong(name, "a capability", value)),
+            PARENT_CAPABILITY if verb.submits() => self.parent_capability = value.into(),
+            SIGNAL if verb == Verb::Signal => self.signal = Some(token(name, value)?.into()),
+            SIGNAL_ID if verb == Verb::Signal => {
+                self.signal_id = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()));
+            }
+            RUN if verb.is_of_worker() => {
+                self.run = Some(Run::parse(value).ok_or_else(|| wrong(name, "that of the job", value))?);
             }
             LIMIT if verb == Verb::List => {
                 let limit = value.parse().ok().filter(|limit| (1..=LISTED_MAX).contains(limit));
                 self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
             }
-            CURSOR if verb == Verb::List => self.cursor = Some(number(name, value)?),
+            CURSOR if matches!(verb, Verb::List | Verb::Children) => self.cursor = Some(number(name, value)?),
             PRIORITY if !matches!(value, "critical" | "high" | "normal" | "low" | "background") => {
                 return Err(wrong(name, "critical, high, normal, low or background", value));
             }
@@ -219,6 +280,18 @@ impl Request {
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    fn select_state(&mut self, name: &str) -> Result<(), Refusal> {
+        let waiting = match name {
+            "delayed" => Some(State::Submitted),
+            "suspended" => Some(State::Working),
+            _ => None,
+        };
+        let states = "submitted, delayed, working, suspended, completed, failed or canceled";
+        self.state = Some(waiting.or(State::parse(name)).ok_or_else(|| wrong(STATE, states, name))?);
+        self.only_waiting = waiting.is_some();
         Ok(())
     }
 
@@ -234,6 +307,9 @@ impl Request {
     }
 
     fn complete_submission(&mut self, input: Input<'_>, turn: &mut Turn<'_>) -> Result<(), Refusal> {
+        if self.parent.is_empty() != self.parent_capability.is_empty() {
+            return Err(Refusal::invalid(format!("a child needs both {PARENT} and {PARENT_CAPABILITY}")));
+        }
         if self.id.is_empty() {
             if headers::find(input.headers, MESSAGE_ID).is_some() {
                 return Err(Refusal::invalid(format!(

@@ -1,6 +1,5 @@
 //! Reads the status of tasks from their records, one record at a time, so that each may come from the disk.
 
-use std::ops::Range;
 use std::task::{Poll, ready};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -8,15 +7,15 @@ use compact_str::CompactString;
 use ringbolt_protocol::headers::{COMPRESSION, DELIVERIES, ERROR, REASON};
 use serde_json::{Value, json};
 
-use super::answers::{Refusal, send_json};
-use super::records::State;
+use super::answers::Refusal;
+use super::records::{State, Submission};
 use super::request::{Request, Verb};
 use super::site::{Site, read};
+use super::step::Step;
 use crate::base::error::LOST;
-use crate::base::filter::Filter;
+use crate::base::json::without_empty;
 use crate::base::task_protocol::{
-    ATTEMPT, CAPABILITY, DEADLINE, ERRORS, FINAL, GENERATION, INPUT, RUNS, SUBMITTED, WORKER, decode,
-    split_record,
+    ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER, decode,
 };
 use crate::base::task_relay::{header_number, header_text};
 use crate::base::time::Time;
@@ -25,9 +24,6 @@ use crate::machine::task_records::SERIES_MAX;
 
 /// Only so many of the latest errors keep their detail in a status.
 const DETAILS_MAX: usize = 16;
-/// A page of a list ends after so many tasks were examined, or at this size.
-const EXAMINED_MAX: usize = 4096;
-const PAGE_BYTES_MAX: usize = 512 << 10;
 
 /// The state of a task that has no final record.
 pub fn unfinished_state(id: &str, machine: &Machine) -> Poll<State> {
@@ -35,7 +31,7 @@ pub fn unfinished_state(id: &str, machine: &Machine) -> Poll<State> {
 }
 
 /// The record that names a task's capability. `submitted` expires first if a client has written it.
-pub fn naming_record(id: &str, machine: &Machine) -> Poll<Option<u64>> {
+fn naming_record(id: &str, machine: &Machine) -> Poll<Option<u64>> {
     for kind in [SUBMITTED, INPUT, "working.1"] {
         if let Some(sequence) = ready!(machine.task_record(id, kind)) {
             return Poll::Ready(Some(sequence));
@@ -44,33 +40,58 @@ pub fn naming_record(id: &str, machine: &Machine) -> Poll<Option<u64>> {
     Poll::Ready(None)
 }
 
+/// What the records say about a task's submission. Its capability is empty if none of them is left.
+pub fn submission_of(id: &str, machine: &mut Machine) -> Poll<Submission> {
+    let sequence = ready!(naming_record(id, machine));
+    read(&mut machine.messages, sequence).map(Submission::read)
+}
+
+/// Sets each member to the text of its header.
+pub fn copy_headers(fields: &mut Value, block: &[u8], members: &[(&str, &str)]) {
+    for &(member, name) in members {
+        if let Some(text) = header_text(block, name).filter(|text| !text.is_empty()) {
+            fields[member] = text.into();
+        }
+    }
+}
+
+/// Whether the answer omits the result, the note, and the attempts with their errors.
+fn is_brief(request: &Request) -> bool {
+    matches!(request.verb, Verb::List | Verb::Signal)
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 enum Stage {
     #[default]
     Submission,
     End,
     Run,
+    Step,
+    Children,
+    Attempt(u64),
     Error(u64),
 }
 
 #[derive(Debug, Default)]
-struct StatusRead {
+pub struct StatusRead {
     id: CompactString,
     /// The sequences of the records `submitted` and `final`. The read starts again if they change.
     version: [Option<u64>; 2],
     stage: Stage,
     fields: Value,
     attempt: u64,
+    ticket: u64,
+    attempts: Vec<Value>,
     errors: Vec<Value>,
 }
 
 impl StatusRead {
-    fn new(id: &str) -> StatusRead {
+    pub fn new(id: &str) -> StatusRead {
         StatusRead { id: id.into(), ..StatusRead::default() }
     }
 
     /// Returns `None` if the request selects no such task.
-    fn advance(
+    pub fn advance(
         &mut self,
         request: &Request,
         site: &mut Site<'_, '_>,
@@ -97,42 +118,55 @@ impl StatusRead {
                 }
                 Stage::Run => {
                     ready!(self.read_run(site));
-                    Stage::Error(1)
+                    Stage::Step
                 }
-                Stage::Error(number)
-                    if request.verb != Verb::List && ready!(self.read_error(number, site)) =>
-                {
-                    Stage::Error(number + 1)
+                Stage::Step => {
+                    ready!(self.read_step(request, site));
+                    Stage::Children
                 }
+                Stage::Children => {
+                    let (count, _) =
+                        ready!(site.machine.task_series(&self.id, CHILD_LINKS, &mut site.turn.budget));
+                    if count > 0 {
+                        self.fields["children"] = count.into();
+                    }
+                    Stage::Attempt(1)
+                }
+                Stage::Attempt(_) if is_brief(request) => break,
+                Stage::Attempt(number) if ready!(self.read_attempt(number, site.machine)) => {
+                    Stage::Attempt(number + 1)
+                }
+                Stage::Attempt(_) => Stage::Error(1),
+                Stage::Error(number) if ready!(self.read_error(number, site)) => Stage::Error(number + 1),
                 Stage::Error(_) => break,
             };
             ready!(site.turn.budget.take(32));
         }
-        let is_selected = request.state.is_none_or(|state| self.fields["state"] == state.name());
+        let is_selected = request.state.is_none_or(|state| self.fields["state"] == state.name())
+            && (!request.only_waiting || self.fields.get("waiting").is_some());
         Poll::Ready(Ok(is_selected.then(|| self.finish())))
     }
 
-    fn copy(&mut self, block: &[u8], members: &[(&str, &str)]) {
-        for &(member, name) in members {
-            if let Some(text) = header_text(block, name).filter(|text| !text.is_empty()) {
-                self.fields[member] = text.into();
-            }
-        }
-    }
-
-    /// Returns whether the task is of the request's capability.
+    /// Returns whether the task is of the request's capability, tenant and parent.
     fn read_submission(&mut self, request: &Request, machine: &mut Machine) -> Poll<bool> {
         let sequence = ready!(naming_record(&self.id, machine));
         let record = ready!(read(&mut machine.messages, sequence));
         let block = record.map_or(&[][..], |record| record.parts().0);
-        let is_other = header_text(block, CAPABILITY) != Some(&request.capability);
-        if is_other && !request.capability.is_empty() {
+        let Submission { capability, ticket, generation, tenant, parent, .. } = Submission::read(record);
+        let selectors =
+            [(&request.capability, &capability), (&request.tenant, &tenant), (&request.parent, &parent)];
+        if selectors.iter().any(|(wanted, found)| !wanted.is_empty() && wanted != found) {
             return Poll::Ready(false);
         }
-        let generation = header_number(block, GENERATION).unwrap_or(1);
+        self.ticket = ticket;
         self.fields =
             json!({ "id": decode(self.id.as_bytes()), "state": "submitted", "generation": generation });
-        self.copy(block, &[("capability", CAPABILITY), ("deadline", DEADLINE)]);
+        copy_headers(&mut self.fields, block, &[("capability", CAPABILITY), ("deadline", DEADLINE)]);
+        for (member, name) in [("tenant", tenant), ("parent", parent)] {
+            if !name.is_empty() {
+                self.fields[member] = decode(name.as_bytes()).into();
+            }
+        }
         if let (Some(record), [Some(_), _]) = (record, self.version) {
             self.fields["submitted"] = json!(Time(record.time));
         }
@@ -147,11 +181,11 @@ impl StatusRead {
         self.fields["state"] = state.name().into();
         self.fields["finished"] = json!(Time(record.time));
         self.attempt = header_number(block, DELIVERIES).unwrap_or(0);
-        self.copy(block, &[("reason", REASON), ("error", ERROR)]);
-        if state == State::Completed && request.verb != Verb::List {
+        copy_headers(&mut self.fields, block, &[("reason", REASON), ("error", ERROR)]);
+        if state == State::Completed && !is_brief(request) {
             site.turn.budget.charge_bytes(8 * result.len());
             self.fields["result"] = BASE64_STANDARD.encode(result).into();
-            self.copy(block, &[("compression", COMPRESSION)]);
+            copy_headers(&mut self.fields, block, &[("compression", COMPRESSION)]);
         }
         Poll::Ready(Ok(()))
     }
@@ -160,7 +194,7 @@ impl StatusRead {
         let (_, last) = ready!(site.machine.task_series(&self.id, RUNS, &mut site.turn.budget));
         if let Some(run) = ready!(read(&mut site.machine.messages, last)) {
             self.attempt = self.attempt.max(header_number(run.parts().0, ATTEMPT).unwrap_or(0));
-            self.copy(run.parts().0, &[("worker", WORKER)]);
+            copy_headers(&mut self.fields, run.parts().0, &[("worker", WORKER)]);
             if let [_, None] = self.version {
                 self.fields["state"] = State::Working.name().into();
             }
@@ -168,10 +202,49 @@ impl StatusRead {
         Poll::Ready(())
     }
 
+    fn read_step(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<()> {
+        let Some(step) = ready!(Step::find(&self.id, self.ticket, site)) else { return Poll::Ready(()) };
+        let is_open = matches!(self.version, [_, None]);
+        match step.running_deadline() {
+            Some(deadline) => self.fields["deadline"] = json!(Time(deadline)),
+            None => _ = self.fields.as_object_mut().and_then(|fields| fields.remove("deadline")),
+        }
+        if step.number > 1 {
+            self.fields["step"] = step.number.into();
+        }
+        if step.number > 1 && is_open {
+            self.fields["state"] = State::Working.name().into();
+        }
+        if let Some(condition) = step.waiting.filter(|_| is_open) {
+            self.fields["waiting"] = condition.describe(!is_brief(request));
+        }
+        if !step.signals.is_empty() {
+            self.fields["signals"] =
+                step.signals.iter().map(|signal| decode(signal.name.as_bytes())).collect();
+        }
+        Poll::Ready(())
+    }
+
+    /// Returns whether the task has a run with this number.
+    fn read_attempt(&mut self, number: u64, machine: &mut Machine) -> Poll<bool> {
+        let sequence = ready!(machine.series_record(&self.id, RUNS, number));
+        if let Some(run) = ready!(read(&mut machine.messages, sequence)) {
+            let (block, _) = run.parts();
+            let attempt = json!({
+                "step": header_number(block, STEP),
+                "attempt": header_number(block, ATTEMPT).unwrap_or(0),
+                "worker": header_text(block, WORKER).map(|name| format!("{name:.256}")),
+                "time": Time(run.time),
+            });
+            self.attempts.push(without_empty(attempt, "attempt"));
+        }
+        Poll::Ready(sequence.is_some() && number < SERIES_MAX)
+    }
+
     /// Returns whether the task has an error with this number.
     fn read_error(&mut self, number: u64, site: &mut Site<'_, '_>) -> Poll<bool> {
         const RECORD_BYTES_MAX: usize = 64 << 10;
-        let sequence = ready!(site.machine.task_record(&self.id, &format!("{ERRORS}{number}")));
+        let sequence = ready!(site.machine.series_record(&self.id, ERRORS, number));
         let record = ready!(read(&mut site.machine.messages, sequence));
         let text = record
             .map(|record| record.parts().1)
@@ -195,92 +268,12 @@ impl StatusRead {
     fn finish(&mut self) -> Value {
         let mut fields = self.fields.take();
         fields["attempt"] = self.attempt.into();
+        if !self.attempts.is_empty() {
+            fields["attempts"] = std::mem::take(&mut self.attempts).into();
+        }
         if !self.errors.is_empty() {
             fields["errors"] = std::mem::take(&mut self.errors).into();
         }
         fields
-    }
-}
-
-/// A request that is answered with one status or a page of them.
-#[derive(Debug)]
-pub struct Reading {
-    pub request: Box<Request>,
-    /// The proposal number of the last command that the answer must reflect.
-    pub after_command: u64,
-    current: Option<StatusRead>,
-    /// For a list: the sequences that are left, and a submission among them whose id is not read yet.
-    range: Range<u64>,
-    found: Option<u64>,
-    examined: usize,
-    page: Vec<String>,
-    page_bytes: usize,
-}
-
-impl Reading {
-    pub fn new(request: Box<Request>, after_command: u64) -> Reading {
-        let range = 0..request.cursor.unwrap_or(u64::MAX);
-        Reading {
-            request,
-            after_command,
-            current: None,
-            range,
-            found: None,
-            examined: 0,
-            page: Vec::new(),
-            page_bytes: 0,
-        }
-    }
-
-    /// Continues until the request is answered.
-    pub fn advance(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        let answer = if self.request.verb == Verb::List {
-            Ok(ready!(self.list(site)))
-        } else {
-            let id = &self.request.id;
-            let status =
-                ready!(self.current.get_or_insert_with(|| StatusRead::new(id)).advance(&self.request, site));
-            status.and_then(|status| Ok(status.ok_or_else(|| Refusal::no_task(id))?.to_string()))
-        };
-        let to = self.request.reply.within(&site.machine.birth.account);
-        match answer {
-            Ok(text) => send_json(to, &text, self.request.existed, site.turn),
-            Err(refusal) => refusal.send(to, site.turn),
-        }
-        Poll::Ready(())
-    }
-
-    fn list(&mut self, site: &mut Site<'_, '_>) -> Poll<String> {
-        let filter = Filter::new(["$TASK.state.*.submitted"]);
-        let bytes_max = PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2);
-        self.range.end = self.range.end.min(site.machine.end());
-        while self.page.len() < self.request.limit
-            && self.examined < EXAMINED_MAX
-            && self.page_bytes < bytes_max
-        {
-            if let Some(current) = &mut self.current {
-                if let Ok(Some(status)) = ready!(current.advance(&self.request, site)) {
-                    let text = status.to_string();
-                    self.page_bytes += text.len();
-                    self.page.push(text);
-                }
-                self.current = None;
-                self.examined += 1;
-            } else if let Some(sequence) = self.found {
-                let messages = &site.machine.messages;
-                let record =
-                    ready!(messages.get(sequence)).and_then(|entry| split_record(messages.subject(entry)));
-                self.current = record.map(|(id, _)| StatusRead::new(id));
-                self.found = None;
-            } else {
-                self.found =
-                    ready!(site.machine.messages.next_back(&filter, &mut self.range, &mut site.turn.budget));
-                if self.found.is_none() {
-                    return Poll::Ready(format!(r#"{{"tasks":[{}]}}"#, self.page.join(",")));
-                }
-            }
-            ready!(site.turn.budget.take(8));
-        }
-        Poll::Ready(format!(r#"{{"tasks":[{}],"cursor":"{}"}}"#, self.page.join(","), self.range.end))
     }
 }

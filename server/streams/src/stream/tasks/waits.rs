@@ -17,6 +17,8 @@ pub struct Wait {
     pub id: CompactString,
     pub reply: Reply,
     pub existed: bool,
+    /// The client is also answered when the task is suspended for a signal.
+    pub until_signal: bool,
     /// The monotonic time at which the client is answered in any case.
     pub until: u64,
 }
@@ -27,8 +29,8 @@ impl Wait {
     }
 }
 
-/// The task's position, and a serial number.
-type Key = (u64, u64);
+/// The task's position, [`Wait::until_signal`], and a serial number.
+type Key = (u64, bool, u64);
 
 #[derive(Debug, Default)]
 pub struct Waits {
@@ -46,7 +48,7 @@ impl Waits {
 
     pub fn insert(&mut self, position: u64, wait: Box<Wait>, now: u64) {
         self.serial += 1;
-        let key = (position, self.serial);
+        let key = (position, wait.until_signal, self.serial);
         let due = wait.until.min(now + CHECK_NANOS);
         self.bytes += wait.bytes();
         self.timers.insert((due, key));
@@ -54,7 +56,12 @@ impl Waits {
     }
 
     pub fn pop_of(&mut self, position: u64) -> Option<Box<Wait>> {
-        let (&key, _) = self.all.range((position, 0)..=(position, u64::MAX)).next()?;
+        let (&key, _) = self.all.range((position, false, 0)..=(position, true, u64::MAX)).next()?;
+        self.remove(key)
+    }
+
+    pub fn pop_until_signal(&mut self, position: u64) -> Option<Box<Wait>> {
+        let (&key, _) = self.all.range((position, true, 0)..=(position, true, u64::MAX)).next()?;
         self.remove(key)
     }
 
@@ -66,7 +73,7 @@ impl Waits {
 
     /// Removes that wait, and returns it with its task's position.
     pub fn pop_first(&mut self) -> Option<(u64, Box<Wait>)> {
-        let &(_, key @ (position, _)) = self.timers.first()?;
+        let &(_, key @ (position, ..)) = self.timers.first()?;
         Some((position, self.remove(key)?))
     }
 

@@ -2,17 +2,19 @@
 
 use std::task::{Poll, ready};
 
-use super::queue::Task;
+use compact_str::CompactString;
+
 use super::state::{Ledger, Place, Proposal, Purpose};
+use super::task::Task;
 use crate::base::error::LOST;
-use crate::base::task_protocol::{
-    CAPABILITY, FINAL, GENERATION, SUBMITTED, TICKET, is_capability, is_token, split_record,
-};
-use crate::base::task_relay::{JobName, Order, header_number, header_text};
+use crate::base::task_protocol::{CURRENT_STEP, FINAL, SUBMITTED, is_capability, is_token, split_record};
+use crate::base::task_relay::{JobName, Order};
 use crate::base::time::SECOND;
 use crate::machine::command::Outcome;
-use crate::stream::tasks::answers::{Refusal, send_end};
+use crate::stream::tasks::answers::{Refusal, send_awaited, send_end};
+use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::site::{Site, read, read_in_order};
+use crate::stream::tasks::step::Step;
 
 impl Ledger {
     pub(super) fn follow(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -47,10 +49,12 @@ impl Ledger {
             Some((id, SUBMITTED))
                 if is_token(id) && ready!(site.machine.task_record(id, FINAL)).is_none() =>
             {
-                let task =
-                    Task { id: id.into(), ticket: 0, generation: 1, epoch: 0, job: 0, has_outcome: false };
-                self.on_submitted(task, sequence, site)
+                self.on_submitted(id.into(), sequence, site)
             }
+            Some((id, CURRENT_STEP)) => match self.places.get(id) {
+                Some(&place) => self.on_step(place, site),
+                None => Poll::Ready(()),
+            },
             Some((id, FINAL)) => match self.places.get(id) {
                 Some(&place) => self.on_end(place, sequence, site),
                 None => Poll::Ready(()),
@@ -59,21 +63,24 @@ impl Ledger {
         }
     }
 
-    fn on_submitted(&mut self, mut task: Task, position: u64, site: &mut Site<'_, '_>) -> Poll<()> {
-        if let Some(&earlier) = self.places.get(&task.id) {
+    fn on_submitted(&mut self, id: CompactString, position: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        if let Some(&earlier) = self.places.get(&id) {
             self.abandon(earlier, site);
         }
-        let record = ready!(read_in_order(&mut site.machine.messages, Some(position)));
-        let block = record.map_or(&[][..], |record| record.parts().0);
+        let submission = Submission::read(ready!(read_in_order(&mut site.machine.messages, Some(position))));
         site.turn.budget.charge(12);
-        let Some(capability) = header_text(block, CAPABILITY).filter(|text| is_capability(text)) else {
+        if !is_capability(&submission.capability) {
             return Poll::Ready(());
-        };
-        task.ticket = header_number(block, TICKET).unwrap_or(0);
-        task.generation = header_number(block, GENERATION).unwrap_or(1) as u32;
-        let queue = self.wake_queue(capability);
-        let proposal = self.starting.get(&task.id).copied().filter(|_| task.ticket == 0);
-        self.insert(Place { queue, position }, task);
+        }
+        let step = ready!(Step::find(&id, submission.ticket, site));
+        let queue = self.wake_queue(&submission.capability);
+        let proposal = if submission.ticket == 0 { self.locked.get(&id).copied() } else { None };
+        let tenant = self.queues[queue].tenants.add(&submission.tenant, &mut self.task_bytes);
+        self.queues[queue].counts.submitted += u64::from(self.earlier.is_empty());
+        self.insert(Place { queue, position }, Task::new(id, submission, tenant));
+        if let Some(step) = step {
+            self.queues[queue].on_step(position, &step);
+        }
         // The client's own record has overtaken the adoption of its job.
         if let Some(Proposal { place, purpose: Purpose::Adopt(job, epoch), .. }) =
             proposal.map(|number| &self.proposals[&number])
@@ -81,6 +88,20 @@ impl Ledger {
         {
             self.queues[queue].bind(position, job);
         }
+        Poll::Ready(())
+    }
+
+    fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
+        let step = ready!(Step::of(&self.task(place).id, site));
+        while let Some(signal) = step.awaited_signal()
+            && let Some(wait) = self.waits.pop_until_signal(place.position)
+        {
+            let to = wait.reply.within(&site.machine.birth.account);
+            send_awaited(to, &wait.id, signal, wait.existed, site.turn);
+            ready!(site.turn.budget.take(4));
+        }
+        self.queues[place.queue].on_step(place.position, &step);
+        self.scheduler.wake(place.queue);
         Poll::Ready(())
     }
 
@@ -99,6 +120,18 @@ impl Ledger {
         if let Some(sequence) = queue.job_of(&task) {
             queue.order(Order::Drop { sequence, has_outcome: task.has_outcome });
         }
+        let state = end.map_or(State::Failed, |end| State::of_end(end.parts().0));
+        match state {
+            State::Completed => queue.counts.completed += 1,
+            State::Canceled => queue.counts.canceled += 1,
+            _ => queue.counts.failed += 1,
+        }
+        if state != State::Completed && !self.children.is_empty() {
+            self.orphans.push_back((self.places.hash(&task.id), 0));
+        }
+        if task.is_watched {
+            self.ended.push(task.id);
+        }
         site.turn.budget.charge(8);
         Poll::Ready(())
     }
@@ -110,12 +143,18 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) {
         let queue = &mut self.queues[place.queue];
-        let started = match &purpose {
-            Purpose::Start(request) => Some(&request.id),
-            Purpose::Adopt(job, _) => Some(&job.id),
-            Purpose::Cancel { .. } | Purpose::Outcome | Purpose::Record => None,
-        };
-        queue.reserved -= usize::from(started.and_then(|id| self.starting.remove(id)).is_some());
+        if let Some(id) = purpose.locked_id() {
+            self.locked.remove(id);
+        }
+        if let Purpose::Start(_, tenant) = purpose {
+            queue.tenants.remove(tenant, &mut self.task_bytes);
+        }
+        // A review may have been skipped for the lock, or its command refused.
+        let is_refused = matches!(outcome, Outcome::Refused(_));
+        if (is_refused || matches!(purpose, Purpose::Step(..))) && queue.tasks.contains_key(&place.position) {
+            queue.reviews.insert(place.position);
+        }
+        queue.reserved -= usize::from(purpose.adds_task());
         queue.proposed -= 1;
         followers.into_iter().rev().for_each(|request| self.requests.push_front(request));
         self.scheduler.wake(place.queue);
@@ -124,23 +163,35 @@ impl Ledger {
             self.abandon(place, site);
         }
         match (purpose, outcome) {
-            (Purpose::Start(request) | Purpose::Cancel { request, .. }, Outcome::Refused(error)) => {
+            (
+                Purpose::Start(request, _)
+                | Purpose::Cancel { request, .. }
+                | Purpose::Step(_, Some(request)),
+                Outcome::Refused(error),
+            ) => {
                 self.refuse(&request, &error.into(), site);
             }
-            (Purpose::Start(request) | Purpose::Cancel { request, .. }, Outcome::Done) => {
+            (
+                Purpose::Start(request, _)
+                | Purpose::Cancel { request, .. }
+                | Purpose::Step(_, Some(request)),
+                Outcome::Done,
+            ) => {
                 self.requests.push_front(request);
             }
-            (Purpose::Start(request), _) => self.on_started(request, site),
+            (Purpose::Step(_, Some(request)), _) => self.answer(request, 0, site),
+            (Purpose::Start(request, _), _) => self.on_started(request, site),
             (Purpose::Cancel { request, has_job }, _) => self.defer(request, place.queue, !has_job, site),
             (_, Outcome::Refused(_)) => {
                 let queue = &mut self.queues[place.queue];
                 queue.close();
                 queue.open_at = site.turn.clock.now + SECOND;
+                queue.review_at = queue.open_at;
             }
             (Purpose::Adopt(job, epoch), _) if epoch == self.queues[place.queue].epoch => {
                 _ = self.bind_or_drop(place.queue, &job);
             }
-            (Purpose::Adopt(..) | Purpose::Outcome | Purpose::Record, _) => {}
+            (Purpose::Adopt(..) | Purpose::Step(..) | Purpose::Outcome | Purpose::Record, _) => {}
         }
     }
 

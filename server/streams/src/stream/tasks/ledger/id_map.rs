@@ -42,7 +42,7 @@ impl<V> IdMap<V> {
         self.entries.remove(&self.hash(id))
     }
 
-    fn hash(&self, id: &str) -> u128 {
+    pub fn hash(&self, id: &str) -> u128 {
         let half = |seed: u64| u128::from(XxHash3_64::oneshot_with_seed(seed, id.as_bytes()));
         half(self.seed) << 64 | half(!self.seed.rotate_left(17))
     }

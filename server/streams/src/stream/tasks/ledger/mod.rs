@@ -4,12 +4,19 @@
 //! own. It decides nothing until it has read all applied records, and each of its commands names the records
 //! that it expects.
 
+mod children;
 mod follow;
 mod id_map;
-mod queue;
+mod jobs;
+pub mod queue;
 mod relay;
 mod reports;
 mod requests;
 pub mod state;
+mod steps;
 mod submissions;
+mod task;
+mod tenants;
 mod turn;
+mod views;
+mod wakes;

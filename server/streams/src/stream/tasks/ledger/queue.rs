@@ -5,23 +5,32 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use compact_str::CompactString;
 
+use super::task::{Phase, Task};
+use super::tenants::Tenants;
 use crate::base::node::NodeId;
 use crate::base::task_relay::{JobName, Order, QueueLimits, Report};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::Session;
+use crate::stream::tasks::step::Step;
 
-/// An unfinished task.
-#[derive(Debug)]
-pub struct Task {
-    pub id: CompactString,
-    pub ticket: u64,
-    pub generation: u32,
-    /// `job` counts only while this is the queue's epoch.
-    pub epoch: u32,
-    /// The sequence of its job.
-    pub job: u64,
-    /// Its final record is the outcome of that job.
-    pub has_outcome: bool,
+/// Figures for monitoring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TaskCounts {
+    /// These count events under this leader.
+    pub submitted: u64,
+    pub completed: u64,
+    pub failed: u64,
+    pub canceled: u64,
+    pub failed_attempts: u64,
+    /// These count the tasks that wait now.
+    pub delayed: u64,
+    pub suspended: u64,
+}
+
+impl TaskCounts {
+    fn waiting_in(&mut self, step: u32) -> &mut u64 {
+        if step > 1 { &mut self.suspended } else { &mut self.delayed }
+    }
 }
 
 /// A request that is answered once the queue has confirmed a batch.
@@ -47,11 +56,15 @@ pub struct Link {
     pub session: Session<Report, Order>,
     /// Set once the queue has listed its jobs: the next task that may need one.
     pub next_task: Option<u64>,
+    /// Earlier tasks that have woken since.
+    pub woken: VecDeque<u64>,
+    /// The next task whose key the queue has to learn of, until it knows all.
+    pub next_holder: Option<u64>,
     /// Tasks with neither a job nor an input, each after the batch by whose confirmation its job must be
-    /// known.
-    pub jobless: VecDeque<(u64, u64)>,
+    /// known, and before its ticket.
+    pub jobless: VecDeque<(u64, u64, u64)>,
     /// Those whose job may be in another cluster, each after the Unix time at which it counts as lost.
-    pub elsewhere: BTreeSet<(u64, u64)>,
+    pub elsewhere: BTreeSet<(u64, u64, u64)>,
     /// The next task that a purge may cancel.
     pub next_canceled: u64,
 }
@@ -61,6 +74,15 @@ pub struct Queue {
     pub capability: CompactString,
     /// By position: the sequence of the record `submitted`.
     pub tasks: BTreeMap<u64, Task>,
+    pub tenants: Tenants,
+    pub counts: TaskCounts,
+    /// The Unix time at which each waiting task is due, with its position.
+    pub timers: BTreeSet<(u64, u64)>,
+    /// The tasks that may have to wake or to end. After a refused write, none does until `review_at`.
+    pub reviews: BTreeSet<u64>,
+    pub review_at: u64,
+    /// The key that each task has kept through a suspension.
+    pub held_keys: BTreeMap<u64, u64>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -85,18 +107,66 @@ impl Queue {
     }
 
     pub fn job_of(&self, task: &Task) -> Option<u64> {
-        (task.epoch == self.epoch && task.job > 0).then_some(task.job)
+        task.job(self.epoch)
     }
 
     /// Makes a job that of a task. Returns false if it is of another submission, or the task has another.
     pub fn bind(&mut self, position: u64, job: &JobName) -> bool {
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
-        let is_own = task.ticket == job.ticket && (task.epoch != self.epoch || task.job == job.sequence);
+        let is_own = task.ticket == job.ticket
+            && (task.needs_job(self.epoch) || task.job(self.epoch) == Some(job.sequence));
         if is_own {
-            task.epoch = self.epoch;
-            task.job = job.sequence;
+            task.phase = Phase::Queued { epoch: self.epoch, job: job.sequence };
         }
         is_own
+    }
+
+    /// Takes over a task's record `step`. A task that waits or begins another step loses its job.
+    pub fn on_step(&mut self, position: u64, step: &Step) {
+        if let Some(key) = step.key
+            && !self.held_keys.contains_key(&position)
+        {
+            self.held_keys.insert(position, key);
+            self.order(Order::HoldKey { key, task: position });
+        }
+        let task = self.tasks.get_mut(&position).expect("the task is unfinished");
+        let earlier_step = std::mem::replace(&mut task.step, step.number);
+        task.has_step_record = true;
+        if task.ticket == step.ticket && !task.is_waiting() && step.waiting.is_none() {
+            return;
+        }
+        let job = task.job(self.epoch);
+        let phase = Phase::of(step);
+        let earlier_phase = std::mem::replace(&mut task.phase, phase);
+        task.ticket = step.ticket;
+        self.leave(position, earlier_phase, earlier_step);
+        if let Some(sequence) = job {
+            self.order(Order::Drop { sequence, has_outcome: false });
+        }
+        if let Phase::Waiting { due, for_children } = phase {
+            *self.counts.waiting_in(step.number) += 1;
+            self.timers.extend((due < u64::MAX).then_some((due, position)));
+            self.reviews.extend(for_children.then_some(position));
+        } else if let Some(link) = self.link.as_mut().filter(|link| link.next_task > Some(position)) {
+            link.woken.push_back(position);
+        }
+    }
+
+    fn leave(&mut self, position: u64, phase: Phase, step: u32) {
+        if let Phase::Waiting { due, .. } = phase {
+            *self.counts.waiting_in(step) -= 1;
+            self.timers.remove(&(due, position));
+        }
+    }
+
+    pub fn remove(&mut self, position: u64) -> Option<Task> {
+        let task = self.tasks.remove(&position)?;
+        self.leave(position, task.phase, task.step);
+        self.reviews.remove(&position);
+        if let Some(key) = self.held_keys.remove(&position) {
+            self.order(Order::ReleaseKey { key, task: position });
+        }
+        Some(task)
     }
 
     /// Returns the number of the order's batch. Without a session, the next one makes the order unnecessary.

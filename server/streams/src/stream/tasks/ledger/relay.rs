@@ -1,37 +1,32 @@
-//! The ledger's side of the sessions: opens them, and gives each unfinished task a job.
+//! The ledger's side of the sessions: opens them, and gives each queue its turns.
 
 use std::task::{Poll, ready};
 
-use ringbolt_protocol::headers;
-
 use super::queue::{Deferred, Knock, Link};
-use super::reports::PROPOSED_MAX;
-use super::state::{Ledger, Place, Purpose};
+use super::state::{Ledger, Question};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::{DEADLINE, INPUT};
-use crate::base::task_relay::{Body, JobName, Order, Parts, Relay};
-use crate::base::time::{MILLISECOND, SECOND};
-use crate::consumer::lanes::parse_deadline;
+use crate::base::task_relay::{Body, Relay};
+use crate::base::time::MILLISECOND;
 use crate::context::host::Incident;
 use crate::context::turn::Turn;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{failure, job_in};
 use crate::stream::tasks::session::{Session, detour, post};
-use crate::stream::tasks::site::{Site, read, read_in_order};
+use crate::stream::tasks::site::Site;
 
 const STEPS: i64 = 4096;
 /// The least time between two sessions of a queue.
 const REOPEN_NANOS: u64 = 10 * MILLISECOND;
-/// How long after its deadline another cluster may still report a task's end.
-const ELSEWHERE_NANOS: u64 = 600 * SECOND;
 
 impl Ledger {
     pub fn receive(&mut self, Relay { capability, session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
+        if let Body::Ask(ids) = body {
+            return self.on_question(Question { session, via, ids, views: Vec::new() });
+        }
         let key = self.wake_queue(&capability);
         let queue = &mut self.queues[key];
         let is_over = match (&mut queue.link, body) {
-            (_, Body::Open | Body::Orders(_)) => false,
+            (_, Body::Open | Body::Orders(_) | Body::Ask(_) | Body::Tell(_) | Body::Ended(_)) => false,
             (None, _) => true,
             (Some(link), Body::Knock) => session == 0 || session == link.session.id(),
             (Some(link), Body::Reports(batch)) => {
@@ -64,12 +59,12 @@ impl Ledger {
             site.run(STEPS, |site| self.add_jobs(key, site)),
             site.run(STEPS, |site| self.fail_jobless(key, site)),
         ];
-        let requests_due = self.release_requests(key, site);
+        let own_due = earliest([self.release_requests(key, site), self.serve_reviews(key, site)]);
         let queue = &mut self.queues[key];
         let is_needed = queue.is_needed();
         let Some(link) = &mut queue.link else {
             if is_needed || queue.knock.is_some() {
-                return earliest([Some(queue.open_at), requests_due]);
+                return earliest([Some(queue.open_at), own_due]);
             }
             self.capabilities.remove(&self.queues.remove(key).capability);
             self.scheduler.forget(key);
@@ -82,7 +77,7 @@ impl Ledger {
             self.stalled.push(key);
         }
         let due = link.session.send(&queue.capability, is_needed, Body::Orders, site.turn);
-        earliest([due, requests_due, progress.contains(&Some(true)).then_some(0)])
+        earliest([due, own_due, progress.contains(&Some(true)).then_some(0)])
     }
 
     /// Ends a session whose queue is silent, and opens one that is needed.
@@ -116,75 +111,13 @@ impl Ledger {
         queue.link = Some(Link {
             session: Session::new(id, via, turn.clock.now),
             next_task: None,
+            woken: Default::default(),
+            next_holder: Some(0),
             jobless: Default::default(),
             elsewhere: Default::default(),
             next_canceled: 0,
         });
         post(&queue.capability, id, via, Body::Open, turn);
-    }
-
-    /// Adds the missing jobs in the order of their tasks, each once per session.
-    fn add_jobs(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        let queue = &mut self.queues[key];
-        let Some(Link { session, next_task: Some(next), jobless, .. }) = &mut queue.link else {
-            return Poll::Ready(());
-        };
-        for (&position, task) in queue.tasks.range(*next..) {
-            if !session.has_room() {
-                break;
-            }
-            ready!(site.turn.budget.take(1));
-            if task.epoch != queue.epoch {
-                let input = ready!(site.machine.task_record(&task.id, INPUT));
-                let is_own = |(block, _): &(&[u8], &[u8])| {
-                    JobName::read(0, block).is_some_and(|job| job.id == task.id && job.ticket == task.ticket)
-                };
-                match ready!(read_in_order(&mut site.machine.messages, input)).and_then(job_in).filter(is_own)
-                {
-                    Some(job @ (block, input)) => {
-                        site.turn.budget.charge_bytes(2048 + input.len());
-                        session.push(Order::Add(Parts::new(job)), block.len() + input.len());
-                    }
-                    // A client stores its job before its record, so the queue has it by now or has lost it.
-                    None => jobless
-                        .push_back((session.push_lazily(Order::Commit, 0, site.turn.clock.now), position)),
-                }
-            }
-            *next = position + 1;
-        }
-        Poll::Ready(())
-    }
-
-    /// Fails the tasks that have lost their job, and have no input from which to make another.
-    fn fail_jobless(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        let unix = site.turn.expiry_time();
-        while self.queues[key].proposed < PROPOSED_MAX {
-            let queue = &mut self.queues[key];
-            let Some(link) = &mut queue.link else { break };
-            let is_jobless =
-                |position: u64| queue.tasks.get(&position).is_some_and(|task| task.epoch != queue.epoch);
-            if let Some(&(_, position)) = link.elsewhere.first().filter(|&&(due, _)| due <= unix) {
-                link.elsewhere.pop_first();
-                if is_jobless(position) {
-                    let end = failure(
-                        "lost",
-                        "its job has left the queue, and its input was not stored with the task",
-                    );
-                    self.end(Place { queue: key, position }, &end, Purpose::Record, site);
-                }
-            } else if let Some(&(_, position)) =
-                link.jobless.front().filter(|&&(batch, _)| link.session.is_confirmed(batch))
-            {
-                if is_jobless(position) {
-                    link.elsewhere.insert((ready!(lost_at(position, site)), position));
-                }
-                link.jobless.pop_front();
-            } else {
-                break;
-            }
-            ready!(site.turn.budget.take(4));
-        }
-        Poll::Ready(())
     }
 
     /// Answers the requests that no longer wait for the queue. Returns when the next one is due.
@@ -215,12 +148,4 @@ impl Ledger {
             queue.deferred.front().map(|first| first.until),
         ])
     }
-}
-
-/// The Unix time from which a task without a job counts as lost.
-fn lost_at(position: u64, site: &mut Site<'_, '_>) -> Poll<u64> {
-    let record =
-        ready!(read(&mut site.machine.messages, site.turn.host.has_other_clusters().then_some(position)));
-    let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
-    Poll::Ready(deadline.map_or(0, |deadline| deadline.saturating_add(ELSEWHERE_NANOS)))
 }

@@ -7,9 +7,12 @@ use ringbolt_protocol::headers::MESSAGE_ID;
 use serde_json::json;
 
 use super::state::{Ledger, Place, Purpose};
+use super::task::Task;
 use crate::base::headers::without_headers;
 use crate::base::json::without_empty;
-use crate::base::task_protocol::{ATTEMPT, CAPABILITY, ERRORS, FINAL, INPUT, RUNS, SUBMITTED, WORKER};
+use crate::base::task_protocol::{
+    ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER,
+};
 use crate::base::task_relay::{AttemptError, JobEvent, JobName, Parts, Report};
 use crate::base::time::Time;
 use crate::machine::command::{Message, TaskRecords};
@@ -38,8 +41,8 @@ impl Ledger {
         let link = queue.link.as_mut().expect("the report is of a session");
         match report {
             Report::Ping => {}
-            &Report::Limits(limits) => {
-                queue.limits = Some(limits);
+            Report::Limits(limits) => {
+                queue.limits = Some(limits.clone());
                 queue.failures = 0;
                 for (_, request) in queue.held.drain(..).rev() {
                     self.requests.push_front(request);
@@ -63,12 +66,17 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) -> Poll<()> {
         if !self.places.contains_key(&job.id) {
-            if self.starting.contains_key(&job.id) {
+            if self.locked.contains_key(&job.id) {
                 return Poll::Pending;
             }
             if ready!(site.machine.task_record(&job.id, FINAL)).is_none() {
                 return self.adopt(key, job, event, site);
             }
+        }
+        let ends_step =
+            matches!(event, JobEvent::Completed(_) | JobEvent::Failed(..) | JobEvent::Suspended(_));
+        if ends_step && self.locked.contains_key(&job.id) {
+            return Poll::Pending;
         }
         let Some(place) = self.bind_or_drop(key, job) else { return Poll::Ready(()) };
         let capability = &self.queues[key].capability;
@@ -80,17 +88,20 @@ impl Ledger {
                     .text(CAPABILITY, capability)
                     .number(ATTEMPT, *attempt)
                     .text(WORKER, worker)
+                    .number_above(STEP, self.task(place).step.into(), 1)
                     .finish();
                 let stored = vec![Message { subject: RUNS, headers, payload: b"" }];
                 self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
             }
             JobEvent::AttemptFailed(error) => {
-                let text = error_record(error, self.queues[key].tasks[&place.position].generation);
+                let text = error_record(error, self.task(place));
+                self.queues[key].counts.failed_attempts += 1;
                 let headers = &Block::new(0).number(ATTEMPT, error.attempt).finish();
                 let stored = vec![Message { subject: ERRORS, headers, payload: text.as_bytes() }];
                 self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
             }
             JobEvent::Completed(result) => self.complete(place, expected, result, site),
+            JobEvent::Suspended(parts) => return self.suspend(place, parts, site),
             JobEvent::Failed(end, kept) => {
                 let has_input = ready!(site.machine.task_record(&job.id, INPUT)).is_some();
                 let headers = &input_headers(capability, kept.headers.len());
@@ -115,14 +126,9 @@ impl Ledger {
             _ => (None, Poll::Pending),
         };
         let queue = &self.queues[key];
-        let submission = Submission {
-            id: &job.id,
-            capability: &queue.capability,
-            ticket: job.ticket,
-            generation: 1,
-            deadline,
-        };
-        let headers = &submission.record();
+        let submission =
+            Submission { capability: queue.capability.clone(), ticket: job.ticket, ..Submission::default() };
+        let headers = &submission.record(deadline);
         let stored = vec![Message { subject: SUBMITTED, headers, payload: b"" }];
         let records = TaskRecords { id: &job.id, submitted, stored, ..TaskRecords::default() };
         self.propose(key, records, Purpose::Adopt(job.clone(), queue.epoch), site);
@@ -139,12 +145,8 @@ impl Ledger {
         }
         let headers = &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).finish();
         let stored = vec![Message { subject: FINAL, headers, payload: &result.payload }];
-        self.propose(
-            place.queue,
-            TaskRecords { stored, removed: vec![INPUT], ..expected },
-            Purpose::Outcome,
-            site,
-        );
+        let removed = if self.task(place).has_step_record { vec![INPUT, CHECKPOINT] } else { vec![INPUT] };
+        self.propose(place.queue, TaskRecords { stored, removed, ..expected }, Purpose::Outcome, site);
     }
 
     /// Proposes a final record without a result.
@@ -176,10 +178,11 @@ impl Ledger {
     }
 }
 
-fn error_record(failure: &AttemptError, generation: u32) -> String {
+fn error_record(failure: &AttemptError, task: &Task) -> String {
     let AttemptError { attempt, worker, time, cause, error, detail } = failure;
     let fields = json!({
-        "generation": generation, "attempt": attempt, "worker": worker, "time": Time(*time), "cause": cause,
+        "generation": task.generation,
+        "step": (task.step > 1).then_some(task.step), "attempt": attempt, "worker": worker, "time": Time(*time), "cause": cause,
         "error": error, "detail": detail,
     });
     without_empty(fields, "attempt").to_string()

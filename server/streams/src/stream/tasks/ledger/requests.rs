@@ -2,21 +2,22 @@
 
 use std::task::{Poll, ready};
 
-use compact_str::CompactString;
-
 use super::queue::Deferred;
 use super::state::{Ledger, Place, Purpose};
-use super::submissions::Start;
+use super::steps::StepChange;
+use super::submissions::{Earlier, Start};
 use crate::base::error::{LOST, TOO_MANY_REQUESTS};
-use crate::base::task_protocol::{CAPABILITY, FINAL, GENERATION, INPUT, SUBMITTED, decode};
-use crate::base::task_relay::{Order, Parts, header_number, header_text};
+use crate::base::task_protocol::{FINAL, INPUT, SUBMITTED, decode};
+use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
-use crate::stream::tasks::answers::{Refusal, send_end, send_state};
+use crate::stream::tasks::answers::{Refusal, send_awaited, send_end, send_state};
+use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::records::{State, cancellation, job_in};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::status::{Reading, naming_record, unfinished_state};
+use crate::stream::tasks::status::{submission_of, unfinished_state};
+use crate::stream::tasks::step::Step;
 use crate::stream::tasks::waits::Wait;
 
 /// At the memory limit, waits may still take this much.
@@ -31,6 +32,9 @@ enum Decision {
     /// The status follows the queue's pending reports.
     Flush(Place),
     Read,
+    /// The task has had this signal before.
+    Repeated,
+    Change(Box<StepChange>),
 }
 
 impl Ledger {
@@ -38,7 +42,7 @@ impl Ledger {
         while let Some(first) = self.requests.front() {
             ready!(site.turn.budget.take(16));
             if let Some(proposal) =
-                self.starting.get(&first.id).and_then(|number| self.proposals.get_mut(number))
+                self.locked.get(&first.id).and_then(|number| self.proposals.get_mut(number))
             {
                 proposal.followers.extend(self.requests.pop_front());
                 continue;
@@ -50,10 +54,12 @@ impl Ledger {
             let decision = ready!(self.decide(first, site));
             let mut request = self.requests.pop_front().expect("there is a first");
             request.existed |= request.verb.adds_work() && !matches!(decision, Ok(Decision::Start(_)));
+            request.existed |= matches!(decision, Ok(Decision::Repeated));
             match decision {
                 Err(refusal) => self.refuse(&request, &refusal, site),
                 Ok(Decision::Answered) => self.request_bytes -= request.bytes(),
-                Ok(Decision::Start(start)) => self.start(request, &start, site),
+                Ok(Decision::Start(start)) => self.start(request, start, site),
+                Ok(Decision::Change(change)) => self.change_step(request, &change, site),
                 Ok(Decision::Wait(place)) => self.wait(*request, place, site),
                 Ok(Decision::Cancel(place)) => {
                     let queue = &self.queues[place.queue];
@@ -61,7 +67,7 @@ impl Ledger {
                     self.end(place, &cancellation(), Purpose::Cancel { request, has_job }, site);
                 }
                 Ok(Decision::Flush(place)) => self.defer(request, place.queue, false, site),
-                Ok(Decision::Read) => self.answer(request, 0, site),
+                Ok(Decision::Read | Decision::Repeated) => self.answer(request, 0, site),
             }
         }
         Poll::Ready(())
@@ -85,33 +91,59 @@ impl Ledger {
             return Poll::Ready(Ok(Decision::Read));
         }
         let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
-        let Some(end) = ready!(site.machine.task_record(id, FINAL)) else {
-            let start = Start { submitted, end: 0, generation: 1, job: None };
-            let starts = request.verb.submits() || request.is_replay;
-            return Poll::Ready(starts.then_some(Decision::Start(start)).ok_or_else(|| Refusal::no_task(id)));
-        };
-        let (capability, generation) = ready!(read_submission(id, site.machine));
-        match capability {
-            Some(capability) => check_capability(request, &capability)?,
+        match ready!(site.machine.task_record(id, FINAL)) {
+            Some(end) => self.decide_ended(request, submitted, end, site),
+            None if request.verb.submits() || request.is_replay => {
+                let parent = ready!(self.parent_for(request, site))?;
+                Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: None })))
+            }
+            None => Poll::Ready(Err(Refusal::no_task(id))),
+        }
+    }
+
+    /// `submitted` and `end` are the sequences of the task's records.
+    fn decide_ended(
+        &self,
+        request: &Request,
+        submitted: u64,
+        end: u64,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<Decision, Refusal>> {
+        let id = &request.id;
+        let submission = ready!(submission_of(id, site.machine));
+        match &*submission.capability {
             // Only the final record is left. Its result may be that of any capability.
-            None if request.capability.is_empty() || request.is_replay || request.verb == Verb::Submit => {}
-            None => return Poll::Ready(Err(Refusal::no_task(id))),
+            "" if request.capability.is_empty() || request.is_replay || request.verb == Verb::Submit => {}
+            "" => return Poll::Ready(Err(Refusal::no_task(id))),
+            capability => check_capability(request, capability)?,
+        }
+        check_parent(request, &submission.parent)?;
+        if request.verb.is_of_worker() {
+            return Poll::Ready(Err(Refusal::superseded()));
         }
         let record = ready!(read(&mut site.machine.messages, Some(end))).ok_or(LOST)?;
         let state = State::of_end(record.parts().0);
         let to = request.reply.within(&site.machine.birth.account);
+        // A parent that was retried since needs its child again.
+        let is_needed_again = state != State::Completed
+            && self.places.get(&request.parent).is_some_and(|parent| parent.position > end);
         match request.verb {
-            Verb::Retry if request.generation.is_some_and(|replaced| replaced != generation) => {
+            Verb::Retry if request.generation.is_some_and(|replaced| replaced != submission.generation) => {
                 return Poll::Ready(Ok(Decision::Read));
             }
-            Verb::Retry => {
-                let job = ready!(job_for_retry(request, state, site.machine))?;
-                return Poll::Ready(Ok(Decision::Start(Start {
-                    submitted,
-                    end,
-                    generation: generation + 1,
-                    job,
-                })));
+            verb if verb == Verb::Retry || is_needed_again => {
+                let parent = ready!(self.parent_for(request, site))?;
+                let step = ready!(Step::find(id, submission.ticket, site));
+                let job =
+                    if is_needed_again { None } else { ready!(job_for_retry(request, state, site.machine))? };
+                let earlier = Some(Box::new(Earlier { end, submission, step, job }));
+                return Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier })));
+            }
+            Verb::Signal => {
+                let is_repeated = ready!(Step::of(id, site)).has_had_signal(request.signal_id);
+                let text =
+                    format!("task {:?} takes no signal: it is {}", decode(id.as_bytes()), state.name());
+                return Poll::Ready(is_repeated.then_some(Decision::Repeated).ok_or(Refusal::new(412, text)));
             }
             Verb::Submit => send_state(to, id, state, true, site.turn),
             verb => send_end(to, id, record.parts(), verb == Verb::Call, site.turn),
@@ -127,6 +159,20 @@ impl Ledger {
     ) -> Poll<Result<Decision, Refusal>> {
         let id = &request.id;
         check_capability(request, &self.queues[place.queue].capability)?;
+        let task = self.task(place);
+        check_parent(request, task.parent().map_or("", |(parent, _)| parent))?;
+        let run = request.run.unwrap_or_default();
+        if request.verb.is_of_worker() && (run.ticket != task.ticket || task.is_waiting()) {
+            return Poll::Ready(Err(Refusal::superseded()));
+        }
+        if request.until_signal
+            && task.is_waiting()
+            && let Some(signal) = ready!(Step::of(id, site)).awaited_signal()
+        {
+            let to = request.reply.within(&site.machine.birth.account);
+            send_awaited(to, id, signal, request.verb == Verb::Call, site.turn);
+            return Poll::Ready(Ok(Decision::Answered));
+        }
         Poll::Ready(Ok(match request.verb {
             Verb::Submit => {
                 let state = ready!(unfinished_state(id, site.machine));
@@ -140,7 +186,14 @@ impl Ledger {
             }
             Verb::Cancel => Decision::Cancel(place),
             Verb::Get => Decision::Flush(place),
-            Verb::Retry | Verb::List => Decision::Read,
+            Verb::Retry | Verb::List | Verb::Children => Decision::Read,
+            Verb::Resume | Verb::Checkpoint => {
+                Decision::Change(Box::new(ready!(self.change_for_run(request, run, place, site))?))
+            }
+            Verb::Signal => match ready!(Step::of(id, site)) {
+                step if step.has_had_signal(request.signal_id) => Decision::Repeated,
+                step => Decision::Change(Box::new(self.change_for_signal(request, step, place, site)?)),
+            },
         }))
     }
 
@@ -152,10 +205,14 @@ impl Ledger {
     fn wait(&mut self, request: Request, place: Place, site: &Site<'_, '_>) {
         let now = site.turn.clock.now;
         self.request_bytes -= request.bytes();
-        let Request { id, reply, existed, wait, .. } = request;
+        let Request { id, reply, existed, wait, until_signal, .. } = request;
         if !reply.subject.is_empty() {
             let until = wait.map_or(u64::MAX, |nanos| now + nanos);
-            self.waits.insert(place.position, Box::new(Wait { id, reply, existed, until }), now);
+            self.waits.insert(
+                place.position,
+                Box::new(Wait { id, reply, existed, until_signal, until }),
+                now,
+            );
         }
     }
 
@@ -196,13 +253,15 @@ impl Ledger {
         self.scheduler.wake(key);
     }
 
-    /// Confirms a submission, or starts to read the status that any other request is answered with.
+    /// Confirms a submission or a checkpoint, or starts to read the status that any other request is answered
+    /// with.
     pub(super) fn answer(&mut self, request: Box<Request>, after_command: u64, site: &mut Site<'_, '_>) {
         match request.verb {
-            Verb::Submit => {
+            Verb::Submit | Verb::Checkpoint => {
+                let state = if request.verb == Verb::Submit { State::Submitted } else { State::Working };
                 self.request_bytes -= request.bytes();
                 let to = request.reply.within(&site.machine.birth.account);
-                send_state(to, &request.id, State::Submitted, false, site.turn);
+                send_state(to, &request.id, state, false, site.turn);
             }
             Verb::List => self.lists.push_back(Reading::new(request, after_command)),
             _ => self.readings.push_back(Reading::new(request, after_command)),
@@ -221,14 +280,13 @@ fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> 
     }
 }
 
-/// The capability and the generation of a task that has ended.
-fn read_submission(id: &str, machine: &mut Machine) -> Poll<(Option<CompactString>, u64)> {
-    let sequence = ready!(naming_record(id, machine));
-    let block = ready!(read(&mut machine.messages, sequence)).map_or(&[][..], |record| record.parts().0);
-    Poll::Ready((
-        header_text(block, CAPABILITY).map(Into::into),
-        header_number(block, GENERATION).unwrap_or(1),
-    ))
+/// Refuses to submit a child under the id of another task, for which its parent would not wait.
+fn check_parent(request: &Request, parent: &str) -> Result<(), Refusal> {
+    if request.parent.is_empty() || request.parent == parent {
+        return Ok(());
+    }
+    let id = decode(request.id.as_bytes());
+    Err(Refusal::new(422, format!("task {id:?} exists, and is no child of this parent")))
 }
 
 /// The job that a task has kept. `None` if the request has brought it.

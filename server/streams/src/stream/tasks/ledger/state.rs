@@ -7,20 +7,23 @@ use compact_str::CompactString;
 use slab::Slab;
 
 use super::id_map::IdMap;
-use super::queue::{Queue, Task};
+use super::queue::{Queue, TaskCounts};
+use super::task::Task;
+use super::tenants::Tenant;
+use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
-use crate::base::task_relay::JobName;
+use crate::base::task_protocol::FINAL;
+use crate::base::task_relay::{JobName, TaskView};
 use crate::context::turn::Turn;
-use crate::machine::command::{Command, Outcome, TaskRecords};
+use crate::machine::command::{ChildLink, Command, Message, Outcome, TaskRecords};
 use crate::stream::tasks::answers::send_repeat;
+use crate::stream::tasks::reading::Reading;
+use crate::stream::tasks::records::link_headers;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
-use crate::stream::tasks::status::Reading;
 use crate::stream::tasks::waits::Waits;
 use crate::stream::waiters::Waiter;
 
-/// A task's entries in both maps, without a long id.
-const TASK_BYTES: usize = 192;
 const QUEUE_BYTES: usize = 2048;
 const PROPOSAL_BYTES: usize = 256;
 
@@ -35,7 +38,9 @@ pub(super) struct Place {
 #[derive(Debug)]
 pub(super) enum Purpose {
     /// A submission or a retry.
-    Start(Box<Request>),
+    Start(Box<Request>, Option<Tenant>),
+    /// A change of the record `step` of the task with this id, and the request that has caused it.
+    Step(CompactString, Option<Box<Request>>),
     Cancel {
         request: Box<Request>,
         has_job: bool,
@@ -51,8 +56,17 @@ pub(super) struct Proposal {
     /// The position is that which the command expects.
     pub place: Place,
     pub purpose: Purpose,
-    /// Later requests for the id that the command starts.
+    /// Later requests for the id that the command has locked.
     pub followers: VecDeque<Box<Request>>,
+}
+
+/// A question of the leader of the stored output, and its answer so far.
+#[derive(Debug)]
+pub(super) struct Question {
+    pub session: u64,
+    pub via: Option<NodeId>,
+    pub ids: Vec<CompactString>,
+    pub views: Vec<(CompactString, Option<TaskView>)>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +76,14 @@ pub struct Ledger {
     /// The next later record to read.
     pub(super) next_record: u64,
     pub(super) places: IdMap<Place>,
-    task_bytes: usize,
+    pub(super) task_bytes: usize,
+    /// The queue of each unfinished child, by the hash of its parent's id and its own position.
+    pub(super) children: BTreeMap<(u128, u64), usize>,
+    /// For each parent that has failed or was canceled, the next of those keys to review.
+    pub(super) orphans: VecDeque<(u128, u64)>,
+    pub(super) questions: VecDeque<Question>,
+    /// The watched tasks that have ended in this turn.
+    pub(super) ended: Vec<CompactString>,
     pub(super) queues: Slab<Queue>,
     pub(super) capabilities: BTreeMap<CompactString, usize>,
     pub(super) scheduler: Scheduler<usize>,
@@ -71,18 +92,14 @@ pub struct Ledger {
     /// By proposal number.
     pub(super) proposals: BTreeMap<u64, Proposal>,
     pub(super) decided: VecDeque<(u64, Outcome)>,
-    /// The ids for which a record `submitted` is proposed, each with its proposal number.
-    pub(super) starting: IdMap<u64>,
+    /// The ids for which a record `submitted` or `step` is proposed, each with its proposal number.
+    pub(super) locked: IdMap<u64>,
     pub(super) requests: VecDeque<Box<Request>>,
     pub(super) readings: VecDeque<Reading>,
     pub(super) lists: VecDeque<Reading>,
     /// The size of all requests that are neither answered nor among the waits.
     pub(super) request_bytes: usize,
     pub(super) waits: Waits,
-}
-
-fn bytes_of(id: &CompactString) -> usize {
-    TASK_BYTES + if id.is_heap_allocated() { id.len() + 16 } else { 0 }
 }
 
 impl Ledger {
@@ -92,7 +109,7 @@ impl Ledger {
             earlier: 0..end,
             next_record: end,
             places: IdMap::new(seed),
-            starting: IdMap::new(seed),
+            locked: IdMap::new(seed),
             ..Ledger::default()
         }
     }
@@ -111,6 +128,15 @@ impl Ledger {
 
     pub fn open_tasks(&self) -> usize {
         self.places.len()
+    }
+
+    /// Each capability with the number of its unfinished tasks.
+    pub fn counts(&self) -> impl Iterator<Item = (&str, usize, TaskCounts)> {
+        self.queues.iter().map(|(_, queue)| (&*queue.capability, queue.tasks.len(), queue.counts))
+    }
+
+    pub(super) fn task(&self, place: Place) -> &Task {
+        &self.queues[place.queue].tasks[&place.position]
     }
 
     pub fn push(&mut self, request: Box<Request>) {
@@ -161,16 +187,19 @@ impl Ledger {
     }
 
     pub(super) fn insert(&mut self, place: Place, task: Task) {
-        self.task_bytes += bytes_of(&task.id);
+        self.task_bytes += task.bytes();
         let before = self.places.insert(&task.id, place);
         debug_assert!(before.is_none(), "an id has one unfinished task");
+        self.add_child(place, &task);
         self.queues[place.queue].tasks.insert(place.position, task);
     }
 
     pub(super) fn remove(&mut self, place: Place) -> Option<Task> {
-        let task = self.queues[place.queue].tasks.remove(&place.position)?;
+        let task = self.queues[place.queue].remove(place.position)?;
+        self.queues[place.queue].tenants.remove(task.tenant, &mut self.task_bytes);
+        self.remove_child(place, &task);
         self.places.remove(&task.id);
-        self.task_bytes -= bytes_of(&task.id);
+        self.task_bytes -= task.bytes();
         self.scheduler.wake(place.queue);
         Some(task)
     }
@@ -194,15 +223,25 @@ impl Ledger {
     ) {
         let number = site.log.proposed + 1;
         let place = Place { queue, position: records.submitted };
-        if matches!(purpose, Purpose::Start(_) | Purpose::Adopt(..)) {
-            self.starting.insert(records.id, number);
-            self.queues[queue].reserved += 1;
+        if purpose.locked_id().is_some() {
+            self.locked.insert(records.id, number);
         }
+        self.queues[queue].reserved += usize::from(purpose.adds_task());
         self.queues[queue].proposed += 1;
         self.proposals.insert(number, Proposal { place, purpose, followers: VecDeque::new() });
         site.turn
             .budget
             .charge_bytes(records.stored.iter().map(|record| 1024 + 2 * record.payload.len()).sum());
+        // The end of a child is stored with its parent too.
+        let headers;
+        let mut records = records;
+        if let Some(end) =
+            records.stored.last().filter(|last| last.subject == FINAL && !self.children.is_empty())
+            && let Some((subject, number)) = self.task(place).parent()
+        {
+            headers = link_headers(records.id, &self.queues[queue].capability, Some(end.headers));
+            records.link = Some(ChildLink { number, record: Message { subject, headers: &headers, ..*end } });
+        }
         let waiter = Waiter::Tasks { number, is_new: records.is_new };
         site.log.propose(site.turn.clock.unix, &Command::TaskRecords(records), waiter);
     }
@@ -212,7 +251,10 @@ impl Ledger {
         assert_eq!(self.capabilities.len(), self.queues.len(), "each queue has a capability");
         assert_eq!(queues().map(|queue| queue.tasks.len()).sum::<usize>(), self.places.len(), "tasks");
         assert_eq!(queues().map(|queue| queue.proposed).sum::<usize>(), self.proposals.len(), "proposals");
-        assert_eq!(queues().map(|queue| queue.reserved).sum::<usize>(), self.starting.len(), "reservations");
+        let purposes = || self.proposals.values().map(|proposal| &proposal.purpose);
+        let added = purposes().filter(|purpose| purpose.adds_task()).count();
+        assert_eq!(queues().map(|queue| queue.reserved).sum::<usize>(), added, "reservations");
+        assert_eq!(purposes().filter_map(Purpose::locked_id).count(), self.locked.len(), "locks");
         let requests = self.proposals.values().filter_map(Proposal::request).chain(self.queued_requests());
         assert_eq!(requests.map(Request::bytes).sum::<usize>(), self.request_bytes, "requests");
         queues().flat_map(|queue| &queue.link).for_each(|link| link.session.check());
@@ -223,8 +265,24 @@ impl Ledger {
 impl Proposal {
     fn request(&self) -> Option<&Request> {
         match &self.purpose {
-            Purpose::Start(request) | Purpose::Cancel { request, .. } => Some(request),
+            Purpose::Start(request, _) | Purpose::Cancel { request, .. } => Some(request),
+            Purpose::Step(_, request) => request.as_deref(),
             Purpose::Adopt(..) | Purpose::Outcome | Purpose::Record => None,
+        }
+    }
+}
+
+impl Purpose {
+    pub fn adds_task(&self) -> bool {
+        matches!(self, Purpose::Start(..) | Purpose::Adopt(..))
+    }
+
+    /// The id about which nothing else is decided until the command is.
+    pub fn locked_id(&self) -> Option<&str> {
+        match self {
+            Purpose::Start(request, _) => Some(&request.id),
+            Purpose::Adopt(JobName { id, .. }, _) | Purpose::Step(id, _) => Some(id),
+            Purpose::Cancel { .. } | Purpose::Outcome | Purpose::Record => None,
         }
     }
 }

@@ -1,91 +1,183 @@
 //! Accepts or refuses a new task, or a new generation of one.
 
 use super::queue::Queue;
-use super::state::{Ledger, Purpose};
+use super::state::{Ledger, Place, Purpose};
 use crate::base::codes;
 use crate::base::error::{Error, SEALED, refuse};
-use crate::base::task_protocol::{FINAL, INPUT, RUNS, STREAM, SUBMITTED, queue_stream};
-use crate::base::task_relay::{Parts, QueueLimits};
-use crate::base::time::{SECOND, duration_text};
-use crate::machine::command::{Message, TaskRecords};
+use crate::base::task_protocol::{
+    CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token, queue_stream,
+};
+use crate::base::task_relay::{Parts, QueueLimits, header_text};
+use crate::base::time::SECOND;
+use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{Submission, input_headers};
+use crate::stream::tasks::records::{Submission, input_headers, key_of, link_headers};
 use crate::stream::tasks::request::{CENTURY, Request};
 use crate::stream::tasks::site::Site;
+use crate::stream::tasks::step::{Condition, Step};
 
 /// How long a submission waits for the first word from its queue.
 const HELD_NANOS: u64 = 4 * SECOND;
 
-pub struct Start {
-    /// The sequences of the records `submitted` and `final` that are replaced, or 0.
-    pub submitted: u64,
+/// The generation that a retry replaces.
+pub(super) struct Earlier {
+    /// The sequence of its record `final`.
     pub end: u64,
-    pub generation: u64,
-    /// The earlier job, unless the request has the input.
+    pub submission: Submission,
+    pub step: Option<Step>,
+    /// Its job, unless the request has the input.
     pub job: Option<Parts>,
 }
 
+pub(super) struct Start {
+    /// The sequence of the record `submitted` that is replaced, or 0.
+    pub submitted: u64,
+    pub parent: Option<Place>,
+    pub earlier: Option<Box<Earlier>>,
+}
+
 impl Ledger {
-    pub(super) fn start(&mut self, request: Box<Request>, start: &Start, site: &mut Site<'_, '_>) {
+    pub(super) fn start(&mut self, request: Box<Request>, mut start: Start, site: &mut Site<'_, '_>) {
         let deadline = match deadline_of(&request, site) {
-            Ok(deadline) => Some(deadline),
+            Ok(deadline) => deadline,
             Err(refusal) => return self.refuse(&request, &refusal, site),
         };
         let key = self.wake_queue(&request.capability);
-        let queue = &mut self.queues[key];
-        let Some(limits) = queue.limits else {
-            return queue.held.push_back((site.turn.clock.now + HELD_NANOS, request));
+        let queue = &self.queues[key];
+        let Some(limits) = &queue.limits else {
+            return self.queues[key].held.push_back((site.turn.clock.now + HELD_NANOS, request));
         };
         let id = &request.id.clone();
-        let capability = &queue.capability;
-        let ticket = site.turn.random() >> 24 | 1;
-        let submission = Submission { id, capability, ticket, generation: start.generation, deadline };
-        let (job, header_bytes) = submission.job(match &start.job {
-            Some(job) => (&job.headers, &job.payload),
-            None => (&request.headers, &request.input),
-        });
-        if let Err(error) =
-            request.shortage.clone().map_or_else(|| check_room(queue, limits, job.len() as u64, site), Err)
-        {
+        let kept_step = start.earlier.as_mut().and_then(|earlier| earlier.step.take());
+        let (block, payload): (&[u8], &[u8]) =
+            match start.earlier.as_ref().and_then(|earlier| earlier.job.as_ref()) {
+                Some(job) => (&job.headers, &job.payload),
+                None => (&request.headers, &request.input),
+            };
+        let submission = self.submission_for(&request, &start, block, site);
+        let (job, header_bytes) = submission.job(id, deadline, (block, payload));
+        let room = check_room(queue, limits, job.len() as u64, site)
+            .and_then(|()| check_share(queue, limits, &submission));
+        if let Err(error) = request.shortage.clone().map_or(room, Err) {
             let error = site.turn.report_refusal(&site.machine.birth.account, STREAM, error);
             return self.refuse(&request, &error.into(), site);
         }
-        let submitted = submission.record();
-        let input = input_headers(capability, header_bytes);
+        let step = kept_step.or_else(|| delay_of(&request, site));
+        let step = step.map(|step| step.continued_by(&submission, Some(deadline)).record());
+        let submitted = submission.record(Some(deadline));
+        let input = input_headers(&request.capability, header_bytes);
+        let link = (!submission.parent.is_empty()).then(|| link_headers(id, &request.capability, None));
+        // With `submitted` last, a backup that ends between these records has no part of a task.
+        let mut stored = vec![
+            Message { subject: INPUT, headers: &input, payload: &job },
+            Message { subject: SUBMITTED, headers: &submitted, payload: b"" },
+        ];
+        if let Some((headers, payload)) = &step {
+            stored.insert(1, Message { subject: CURRENT_STEP, headers, payload });
+        }
         let records = TaskRecords {
             id,
             is_new: true,
             submitted: start.submitted,
-            end: start.end,
-            // A backup that ends between the two then has no task without its input.
-            stored: vec![
-                Message { subject: INPUT, headers: &input, payload: &job },
-                Message { subject: SUBMITTED, headers: &submitted, payload: b"" },
-            ],
-            removed: if start.end == 0 { Vec::new() } else { vec![RUNS, FINAL] },
+            end: start.earlier.as_ref().map_or(0, |earlier| earlier.end),
+            stored,
+            removed: if start.earlier.is_some() { vec![RUNS, FINAL] } else { Vec::new() },
+            link: link.as_ref().map(|headers| ChildLink {
+                number: submission.child,
+                record: Message { subject: &submission.parent, headers, payload: b"" },
+            }),
         };
-        self.propose(key, records, Purpose::Start(request), site);
+        let tenant = self.queues[key].tenants.add(&submission.tenant, &mut self.task_bytes);
+        self.propose(key, records, Purpose::Start(request, tenant), site);
+    }
+
+    /// `block` has the headers for the job.
+    fn submission_for(
+        &self,
+        request: &Request,
+        start: &Start,
+        block: &[u8],
+        site: &mut Site<'_, '_>,
+    ) -> Submission {
+        let mut submission =
+            start.earlier.as_ref().map(|earlier| earlier.submission.clone()).unwrap_or_default();
+        if submission.child == 0 {
+            submission.parent = request.parent.clone();
+        }
+        submission.tenant = match start.parent {
+            _ if !request.tenant.is_empty() => request.tenant.clone(),
+            Some(parent) => self.queues[parent.queue].tenants.name(self.task(parent).tenant).into(),
+            None => header_text(block, TENANT).filter(|name| is_token(name)).unwrap_or_default().into(),
+        };
+        Submission {
+            capability: request.capability.clone(),
+            ticket: new_ticket(site),
+            generation: submission.generation + 1,
+            has_fixed_deadline: request.lifetime.is_some(),
+            key: key_of(block),
+            ..submission
+        }
     }
 }
 
-/// The deadline as Unix time. The records that a client writes for a task must outlast it.
-fn deadline_of(request: &Request, site: &Site<'_, '_>) -> Result<u64, Refusal> {
-    let age = site.machine.config.max_age;
-    let longest = if age > 0 { CENTURY.min(age as u64 / 2) } else { CENTURY };
-    match (request.lifetime.unwrap_or(longest), site.turn.expiry_time()) {
-        (lifetime, _) if lifetime == 0 || lifetime > longest => Err(Refusal::invalid(format!(
-            "a task's deadline must be above 0 and at most {} away, half of the max_age of stream {STREAM}, \
-             not {}",
-            duration_text(longest),
-            duration_text(lifetime)
-        ))),
-        (_, 0) => Err(Refusal::new(503, "the cluster has not agreed on the time yet")),
-        (lifetime, unix) => Ok(unix.saturating_add(lifetime)),
+pub fn new_ticket(site: &mut Site<'_, '_>) -> u64 {
+    site.turn.random() >> 24 | 1
+}
+
+/// The Unix time, if this node can trust its clock.
+pub fn agreed_time(site: &Site<'_, '_>) -> Result<u64, Refusal> {
+    match site.turn.expiry_time() {
+        0 => Err(Refusal::new(503, "the cluster has not agreed on the time yet")),
+        unix => Ok(unix),
     }
+}
+
+/// The time that a step has by default. The records that a client writes for it outlast that.
+pub fn default_lifetime(site: &Site<'_, '_>) -> u64 {
+    let age = site.machine.config.max_age;
+    if age > 0 { CENTURY.min(age as u64 / 2) } else { CENTURY }
+}
+
+/// The deadline as Unix time.
+fn deadline_of(request: &Request, site: &Site<'_, '_>) -> Result<u64, Refusal> {
+    let unix = agreed_time(site)?;
+    let start = unix.max(request.start.unwrap_or(0));
+    match request.lifetime {
+        None => Ok(start.saturating_add(default_lifetime(site))),
+        Some(lifetime) if lifetime > start - unix && lifetime <= CENTURY => Ok(unix.saturating_add(lifetime)),
+        Some(_) => Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years")),
+    }
+}
+
+/// The first step of a task whose start is in the future.
+fn delay_of(request: &Request, site: &Site<'_, '_>) -> Option<Step> {
+    let start = request.start.filter(|&start| start > site.turn.clock.unix)?;
+    let mut step = Step::default();
+    step.waiting = Some(Condition { until: Some(start), ..Condition::default() });
+    Some(step)
+}
+
+/// Checks the limit of a task's tenant. Without one, a tenant may have as many tasks as the queue has free
+/// places. Children are exempt, because their parents could fill the limit and then never end.
+fn check_share(queue: &Queue, limits: &QueueLimits, submission: &Submission) -> Result<(), Error> {
+    let Submission { tenant, parent, capability, .. } = submission;
+    if tenant.is_empty() || !parent.is_empty() {
+        return Ok(());
+    }
+    let free = limits.jobs_max.saturating_sub((queue.tasks.len() + queue.reserved) as u64);
+    let most = limits.tenant_tasks.get(tenant).or(limits.tenant_tasks.get("")).unwrap_or(&free);
+    let count = queue.tenants.count(tenant);
+    if count < *most {
+        return Ok(());
+    }
+    let tenant = decode(tenant.as_bytes());
+    let text =
+        format!("tenant {tenant:?} has reached its limit for {capability}, with {count} unfinished tasks");
+    Err(Error::new(codes::STORE_FAILED, text))
 }
 
 /// Checks the limits of both streams for a job of this size.
-fn check_room(queue: &Queue, limits: QueueLimits, bytes: u64, site: &Site<'_, '_>) -> Result<(), Error> {
+fn check_room(queue: &Queue, limits: &QueueLimits, bytes: u64, site: &Site<'_, '_>) -> Result<(), Error> {
     let config = &site.machine.config;
     let messages = &site.machine.messages;
     let bytes_max =

@@ -8,8 +8,9 @@ use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
 use crate::context::host::Reach;
 use crate::stream::tasks::answers::{send_repeat, send_state};
+use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::site::Site;
-use crate::stream::tasks::status::{Reading, unfinished_state};
+use crate::stream::tasks::status::unfinished_state;
 
 const STEPS: i64 = 4096;
 
@@ -27,6 +28,8 @@ impl Ledger {
         for key in self.stalled.drain(..) {
             self.scheduler.wake(key);
         }
+        let orphans = site.run(STEPS, |site| self.find_orphans(site));
+        let questions = site.run(STEPS, |site| self.answer_questions(site));
         let requests = site.run(STEPS, |site| self.serve_requests(site));
         let queued = self.requests.len();
         let queues = site.run(2 * STEPS, |site| self.serve_queues(site));
@@ -35,7 +38,11 @@ impl Ledger {
         let lists = site.run(STEPS, |site| serve_readings(&mut self.lists, &mut self.request_bytes, site));
         let waits = site.run(STEPS, |site| self.end_waits(site));
         earliest([
-            [requests, queues, readings, lists, waits].into_iter().flatten().max().map(due),
+            [orphans, questions, requests, queues, readings, lists, waits]
+                .into_iter()
+                .flatten()
+                .max()
+                .map(due),
             (self.requests.len() > queued).then_some(0),
             self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
             self.scheduler.due(),

@@ -1,0 +1,39 @@
+//! The header `Task-Run`, which names one delivery of a job. It fences the checkpoints and the output of
+//! workers that have lost their job.
+
+use ringbolt_protocol::decimal;
+use serde::{Deserialize, Serialize};
+
+use crate::base::time::SECOND;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Run {
+    /// The job's ticket. Each step and each generation has another.
+    pub ticket: u64,
+    pub attempt: u64,
+    /// The Unix time of the delivery, in nanoseconds.
+    pub time: u64,
+}
+
+impl Run {
+    pub fn parse(text: &str) -> Option<Run> {
+        let mut numbers = text.split('.').map(|number| decimal::parse(number.as_bytes(), 19));
+        let run = Run { ticket: numbers.next()??, attempt: numbers.next()??, time: numbers.next()?? };
+        numbers.next().is_none().then_some(run)
+    }
+
+    pub fn put(self, out: &mut Vec<u8>) {
+        decimal::put(out, self.ticket);
+        out.push(b'.');
+        decimal::put(out, self.attempt);
+        out.push(b'.');
+        decimal::put(out, self.time);
+    }
+
+    /// Whether another run of the same step is the later one. Neither field decides alone: attempts repeat
+    /// after an interruption or a restore, and a time in the future shows that the clock has stepped back.
+    pub fn is_superseded_by(self, other: Run, unix: u64) -> bool {
+        let is_repeat = other.attempt == self.attempt && other.time <= unix + SECOND;
+        other.ticket == self.ticket && other.time > self.time && (other.attempt > self.attempt || is_repeat)
+    }
+}

@@ -1,0 +1,120 @@
+//! Gives a job to each unfinished task that does not wait.
+
+use std::task::{Poll, ready};
+
+use ringbolt_protocol::headers;
+
+use super::queue::{Link, Queue};
+use super::reports::PROPOSED_MAX;
+use super::state::{Ledger, Place, Purpose};
+use super::task::Task;
+use crate::base::task_protocol::{DEADLINE, INPUT};
+use crate::base::task_relay::{JobName, Order, Parts};
+use crate::base::time::SECOND;
+use crate::consumer::lanes::parse_deadline;
+use crate::stream::tasks::records::{failure, job_in};
+use crate::stream::tasks::site::{Site, read, read_in_order};
+use crate::stream::tasks::step::Step;
+
+/// How long after its deadline another cluster may still report a task's end.
+const ELSEWHERE_NANOS: u64 = 600 * SECOND;
+
+impl Ledger {
+    /// Names the held keys, and adds the missing jobs in the order of their tasks, each once per session.
+    pub(super) fn add_jobs(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
+        let Queue { link: Some(link), tasks, held_keys, epoch, .. } = &mut self.queues[key] else {
+            return Poll::Ready(());
+        };
+        while let Some(next) = link.next_task.filter(|_| link.session.has_room()) {
+            ready!(site.turn.budget.take(2));
+            if let Some(from) = link.next_holder {
+                let holder = held_keys.range(from..).next();
+                link.session
+                    .push(holder.map_or(Order::KeysListed, |(&task, &key)| Order::HoldKey { key, task }), 0);
+                link.next_holder = holder.map(|(position, _)| position + 1);
+            } else if let Some(&position) = link.woken.front() {
+                if let Some(task) = tasks.get(&position).filter(|task| task.needs_job(*epoch)) {
+                    ready!(add_job(link, position, task, site));
+                }
+                link.woken.pop_front();
+            } else if let Some((&position, task)) = tasks.range(next..).next() {
+                if task.needs_job(*epoch) {
+                    ready!(add_job(link, position, task, site));
+                }
+                link.next_task = Some(position + 1);
+            } else {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Fails the tasks that have lost their job, and have no input from which to make another.
+    pub(super) fn fail_jobless(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
+        let unix = site.turn.expiry_time();
+        while self.queues[key].proposed < PROPOSED_MAX {
+            let queue = &mut self.queues[key];
+            let Some(link) = &mut queue.link else { break };
+            let is_jobless = |position: u64, ticket: u64| {
+                queue
+                    .tasks
+                    .get(&position)
+                    .is_some_and(|task| task.ticket == ticket && task.needs_job(queue.epoch))
+            };
+            if let Some(&(_, position, ticket)) = link.elsewhere.first().filter(|&&(due, ..)| due <= unix) {
+                link.elsewhere.pop_first();
+                if is_jobless(position, ticket) {
+                    let end = failure(
+                        "lost",
+                        "its job has left the queue, and its input was not stored with the task",
+                    );
+                    self.end(Place { queue: key, position }, &end, Purpose::Record, site);
+                }
+            } else if let Some(&(_, position, ticket)) =
+                link.jobless.front().filter(|&&(batch, ..)| link.session.is_confirmed(batch))
+            {
+                if is_jobless(position, ticket) {
+                    link.elsewhere.insert((ready!(lost_at(position, site)), position, ticket));
+                }
+                link.jobless.pop_front();
+            } else {
+                break;
+            }
+            ready!(site.turn.budget.take(4));
+        }
+        Poll::Ready(())
+    }
+}
+
+fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>) -> Poll<()> {
+    let step = if task.has_step_record { Some(ready!(Step::of(&task.id, site))) } else { None };
+    let ticket = step.as_ref().map_or(task.ticket, |step| step.submission);
+    // If the record of its step was deleted, the task cannot continue.
+    let has_step = step.as_ref().is_none_or(|step| step.ticket == task.ticket);
+    let input = ready!(site.machine.task_record(&task.id, INPUT)).filter(|_| has_step);
+    let is_own = |(block, _): &(&[u8], &[u8])| {
+        JobName::read(0, block).is_some_and(|job| job.id == task.id && job.ticket == ticket)
+    };
+    match ready!(read_in_order(&mut site.machine.messages, input)).and_then(job_in).filter(is_own) {
+        Some((block, input)) => {
+            let renewed = step.map(|step| step.job_headers(block));
+            let job = Parts::new((renewed.as_deref().unwrap_or(block), input));
+            site.turn.budget.charge_bytes(2048 + input.len());
+            link.session.push(Order::Add(job), block.len() + input.len());
+        }
+        // A client stores its job before its record, so the queue has it by now or has lost it.
+        None => {
+            let batch = link.session.push_lazily(Order::Commit, 0, site.turn.clock.now);
+            link.jobless.push_back((batch, position, task.ticket));
+        }
+    }
+    Poll::Ready(())
+}
+
+/// The Unix time from which a task without a job counts as lost.
+fn lost_at(position: u64, site: &mut Site<'_, '_>) -> Poll<u64> {
+    let record =
+        ready!(read(&mut site.machine.messages, site.turn.host.has_other_clusters().then_some(position)));
+    let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
+    Poll::Ready(deadline.map_or(0, |deadline| deadline.saturating_add(ELSEWHERE_NANOS)))
+}

@@ -1,0 +1,110 @@
+//! What the ledger keeps in memory for an unfinished task.
+
+use compact_str::CompactString;
+
+use super::tenants::Tenant;
+use crate::base::scheduler::earliest;
+use crate::stream::tasks::records::Submission;
+use crate::stream::tasks::step::Step;
+
+/// A task's entries in both maps and among the timers, without a long id.
+const TASK_BYTES: usize = 232;
+/// [`Ties`], with an entry among the children or the holders of keys.
+const TIES_BYTES: usize = 128;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// The task needs a job.
+    Ready,
+    /// The queue has reported the job with this sequence. That counts only while `epoch` is the queue's.
+    Queued { epoch: u32, job: u64 },
+    /// The task is delayed or suspended. `due` is the Unix time of its wake or its deadline, or `u64::MAX`.
+    Waiting { due: u64, for_children: bool },
+}
+
+impl Phase {
+    pub fn of(step: &Step) -> Phase {
+        step.waiting.as_ref().map_or(Phase::Ready, |condition| Phase::Waiting {
+            due: earliest([condition.until, step.running_deadline()]).unwrap_or(u64::MAX),
+            for_children: condition.children,
+        })
+    }
+}
+
+/// What ties a task to others.
+#[derive(Debug)]
+struct Ties {
+    parent: CompactString,
+    child: u64,
+    key: Option<u64>,
+}
+
+#[derive(Debug)]
+pub struct Task {
+    pub id: CompactString,
+    /// The ticket of the current step's job.
+    pub ticket: u64,
+    pub generation: u32,
+    pub step: u32,
+    pub tenant: Option<Tenant>,
+    pub phase: Phase,
+    ties: Option<Box<Ties>>,
+    pub has_step_record: bool,
+    /// Its final record is the outcome of its job.
+    pub has_outcome: bool,
+    /// The leader of the stored output has asked about it.
+    pub is_watched: bool,
+}
+
+fn heap_bytes(text: &CompactString) -> usize {
+    if text.is_heap_allocated() { text.len() + 16 } else { 0 }
+}
+
+impl Task {
+    pub fn new(id: CompactString, submission: Submission, tenant: Option<Tenant>) -> Task {
+        let Submission { ticket, generation, parent, child, key, .. } = submission;
+        Task {
+            id,
+            ticket,
+            generation: generation as u32,
+            step: 1,
+            tenant,
+            phase: Phase::Ready,
+            ties: (child > 0 || key.is_some()).then(|| Box::new(Ties { parent, child, key })),
+            has_step_record: false,
+            has_outcome: false,
+            is_watched: false,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        TASK_BYTES
+            + heap_bytes(&self.id)
+            + self.ties.as_ref().map_or(0, |ties| TIES_BYTES + heap_bytes(&ties.parent))
+    }
+
+    /// The id of its parent, and the number of its link there.
+    pub fn parent(&self) -> Option<(&str, u64)> {
+        self.ties.as_ref().filter(|ties| ties.child > 0).map(|ties| (&*ties.parent, ties.child))
+    }
+
+    pub fn key(&self) -> Option<u64> {
+        self.ties.as_ref()?.key
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Waiting { .. })
+    }
+
+    /// The sequence of its job in this epoch of its queue.
+    pub fn job(&self, current: u32) -> Option<u64> {
+        match self.phase {
+            Phase::Queued { epoch, job } if epoch == current => Some(job),
+            _ => None,
+        }
+    }
+
+    pub fn needs_job(&self, epoch: u32) -> bool {
+        !self.is_waiting() && self.job(epoch).is_none()
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells the leader of the stored output which tasks exist, which job may write, and when a task has ended.
+
+use std::task::{Poll, ready};
+
+use super::state::{Ledger, Question};
+use crate::base::task_protocol::FINAL;
+use crate::base::task_relay::{Body, TaskView};
+use crate::stream::tasks::records::{State, Submission};
+use crate::stream::tasks::session::post;
+use crate::stream::tasks::site::{Site, read};
+use crate::stream::tasks::status::submission_of;
+
+/// Further questions are dropped, like any message between leaders may be.
+const QUESTIONS_MAX: usize = 1024;
+/// The ids in one message about ended tasks.
+const ENDED_MAX: usize = 1024;
+
+impl Ledger {
+    pub(super) fn on_question(&mut self, question: Question) {
+        if self.questions.len() < QUESTIONS_MAX {
+            self.questions.push_back(question);
+        }
+    }
+
+    pub(super) fn answer_questions(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while !self.ended.is_empty() {
+            let ids = self.ended.split_off(self.ended.len().saturating_sub(ENDED_MAX));
+            post("", 0, None, Body::Ended(ids), site.turn);
+        }
+        while let Some(question) = self.questions.front() {
+            if let Some(id) = question.ids.get(question.views.len()).cloned() {
+                let view = ready!(self.view_of(&id, site));
+                self.questions[0].views.push((id, view));
+            } else if let Some(Question { session, via, views, .. }) = self.questions.pop_front() {
+                post("", session, via, Body::Tell(views), site.turn);
+            }
+            ready!(site.turn.budget.take(16));
+        }
+        Poll::Ready(())
+    }
+
+    fn view_of(&mut self, id: &str, site: &mut Site<'_, '_>) -> Poll<Option<TaskView>> {
+        let Submission { capability, origin, generation, .. } = ready!(submission_of(id, site.machine));
+        let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None };
+        if let Some(task) =
+            self.places.get(id).and_then(|place| self.queues[place.queue].tasks.get_mut(&place.position))
+        {
+            task.is_watched = true;
+            return Poll::Ready(Some(TaskView { step: task.step.into(), ticket: task.ticket, ..view }));
+        }
+        let sequence = ready!(site.machine.task_record(id, FINAL));
+        let end = ready!(read(&mut site.machine.messages, sequence)).map(|end| State::of_end(end.parts().0));
+        Poll::Ready(end.map(|state| TaskView { end: Some(state.name().into()), ..view }))
+    }
+}

@@ -1,0 +1,88 @@
+//! Reviews tasks: wakes those whose wait is over, and ends those that have expired or lost their parent.
+//!
+//! A review decides from the records alone. It may be repeated, and a new leader needs nothing from the old.
+
+use std::task::{Poll, ready};
+
+use super::reports::PROPOSED_MAX;
+use super::state::{Ledger, Place, Purpose};
+use super::submissions::{agreed_time, default_lifetime};
+use super::task::Phase;
+use crate::base::time::SECOND;
+use crate::stream::tasks::records::{cancellation, failure};
+use crate::stream::tasks::site::Site;
+use crate::stream::tasks::step::Step;
+
+const STEPS: i64 = 4096;
+
+impl Ledger {
+    /// Ends the wait of a step if its condition holds. Returns whether it did.
+    pub(super) fn wake(&self, place: Place, step: &mut Step, unix: u64, site: &Site<'_, '_>) -> bool {
+        step.wake(self.has_open_children(place), unix, default_lifetime(site))
+    }
+
+    /// Returns the monotonic time of the queue's next review. That is within a second, because the wall clock
+    /// may be set.
+    pub(super) fn serve_reviews(&mut self, key: usize, site: &mut Site<'_, '_>) -> Option<u64> {
+        let now = site.turn.clock.now;
+        let queue = &self.queues[key];
+        if queue.reviews.is_empty() && queue.timers.is_empty() {
+            return None;
+        }
+        let Some(unix) = agreed_time(site).ok().filter(|_| queue.review_at <= now) else {
+            return Some(now + SECOND);
+        };
+        match site.run(STEPS, |site| self.review_all(key, unix, site)) {
+            None => {
+                self.queues[key].timers.first().map(|&(due, _)| now + due.saturating_sub(unix).min(SECOND))
+            }
+            Some(true) => Some(0),
+            Some(false) => {
+                self.stalled.push(key);
+                Some(now + SECOND)
+            }
+        }
+    }
+
+    fn review_all(&mut self, key: usize, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        loop {
+            let queue = &mut self.queues[key];
+            if queue.reviews.is_empty() && queue.timers.first().is_some_and(|&(due, _)| due <= unix) {
+                queue.reviews.extend(queue.timers.pop_first().map(|(_, position)| position));
+            }
+            let Some(&position) = queue.reviews.first() else { return Poll::Ready(()) };
+            if queue.proposed >= PROPOSED_MAX
+                || site.conditions.is_behind_disk
+                || site.conditions.lacks_log_space()
+            {
+                return Poll::Pending;
+            }
+            ready!(self.review(Place { queue: key, position }, unix, site));
+            self.queues[key].reviews.remove(&position);
+            ready!(site.turn.budget.take(8));
+        }
+    }
+
+    fn review(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        if ready!(self.is_orphan(place, site)) {
+            self.end(place, &cancellation(), Purpose::Record, site);
+            return Poll::Ready(());
+        }
+        let task = self.task(place);
+        let Phase::Waiting { due, for_children } = task.phase else { return Poll::Ready(()) };
+        if due > unix && (!for_children || self.has_open_children(place)) {
+            // The clock may have stepped back since the timer was taken.
+            self.queues[place.queue].timers.extend((due < u64::MAX).then_some((due, place.position)));
+        } else if !self.locked.contains_key(&task.id) {
+            let mut step = ready!(Step::of(&task.id, site));
+            if step.running_deadline().is_some_and(|deadline| deadline <= unix) {
+                let end = failure("expired", "the task's deadline passed while it was waiting");
+                self.end(place, &end, Purpose::Record, site);
+            } else {
+                self.wake(place, &mut step, unix, site);
+                self.propose_step(place, &step, &[], None, site);
+            }
+        }
+        Poll::Ready(())
+    }
+}

@@ -1,0 +1,148 @@
+//! The requests that are answered with JSON from the records: one status, a page of them, or what a worker
+//! needs for a step.
+
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+use serde_json::Value;
+
+use super::answers::{Refusal, send_json};
+use super::request::{Request, Verb};
+use super::site::{Site, read};
+use super::status::StatusRead;
+use super::step_reads::{ResumeRead, awaited_links, read_child};
+use crate::base::filter::Filter;
+use crate::base::task_protocol::{CHILD_LINKS, ID, split_record};
+use crate::base::task_relay::header_text;
+
+/// A page ends after so many tasks were examined, or at this size.
+const EXAMINED_MAX: usize = 4096;
+const PAGE_BYTES_MAX: usize = 512 << 10;
+
+#[derive(Debug, Default)]
+struct Page {
+    tasks: Vec<String>,
+    bytes: usize,
+    examined: usize,
+}
+
+impl Page {
+    fn has_room(&self, site: &Site<'_, '_>) -> bool {
+        self.examined < EXAMINED_MAX
+            && self.bytes < PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2)
+    }
+
+    fn push(&mut self, task: &Value) {
+        let text = task.to_string();
+        self.bytes += text.len();
+        self.tasks.push(text);
+    }
+
+    fn text(&self, cursor: Option<u64>) -> String {
+        let tasks = self.tasks.join(",");
+        match cursor {
+            Some(cursor) => format!(r#"{{"tasks":[{tasks}],"cursor":"{cursor}"}}"#),
+            None => format!(r#"{{"tasks":[{tasks}]}}"#),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Reading {
+    pub request: Box<Request>,
+    /// The proposal number of the last command that the answer must reflect.
+    pub after_command: u64,
+    current: Option<StatusRead>,
+    resume: ResumeRead,
+    /// The sequences or the numbers of links that are left for the page, once they are known.
+    range: Option<Range<u64>>,
+    /// The sequence of a submission or a link whose id is not read yet.
+    found: Option<u64>,
+    page: Page,
+}
+
+impl Reading {
+    pub fn new(request: Box<Request>, after_command: u64) -> Reading {
+        Reading { request, after_command, ..Reading::default() }
+    }
+
+    /// Continues until the request is answered.
+    pub fn advance(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        let answer = match self.request.verb {
+            Verb::List => Ok(ready!(self.list(site))),
+            Verb::Children => ready!(self.children(site)),
+            Verb::Resume => ready!(self.resume.advance(&self.request, site)),
+            _ => ready!(self.status(site)),
+        };
+        let to = self.request.reply.within(&site.machine.birth.account);
+        match answer {
+            Ok(text) => send_json(to, &text, self.request.existed, site.turn),
+            Err(refusal) => refusal.send(to, site.turn),
+        }
+        Poll::Ready(())
+    }
+
+    fn status(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<String, Refusal>> {
+        let id = &self.request.id;
+        let status =
+            ready!(self.current.get_or_insert_with(|| StatusRead::new(id)).advance(&self.request, site))?;
+        Poll::Ready(Ok(status.ok_or_else(|| Refusal::no_task(id))?.to_string()))
+    }
+
+    fn list(&mut self, site: &mut Site<'_, '_>) -> Poll<String> {
+        let filter = Filter::new(["$TASK.state.*.submitted"]);
+        let parent = &self.request.parent;
+        let end = match &self.range {
+            Some(range) => range.end,
+            None if parent.is_empty() => site.machine.end(),
+            None => ready!(site.machine.task_series(parent, CHILD_LINKS, &mut site.turn.budget)).0 + 1,
+        };
+        let range = self.range.insert(1..end.min(self.request.cursor.unwrap_or(end)));
+        while self.page.tasks.len() < self.request.limit && self.page.has_room(site) {
+            let messages = &mut site.machine.messages;
+            if let Some(current) = &mut self.current {
+                if let Ok(Some(status)) = ready!(current.advance(&self.request, site)) {
+                    self.page.push(&status);
+                }
+                self.current = None;
+                self.page.examined += 1;
+            } else if let Some(sequence) = self.found {
+                let id = if parent.is_empty() {
+                    ready!(messages.get(sequence))
+                        .and_then(|entry| Some(split_record(messages.subject(entry))?.0))
+                } else {
+                    ready!(read(messages, self.found)).and_then(|link| header_text(link.parts().0, ID))
+                };
+                self.current = id.map(StatusRead::new);
+                self.found = None;
+            } else if range.end <= range.start {
+                return Poll::Ready(self.page.text(None));
+            } else if parent.is_empty() {
+                self.found = ready!(messages.next_back(&filter, range, &mut site.turn.budget));
+                range.end = self.found.unwrap_or(0);
+            } else {
+                self.found = ready!(site.machine.series_record(parent, CHILD_LINKS, range.end - 1));
+                range.end -= 1;
+            }
+            ready!(site.turn.budget.take(8));
+        }
+        Poll::Ready(self.page.text(Some(range.end)))
+    }
+
+    fn children(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<String, Refusal>> {
+        let id = &self.request.id;
+        let range = match &mut self.range {
+            Some(range) => range,
+            None => {
+                let links = ready!(awaited_links(id, site));
+                self.range.insert(links.start.max(self.request.cursor.unwrap_or(0))..links.end)
+            }
+        };
+        while range.start < range.end && self.page.has_room(site) {
+            self.page.push(&ready!(read_child(id, range.start, site))?);
+            range.start += 1;
+            ready!(site.turn.budget.take(32));
+        }
+        Poll::Ready(Ok(self.page.text((range.start < range.end).then_some(range.start))))
+    }
+}

@@ -1,0 +1,263 @@
+//! The record `step`: what a task waits for, what has woken it, and which signals it has not taken yet. A
+//! *step* is the part of a task between two suspensions. A plain task has no such record.
+//!
+//! These types are stored as JSON. Times are Unix times in nanoseconds, and names are percent-encoded.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+use compact_str::CompactString;
+use ringbolt_protocol::headers::{self, COMPRESSION};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::answers::Refusal;
+use super::records::{Block, Submission, fields, has_prefix};
+use super::request::{start_time, token, wrong};
+use super::site::{Site, read, read_in_order};
+use crate::base::json::{self, without_empty};
+use crate::base::scheduler::earliest;
+use crate::base::task_protocol::{
+    CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, SIGNAL, START, STEP, SUBMITTED,
+    SUSPEND, TICKET, WAITING, decode,
+};
+use crate::base::task_run::Run;
+use crate::base::time::Time;
+use crate::consumer::lanes::parse_deadline;
+
+/// The signals that a task has not taken. With the one that it has received, they fit into one series.
+pub const SIGNALS_MAX: usize = 100;
+/// A repeated signal is recognised among this many.
+const SIGNAL_IDS_MAX: usize = 256;
+const NOTE_BYTES_MAX: usize = 2048;
+const RECORD_BYTES_MAX: usize = 64 << 10;
+const ANY_SIGNAL: &str = "*";
+
+/// What a task waits for. The first of these events wakes it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Condition {
+    pub signal: Option<CompactString>,
+    pub children: bool,
+    pub until: Option<u64>,
+    pub note: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cause {
+    Signal,
+    Children,
+    Time,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Signal {
+    pub name: CompactString,
+    /// Counts the task's signals from 1.
+    pub number: u64,
+    /// The number of the record with its data. Slots are used again.
+    pub slot: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Step {
+    /// The ticket in the record `submitted`. With another, this record is left from an earlier task.
+    pub submission: u64,
+    /// The step that runs, or that runs next, and the ticket and deadline of its job.
+    pub number: u32,
+    pub ticket: u64,
+    pub deadline: Option<u64>,
+    pub has_fixed_deadline: bool,
+    pub has_checkpoint: bool,
+    /// The latest run that has read or written the checkpoint.
+    pub run: Option<Run>,
+    /// The hash of the key that the task has kept through a suspension.
+    pub key: Option<u64>,
+    pub waiting: Option<Condition>,
+    pub woken: Option<Cause>,
+    pub received: Option<Signal>,
+    /// The signals that are not taken, oldest first.
+    pub signals: Vec<Signal>,
+    signal_count: u64,
+    /// The hashes of the latest signals' ids.
+    signal_ids: VecDeque<u64>,
+    /// The numbers of the links that the latest wait for children has covered.
+    pub children: Option<Range<u64>>,
+    /// That wait has ended with the children, so the next one covers only later links.
+    has_joined: bool,
+}
+
+impl Condition {
+    /// Reads the headers of a suspension.
+    pub fn read(block: &[u8], unix: u64) -> Result<Condition, Refusal> {
+        let mut condition = Condition::default();
+        for field in fields(block) {
+            let (name, value) =
+                field.ok_or_else(|| Refusal::invalid("a header is not `Name: value` in UTF-8"))?;
+            match name {
+                SUSPEND | CHILDREN if value != "true" => return Err(wrong(name, "true", value)),
+                SUSPEND => {}
+                CHILDREN => condition.children = true,
+                SIGNAL if condition.signal.is_some() => {
+                    return Err(Refusal::invalid(format!("the header {name} is repeated")));
+                }
+                SIGNAL if value == ANY_SIGNAL => condition.signal = Some(value.into()),
+                SIGNAL => condition.signal = Some(token(name, value)?.into()),
+                DELAY | START => {
+                    condition.until = earliest([condition.until, Some(start_time(name, value, unix)?)]);
+                }
+                NOTE if value.len() <= NOTE_BYTES_MAX => value.clone_into(&mut condition.note),
+                NOTE => return Err(wrong(name, &format!("at most {NOTE_BYTES_MAX} bytes"), value)),
+                _ if name == COMPRESSION || has_prefix(name, "Task-") => {
+                    return Err(Refusal::invalid(format!("it takes no header {name:.64}")));
+                }
+                _ => {}
+            }
+        }
+        if condition.signal.is_none() && condition.until.is_none() && !condition.children {
+            return Err(Refusal::invalid(format!("it needs {SIGNAL}, {CHILDREN}, {DELAY} or {START}")));
+        }
+        Ok(condition)
+    }
+
+    /// The member `waiting` of a status.
+    pub fn describe(&self, with_note: bool) -> Value {
+        let fields = json!({
+            "signal": self.signal.as_ref().map(|name| decode(name.as_bytes())),
+            "children": self.children,
+            "until": self.until.map(Time),
+            "note": with_note.then(|| decode(self.note.as_bytes())),
+        });
+        without_empty(fields, "")
+    }
+}
+
+impl Step {
+    /// The stored step of the submission with this ticket.
+    pub fn find(id: &str, ticket: u64, site: &mut Site<'_, '_>) -> Poll<Option<Step>> {
+        let sequence = ready!(site.machine.task_record(id, CURRENT_STEP));
+        let record = ready!(read_in_order(&mut site.machine.messages, sequence));
+        let text = record.map(|record| record.parts().1).filter(|text| text.len() <= RECORD_BYTES_MAX);
+        let step = text.and_then(|text| {
+            site.turn.budget.charge(json::steps(text.len()));
+            serde_json::from_slice::<Step>(text).ok()
+        });
+        Poll::Ready(step.filter(|step| step.submission == ticket))
+    }
+
+    /// A task's current step, whether it has a record or not.
+    pub fn of(id: &str, site: &mut Site<'_, '_>) -> Poll<Step> {
+        let sequence = ready!(site.machine.task_record(id, SUBMITTED));
+        let record = ready!(read(&mut site.machine.messages, sequence));
+        let submission = Submission::read(record);
+        let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
+        let stored = ready!(Step::find(id, submission.ticket, site));
+        Poll::Ready(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline)))
+    }
+
+    /// The step with which a generation begins. A parent waits again for children that are retried with it.
+    pub fn continued_by(mut self, submission: &Submission, deadline: Option<u64>) -> Step {
+        if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
+            self.waiting = Some(Condition { children: true, ..Condition::default() });
+        }
+        Step {
+            submission: submission.ticket,
+            number: self.number.max(1),
+            ticket: submission.ticket,
+            deadline,
+            has_fixed_deadline: submission.has_fixed_deadline,
+            run: None,
+            key: None,
+            ..self
+        }
+    }
+
+    /// The headers and the payload of the record.
+    pub fn record(&self) -> (Vec<u8>, Vec<u8>) {
+        let block = Block::new(0).number(STEP, self.number.into()).flag(WAITING, self.waiting.is_some());
+        (block.finish(), serde_json::to_vec(self).expect("a step is plain data"))
+    }
+
+    /// The headers of this step's job, from those of the task's first.
+    pub fn job_headers(&self, first: &[u8]) -> Vec<u8> {
+        let is_replaced = |name: &str| matches!(name, TICKET | STEP | RESUME | HOLDS_KEY | headers::DEADLINE);
+        let mut block = Block::new(first.len())
+            .copy(first, |name| !is_replaced(name) && !has_prefix(name, "Nats-"))
+            .number(TICKET, self.ticket)
+            .number_above(STEP, self.number.into(), 1)
+            .flag(RESUME, self.has_checkpoint)
+            .flag(HOLDS_KEY, self.key.is_some());
+        if let Some(deadline) = self.deadline {
+            block = block.time(headers::DEADLINE, deadline);
+        }
+        block.finish()
+    }
+
+    /// The deadline that applies now. A default deadline does not run while the task waits.
+    pub fn running_deadline(&self) -> Option<u64> {
+        self.deadline.filter(|_| self.has_fixed_deadline || self.waiting.is_none())
+    }
+
+    pub fn awaited_signal(&self) -> Option<&str> {
+        self.waiting.as_ref()?.signal.as_deref()
+    }
+
+    /// Begins the next step, which waits. The task has `links` children by now.
+    pub fn suspend(&mut self, condition: Condition, ticket: u64, links: u64) {
+        if condition.children {
+            let covered = self.children.take().unwrap_or(1..1);
+            let first = if std::mem::take(&mut self.has_joined) { covered.end } else { covered.start };
+            self.children = Some(first..links + 1);
+        }
+        self.number = self.number.saturating_add(1);
+        self.ticket = ticket;
+        self.has_checkpoint = true;
+        self.run = None;
+        self.waiting = Some(condition);
+        self.woken = None;
+        self.received = None;
+    }
+
+    /// Ends the wait if its condition holds, and gives the step this `lifetime`. Returns whether it did.
+    pub fn wake(&mut self, has_open_children: bool, unix: u64, lifetime: u64) -> bool {
+        let Some(condition) = &self.waiting else { return false };
+        let awaited = self.awaited_signal().and_then(|name| {
+            self.signals.iter().position(|signal| name == ANY_SIGNAL || signal.name == name)
+        });
+        let cause = match awaited {
+            Some(_) => Cause::Signal,
+            None if condition.children && !has_open_children => Cause::Children,
+            None if condition.until.is_some_and(|until| until <= unix) => Cause::Time,
+            None => return false,
+        };
+        self.received = awaited.map(|index| self.signals.remove(index));
+        self.has_joined |= cause == Cause::Children;
+        // The end of a delay begins the first step, which no suspension precedes.
+        self.woken = (self.number > 1).then_some(cause);
+        self.waiting = None;
+        if !self.has_fixed_deadline {
+            self.deadline = Some(unix.saturating_add(lifetime));
+        }
+        true
+    }
+
+    pub fn has_had_signal(&self, id: Option<u64>) -> bool {
+        id.is_some_and(|id| self.signal_ids.contains(&id))
+    }
+
+    /// Adds a signal, and returns its slot. That is the lowest free one, so the series has no gaps.
+    pub fn add_signal(&mut self, name: CompactString, id: Option<u64>) -> u64 {
+        let taken = self.signals.iter().chain(&self.received);
+        let slots = taken.fold(1_u128, |slots, signal| slots | 1 << (signal.slot % 128));
+        let slot = slots.trailing_ones().into();
+        self.signal_count = self.signal_count.saturating_add(1);
+        self.signals.push(Signal { name, number: self.signal_count, slot });
+        self.signal_ids.extend(id);
+        if self.signal_ids.len() > SIGNAL_IDS_MAX {
+            self.signal_ids.pop_front();
+        }
+        slot
+    }
+}
