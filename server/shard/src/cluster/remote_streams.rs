@@ -37,7 +37,9 @@ pub fn stream_in(pattern: &str) -> Option<&str> {
 
 /// Whether the server creates a stream of this name in every cluster that needs it.
 pub fn is_per_cluster(stream: &str) -> bool {
-    [DEAD_LETTERS_STREAM, mqtt_protocol::STREAM].contains(&stream) || stream.starts_with(GROUP_STREAM)
+    [DEAD_LETTERS_STREAM, mqtt_protocol::STREAM, task_protocol::OUTPUT_STREAM, task_protocol::SCHEDULE_STREAM]
+        .contains(&stream)
+        || stream.starts_with(GROUP_STREAM)
 }
 
 /// Whether a stream's pattern is kept from other clusters, because each has such a stream of its own.

@@ -1,12 +1,12 @@
-//! The shard's own JetStream API client. It sets up durable groups and the streams of tasks, and stores and
-//! replays dead letters.
+//! The shard's own JetStream API client. It sets up durable groups and the streams of tasks, submits the
+//! tasks of schedules, and stores and replays dead letters.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
 use super::durable_groups::{NO_LEADER, Setup, Stage};
 use super::host::ShardHost;
 use super::tasks::intake::{Action, Purpose, TaskIntake};
 use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started};
-use super::tasks::request::HeldRequest;
+use super::tasks::request::{HeldRequest, refusal_in};
 use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
@@ -16,6 +16,7 @@ use crate::metrics::Counter;
 use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::GROUP_STREAM;
+use ringbolt_streams::task_protocol::ScheduledTask;
 use ringbolt_streams::{Host, StreamId, Streams, without_headers};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -49,6 +50,8 @@ enum Pending {
     FindTask(Replay, FailedJob),
     RetryTask(Replay),
     Intake(Purpose),
+    /// Submitting the task of a schedule: the name of its account, and the engine's ticket.
+    Scheduled(String, u64),
 }
 
 /// The administrator's ticket, and the request body that identifies the dead letter.
@@ -87,7 +90,7 @@ pub struct InternalClient {
 impl InternalClient {
     pub fn due(&self, bus: &Bus, streams: &Streams) -> Option<Nanos> {
         let has_joins = bus.stream_hooks.as_ref().is_some_and(|hooks| !hooks.durable_joins.is_empty());
-        if has_joins || self.next_dead_letter(bus, streams).is_some() {
+        if has_joins || streams.has_scheduled_task() || self.next_dead_letter(bus, streams).is_some() {
             return Some(Nanos(0));
         }
         self.outstanding.due().into_iter().chain(self.tasks.due()).min()
@@ -104,7 +107,7 @@ impl InternalClient {
     }
 
     /// Handles one response, timeout, subscription or dead letter. Returns false if there is none.
-    pub fn step(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
+    pub fn step(&mut self, streams: &mut Streams, host: &mut ShardHost<'_, '_>) -> bool {
         let late = self.outstanding.overdue(host.turn.now);
         if let Some(action) = self.tasks.next_action() {
             self.act_for_tasks(action, host);
@@ -136,6 +139,8 @@ impl InternalClient {
             if let Some(action) = self.tasks.next_action() {
                 self.act_for_tasks(action, host);
             }
+        } else if let Some(task) = streams.take_scheduled_task() {
+            self.submit_scheduled(task, streams, host);
         } else if let Some(number) = self.next_dead_letter(host.bus, streams) {
             self.filed = number;
             self.file(number, true, streams, host);
@@ -143,6 +148,19 @@ impl InternalClient {
             return false;
         }
         true
+    }
+
+    fn submit_scheduled(&mut self, task: ScheduledTask, streams: &mut Streams, host: &mut ShardHost<'_, '_>) {
+        let ScheduledTask { account: name, ticket, subject, headers, input } = task;
+        host.turn.charge(MEMBER_STEPS);
+        match host.state.accounts.get(&*name) {
+            Some(&account) => {
+                self.ask_tasks(account, (subject, headers, input), Pending::Scheduled(name, ticket), host);
+            }
+            None => {
+                streams.on_scheduled_task(&name, ticket, Some((507, "the account is unknown".to_owned())));
+            }
+        }
     }
 
     fn act_for_tasks(&mut self, action: Action, host: &mut ShardHost<'_, '_>) {
@@ -201,7 +219,7 @@ impl InternalClient {
         account: AccountId,
         pending: Pending,
         response: &[u8],
-        streams: &Streams,
+        streams: &mut Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
         let answer: &Value = &serde_json::from_slice(response).unwrap_or_default();
@@ -248,6 +266,9 @@ impl InternalClient {
             }
             Pending::Delete(replay) => self.end_replay(account, &replay, is_done, host),
             Pending::Intake(purpose) => self.tasks.on_answer(purpose, response, host),
+            Pending::Scheduled(name, ticket) => {
+                streams.on_scheduled_task(&name, ticket, refusal_in(response));
+            }
         }
     }
 

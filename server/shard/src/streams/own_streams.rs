@@ -24,11 +24,16 @@ impl ShardHost<'_, '_> {
 
     /// A stream's `max_bytes`: a fraction of the account's storage if it requires a value, and otherwise -1.
     pub fn required_bytes(&self, account: AccountId, replicas: u8, divisor: i64) -> i64 {
-        let limits = self.stream_limits(account, replicas).filter(|limits| limits.max_bytes_required);
-        limits.map_or(-1, |limits| {
-            let share = limits.max_storage / divisor / i64::from(replicas);
-            let bounds = [limits.storage_max_stream_bytes, share];
-            bounds.into_iter().filter(|&bytes| bytes > 0).fold(REQUIRED_BYTES_MAX, i64::min)
-        })
+        let is_required =
+            self.stream_limits(account, replicas).is_some_and(|limits| limits.max_bytes_required);
+        if is_required { self.share_of_storage(account, replicas, divisor) } else { -1 }
+    }
+
+    /// A fraction of the account's storage, within the limits for one stream.
+    pub fn share_of_storage(&self, account: AccountId, replicas: u8, divisor: i64) -> i64 {
+        let limits = self.stream_limits(account, replicas).unwrap_or(AccountLimits::NONE);
+        let share = limits.max_storage / divisor / i64::from(replicas);
+        let bounds = [limits.storage_max_stream_bytes, share];
+        bounds.into_iter().filter(|&bytes| bytes > 0).fold(REQUIRED_BYTES_MAX, i64::min)
     }
 }

@@ -188,7 +188,8 @@ pub fn read(subject: &str) -> Option<Target<'_>> {
         }
     }
     if let Some(rest) = subject.strip_prefix(task_protocol::REQUESTS) {
-        return Some(Target { kind: RequestKind::Task, stream: task_protocol::STREAM, rest });
+        let stream = task_protocol::stream_of(first(rest).0);
+        return Some(Target { kind: RequestKind::Task, stream, rest });
     }
     // An import of the API under a prefix also receives the prefixed subjects of buckets, which are not API
     // calls.

@@ -24,8 +24,8 @@ const NO_PEERS: &str = "no suitable peers";
 /// How the description of error 10058 begins.
 const NAME_IN_USE: &str = "stream name already in use";
 
-/// The streams that exist as soon as a worker has connected, besides those of durable groups.
-const IMPLICIT_STREAMS: [&str; 2] = ["TASKS", "DEAD_LETTERS"];
+/// The streams that exist as soon as a worker or a viewer has connected, besides those of durable groups.
+const IMPLICIT_STREAMS: [&str; 4] = ["TASKS", "TASK_OUTPUT", "TASK_SCHEDULES", "DEAD_LETTERS"];
 /// The empty stream that shows whether the server can place another.
 const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
 /// How often a stream is deleted, if clients create it again before the restore does.

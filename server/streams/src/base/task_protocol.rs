@@ -9,6 +9,13 @@ use crate::base::error::Error;
 pub const STREAM: &str = "TASKS";
 /// The stream of their stored output.
 pub const OUTPUT_STREAM: &str = "TASK_OUTPUT";
+/// The stream of their schedules.
+pub const SCHEDULE_STREAM: &str = "TASK_SCHEDULES";
+/// The prefixes and the patterns of the subjects in these two streams.
+pub const OUTPUT_SUBJECTS: &str = "$TASKDATA.output.";
+pub const OUTPUT_PATTERN: &str = "$TASKDATA.output.>";
+pub const SCHEDULE_SUBJECTS: &str = "$TASKDATA.schedule.";
+pub const SCHEDULE_PATTERN: &str = "$TASKDATA.schedule.>";
 /// The prefix of requests, before the verb and the capability.
 pub const REQUESTS: &str = "$TASKAPI.";
 /// The prefix of records, before the task's id and the kind of record.
@@ -26,6 +33,7 @@ pub const ERRORS: &str = "error.";
 pub const FINAL: &str = "final";
 pub const CURRENT_STEP: &str = "step";
 pub const CHECKPOINT: &str = "checkpoint";
+pub const OUTPUT: &str = "output";
 pub const SIGNALS: &str = "signal.";
 /// See [`series_subject`].
 pub const CHILD_LINKS: &str = "child.";
@@ -67,6 +75,12 @@ pub const SUSPEND: &str = "Task-Suspend";
 pub const CHILDREN: &str = "Task-Children";
 pub const NOTE: &str = "Task-Note";
 pub const WAITING: &str = "Task-Waiting";
+pub const CHUNK: &str = "Task-Chunk";
+pub const LENGTHS: &str = "Task-Lengths";
+pub const CUT: &str = "Task-Cut";
+pub const SCHEDULE: &str = "Task-Schedule";
+pub const CRON: &str = "Task-Cron";
+pub const TIME_ZONE: &str = "Task-Time-Zone";
 /// Marks the job of a task that has kept its key through a suspension.
 pub const HOLDS_KEY: &str = "Task-Holds-Key";
 /// A child's number among the links of its parent.
@@ -82,6 +96,37 @@ pub const RETRY_INPUT: &str = "Task-Input-Headers";
 pub const TOKEN_BYTES_MAX: usize = 200;
 const CAPABILITY_BYTES_MAX: usize = 47;
 const CAPABILITY_WORDS_MAX: usize = 8;
+
+/// How much output one run and one task may store.
+#[derive(Clone, Copy, Debug)]
+pub struct OutputLimits {
+    pub run_bytes: u64,
+    pub task_bytes: u64,
+}
+
+/// The request `submit` for one time of a schedule, which the host must send and answer.
+#[derive(Debug)]
+pub struct ScheduledTask {
+    pub account: String,
+    pub ticket: u64,
+    pub subject: String,
+    pub headers: Vec<u8>,
+    pub input: Vec<u8>,
+}
+
+/// The stream whose leader serves a verb.
+pub fn stream_of(verb: &str) -> &'static str {
+    match verb {
+        "write" | "output" => OUTPUT_STREAM,
+        "schedule" | "unschedule" | "schedules" => SCHEDULE_STREAM,
+        _ => STREAM,
+    }
+}
+
+/// Whether only the server stores messages under a stream's pattern. No publish is routed there.
+pub fn is_unrouted(stream: &str, pattern: &str) -> bool {
+    matches!((stream, pattern), (OUTPUT_STREAM, OUTPUT_PATTERN) | (SCHEDULE_STREAM, SCHEDULE_PATTERN))
+}
 
 fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'
@@ -144,11 +189,21 @@ pub fn refusal(status: u16, err_code: u16, description: &str) -> (Vec<u8>, usize
     (format!("{block}{body}").into_bytes(), block.len())
 }
 
-/// Whether the subject is that of a request that may wait for the end of its task.
+pub fn verb_of(subject: &str) -> Option<&str> {
+    subject.strip_prefix(REQUESTS)?.split('.').next()
+}
+
+/// Whether the subject is that of a request that may wait for the end or the output of its task.
 pub fn is_waiting_request(subject: &str) -> bool {
-    subject.strip_prefix(REQUESTS).is_some_and(|verb| verb.starts_with("wait") || verb.starts_with("call"))
+    matches!(verb_of(subject), Some("wait" | "call" | "output"))
 }
 
 pub fn is_submission(subject: &str) -> bool {
-    subject.strip_prefix(REQUESTS).is_some_and(|verb| verb.starts_with("submit") || verb.starts_with("call"))
+    matches!(verb_of(subject), Some("submit" | "call"))
+}
+
+/// Whether a quorum must confirm the leader before it serves a request. A commit does that for a change, and
+/// the ledger's answer does it for the end of a task's output.
+pub fn needs_confirmed_leader(subject: &str) -> bool {
+    !matches!(verb_of(subject), Some("submit" | "call" | "write" | "output"))
 }

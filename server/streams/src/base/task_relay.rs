@@ -38,9 +38,11 @@ pub enum Body {
     Tell(Vec<(CompactString, Option<TaskView>)>),
     /// Tasks about which that leader has asked have ended.
     Ended(Vec<CompactString>),
+    /// These tasks have stored output, which their records must say. The `session` is 0.
+    Mark(Vec<CompactString>),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TaskView {
     pub capability: CompactString,
     /// The Unix time of the first submission, which tells apart the tasks that have had one id.
@@ -51,6 +53,8 @@ pub struct TaskView {
     pub ticket: u64,
     /// The name of the final state.
     pub end: Option<CompactString>,
+    /// The task has the record `output`.
+    pub has_output: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -183,6 +183,7 @@ impl StreamConfig {
         self.check_origins()?;
         self.normalise_subjects()?;
         self.normalise_transforms(pedantic)?;
+        self.check_task_options()?;
         let level = self.required_api_level();
         shared::set_required_level(&mut self.metadata, level);
         Ok(())

@@ -2,8 +2,15 @@
 
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
-use crate::base::task_protocol::{JOBS, QUEUES, STREAM, is_capability, queue_stream};
+use crate::base::task_protocol::{
+    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, OutputLimits, QUEUES, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
+    is_capability, queue_stream,
+};
 use crate::config::stream::{Discard, Retention, StreamConfig};
+
+/// The keys of [`OutputLimits`] in the metadata of the stream of output.
+const RUN_BYTES_KEY: &str = "ringbolt.task_output_run_bytes";
+const TASK_BYTES_KEY: &str = "ringbolt.task_output_task_bytes";
 
 impl StreamConfig {
     /// Whether this is the stream of an account's task records.
@@ -13,6 +20,47 @@ impl StreamConfig {
             && self.max_msgs_per_subject == 1
             && self.discard_new_per_subject
             && self.retention == Retention::Limits
+    }
+
+    pub fn holds_task_output(&self) -> bool {
+        self.name == OUTPUT_STREAM && self.subjects == [OUTPUT_PATTERN]
+    }
+
+    pub fn holds_task_schedules(&self) -> bool {
+        self.name == SCHEDULE_STREAM && self.subjects == [SCHEDULE_PATTERN]
+    }
+
+    pub fn serves_task_requests(&self) -> bool {
+        self.holds_tasks() || self.holds_task_output() || self.holds_task_schedules()
+    }
+
+    pub fn output_limits(&self) -> OutputLimits {
+        let limit = |key| self.metadata.get(key).and_then(|text| text.parse().ok());
+        OutputLimits {
+            run_bytes: limit(RUN_BYTES_KEY).unwrap_or(16 << 20),
+            task_bytes: limit(TASK_BYTES_KEY).unwrap_or(64 << 20),
+        }
+    }
+
+    /// Refuses the options with which the stream of output or of schedules would not work.
+    pub fn check_task_options(&self) -> Result<()> {
+        let name = &self.name;
+        let has_output = self.holds_task_output();
+        let has_schedules = self.holds_task_schedules();
+        let is_plain = self.retention == Retention::Limits
+            && self.subject_transform.is_none()
+            && !self.allow_msg_counter;
+        let discards = self.max_age > 0 || self.max_msgs > 0 || self.max_msgs_per_subject > 0;
+        let is_invalid = |key| self.metadata.get(key).is_some_and(|text| text.parse::<u64>().is_err());
+        refuse! {
+            (has_output || has_schedules) && !is_plain => codes::STREAM_INVALID,
+                "stream {name} needs limits retention, and takes no subject_transform or counters";
+            has_schedules && (discards || !self.allow_msg_schedules) => codes::STREAM_INVALID,
+                "stream {name} needs allow_msg_schedules, and takes no max_age or limit on messages";
+            has_output && (is_invalid(RUN_BYTES_KEY) || is_invalid(TASK_BYTES_KEY)) => codes::STREAM_INVALID,
+                "{RUN_BYTES_KEY} and {TASK_BYTES_KEY} must be numbers of bytes, such as 1048576";
+        }
+        Ok(())
     }
 
     /// Refuses an update with which a queue would discard the jobs of accepted tasks.

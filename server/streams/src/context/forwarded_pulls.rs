@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::input::Input;
 use super::reply::Reply;
+use crate::base::task_protocol::verb_of;
 
 /// The table keeps at least this many pulls, and at most twice as many.
 const GENERATION_PULLS: usize = 8192;
@@ -28,6 +29,8 @@ pub struct ForwardedPulls {
     older: BTreeMap<Key, Pull>,
     /// The latest requests that wait for the end of a task, each with the leader's tenure.
     waits: VecDeque<(u64, Pull)>,
+    /// The same for its output. These are far more frequent, and must not displace the waits.
+    polls: VecDeque<(u64, Pull)>,
 }
 
 impl ForwardedPulls {
@@ -45,10 +48,12 @@ impl ForwardedPulls {
 
     pub fn insert_wait(&mut self, tenure: u64, wait: &Input<'_>) {
         if (1..=SUBJECTS_BYTES_MAX).contains(&wait.reply.len()) {
-            if self.waits.len() == 2 * GENERATION_PULLS {
-                self.waits.pop_front();
+            let kept =
+                if verb_of(wait.subject) == Some("output") { &mut self.polls } else { &mut self.waits };
+            if kept.len() == 2 * GENERATION_PULLS {
+                kept.pop_front();
             }
-            self.waits.push_back((tenure, Pull { account: wait.account.into(), reply: wait.reply() }));
+            kept.push_back((tenure, Pull { account: wait.account.into(), reply: wait.reply() }));
         }
     }
 
@@ -57,8 +62,11 @@ impl ForwardedPulls {
         let generations = [&mut self.older, &mut self.newer].into_iter();
         let keys = || (tenure, 0, 0, Box::default())..(tenure, u16::MAX, u32::MAX, Box::default());
         let taken = generations.flat_map(|pulls| pulls.extract_if(keys(), |_, _| true));
-        let (ended, others): (VecDeque<_>, _) = self.waits.drain(..).partition(|&(own, _)| own == tenure);
-        self.waits = others;
-        taken.map(|(_, pull)| pull).chain(ended.into_iter().map(|(_, wait)| wait)).collect()
+        let ended = [&mut self.waits, &mut self.polls].into_iter().flat_map(|kept| {
+            let (ended, others): (VecDeque<_>, _) = kept.drain(..).partition(|&(own, _)| own == tenure);
+            *kept = others;
+            ended
+        });
+        taken.map(|(_, pull)| pull).chain(ended.map(|(_, wait)| wait)).collect()
     }
 }

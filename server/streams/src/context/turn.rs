@@ -1,7 +1,7 @@
 //! [`Turn`]: the host, clock and work budget of one event-loop iteration, with helpers that send replies and
 //! advisories. Code that applies logged commands must not use it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Arguments;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use crate::base::json;
 use crate::base::mqtt_protocol;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::{BatchLimits, Settings};
+use crate::base::task_protocol::ScheduledTask;
 use crate::base::task_relay::Relay;
 use crate::base::time::{Clock, Time};
 use crate::base::wall_clock::WallClock;
@@ -49,6 +50,8 @@ pub struct Common {
     pub awaiting_progress: Vec<Reply>,
     /// The messages that the current stream has for the records or the queues of its account's tasks.
     pub relays: Vec<Relay>,
+    /// The submissions of schedules that the host has yet to take.
+    pub scheduled_tasks: VecDeque<ScheduledTask>,
     /// The account being served, or the server as a whole, has no memory left for streams.
     pub is_out_of_memory: bool,
     /// The server is shutting down, so consumers deliver no more messages.

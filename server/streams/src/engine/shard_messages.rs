@@ -13,6 +13,7 @@ use crate::api::subjects::Verb;
 use crate::base::error::{NO_STREAM, Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::json;
 use crate::base::members::METADATA;
+use crate::base::task_protocol::is_unrouted;
 use crate::base::time::MILLISECOND;
 use crate::cluster::wire::{Message, Request};
 use crate::config::stream::Storage;
@@ -171,7 +172,8 @@ impl Engine {
                 .filter(|other| other.id == changed.id)
                 .flat_map(|other| &other.subjects)
                 .collect();
-            for subject in changed.subjects.iter().filter(|subject| !kept.contains(subject)) {
+            let routed = changed.subjects.iter().filter(|subject| !is_unrouted(name, subject));
+            for subject in routed.filter(|subject| !kept.contains(subject)) {
                 turn.host.listen(&changed.account, subject, changed.id, listens);
             }
         }

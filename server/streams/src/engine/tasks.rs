@@ -1,25 +1,71 @@
-//! Passes the requests of tasks to the stream of their records, and carries the messages between that stream
-//! and the queues.
+//! Passes the requests of tasks to the stream that serves them, and carries the messages between the streams
+//! of tasks.
 
 use super::entry_points::Streams;
 use super::state::Engine;
+use crate::api::subjects::first;
 use crate::base::error::{NO_LEADER, NOT_ENABLED};
 use crate::base::features::Features;
-use crate::base::task_protocol::{OUTPUT_STREAM, STREAM, queue_stream};
+use crate::base::task_protocol::{
+    OUTPUT_STREAM, SCHEDULE_STREAM, STREAM, ScheduledTask, queue_stream, stream_of,
+};
 use crate::base::task_relay::{Body, Relay};
 use crate::cluster::wire::{self, Message};
+use crate::config::stream::Storage;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::shard_message::ShardMessage;
 use crate::stream::tasks::answers::{Refusal, send_json};
+use crate::stream::tasks::output::request::Request as OutputRequest;
 use crate::stream::tasks::request::{Request, Verb};
+use crate::stream::tasks::role::RoleRequest;
+use crate::stream::tasks::schedules::firings::Verdict;
+use crate::stream::tasks::schedules::request::{Operation, Request as ScheduleRequest};
+use crate::stream::tasks::schedules::state::removal;
 
 impl Streams {
     /// Whether every node serves the requests of tasks.
     #[doc(hidden)]
     pub fn has_tasks(&self) -> bool {
         self.common.network.has(Features::TASKS)
+    }
+
+    /// This server's limit on the bytes of file streams.
+    #[doc(hidden)]
+    pub fn file_bytes_max(&self) -> Option<u64> {
+        self.common.settings.stored_bytes_max[Storage::File as usize]
+    }
+
+    #[doc(hidden)]
+    pub fn has_scheduled_task(&self) -> bool {
+        !self.common.scheduled_tasks.is_empty()
+    }
+
+    /// The host submits each of these like a client, and must then call [`Streams::on_scheduled_task`].
+    #[doc(hidden)]
+    pub fn take_scheduled_task(&mut self) -> Option<ScheduledTask> {
+        self.common.scheduled_tasks.pop_front()
+    }
+
+    /// `refusal` has a status and its description, unless the task was accepted.
+    #[doc(hidden)]
+    pub fn on_scheduled_task(&mut self, account: &str, ticket: u64, refusal: Option<(u64, String)>) {
+        if let Some(id) = self.find(account, SCHEDULE_STREAM) {
+            self.engine.update_and_wake(id, |stream| stream.on_scheduled_task(Verdict { ticket, refusal }));
+            self.due = Some(0);
+        }
+    }
+}
+
+fn read_request<'a>(tokens: &str, input: Input<'a>, turn: &mut Turn<'_>) -> Result<RoleRequest<'a>, Refusal> {
+    let names @ (verb, _) = first(tokens);
+    match stream_of(verb) {
+        OUTPUT_STREAM => {
+            OutputRequest::read(names, input, turn).map(|(id, request)| RoleRequest::Output(id, request))
+        }
+        SCHEDULE_STREAM => ScheduleRequest::read(names, input, turn).map(RoleRequest::Schedules),
+        _ => Request::read(tokens, input, turn).map(RoleRequest::Ledger),
     }
 }
 
@@ -35,8 +81,7 @@ fn check_served(account: &str, has_records: bool, turn: &mut Turn<'_>) -> Result
 }
 
 impl Engine {
-    /// Handles a request for the stream of records, if there is one. `tokens` are its verb and its
-    /// capability.
+    /// Handles a request for its stream, if that exists. `tokens` are its verb and its capability.
     #[inline(never)]
     pub(super) fn serve_task_request(
         &mut self,
@@ -46,29 +91,61 @@ impl Engine {
         turn: &mut Turn<'_>,
     ) {
         let id = id.filter(|&id| self.has_stream(id));
-        let mut request = match check_served(input.account, id.is_some(), turn)
-            .and_then(|()| Request::read(tokens, input, turn))
-        {
-            Ok(request) => request,
-            Err(refusal) => return refusal.send(input.reply().within(input.account), turn),
-        };
-        let Some(id) = id else {
-            let to = request.reply.within(input.account);
-            return match request.verb {
-                Verb::List => send_json(to, r#"{"tasks":[]}"#, false, turn),
-                Verb::Submit | Verb::Call => {
-                    Refusal::new(503, format!("stream {STREAM} does not exist yet")).send(to, turn);
-                }
-                _ => Refusal::no_task(&request.id).send(to, turn),
+        let served = check_served(input.account, id.is_some(), turn).and_then(|()| {
+            let mut request = read_request(tokens, input, turn)?;
+            let Some(id) = id else {
+                let text = self.answer_without_stream(&request, input.account)?;
+                send_json(input.reply().within(input.account), &text, false, turn);
+                return Ok(());
             };
-        };
-        request.lacks_memory = self.memory_for(input.account, turn).bytes_left == 0;
-        if request.verb.adds_work() || request.verb == Verb::Signal {
-            // The input is stored with the task and in its queue.
-            let bytes = 2 * request.bytes() + self.streams[&id].0.task_request_bytes();
-            request.shortage = self.check_capacity(id, bytes, turn).err();
+            self.find_shortage(id, &mut request, turn);
+            self.update_and_wake(id, |stream| stream.on_task_request(request, turn)).unwrap_or(Ok(()))
+        });
+        if let Err(refusal) = served {
+            refusal.send(input.reply().within(input.account), turn);
         }
-        self.update_and_wake(id, |stream| stream.on_task_request(request, turn));
+    }
+
+    fn answer_without_stream(&self, request: &RoleRequest<'_>, account: &str) -> Result<String, Refusal> {
+        let not_yet = |name| Err(Refusal::new(503, format!("stream {name} does not exist yet")));
+        match request {
+            RoleRequest::Ledger(request) => match request.verb {
+                Verb::List => Ok(r#"{"tasks":[]}"#.to_owned()),
+                Verb::Submit | Verb::Call => not_yet(STREAM),
+                _ => Err(Refusal::no_task(&request.id)),
+            },
+            RoleRequest::Output(..) if self.directory.get(account, STREAM).is_some() => {
+                not_yet(OUTPUT_STREAM)
+            }
+            RoleRequest::Output(id, _) => Err(Refusal::no_task(id)),
+            RoleRequest::Schedules(request) => match request.operation {
+                Operation::Schedule { .. } => not_yet(SCHEDULE_STREAM),
+                Operation::Unschedule { .. } => Ok(removal(false)),
+                Operation::List { .. } => Ok(r#"{"schedules":[]}"#.to_owned()),
+            },
+        }
+    }
+
+    /// Notes in a request whether the server and the account have room for what it would store.
+    fn find_shortage(&self, id: StreamId, request: &mut RoleRequest<'_>, turn: &mut Turn<'_>) {
+        let (stream, _) = &self.streams[&id];
+        let queued = stream.task_request_bytes();
+        match request {
+            RoleRequest::Ledger(request) => {
+                request.lacks_memory = self.memory_for(stream.account(), turn).bytes_left == 0;
+                if request.verb.adds_work() || request.verb == Verb::Signal {
+                    // The input is stored with the task and in its queue.
+                    request.shortage = self.check_capacity(id, 2 * request.bytes() + queued, turn).err();
+                }
+            }
+            RoleRequest::Output(_, OutputRequest::Write(write)) => {
+                write.shortage = self.check_capacity(id, write.bytes() + queued, turn).err();
+            }
+            RoleRequest::Output(..) => {}
+            RoleRequest::Schedules(request) => {
+                request.shortage = self.check_capacity(id, request.bytes + queued, turn).err();
+            }
+        }
     }
 
     /// Sends the messages that a stream has queued.
@@ -76,12 +153,12 @@ impl Engine {
     pub(super) fn send_relays(&mut self, sender: StreamId, turn: &mut Turn<'_>) {
         for relay in std::mem::take(&mut turn.common.relays) {
             let name = match relay.body {
-                Body::Knock | Body::Reports(_) | Body::Ask(_) => STREAM,
+                Body::Knock | Body::Reports(_) | Body::Ask(_) | Body::Mark(_) => STREAM,
                 Body::Tell(_) | Body::Ended(_) => OUTPUT_STREAM,
                 Body::Open | Body::Orders(_) => &queue_stream(&relay.capability),
             };
             let Some(listing) = self.directory.get(self.streams[&sender].0.account(), name) else {
-                self.update_and_wake(sender, |stream| stream.on_absent_relay_target());
+                self.update_and_wake(sender, |stream| stream.on_absent_relay_target(relay, turn));
                 continue;
             };
             let network = &turn.common.network;

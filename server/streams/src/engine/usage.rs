@@ -3,6 +3,7 @@
 
 use crate::base::error::{ACCOUNT_FULL, Result, SERVER_FULL};
 use crate::base::members::METADATA;
+use crate::base::task_protocol::QUEUES;
 use crate::context::tiers::{StoredByTier, TIERS, Tier};
 use crate::shard_message::{AccountUsage, Footprint};
 use crate::stream::state::Stream;
@@ -31,7 +32,7 @@ pub enum Amount {
     Unwritten,
     /// The bytes in the read cache.
     Cached,
-    /// The file streams that hold the records or the jobs of tasks.
+    /// The file streams that hold the records, jobs, output or schedules of tasks.
     TaskStreams,
     /// The jobs in those streams.
     TaskJobs,
@@ -82,7 +83,10 @@ impl Amounts {
             if stream.is_for_tasks && stream.is_on_disk() {
                 set(Amount::TaskStreams, 1);
                 set(Amount::OpenTasks, stream.open_tasks() as u64);
-                set(Amount::TaskJobs, if machine.config.holds_tasks() { 0 } else { machine.messages.count });
+                set(
+                    Amount::TaskJobs,
+                    if machine.config.name.starts_with(QUEUES) { machine.messages.count } else { 0 },
+                );
             }
         }
         amounts

@@ -11,7 +11,7 @@ use crate::base::codes;
 use crate::base::error::{Error, SEALED};
 use crate::base::headers::with_header;
 use crate::base::task_protocol::{
-    CHECKPOINT, CHILD, CHILD_LINKS, CURRENT_STEP, ERRORS, FINAL, INPUT, RUNS, SIGNALS, SUBMITTED,
+    CHECKPOINT, CHILD, CHILD_LINKS, CURRENT_STEP, ERRORS, FINAL, INPUT, OUTPUT, RUNS, SIGNALS, SUBMITTED,
     record_subject, series_subject, split_record,
 };
 use crate::index::messages::NewMessage;
@@ -200,7 +200,7 @@ impl Machine {
         self.store(stamp, NewMessage { subject, headers, payload, flags, ttl_seconds: 0 }, budget);
         budget.charge(8);
         let is_content = |(_, kind): (&str, &str)| {
-            matches!(kind, INPUT | CHECKPOINT | "child") || kind.starts_with(SIGNALS)
+            matches!(kind, INPUT | CHECKPOINT | OUTPUT | "child") || kind.starts_with(SIGNALS)
         };
         if self.config.republish.is_some() && !split_record(subject).is_some_and(is_content) {
             self.derived.push(Derived {
@@ -250,15 +250,20 @@ impl Machine {
     fn remove_record_before(&mut self, removed: Entry, budget: &mut Budget) -> Poll<bool> {
         let id = match split_record(self.messages.subject(removed)) {
             Some((id, FINAL)) => id.to_owned(),
-            Some((id, SUBMITTED)) => {
-                self.has_removed_open_task |= ready!(self.task_record(id, FINAL)).is_none();
-                return Poll::Ready(false);
+            Some((id, SUBMITTED)) if ready!(self.task_record(id, FINAL)).is_none() => {
+                self.has_removed_open_task = true;
+                // No final record will take the links along, and a purge of the task's subjects misses them.
+                let Some(link) = ready!(self.task_entry(id, CHILD_LINKS, budget)) else {
+                    return Poll::Ready(false);
+                };
+                self.remove(link, budget);
+                return Poll::Ready(true);
             }
             _ => return Poll::Ready(false),
         };
         let is_ageless = |entry: &Entry| entry.flags & IS_AGELESS != 0;
         let is_of_server = ready!(self.task_entry(&id, SUBMITTED, budget)).as_ref().is_some_and(is_ageless);
-        for kind in [RUNS, ERRORS, INPUT, CHILD_LINKS, SIGNALS, CHECKPOINT, CURRENT_STEP, SUBMITTED] {
+        for kind in [RUNS, ERRORS, INPUT, CHILD_LINKS, SIGNALS, CHECKPOINT, OUTPUT, CURRENT_STEP, SUBMITTED] {
             budget.charge(4);
             if let Some(entry) =
                 ready!(self.task_entry(&id, kind, budget)).filter(|entry| is_of_server || is_ageless(entry))

@@ -112,7 +112,7 @@ pub struct Stream {
     pub copies: Copies,
     /// Allocated only if the stream uses batches, counters, schedules or dead-letter eviction.
     pub publishing: Option<Box<Publishing>>,
-    /// The stream holds the records or a queue of tasks, or has yet to give up that role.
+    /// The stream holds records, jobs, output or schedules of tasks, or has yet to give up that role.
     pub is_for_tasks: bool,
     pub(super) tasks: Option<Role>,
     /// The backup in ringbolt's format that a client is pulling.
@@ -215,7 +215,7 @@ impl Stream {
             config.republish.as_ref().and_then(|rule| Transform::new(&rule.src, &rule.dest).ok());
         self.copies.configure(config);
         self.is_for_tasks =
-            config.holds_tasks() || config.task_capability().is_some() || self.tasks.is_some();
+            config.serves_task_requests() || config.task_capability().is_some() || self.tasks.is_some();
         self.releases.restart_sweep();
         self.configure_publishing();
     }

@@ -1,4 +1,4 @@
-//! Runs the ledger or the feed of a stream that this node serves. See [`super::tasks`].
+//! Runs the role that a stream plays for tasks while this node serves it. See [`super::tasks`].
 
 use std::ops::Range;
 use std::task::{Poll, ready};
@@ -7,9 +7,12 @@ use super::conditions::Conditions;
 use super::state::{JobRemoval, Step, Stream};
 use super::tasks::answers::Refusal;
 use super::tasks::feed::Feed;
+use super::tasks::ledger::queue::TaskCounts;
 use super::tasks::ledger::state::Ledger;
-use super::tasks::request::Request;
-use super::tasks::role::Role;
+use super::tasks::output::state::Output;
+use super::tasks::role::{Role, RoleRequest};
+use super::tasks::schedules::firings::Verdict;
+use super::tasks::schedules::state::Schedules;
 use super::tasks::site::Site;
 use crate::api::requests::StepDown;
 use crate::base::codes;
@@ -17,6 +20,7 @@ use crate::base::error::{Error, Result, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::filter::Filter;
 use crate::base::group_protocol::GROUP_CONSUMER;
+use crate::base::node::NodeId;
 use crate::base::task_protocol::{FINAL, RUNS, STREAM, SUBMITTED, split_record};
 use crate::base::task_relay::{Body, Relay};
 use crate::context::input::Input;
@@ -24,7 +28,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use crate::machine::task_records::SERIES_MAX;
 
-/// Clients pause while the ledger holds this much in requests.
+/// Clients pause while a role holds this much in requests.
 const BACKLOG_BYTES: usize = 4 << 20;
 /// The largest headers of a record that a full store takes from a client.
 const UPKEEP_BYTES_MAX: usize = 1024;
@@ -39,8 +43,13 @@ impl Stream {
         self.ledger().map_or(0, Ledger::open_tasks)
     }
 
+    /// Each capability with the number of its unfinished tasks, if this node leads their records.
+    pub fn task_counts(&self) -> impl Iterator<Item = (&str, usize, TaskCounts)> {
+        self.ledger().into_iter().flat_map(Ledger::counts)
+    }
+
     pub fn task_request_bytes(&self) -> usize {
-        self.ledger().map_or(0, Ledger::request_bytes)
+        self.tasks.as_ref().map_or(0, Role::request_bytes)
     }
 
     pub fn has_task_backlog(&self) -> bool {
@@ -73,8 +82,11 @@ impl Stream {
     }
 
     pub fn end_task_role(&mut self, turn: &mut Turn<'_>) {
-        if let Some(Role::Ledger(ledger)) = self.tasks.take() {
-            ledger.resign(self.account(), turn);
+        match self.tasks.take() {
+            Some(Role::Ledger(ledger)) => ledger.resign(self.account(), turn),
+            Some(Role::Output(output)) => output.resign(self.account(), turn),
+            Some(Role::Schedules(schedules)) => schedules.resign(self.account(), turn),
+            Some(Role::Feed(_)) | None => {}
         }
     }
 
@@ -89,18 +101,24 @@ impl Stream {
         let is_current = match &self.tasks {
             Some(Role::Ledger(_)) => machine.config.holds_tasks(),
             Some(Role::Feed(feed)) => feed.is_current(machine),
+            Some(Role::Output(_)) => machine.config.holds_task_output(),
+            Some(Role::Schedules(_)) => machine.config.holds_task_schedules(),
             None => false,
         };
         if !is_able || !is_current {
             self.end_task_role(turn);
-            self.tasks = is_able.then(|| self.new_task_role()).flatten();
+            self.tasks = is_able.then(|| self.new_task_role(turn)).flatten();
         }
     }
 
-    fn new_task_role(&self) -> Option<Role> {
+    fn new_task_role(&self, turn: &mut Turn<'_>) -> Option<Role> {
         let machine = &self.machine;
         if machine.config.holds_tasks() {
             return Some(Role::Ledger(Box::new(Ledger::new(machine.end(), machine.birth.seed))));
+        } else if machine.config.holds_task_output() {
+            return Some(Role::Output(Box::new(Output::new(machine.end(), turn))));
+        } else if machine.config.holds_task_schedules() {
+            return Some(Role::Schedules(Box::<Schedules>::default()));
         }
         let key = machine.consumers.find(GROUP_CONSUMER)?;
         let group = machine.consumers.all[key].dispatch.as_ref().filter(|group| group.tasks.is_some())?;
@@ -114,6 +132,14 @@ impl Stream {
         match self.tasks.as_mut()? {
             Role::Ledger(ledger) => ledger.work(site),
             Role::Feed(feed) => feed.obey(site).then_some(0),
+            Role::Output(output) => output.work(site),
+            Role::Schedules(schedules) => {
+                let due = schedules.work(site);
+                if let Some(node) = schedules.firings.take_successor(turn) {
+                    self.hand_over_to(node, turn);
+                }
+                due
+            }
         }
     }
 
@@ -126,23 +152,51 @@ impl Stream {
         feed.report(&mut self.releases.settled, site)
     }
 
-    pub fn on_task_request(&mut self, request: Box<Request>, turn: &mut Turn<'_>) {
+    pub fn on_task_request(
+        &mut self,
+        request: RoleRequest<'_>,
+        turn: &mut Turn<'_>,
+    ) -> std::result::Result<(), Refusal> {
         self.update_task_role(turn);
-        let refusal = match &mut self.tasks {
-            Some(Role::Ledger(ledger)) if ledger.request_bytes() <= turn.requests_overflow_bytes() => {
-                return ledger.push(request);
+        let config = &self.machine.config;
+        let name = &config.name;
+        match (&mut self.tasks, request) {
+            (Some(Role::Ledger(ledger)), RoleRequest::Ledger(request)) => {
+                TOO_MANY_REQUESTS.when(ledger.request_bytes() > turn.requests_overflow_bytes())?;
+                ledger.push(request);
+                Ok(())
             }
-            Some(Role::Ledger(_)) => TOO_MANY_REQUESTS.into(),
-            _ if self.machine.is_restoring => Refusal::new(503, format!("stream {STREAM} is being restored")),
-            _ if self.machine.config.holds_tasks() => {
-                Refusal::new(503, format!("stream {STREAM} is not available"))
+            (Some(Role::Output(output)), RoleRequest::Output(id, request)) => output.push(id, request, turn),
+            (Some(Role::Schedules(schedules)), RoleRequest::Schedules(request)) => {
+                schedules.push(request, turn)
+            }
+            _ if self.machine.is_restoring => {
+                Err(Refusal::new(503, format!("stream {name} is being restored")))
+            }
+            _ if config.serves_task_requests() => {
+                Err(Refusal::new(503, format!("stream {name} is not available")))
             }
             _ => {
-                let text = "stream TASKS exists, but does not keep the first message of each subject";
-                Error::new(codes::NAME_IN_USE, text).into()
+                let why = if name == STREAM {
+                    "does not keep the first message of each subject"
+                } else {
+                    "has other subjects"
+                };
+                Err(Error::new(codes::NAME_IN_USE, format!("stream {name} exists, but {why}")).into())
             }
-        };
-        refusal.send(request.reply.within(self.account()), turn);
+        }
+    }
+
+    pub fn on_scheduled_task(&mut self, verdict: Verdict) {
+        if let Some(Role::Schedules(schedules)) = &mut self.tasks {
+            schedules.firings.on_verdict(verdict);
+        }
+    }
+
+    fn hand_over_to(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+        let mut request = StepDown::default();
+        request.placement.preferred = turn.common.network.view.name(node);
+        self.step_down(request, turn).ok();
     }
 
     pub fn on_relay(&mut self, relay: Relay, turn: &mut Turn<'_>) {
@@ -150,34 +204,43 @@ impl Stream {
         let may_move = match &relay.body {
             Body::Orders(batch) => batch.number.is_power_of_two(),
             Body::Reports(batch) => batch.number.is_power_of_two(),
+            Body::Tell(_) => relay.session.is_multiple_of(4),
             _ => false,
         };
         // The clients on either side of a cut reach the node in between, so that one should lead. The detour
         // goes on if it cannot.
         if let Some(via) = relay.via.filter(|_| may_move && !view.is_reachable(relay.from)) {
-            let mut request = StepDown::default();
-            request.placement.preferred = view.name(via);
-            self.step_down(request, turn).ok();
+            self.hand_over_to(via, turn);
         }
         self.update_task_role(turn);
         match &mut self.tasks {
             Some(Role::Ledger(ledger)) => ledger.receive(relay, turn),
             Some(Role::Feed(feed)) => feed.receive(relay, &self.log, turn),
-            None => {}
+            Some(Role::Output(output)) => output.receive(relay, turn),
+            Some(Role::Schedules(_)) | None => {}
         }
     }
 
-    /// The stream for this one's last message does not exist.
-    pub fn on_absent_relay_target(&mut self) {
-        if let Some(Role::Feed(feed)) = &mut self.tasks {
-            feed.on_absent_ledger();
+    /// The stream for a message of this one does not exist.
+    pub fn on_absent_relay_target(&mut self, relay: Relay, turn: &mut Turn<'_>) {
+        match (&mut self.tasks, relay.body) {
+            (Some(Role::Feed(feed)), _) => feed.on_absent_ledger(),
+            (Some(Role::Output(output)), Body::Ask(ids)) => {
+                let body = Body::Tell(ids.into_iter().map(|id| (id, None)).collect());
+                output.receive(Relay { body, ..relay }, turn);
+            }
+            _ => {}
         }
     }
 
-    pub(super) fn on_task_outcome(&mut self, number: u64, outcome: Outcome, turn: &Turn<'_>) {
+    pub(super) fn on_task_outcome(&mut self, number: u64, outcome: Outcome, turn: &mut Turn<'_>) {
         match (&mut self.tasks, outcome) {
             (Some(Role::Ledger(ledger)), outcome) => ledger.on_outcome(number, outcome),
             (Some(Role::Feed(feed)), Outcome::Refused(_)) => feed.on_refused_write(turn.clock.now),
+            (Some(Role::Output(output)), outcome) => output.on_outcome(number, outcome, &self.machine, turn),
+            (Some(Role::Schedules(schedules)), outcome) => {
+                schedules.on_outcome(number, outcome, turn.clock.now);
+            }
             _ => {}
         }
     }
@@ -186,6 +249,7 @@ impl Stream {
     pub(super) fn on_removed_task_messages(&mut self, turn: &mut Turn<'_>) {
         match &mut self.tasks {
             Some(Role::Feed(feed)) => feed.restart(),
+            Some(Role::Output(_) | Role::Schedules(_)) => {}
             _ if std::mem::take(&mut self.machine.has_removed_open_task) => self.end_task_role(turn),
             _ => {}
         }

@@ -11,7 +11,7 @@ use crate::bus::stream_hooks::DurableJoin;
 use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
-use ringbolt_streams::task_protocol::{JOBS, is_capability};
+use ringbolt_streams::task_protocol::{CUT, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability};
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,7 +26,7 @@ const PAUSE_BYTES: usize = 256 << 10;
 const PAUSE_NANOS_MIN: u64 = 1_000_000;
 const PAUSE_NANOS_MAX: u64 = 200_000_000;
 
-/// An account and a capability.
+/// An account and the target of a setup, which is usually a capability.
 pub type QueueKey = (AccountId, String);
 
 /// What an internal request is for.
@@ -122,6 +122,8 @@ impl TaskIntake {
             self.hold(&(account, capability.to_owned()), request, None, host)?;
         } else if let Some(key) = self.queue_ahead_of(account, capability, request, host) {
             self.hold(&key, request, None, host)?;
+        } else if let Some(target) = self.awaited_stream((account, request.account), verb, streams) {
+            self.hold(&(account, target.to_owned()), request, None, host)?;
         } else if let Some(id) = regions::id_to_look_up(request, host) {
             let held = self.copy(request, host)?;
             self.look_up(account, id, held);
@@ -129,6 +131,23 @@ impl TaskIntake {
             return Ok(false);
         }
         Ok(true)
+    }
+
+    /// The target of the setup that a request for output or schedules has to wait for.
+    fn awaited_stream(
+        &self,
+        (account, name): (AccountId, &str),
+        verb: &str,
+        streams: &Streams,
+    ) -> Option<&'static str> {
+        let (target, creates) = match verb {
+            "write" | "output" => (OUTPUT_PATTERN, streams.find(name, STREAM).is_some()),
+            "schedule" => (SCHEDULE_PATTERN, true),
+            "unschedule" | "schedules" => (SCHEDULE_PATTERN, false),
+            _ => return None,
+        };
+        let is_under_way = !self.queues.is_empty() && self.queues.contains_key(&(account, target.to_owned()));
+        (is_under_way || creates && !has_streams(name, target, streams)).then_some(target)
     }
 
     fn queues_of(&self, account: AccountId) -> impl Iterator<Item = (&QueueKey, &PendingQueue)> {
@@ -316,7 +335,10 @@ impl TaskIntake {
             let verb = split_request(held.incoming().subject).unwrap_or_default().0;
             match outcome {
                 Ok(config) if change.is_some() => answer_configure(&held, config, host),
-                Err(failure) if matches!(verb, "configure" | "submit" | "call") => {
+                Err(Failure { status: 507, .. }) if (verb, &*key.1) == ("write", OUTPUT_PATTERN) => {
+                    answer_cut(&held, host);
+                }
+                Err(failure) if needs_target(verb, &key.1) => {
                     failure.answer(&held.incoming(), host);
                 }
                 _ => self.release(key.0, held, host),
@@ -365,6 +387,22 @@ impl TaskIntake {
         let waiting = self.queues.iter().filter(|(_, queue)| !queue.is_asking).map(|(key, _)| key);
         assert!(waiting.eq(timed), "each queue has either one timer or a request");
     }
+}
+
+/// Whether a request fails with a setup. Other requests only keep their order behind it.
+fn needs_target(verb: &str, target: &str) -> bool {
+    match target {
+        OUTPUT_PATTERN => matches!(verb, "write" | "output"),
+        SCHEDULE_PATTERN => verb == "schedule",
+        _ => matches!(verb, "configure" | "submit" | "call"),
+    }
+}
+
+/// Lets a handler go on although the stream of output cannot be created.
+fn answer_cut(held: &HeldRequest, host: &mut ShardHost<'_, '_>) {
+    let block = format!("NATS/1.0\r\n{CUT}: full\r\n\r\n");
+    let message = Outgoing { whole: block.as_bytes(), header_bytes: block.len(), ..Outgoing::default() };
+    answer(&held.incoming(), message, Response::default(), host);
 }
 
 fn answer_configure(held: &HeldRequest, config: &Value, host: &mut ShardHost<'_, '_>) {

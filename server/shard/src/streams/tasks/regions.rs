@@ -32,7 +32,7 @@ fn shared_records(account: &str, host: &ShardHost<'_, '_>) -> Option<Location> {
     links.locate(links.remote_streams.of_pattern(account, RECORD_PATTERN))
 }
 
-/// The id of the task that a request reads or cancels, if its records may be in another cluster.
+/// The id of the task that a request reads, signals or cancels, if its records may be in another cluster.
 pub(super) fn id_to_look_up(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> Option<String> {
     shared_records(request.account, host)?;
     let link = host.bus.sinks.links.directory.get(&publisher_of(request.asker));
@@ -46,7 +46,8 @@ pub(super) fn id_to_look_up(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>
         // A task that is only claimed is not known yet.
         (kind != "claimed").then(|| id.to_owned())?
     } else {
-        split_request(request.subject).filter(|(verb, _)| matches!(*verb, "get" | "wait" | "cancel"))?;
+        split_request(request.subject)
+            .filter(|(verb, _)| matches!(*verb, "get" | "wait" | "cancel" | "signal" | "output"))?;
         str::from_utf8(headers::find(request.headers, ID)?).ok()?.to_owned()
     };
     is_token(&id).then_some(id)

@@ -48,6 +48,16 @@ pub fn status_of(answer: &[u8]) -> Option<u64> {
     decimal::parse(answer.strip_prefix(b"NATS/1.0 ")?.get(..3)?, 3)
 }
 
+/// The status and the description of a refusal. An empty answer stands for a timeout.
+pub fn refusal_in(answer: &[u8]) -> Option<(u64, String)> {
+    if answer.is_empty() {
+        return Some((503, "the request timed out".to_owned()));
+    }
+    let line = answer.split(|&byte| byte == b'\r').next().unwrap_or_default();
+    let description = line.get("NATS/1.0 000 ".len()..).unwrap_or_default();
+    Some((status_of(answer)?, String::from_utf8_lossy(description).into_owned()))
+}
+
 /// An owned [`Incoming`].
 #[derive(Debug)]
 pub struct HeldRequest {

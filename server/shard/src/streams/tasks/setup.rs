@@ -1,4 +1,5 @@
-//! The JetStream API requests that find or create the stream `TASKS` and the queue of a capability.
+//! The JetStream API requests that find or create the stream `TASKS` and a *target*: the queue of a
+//! capability, or the stream of output or of schedules. The pattern of its subjects names such a stream.
 
 use super::request::Failure;
 use crate::base::ids::{AccountId, Nanos};
@@ -10,12 +11,15 @@ use crate::streams::durable_groups::{
 };
 use crate::streams::host::ShardHost;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
-use ringbolt_streams::task_protocol::{JOBS, STREAM, queue_stream};
+use ringbolt_streams::task_protocol::{
+    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM, queue_stream,
+};
 use ringbolt_streams::{AccountLimits, Listing, Streams};
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
 const MAX_AGE_NANOS: u64 = 14 * 86_400 * SECOND;
+const OUTPUT_AGE_NANOS: u64 = 3 * 86_400 * SECOND;
 /// How long a setup waits for leaders, and for enough nodes. A client should learn of too few nodes before
 /// its request times out.
 const PATIENCE_NANOS: u64 = 10 * SECOND;
@@ -23,9 +27,14 @@ const NODES_PATIENCE_NANOS: u64 = 2 * SECOND;
 /// Where an account requires `max_bytes`, the records and each queue take this fraction of its storage.
 const RECORDS_DIVISOR: i64 = 4;
 const QUEUE_DIVISOR: i64 = 32;
+/// Output always takes this fraction, of the server's storage too. If other streams have reserved that, it
+/// shrinks by the same factor, down to a least size.
+const OUTPUT_DIVISOR: i64 = 8;
+const OUTPUT_BYTES_MIN: i64 = 64 << 10;
 
 /// JetStream error codes.
 const NO_PEERS: u64 = 10005;
+const NO_STORAGE: u64 = 10047;
 const ACK_PENDING_LIMIT: u64 = 10121;
 const TOO_MANY_REQUESTS: u64 = 10167;
 
@@ -36,7 +45,9 @@ enum Stage {
     LookAtConsumer,
     CreateQueue,
     CreateConsumer,
-    /// The consumer has this configuration.
+    LookAtStream,
+    CreateStream,
+    /// The consumer or the stream has this configuration.
     Found(Value),
     Failed(Failure),
 }
@@ -52,21 +63,36 @@ pub enum Progress<'a> {
 #[derive(Debug)]
 pub struct Setup {
     account: AccountId,
-    capability: String,
+    target: String,
     stage: Stage,
     /// Those of `TASKS`, once it is found.
     replicas: u8,
+    placement: Value,
     /// The server's limit on `max_ack_pending` is below that of a queue, so the default applies.
     has_default_window: bool,
+    /// The size of the stream of output, once its creation has been tried.
+    output_bytes: Option<i64>,
     since: Nanos,
     /// The last request has failed for a reason that may pass.
     must_pause: bool,
 }
 
+/// The name of a target's stream, unless that is a queue.
+fn named_stream(target: &str) -> Option<&'static str> {
+    match target {
+        OUTPUT_PATTERN => Some(OUTPUT_STREAM),
+        SCHEDULE_PATTERN => Some(SCHEDULE_STREAM),
+        _ => None,
+    }
+}
+
 /// Whether this shard knows both streams.
-pub fn has_streams(account: &str, capability: &str, streams: &Streams) -> bool {
+pub fn has_streams(account: &str, target: &str, streams: &Streams) -> bool {
     streams.stores(account, STREAM, RECORD_PATTERN)
-        && streams.find(account, &queue_stream(capability)).is_some()
+        && match named_stream(target) {
+            Some(name) => streams.stores(account, name, target),
+            None => streams.find(account, &queue_stream(target)).is_some(),
+        }
 }
 
 /// The failure that an answer reports, if any. The answer is null after a timeout.
@@ -93,13 +119,15 @@ fn conflict(description: String) -> Stage {
 }
 
 impl Setup {
-    pub fn new(account: AccountId, capability: &str, now: Nanos) -> Setup {
+    pub fn new(account: AccountId, target: &str, now: Nanos) -> Setup {
         Setup {
             account,
-            capability: capability.to_owned(),
+            target: target.to_owned(),
             stage: Stage::LookAtRecords,
             replicas: 1,
+            placement: Value::Null,
             has_default_window: false,
+            output_bytes: None,
             since: now,
             must_pause: false,
         }
@@ -109,7 +137,7 @@ impl Setup {
         let is_blocked = match self.stage {
             Stage::Failed(_) => false,
             // The leader's answer can arrive before this shard lists the new streams.
-            Stage::Found(_) => !has_streams(host.bus.accounts.name(self.account), &self.capability, streams),
+            Stage::Found(_) => !has_streams(host.bus.accounts.name(self.account), &self.target, streams),
             // Without the metadata, this node knows neither the number of nodes nor their versions.
             Stage::CreateRecords => streams.lacks_metadata_leader(),
             _ => streams.lacks_metadata_leader() && !streams.has_tasks(),
@@ -123,11 +151,11 @@ impl Setup {
         } else if !streams.has_tasks() && !matches!(self.stage, Stage::Failed(_)) {
             self.stage = Stage::Failed(Failure::older_node());
         }
-        Progress::Ask(match &self.stage {
+        Progress::Ask(match self.stage {
             Stage::LookAtRecords => (format!("$JS.API.STREAM.INFO.{STREAM}"), json!({})),
             Stage::CreateRecords => self.records_creation(streams.known_nodes(), host),
             Stage::LookAtConsumer => {
-                (format!("$JS.API.CONSUMER.INFO.{}.{GROUP_CONSUMER}", self.queue()), json!({}))
+                (format!("$JS.API.CONSUMER.INFO.{}.{GROUP_CONSUMER}", self.stream()), json!({}))
             }
             Stage::CreateQueue => {
                 let (subject, mut config) = stream_creation(&self.group(), &self.jobs(), &self.options(host));
@@ -137,15 +165,17 @@ impl Setup {
             Stage::CreateConsumer => {
                 consumer_creation(&self.group(), &self.jobs(), &self.options(host), true)
             }
-            Stage::Found(config) => return Progress::Ended(Ok(config)),
-            Stage::Failed(failure) => return Progress::Ended(Err(failure)),
+            Stage::LookAtStream => (format!("$JS.API.STREAM.INFO.{}", self.stream()), json!({})),
+            Stage::CreateStream => self.stream_creation(streams, host),
+            Stage::Found(ref config) => return Progress::Ended(Ok(config)),
+            Stage::Failed(ref failure) => return Progress::Ended(Err(failure)),
         })
     }
 
     /// Takes the answer to the request of [`Progress::Ask`], which is null after a timeout.
     pub fn on_answer(&mut self, answer: &Value, host: &mut ShardHost<'_, '_>) {
         let is_about_records = matches!(self.stage, Stage::LookAtRecords | Stage::CreateRecords);
-        let stream = if is_about_records { STREAM } else { &self.queue() };
+        let stream = if is_about_records { STREAM } else { &self.stream() };
         let Some(failure) = failure_of(answer, stream) else {
             self.stage = self.after_success(&answer["config"], host);
             return;
@@ -158,6 +188,15 @@ impl Setup {
         };
         self.stage = match (&self.stage, code) {
             (Stage::LookAtRecords, NO_STREAM) => Stage::CreateRecords,
+            (Stage::LookAtStream, NO_STREAM) => Stage::CreateStream,
+            // In a cluster, a lack of storage shows as a lack of nodes.
+            (Stage::CreateStream, NO_STORAGE | NO_PEERS)
+                if self.output_bytes >= Some(OUTPUT_DIVISOR * OUTPUT_BYTES_MIN)
+                    && host.turn.now.since(self.since) >= patience =>
+            {
+                self.output_bytes = self.output_bytes.map(|bytes| bytes / OUTPUT_DIVISOR);
+                Stage::CreateStream
+            }
             (Stage::LookAtConsumer, NO_STREAM) => Stage::CreateQueue,
             (Stage::LookAtConsumer, NO_CONSUMER) => Stage::CreateConsumer,
             (Stage::CreateConsumer, ACK_PENDING_LIMIT) if !self.has_default_window => {
@@ -176,12 +215,19 @@ impl Setup {
         match self.stage {
             Stage::LookAtRecords | Stage::CreateRecords if holds_records(config) => {
                 self.replicas = config["num_replicas"].as_u64().unwrap_or(1).max(1) as u8;
-                Stage::LookAtConsumer
+                self.placement = config["placement"].clone();
+                named_stream(&self.target).map_or(Stage::LookAtConsumer, |_| Stage::LookAtStream)
             }
             Stage::LookAtRecords | Stage::CreateRecords => conflict(format!(
                 "stream {STREAM} exists, but does not keep the first message of each subject in \
                  {RECORD_PATTERN}"
             )),
+            Stage::LookAtStream | Stage::CreateStream if config["subjects"] == json!([self.target]) => {
+                Stage::Found(config.clone())
+            }
+            Stage::LookAtStream | Stage::CreateStream => {
+                conflict(format!("stream {} exists, but its subjects are not {}", self.stream(), self.target))
+            }
             Stage::CreateQueue => {
                 // The stream of dead letters comes last, because it can shrink to the room that is left.
                 host.need_dead_letters(self.account, self.replicas);
@@ -190,19 +236,19 @@ impl Setup {
             _ if config["filter_subject"] == self.jobs() && config["deliver_group"] == self.group() => {
                 Stage::Found(config.clone())
             }
-            _ => conflict(format!("stream {} belongs to a group with another pattern", self.queue())),
+            _ => conflict(format!("stream {} belongs to a group with another pattern", self.stream())),
         }
     }
 
     /// The request that gives the queue's consumer this configuration.
     pub fn update(&self, config: &Value) -> (String, Value) {
-        let stream = self.queue();
+        let stream = self.stream();
         (consumer_update(&stream), json!({ "stream_name": stream, "config": config, "action": "update" }))
     }
 
     /// Takes the answer to [`Setup::update`]. A failure concerns only that change.
     pub fn on_updated(&mut self, answer: &Value) -> Result<(), Failure> {
-        if let Some(failure) = failure_of(answer, &self.queue()) {
+        if let Some(failure) = failure_of(answer, &self.stream()) {
             // After a timeout, the configuration is unknown.
             self.stage = Stage::LookAtConsumer;
             return Err(failure);
@@ -211,16 +257,16 @@ impl Setup {
         Ok(())
     }
 
-    fn queue(&self) -> String {
-        queue_stream(&self.capability)
+    fn stream(&self) -> String {
+        named_stream(&self.target).map_or_else(|| queue_stream(&self.target), str::to_owned)
     }
 
     fn jobs(&self) -> String {
-        format!("{JOBS}{}", self.capability)
+        format!("{JOBS}{}", self.target)
     }
 
     fn group(&self) -> String {
-        format!("{};ack;durable", group_of(&self.capability))
+        format!("{};ack;durable", group_of(&self.target))
     }
 
     fn options(&self, host: &ShardHost<'_, '_>) -> AckOptions {
@@ -232,6 +278,26 @@ impl Setup {
             options.in_flight_max = options.in_flight_max.min(most);
         }
         options
+    }
+
+    fn stream_creation(&mut self, streams: &Streams, host: &ShardHost<'_, '_>) -> (String, Value) {
+        let name = self.stream();
+        let mut config = json!({
+            "name": name, "subjects": [self.target], "storage": "file", "num_replicas": self.replicas,
+        });
+        if self.placement.is_object() {
+            config["placement"] = self.placement.clone();
+        }
+        if self.target == OUTPUT_PATTERN {
+            let of_server = streams.file_bytes_max().unwrap_or(u64::MAX).div_ceil(OUTPUT_DIVISOR as u64);
+            let of_account = host.share_of_storage(self.account, self.replicas, OUTPUT_DIVISOR);
+            config["max_bytes"] = json!(self.output_bytes.get_or_insert(of_account.min(of_server as i64)));
+            config["max_age"] = OUTPUT_AGE_NANOS.into();
+        } else {
+            config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();
+            config["allow_msg_schedules"] = true.into();
+        }
+        (format!("$JS.API.STREAM.CREATE.{name}"), config)
     }
 
     fn records_creation(&self, nodes: usize, host: &ShardHost<'_, '_>) -> (String, Value) {

@@ -7,7 +7,8 @@ use crate::base::frame;
 use crate::base::members::{GroupId, METADATA};
 use crate::base::mqtt_protocol;
 use crate::base::node::NodeId;
-use crate::base::task_protocol::is_submission;
+use crate::base::task_protocol::needs_confirmed_leader;
+use crate::base::task_relay::Body;
 use crate::base::time::SECOND;
 use crate::cluster::forward_queue::WINDOW_BYTES;
 use crate::cluster::wire::{Message, Request};
@@ -36,9 +37,10 @@ impl Engine {
     pub(super) fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
         let is_read = match &request {
             Request::Direct(input) => match request_kind(input) {
-                Some(RequestKind::Task) => !is_submission(input.subject),
+                Some(RequestKind::Task) => needs_confirmed_leader(input.subject),
                 kind => matches!(kind, Some(RequestKind::Direct | RequestKind::Next)),
             },
+            Request::Relay(relay) => matches!(relay.body, Body::Ask(_) | Body::Tell(_)),
             request => matches!(request, Request::Call(..)),
         };
         let id = self.cluster.homes.id(group);

@@ -14,6 +14,7 @@ use crate::machine::command::{Command, Message, Position};
 use crate::machine::schedule_headers::Schedule;
 use crate::stream::conditions::Conditions;
 use crate::stream::state::Stream;
+use crate::stream::tasks::schedules::firings;
 use crate::stream::waiters::Waiter;
 use std::task::{Poll, ready};
 
@@ -141,15 +142,27 @@ impl Stream {
 
     fn fire_due(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
         let unix = turn.clock.unix;
-        while let Some((timer @ (_, schedule), subject)) = self.publishing().timetable.first_due(unix) {
+        while let Some((timer @ (due, schedule), subject)) = self.publishing().timetable.first_due(unix) {
             if !conditions.allows_internal_messages {
+                firings::report_stall(due, &self.machine, turn);
                 return Poll::Pending;
             }
             ready!(turn.budget.take(4));
-            let output = ready!(self.output_of(schedule, turn));
+            let is_for_tasks = self.machine.config.holds_task_schedules();
+            let after = if is_for_tasks { firings::fired_until(due, turn) } else { unix };
+            let output = ready!(self.output_of(schedule, after, turn));
             let table = &mut self.publishing().timetable;
             table.set(subject, output.as_ref().and_then(|output| Some((output.next?, schedule))));
-            let Some(Output { target, headers, payload, .. }) = &output else { continue };
+            let Some(mut output) = output else { continue };
+            if is_for_tasks {
+                let Some(headers) = firings::firing(&output.target, due, &self.machine, &self.log, turn)
+                else {
+                    continue;
+                };
+                output = Output { headers, payload: Vec::new(), ..output };
+            }
+            let Output { target, headers, payload, .. } = &output;
+            let table = &mut self.publishing().timetable;
             // The last due schedule also covers the times that were missed while no leader ran.
             let reached = if table.first_due(unix).is_some() { timer } else { (unix, table.scanned) };
             let (time, sequence) = reached.max((table.fired_to.time, table.fired_to.sequence));
@@ -163,8 +176,8 @@ impl Stream {
     }
 
     /// Builds the output of the schedule stored at `sequence`. Returns `None` if the schedule has ended.
-    fn output_of(&mut self, sequence: u64, turn: &mut Turn<'_>) -> Poll<Option<Output>> {
-        let unix = turn.clock.unix;
+    /// The output covers the due times up to `after`.
+    fn output_of(&mut self, sequence: u64, after: u64, turn: &mut Turn<'_>) -> Poll<Option<Output>> {
         let local = turn.common.local_zone.as_ref();
         let budget = &mut turn.budget;
         let ages = self.machine.ages();
@@ -184,7 +197,7 @@ impl Stream {
         }
         budget.charge(schedule.steps() + input_headers.len() / 8);
         budget.charge_bytes(whole.len() + 2 * payload.len());
-        let next = schedule.next(ages.shifted(sequence, stored_at), unix).filter(|_| schedule.repeats());
+        let next = schedule.next(ages.shifted(sequence, stored_at), after).filter(|_| schedule.repeats());
         let headers = schedule.produce(&subject, input_headers, next);
         Poll::Ready(Some(Output {
             target: schedule.target.to_owned(),

@@ -8,15 +8,19 @@
 //! A delayed or suspended task has no job. Its record `step` says what it waits for, and the ledger adds a
 //! job with a new ticket when that has happened.
 //!
-//! Neither side stores anything besides the records and the jobs.
+//! Neither side stores anything besides the records and the jobs. [`output`] and [`schedules`] have streams
+//! of their own.
 
 pub mod answers;
 pub mod feed;
 pub mod ledger;
+mod options;
+pub mod output;
 mod reading;
 mod records;
 pub mod request;
 pub mod role;
+pub mod schedules;
 mod session;
 pub mod site;
 mod status;

@@ -20,13 +20,16 @@ const REOPEN_NANOS: u64 = 10 * MILLISECOND;
 
 impl Ledger {
     pub fn receive(&mut self, Relay { capability, session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
-        if let Body::Ask(ids) = body {
+        if let Body::Ask(ids) | Body::Mark(ids) = body {
             return self.on_question(Question { session, via, ids, views: Vec::new() });
         }
         let key = self.wake_queue(&capability);
         let queue = &mut self.queues[key];
         let is_over = match (&mut queue.link, body) {
-            (_, Body::Open | Body::Orders(_) | Body::Ask(_) | Body::Tell(_) | Body::Ended(_)) => false,
+            (
+                _,
+                Body::Open | Body::Orders(_) | Body::Ask(_) | Body::Mark(_) | Body::Tell(_) | Body::Ended(_),
+            ) => false,
             (None, _) => true,
             (Some(link), Body::Knock) => session == 0 || session == link.session.id(),
             (Some(link), Body::Reports(batch)) => {

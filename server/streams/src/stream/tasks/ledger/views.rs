@@ -3,12 +3,14 @@
 use std::task::{Poll, ready};
 
 use super::state::{Ledger, Question};
-use crate::base::task_protocol::FINAL;
+use crate::base::task_protocol::{FINAL, OUTPUT, SUBMITTED};
 use crate::base::task_relay::{Body, TaskView};
+use crate::machine::command::{Command, Message, TaskRecords};
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
+use crate::stream::waiters::Waiter;
 
 /// Further questions are dropped, like any message between leaders may be.
 const QUESTIONS_MAX: usize = 1024;
@@ -30,8 +32,14 @@ impl Ledger {
         while let Some(question) = self.questions.front() {
             if let Some(id) = question.ids.get(question.views.len()).cloned() {
                 let view = ready!(self.view_of(&id, site));
+                // Only `Body::Mark` has no session.
+                if self.questions[0].session == 0 && view.as_ref().is_some_and(|view| !view.has_output) {
+                    ready!(mark_output(&id, site));
+                }
                 self.questions[0].views.push((id, view));
-            } else if let Some(Question { session, via, views, .. }) = self.questions.pop_front() {
+            } else if let Some(Question { session, via, views, .. }) = self.questions.pop_front()
+                && session != 0
+            {
                 post("", session, via, Body::Tell(views), site.turn);
             }
             ready!(site.turn.budget.take(16));
@@ -41,7 +49,8 @@ impl Ledger {
 
     fn view_of(&mut self, id: &str, site: &mut Site<'_, '_>) -> Poll<Option<TaskView>> {
         let Submission { capability, origin, generation, .. } = ready!(submission_of(id, site.machine));
-        let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None };
+        let has_output = ready!(site.machine.task_record(id, OUTPUT)).is_some();
+        let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None, has_output };
         if let Some(task) =
             self.places.get(id).and_then(|place| self.queues[place.queue].tasks.get_mut(&place.position))
         {
@@ -52,4 +61,14 @@ impl Ledger {
         let end = ready!(read(&mut site.machine.messages, sequence)).map(|end| State::of_end(end.parts().0));
         Poll::Ready(end.map(|state| TaskView { end: Some(state.name().into()), ..view }))
     }
+}
+
+/// Records that a task has output, so that its viewers can be told when all of that is gone.
+fn mark_output(id: &str, site: &mut Site<'_, '_>) -> Poll<()> {
+    let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
+    let end = ready!(site.machine.task_record(id, FINAL)).unwrap_or(0);
+    let stored = vec![Message { subject: OUTPUT, headers: b"", payload: b"" }];
+    let command = Command::TaskRecords(TaskRecords { id, submitted, end, stored, ..TaskRecords::default() });
+    site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
+    Poll::Ready(())
 }
