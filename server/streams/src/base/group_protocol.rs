@@ -5,8 +5,12 @@
 //! member's earlier acknowledgements. The consumer sends jobs and each [`MemberNotice`] to the request's
 //! reply subject, in order, with its *tenure* as the correlation id. Any of these messages may be lost.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
+
+use crate::base::time::{DAY, MILLISECOND, parse_duration};
 
 /// The prefix of a durable group's stream name.
 pub const GROUP_STREAM: &str = "GROUP_";
@@ -109,4 +113,44 @@ pub enum StoreAnswer {
     Unavailable(String),
     /// The stream will never accept the outcome.
     Refused(String),
+}
+
+/// The prefix of a capability's limits in the metadata of its consumer. A dot and a tenant may follow the
+/// name of the limit.
+pub const LIMIT_KEYS: &str = "ringbolt.task_limit.";
+/// The header with which `configure` or a worker pauses a capability.
+pub const PAUSE: &str = "Task-Pause";
+
+/// What the verb `configure` changes. The consumer's leader applies it, so that concurrent changes do not
+/// undo each other. `None` keeps a value. Times are in nanoseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct QueuePatch {
+    pub attempts: Option<i64>,
+    pub ack_wait: Option<i64>,
+    pub pause: Option<u64>,
+    /// Here `None` removes the key.
+    pub metadata: BTreeMap<String, Option<String>>,
+}
+
+impl QueuePatch {
+    /// The metadata key under which a consumer update carries the patch as JSON. It is not stored.
+    pub const KEY: &str = "ringbolt.task_patch";
+}
+
+/// A limit on the starts in any window of `period` nanoseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rate {
+    pub starts: u64,
+    pub period: u64,
+}
+
+impl Rate {
+    /// Reads a text such as `100/1m`.
+    pub fn parse(text: &str) -> Option<Rate> {
+        let (starts, period) = text.split_once('/').filter(|_| text.len() <= 64)?;
+        Some(Rate {
+            starts: starts.parse().ok().filter(|&starts| starts > 0)?,
+            period: parse_duration(period).filter(|period| (MILLISECOND..=31 * DAY).contains(period))?,
+        })
+    }
 }

@@ -204,6 +204,7 @@ impl ConsumerConfig {
     pub(super) fn check_group_options(&self, stream: &str) -> Result<()> {
         let options = self.read_group_options().map_err(|text| Error::new(codes::CONSUMER_INVALID, text))?;
         self.check_task_options()?;
+        self.check_task_limits()?;
         let is_ordered = options.ordered_by.is_some();
         let key = self.first_group_option().unwrap_or(ORDERED_BY);
         refuse! {

@@ -9,4 +9,5 @@ pub mod positions;
 pub mod shared;
 pub mod source;
 pub mod stream;
+pub mod task_limits;
 mod tasks;

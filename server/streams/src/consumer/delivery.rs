@@ -122,7 +122,7 @@ impl Consumer {
     #[cold]
     pub(super) fn update_pause(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> Option<u64> {
         let now = turn.clock.now;
-        let remaining = self.config.pause_remaining(turn.clock.unix);
+        let remaining = self.pause_remaining(turn.clock.unix);
         let was_paused = self.is_paused;
         self.is_paused = remaining > 0;
         if was_paused && !self.is_paused {
@@ -350,10 +350,15 @@ impl Consumer {
         !self.progress.pending.is_empty() && self.progress.pending.len() >= self.pending_max()
     }
 
+    /// How many more messages may become pending. `finished` pending messages do not count.
+    pub(super) fn room(&self, finished: usize) -> usize {
+        (self.pending_max() + finished).min(PENDING_MAX).saturating_sub(self.progress.pending.len())
+    }
+
     /// Why no further message may become pending now. `finished` pending messages do not count.
     pub(super) fn check_room(&self, finished: usize, turn: &Turn<'_>) -> Option<StopReason> {
         let pending = self.progress.pending.len();
-        if pending > 0 && pending >= (self.pending_max() + finished).min(PENDING_MAX) {
+        if pending > 0 && self.room(finished) == 0 {
             return Some(StopReason::Blocked);
         }
         let lacks_memory = turn.common.is_out_of_memory && pending >= PENDING_LOW_MEMORY_MAX;

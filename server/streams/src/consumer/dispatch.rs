@@ -39,6 +39,8 @@ pub struct Outcome {
     pub headers: Vec<u8>,
     pub payload: Vec<u8>,
     pub is_failure: bool,
+    /// The payload is the state of a task, which only its records may receive.
+    pub is_suspension: bool,
     /// Matches the storing stream's answers to this outcome.
     pub ticket: u64,
     /// When a stream last listened to the subject, in monotonic nanoseconds.
@@ -61,6 +63,8 @@ pub struct Dispatch {
     pub orphans: Sequences,
     /// The sweeps that members still have for claiming the orphans. `None` if the members cannot know them.
     pub orphan_sweeps: Option<u8>,
+    /// The sequence at which this sweep's release of orphans continues.
+    pub orphans_from: u64,
     /// The same for an earlier leader's orphans without a key, which an unreachable node does not hold up,
     /// and the sequence at which their release continues.
     pub keyless_sweeps: Option<u8>,
@@ -100,9 +104,15 @@ impl Dispatch {
         earliest([
             Some(self.sweep_at),
             held_until,
+            self.tasks.as_ref().and_then(|tasks| tasks.limiter.windows.due()),
             self.members.due(),
             (!self.confirmed.is_empty()).then_some(0),
         ])
+    }
+
+    /// The handlers that may be running.
+    pub fn handlers(&self) -> u64 {
+        self.members.handlers() as u64 + self.orphans.count()
     }
 
     pub fn is_in_flight(&self, sequence: u64) -> bool {

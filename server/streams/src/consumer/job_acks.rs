@@ -9,6 +9,7 @@ use super::job_failures::Failure;
 use super::progress::Next;
 use super::state::Consumer;
 use super::task_attempts::STOPPED;
+use super::task_pauses::INVALID_PAUSE;
 use crate::base::delivery::Delivery;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -113,6 +114,9 @@ impl Consumer {
         if let Some(key) = stray.filter(|_| !is_progress) {
             members.release_stray(key, sequence);
         }
+        // The provider's refusal counts even if the attempt no longer does.
+        let is_nak = matches!(verb, Some((AckKind::Nak(_), _)));
+        let has_valid_pause = if is_nak { self.request_pause(input.headers, turn.clock.unix) } else { None };
         let Some(pending) = self.progress.pending.get(&sequence).copied() else {
             return self.has_settled(sequence);
         };
@@ -131,13 +135,15 @@ impl Consumer {
             Some((AckKind::Progress, _)) => {
                 self.group().progress_count += 1;
                 let due = turn.clock.now + self.config.wait(pending.deliveries);
-                let end = self.attempt_end(sequence, origin).unwrap_or(due);
+                let end = self.attempt_end(sequence, origin, turn.clock.now).unwrap_or(due);
                 self.progress.reschedule(sequence, Next::Timer(due.min(end)));
             }
+            Some((AckKind::Nak(_), _)) if has_valid_pause == Some(true) => self.recall(sequence),
             Some((AckKind::Nak(delay), words)) => {
                 self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
                 let reason =
-                    nak_reason(input.payload).map_or_else(|| String::from_utf8_lossy(words), Into::into);
+                    has_valid_pause.map(|_| INVALID_PAUSE.into()).or_else(|| nak_reason(input.payload));
+                let reason = reason.map_or_else(|| String::from_utf8_lossy(words), Into::into);
                 self.set_error(sequence, &reason);
                 self.note_attempt_error(sequence, ("failed", &reason), input.headers, turn);
                 self.fail(sequence, Failure::Nak(delay), origin, turn);

@@ -154,6 +154,9 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             self.progress.reschedule(sequence, Next::Unknown);
         } else if self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_none()) {
+            if let Some(tasks) = self.tasks_mut() {
+                tasks.recalled.insert(sequence);
+            }
             self.lanes_mut().unsent.insert(sequence);
             self.progress.queue_redelivery(sequence);
         }

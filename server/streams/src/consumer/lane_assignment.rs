@@ -10,7 +10,7 @@
 //! when it has nothing else to deliver.
 
 use super::delivery::StreamView;
-use super::lanes::{DEFAULT_URGENCY, Lanes, Urgency, urgency_of};
+use super::lanes::{DEFAULT_URGENCY, Lanes, urgency_of};
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
 use crate::base::budget::Budget;
@@ -59,6 +59,9 @@ impl Consumer {
     pub(super) fn forget(&mut self, sequence: u64) {
         let Some(lanes) = &mut self.lanes else { return };
         lanes.unsent.remove(sequence);
+        if let Some(tasks) = &mut lanes.tasks {
+            tasks.forget(sequence, lanes.order.as_ref().and_then(|order| order.heads.get(&sequence)));
+        }
         if let Some(order) = &mut lanes.order {
             order.release(sequence);
         }
@@ -79,7 +82,9 @@ impl Consumer {
             let lanes = self.lanes();
             let head = lanes.order.as_ref().and_then(|order| order.heads.keys().next().copied());
             let job = self.dispatch.as_ref().and_then(|group| group.first_job());
-            match earliest([head, job, lanes.unsent.at_least(0)]).filter(|&first| first < lanes.purged_below)
+            let task = lanes.tasks.as_ref().and_then(|tasks| tasks.first_job());
+            match earliest([head, job, task, lanes.unsent.at_least(0)])
+                .filter(|&first| first < lanes.purged_below)
             {
                 Some(sequence) => {
                     ready!(budget.take(4));
@@ -124,7 +129,7 @@ impl Consumer {
     ) -> Poll<bool> {
         let first = ready!(self.backlog.first(&self.filter, origin.messages, origin.end, budget));
         let Some(entry) = first else { return Poll::Ready(false) };
-        ready!(lanes.admit(entry.sequence, true, origin.messages, budget));
+        ready!(lanes.admit(entry.sequence, None, origin.messages, budget));
         self.advance_past(entry.sequence);
         self.progress.set(entry.sequence, Standing::Exhausted);
         Poll::Ready(true)
@@ -133,7 +138,7 @@ impl Consumer {
     /// Searches the backlog for messages with a priority or a deadline, and parks all messages up to each
     /// one.
     fn scan(&mut self, lanes: &mut Lanes, origin: &mut StreamView<'_>, budget: &mut Budget) -> Poll<()> {
-        if lanes.order.is_some() {
+        if lanes.order.is_some() || lanes.tasks.is_some() {
             while ready!(self.park_next_in(lanes, origin, budget)) {
                 ready!(budget.take(4));
             }
@@ -145,11 +150,10 @@ impl Consumer {
                     ready!(self.backlog.first(&self.filter, origin.messages, origin.end, budget))
                 && entry.sequence <= last
             {
-                let Urgency { lane, deadline } =
-                    if entry.sequence == last { urgency } else { DEFAULT_URGENCY };
+                let urgency = if entry.sequence == last { urgency } else { DEFAULT_URGENCY };
                 self.advance_past(entry.sequence);
                 self.progress.set(entry.sequence, Standing::Exhausted);
-                lanes.parked[lane].insert(entry.sequence, deadline);
+                lanes.enter(entry.sequence, urgency, false);
                 ready!(budget.take(4));
             }
             lanes.found = None;

@@ -8,6 +8,7 @@ use std::task::{Poll, ready};
 use ringbolt_protocol::headers::{self, DELIVERIES};
 
 use super::delivery::{StopReason, StreamName, StreamView, retry_time, write_ack_subject};
+use super::job_headers::JobHeaders;
 use super::lanes::urgency_of;
 use super::members::{Hold, Member};
 use super::outcomes::{PAUSING_BYTES, result_subject};
@@ -84,7 +85,10 @@ impl Consumer {
             ready!(self.handle_ack_timeouts(origin, turn));
         }
         ready!(self.update_lanes(origin, turn));
-        if self.config.pause_until.is_some()
+        if self.chooses_tasks() {
+            ready!(self.update_rotations(origin, turn));
+        }
+        if (self.config.pause_until.is_some() || self.tasks().is_some_and(|tasks| tasks.pause.is_some()))
             && let Some(due) = self.update_pause(origin, turn)
         {
             return Poll::Ready(StopReason::Until(due));
@@ -116,6 +120,12 @@ impl Consumer {
         if staged > 0 && !self.wants_more_than(staged, turn) {
             return Poll::Ready(Some(StopReason::Blocked));
         }
+        if self.chooses_tasks() {
+            ready!(self.review_attempts(origin, turn));
+            if self.is_at_limit(origin.name, turn) {
+                return Poll::Ready(Some(StopReason::Blocked));
+            }
+        }
         let sequence = match ready!(self.choose_in_lanes(origin, turn)) {
             Ok(sequence) => sequence,
             Err(StopReason::NoMessages) if staged > 0 => return Poll::Ready(Some(StopReason::Blocked)),
@@ -131,6 +141,9 @@ impl Consumer {
         } else if self.needs_staging(sequence) && self.is_logged && origin.messages.chunks.is_durable {
             self.reserve(sequence);
             self.lanes_mut().staged.push_back(sequence);
+            if self.has_start_limits() {
+                self.grant_permit(sequence);
+            }
             if turn.common.awaiting_progress.is_empty() {
                 turn.common.awaiting_progress.push(Reply::default());
             }
@@ -140,9 +153,13 @@ impl Consumer {
         Poll::Ready(None)
     }
 
-    /// A job without a key may run twice at once, and so need not wait for the disk.
+    /// A job without a key or a limit may run twice at once, and so need not wait for the disk.
     fn needs_staging(&self, sequence: u64) -> bool {
-        if self.dispatch.is_some() { self.lanes().has_key(sequence) } else { self.is_ordered() }
+        if self.dispatch.is_some() {
+            self.lanes().has_key(sequence) || self.has_start_limits()
+        } else {
+            self.is_ordered()
+        }
     }
 
     /// Whether the receivers can take more than `count` messages.
@@ -165,10 +182,14 @@ impl Consumer {
             let sequence = *self.lanes().staged.front()?;
             let pending = self.progress.pending.get(&sequence).filter(|pending| pending.death.is_none());
             if let Some(pending) = pending.filter(|_| self.lanes().unsent.contains(sequence)) {
-                let committed = self.committed().pending.get(&sequence)?;
-                return (committed.deliveries >= pending.deliveries).then_some(sequence);
+                if let Some(may_send) = self.may_send_staged(sequence) {
+                    let committed = self.committed().pending.get(&sequence)?;
+                    return (may_send && committed.deliveries >= pending.deliveries).then_some(sequence);
+                }
+                self.progress.queue_redelivery(sequence);
             }
             self.lanes_mut().staged.pop_front();
+            self.revoke_permit(sequence);
         }
     }
 
@@ -186,7 +207,7 @@ impl Consumer {
         if may_overtake
             && let Ok(waiting) = ready!(self.choose_waiting(origin, turn))
             && (self.group().members.is_probing()
-                || self.lanes().lane_of(waiting)
+                || self.lanes().urgency_of_choice(waiting).lane
                     < ready!(urgency_of(retry, origin.messages, &mut turn.budget)).lane)
         {
             self.group().overtakes += 1;
@@ -203,6 +224,9 @@ impl Consumer {
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) -> Poll<Result<u64, StopReason>> {
+        if self.chooses_tasks() {
+            return self.choose_task(turn);
+        }
         let finished = self.dispatch.as_ref().map_or(0, |group| group.results);
         if let Some(halt) = self.check_room(finished, turn) {
             return Poll::Ready(Err(halt));
@@ -360,6 +384,8 @@ impl Consumer {
             }
         };
         let deliveries = self.sent_deliveries(sequence) + 1;
+        let task = if self.chooses_tasks() { JobHeaders::read(job.parts().0) } else { JobHeaders::default() };
+        let is_step = self.lanes().tasks.as_ref().is_some_and(|tasks| tasks.traits(sequence).is_step);
         let group = self.group();
         // A member may already have this delivery from an earlier leader.
         let members = &group.members;
@@ -374,8 +400,9 @@ impl Consumer {
             return None;
         }
         let tried = group.histories.get(&sequence).map_or(&[][..], |history| &history.tried);
-        let Some(key) = group.members.choose(tried, stream.account, turn) else {
-            return Some(StopReason::Blocked);
+        let Some(key) = group.members.choose(tried, is_step, stream.account, turn) else {
+            // Other jobs go on if the workers have turned out to be congested.
+            return (group.members.free_slots == 0 || !is_step).then_some(StopReason::Blocked);
         };
         group.serial += 1;
         let hold = Hold {
@@ -391,12 +418,12 @@ impl Consumer {
         write_ack_subject(reply, info);
         let Member { inbox, worker, .. } = &self.dispatch.as_ref()?.members.all[key];
         let rewritten = match worker {
-            Some(_) => self.job_for_worker(job, deliveries),
+            Some(_) => self.job_for_worker(job, &task, deliveries, turn),
             None => self.rewritten(job, deliveries),
         };
         turn.send(inbox.within(stream.account), outgoing(job, reply, &rewritten), Content::Delivery(info));
         self.record_delivery(sequence, deliveries, turn);
-        self.on_attempt_started(job, deliveries, turn);
+        self.on_attempt_started(job, &task, deliveries, turn);
         None
     }
 }

@@ -1,15 +1,18 @@
 //! Priority lanes: orders a durable group's waiting messages by priority and deadline. An ordered consumer
 //! uses only the normal lane, for the first message of each key.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::task::{Poll, ready};
 
 use jiff::Timestamp;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::headers::ServerHeaders;
 
+use super::job_headers::JobHeaders;
 use super::key_order::KeyOrder;
-use super::progress::Progress;
+use super::progress::{DEFERRED, Next, Progress};
+use super::rotation::Rotation;
+use super::task_lanes::{Aside, TaskLanes};
 use crate::base::budget::Budget;
 use crate::config::group_options::OrderedBy;
 use crate::context::turn::Turn;
@@ -47,8 +50,8 @@ pub struct Lane {
     /// The deadlines and sequences of the messages that have a deadline. These are delivered first.
     pub by_deadline: BTreeSet<(u64, u64)>,
     without_deadline: Sequences,
-    /// Tasks start in the order of their arrival instead. For them, this has the same entries by sequence.
-    by_arrival: Option<BTreeMap<u64, u64>>,
+    /// Tasks start in this order instead, and are in `by_deadline` only to expire.
+    pub rotation: Option<Box<Rotation>>,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +84,8 @@ pub struct Lanes {
     pub purged_below: u64,
     /// Jobs may have gone to the deliver subject, so that their members' shards do not know them.
     pub has_pushed: bool,
+    /// Set in the queue of a capability.
+    pub tasks: Option<Box<TaskLanes>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,66 +103,66 @@ pub fn parse_deadline(text: &[u8]) -> Option<u64> {
     time.as_nanosecond().try_into().ok()
 }
 
-/// Reads a message's priority and deadline from its headers. `Pending` while the message is read from disk.
-pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
+/// A message's header block, which may be empty. `Pending` while the message is read from disk.
+fn headers_of<'a>(sequence: u64, messages: &'a mut Messages, budget: &mut Budget) -> Poll<&'a [u8]> {
     budget.charge(2);
     if ready!(messages.get(sequence)).is_none_or(|entry| entry.flags & HAS_HEADERS == 0) {
-        return Poll::Ready(DEFAULT_URGENCY);
+        return Poll::Ready(&[]);
     }
     let block = match messages.read(sequence, true) {
         Ok(message) => message.parts().0,
         Err(ReadError::Cold) => return Poll::Pending,
-        Err(_) => return Poll::Ready(DEFAULT_URGENCY),
+        Err(_) => return Poll::Ready(&[]),
     };
     budget.charge(2 + block.len() / 32);
+    Poll::Ready(block)
+}
+
+/// Reads a message's priority and deadline from its headers. `Pending` while the message is read from disk.
+pub fn urgency_of(sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
+    headers_of(sequence, messages, budget).map(urgency_in)
+}
+
+fn urgency_in(block: &[u8]) -> Urgency {
+    if block.is_empty() {
+        return DEFAULT_URGENCY;
+    }
     let headers = ServerHeaders::read(block);
     let lane = PRIORITIES
         .iter()
         .position(|&priority| priority == headers.flags.priority())
         .unwrap_or(DEFAULT_URGENCY.lane);
-    Poll::Ready(Urgency { lane, deadline: headers.deadline.and_then(parse_deadline) })
+    Urgency { lane, deadline: headers.deadline.and_then(parse_deadline) }
 }
 
 impl Lane {
-    fn new(keeps_arrival_order: bool) -> Lane {
-        Lane { by_arrival: keeps_arrival_order.then(BTreeMap::new), ..Lane::default() }
+    fn new(is_for_tasks: bool) -> Lane {
+        Lane { rotation: is_for_tasks.then(Box::default), ..Lane::default() }
     }
 
-    /// The sequence and deadline of the lane's next message. In the order of arrival, it may have expired at
-    /// `unix`.
+    /// The sequence and deadline of the lane's next message. That of a rotation may have expired at `unix`.
     fn first(&self, unix: u64) -> Option<(u64, Option<u64>)> {
         let without_deadline = || Some((self.without_deadline.at_least(0)?, None));
-        if let Some(by_arrival) = &self.by_arrival {
-            let first = by_arrival.first_key_value().map(|(&sequence, &deadline)| (sequence, Some(deadline)));
-            return first.into_iter().chain(without_deadline()).min();
+        if let Some(rotation) = &self.rotation {
+            return rotation.first();
         }
         let first = self.by_deadline.range((unix + 1, 0)..).next();
         first.map(|&(deadline, sequence)| (sequence, Some(deadline))).or_else(without_deadline)
     }
 
     fn count(&self) -> usize {
-        self.by_arrival.as_ref().map_or(self.by_deadline.len(), BTreeMap::len)
+        self.rotation.as_deref().map_or(self.by_deadline.len(), Rotation::count)
             + self.without_deadline.count() as usize
     }
 
     fn bytes(&self) -> usize {
-        let entries = self.by_deadline.len() + self.by_arrival.as_ref().map_or(0, BTreeMap::len);
-        entries * DEADLINE_BYTES + self.without_deadline.heap_bytes()
+        let rotation = self.rotation.as_deref().map_or(0, Rotation::bytes);
+        self.by_deadline.len() * DEADLINE_BYTES + self.without_deadline.heap_bytes() + rotation
     }
 
-    pub fn insert(&mut self, sequence: u64, deadline: Option<u64>) {
-        if let Some((by_arrival, deadline)) = self.by_arrival.as_mut().zip(deadline) {
-            by_arrival.insert(sequence, deadline);
-        }
-        match deadline {
-            Some(deadline) => _ = self.by_deadline.insert((deadline, sequence)),
-            None => self.without_deadline.insert(sequence),
-        }
-    }
-
-    fn remove(&mut self, sequence: u64, deadline: Option<u64>) {
-        if let Some(by_arrival) = &mut self.by_arrival {
-            by_arrival.remove(&sequence);
+    fn remove(&mut self, sequence: u64, deadline: Option<u64>, has_started: bool) {
+        if let Some(rotation) = &mut self.rotation {
+            rotation.remove(sequence, has_started);
         }
         match deadline {
             Some(deadline) => self.by_deadline.remove(&(deadline, sequence)),
@@ -167,15 +172,45 @@ impl Lane {
 }
 
 impl Lanes {
-    pub fn new(has_urgency: bool, keeps_arrival_order: bool, ordered_by: Option<OrderedBy>) -> Lanes {
-        let parked = std::array::from_fn(|_| Lane::new(keeps_arrival_order));
-        Lanes { parked, has_urgency, order: ordered_by.map(KeyOrder::new), ..Lanes::default() }
+    pub fn new(has_urgency: bool, is_for_tasks: bool, ordered_by: Option<OrderedBy>) -> Lanes {
+        let parked = std::array::from_fn(|_| Lane::new(is_for_tasks));
+        let tasks = is_for_tasks.then(Box::default);
+        Lanes { parked, tasks, has_urgency, order: ordered_by.map(KeyOrder::new), ..Lanes::default() }
     }
 
     /// Takes over the state that cannot be rebuilt from the open messages.
     pub fn succeeding(self: Box<Lanes>, before: Lanes) -> Box<Lanes> {
-        let Lanes { unsent, staged, purged_below, has_pushed, .. } = before;
-        Box::new(Lanes { unsent, staged, purged_below, has_pushed, ..*self })
+        let Lanes { unsent, staged, purged_below, has_pushed, tasks, .. } = before;
+        let tasks = self.tasks.map(|new| tasks.unwrap_or(new));
+        let mut lanes = Box::new(Lanes { unsent, staged, purged_below, has_pushed, tasks, ..*self });
+        lanes.clear();
+        lanes
+    }
+
+    /// Empties the lanes, so that they are rebuilt.
+    pub fn clear(&mut self) {
+        self.parked = std::array::from_fn(|_| Lane::new(self.tasks.is_some()));
+        self.in_flight = BTreeSet::new();
+        self.indexed = 0;
+        if let Some(order) = &mut self.order {
+            order.clear();
+        }
+        if let Some(tasks) = &mut self.tasks {
+            tasks.aside = Aside::default();
+        }
+    }
+
+    /// Puts a parked message or a deferred retry into its lane.
+    pub fn enter(&mut self, sequence: u64, urgency: Urgency, is_retry: bool) {
+        let lane = &mut self.parked[urgency.lane];
+        // That of a retry is in `in_flight`.
+        let deadline = urgency.deadline.filter(|_| !is_retry);
+        lane.by_deadline.extend(deadline.map(|deadline| (deadline, sequence)));
+        if let Some((rotation, tasks)) = lane.rotation.as_mut().zip(self.tasks.as_ref()) {
+            rotation.insert(tasks.traits(sequence).tenant, sequence, deadline, is_retry);
+        } else if deadline.is_none() {
+            lane.without_deadline.insert(sequence);
+        }
     }
 
     fn urgency(&self, sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
@@ -191,30 +226,46 @@ impl Lanes {
         self.order.as_ref().is_some_and(|order| !self.is_indexed() || order.heads.contains_key(&sequence))
     }
 
-    /// The lane of the message that [`Lanes::choose`] has just returned.
-    pub fn lane_of(&self, sequence: u64) -> usize {
+    /// The urgency of the message that [`Lanes::choose`] has just returned.
+    pub fn urgency_of_choice(&self, sequence: u64) -> Urgency {
         let chosen = self.chosen.filter(|chosen| chosen.sequence == sequence);
-        chosen.map_or(DEFAULT_URGENCY, |chosen| chosen.urgency).lane
+        chosen.map_or(DEFAULT_URGENCY, |chosen| chosen.urgency)
+    }
+
+    pub fn choose_out_of_turn(&mut self, sequence: u64, urgency: Urgency) {
+        self.chosen = Some(Choice { sequence, urgency, credits: self.credits });
     }
 
     /// Indexes an open message. A parked message enters its lane, unless it must wait for its key.
     pub fn admit(
         &mut self,
         sequence: u64,
-        is_parked: bool,
+        pending: Option<Next>,
         messages: &mut Messages,
         budget: &mut Budget,
     ) -> Poll<()> {
-        let Urgency { lane, deadline } = ready!(self.urgency(sequence, messages, budget));
-        let mut is_head = true;
-        if let Some(order) = &mut self.order {
-            let key = ready!(order.key_of(sequence, messages, budget));
-            is_head = order.push(sequence, key);
+        let block = if self.has_urgency { ready!(headers_of(sequence, messages, budget)) } else { &[] };
+        let urgency = urgency_in(block);
+        let job = self.tasks.as_ref().map(|_| JobHeaders::read(block));
+        let mut key = match &mut self.order {
+            Some(order) => ready!(order.key_of(sequence, messages, budget)),
+            None => None,
+        };
+        if let Some((tasks, job)) = self.tasks.as_mut().zip(job) {
+            key = tasks.admit(sequence, &job, key);
         }
-        if is_parked && is_head {
-            self.parked[lane].insert(sequence, deadline);
-        } else if let Some(deadline) = deadline.filter(|_| !is_parked) {
-            self.in_flight.insert((deadline, sequence));
+        let is_head = self.order.as_mut().is_none_or(|order| order.push(sequence, key));
+        let expiry = urgency.deadline.map(|deadline| (deadline, sequence));
+        if let Some(next) = pending {
+            self.in_flight.extend(expiry);
+            if next == DEFERRED {
+                self.enter(sequence, urgency, true);
+            }
+        } else if is_head {
+            self.enter(sequence, urgency, false);
+        } else if self.tasks.is_some() {
+            // A suspended task can keep the key for weeks, so the job must expire where it is.
+            self.parked[urgency.lane].by_deadline.extend(expiry);
         }
         Poll::Ready(())
     }
@@ -225,8 +276,8 @@ impl Lanes {
             && let Some(sequence) = ready!(order.successor(budget))
         {
             if progress.exhausted.contains(sequence) {
-                let Urgency { lane, deadline } = ready!(self.urgency(sequence, messages, budget));
-                self.parked[lane].insert(sequence, deadline);
+                let urgency = ready!(self.urgency(sequence, messages, budget));
+                self.enter(sequence, urgency, false);
             }
             if let Some(order) = &mut self.order {
                 order.advance(sequence, progress.is_open(sequence));
@@ -239,7 +290,8 @@ impl Lanes {
         let parked: usize = self.parked.iter().map(Lane::bytes).sum();
         let keys = self.order.as_ref().map_or(0, KeyOrder::bytes);
         let unsent = self.unsent.heap_bytes() + self.staged.len() * size_of::<u64>();
-        size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked + keys + unsent
+        let tasks = self.tasks.as_deref().map_or(0, TaskLanes::bytes);
+        size_of::<Lanes>() + self.in_flight.len() * DEADLINE_BYTES + parked + keys + unsent + tasks
     }
 
     /// Returns the next message to deliver: from a lane that has earned its minimum share, or else from the
@@ -251,15 +303,15 @@ impl Lanes {
         progress: &Progress,
         turn: &mut Turn<'_>,
     ) -> Poll<Option<u64>> {
-        if progress.exhausted.count() == 0 {
+        if progress.exhausted.count() == 0 && (self.tasks.is_none() || self.deferred() == 0) {
             return Poll::Ready(unparked);
         }
         let unix = turn.expiry_time();
         for lane in &mut self.parked {
             while let Some((stale, deadline)) =
-                lane.first(unix).filter(|&(sequence, _)| !progress.exhausted.contains(sequence))
+                lane.first(unix).filter(|&(sequence, _)| !progress.is_in_lanes(sequence))
             {
-                lane.remove(stale, deadline);
+                lane.remove(stale, deadline, false);
                 ready!(turn.budget.take(2));
             }
         }
@@ -286,7 +338,7 @@ impl Lanes {
         if let Some(Choice { urgency, credits, .. }) =
             self.chosen.take().filter(|chosen| chosen.sequence == sequence)
         {
-            self.parked[urgency.lane].remove(sequence, urgency.deadline);
+            self.parked[urgency.lane].remove(sequence, urgency.deadline, true);
             if let Some(deadline) = urgency.deadline {
                 self.in_flight.insert((deadline, sequence));
             }
@@ -301,23 +353,22 @@ impl Lanes {
             budget.charge(self.in_flight.len());
             self.in_flight.retain(|&(_, sequence)| progress.is_open(sequence));
         }
-        let entries = self.parked.iter().map(Lane::count);
         let open = progress.pending.len() + progress.exhausted.count() as usize;
         let queued = self.order.as_ref().map_or(0, |order| order.queued);
-        if entries.sum::<usize>() + self.in_flight.len() + queued > 2 * open + STALE_MAX {
-            self.parked = self.parked.each_ref().map(|lane| Lane::new(lane.by_arrival.is_some()));
-            self.in_flight = BTreeSet::new();
-            self.indexed = 0;
-            if let Some(order) = &mut self.order {
-                order.clear();
-            }
+        let aside = self.tasks.as_ref().map_or(0, |tasks| tasks.aside.count());
+        let entries = self.parked.iter().map(Lane::count).sum::<usize>() + queued + aside;
+        let deadlines = self.parked.iter().map(|lane| lane.by_deadline.len()).sum();
+        let deferred = if self.tasks.is_some() { self.deferred().min(progress.pending.len()) } else { 0 };
+        if entries.max(deadlines) + self.in_flight.len() > 2 * open + deferred + STALE_MAX {
+            self.clear();
         }
         while self.indexed < u64::MAX {
             let pending = progress.pending.iter_from(self.indexed).next().map(|(sequence, _)| sequence);
             let next = pending.into_iter().chain(progress.exhausted.at_least(self.indexed)).min();
             let Some(sequence) = next else { break };
             ready!(budget.take(2));
-            ready!(self.admit(sequence, next != pending, messages, budget));
+            let timer = progress.pending.get(&sequence).map(|pending| pending.next);
+            ready!(self.admit(sequence, timer, messages, budget));
             self.indexed = sequence + 1;
         }
         self.indexed = u64::MAX;

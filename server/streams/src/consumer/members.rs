@@ -91,6 +91,10 @@ pub struct Member {
 }
 
 impl Member {
+    fn free_worker_slots(&self) -> u64 {
+        if self.worker.is_some() { self.free_slots.into() } else { 0 }
+    }
+
     /// Whether its breaker is open or half-open.
     pub fn is_suspect(&self) -> bool {
         self.breaker.state() != breaker::State::Closed
@@ -112,6 +116,10 @@ pub struct Members {
     /// The members that have free slots, and the sum of those slots.
     pub(super) available: BTreeSet<usize>,
     pub free_slots: u64,
+    /// Those of members with the option `task`.
+    pub free_worker_slots: u64,
+    /// The jobs whose handlers have changed, once [`Members::watch`] was called.
+    pub changed: Option<Vec<u64>>,
     /// The member with which the next choice starts.
     cursor: usize,
     /// The members that are passed over until `congested_until`.
@@ -123,8 +131,28 @@ pub struct Members {
 
 impl Members {
     pub fn bytes(&self) -> usize {
-        self.all.len() * MEMBER_BYTES
-            + (self.holders.len() + self.strays.len() + self.stopping.len()) * HOLD_BYTES
+        self.all.len() * MEMBER_BYTES + self.handlers() * HOLD_BYTES
+    }
+
+    /// The slots that are taken.
+    pub fn handlers(&self) -> usize {
+        self.holders.len() + self.strays.len() + self.stopping.len()
+    }
+
+    pub fn handlers_of(&self, sequence: u64) -> u64 {
+        let stopping = self.stopping.range((sequence, 0)..=(sequence, u64::MAX)).count();
+        u64::from(self.holders.contains_key(&sequence)) + (self.strays_of(sequence).count() + stopping) as u64
+    }
+
+    /// Starts to collect [`Members::changed`], with the pending jobs and the strays.
+    pub fn watch(&mut self, pending: impl Iterator<Item = u64>) {
+        self.changed = Some(pending.chain(self.strays.iter().map(|&(sequence, _)| sequence)).collect());
+    }
+
+    pub fn note_change(&mut self, sequence: u64) {
+        if let Some(changed) = self.changed.as_mut().filter(|changed| changed.last() != Some(&sequence)) {
+            changed.push(sequence);
+        }
     }
 
     pub fn find(&self, id: MemberId) -> Option<usize> {
@@ -169,6 +197,7 @@ impl Members {
     /// Changes a member, and counts its free slots again.
     pub fn change<R>(&mut self, key: usize, change: impl FnOnce(&mut Member) -> R) -> R {
         let member = &mut self.all[key];
+        self.free_worker_slots -= member.free_worker_slots();
         let result = change(member);
         let takes_jobs = member.is_listed && member.presence == Presence::Ready && !member.is_congested;
         let slots = member.slots.or(self.options.prefetch).unwrap_or(HELD_MAX);
@@ -180,6 +209,7 @@ impl Members {
         let free_slots = if takes_jobs { slots.saturating_sub(member.load.outstanding) } else { 0 };
         let before = std::mem::replace(&mut member.free_slots, free_slots);
         self.free_slots = self.free_slots + u64::from(free_slots) - u64::from(before);
+        self.free_worker_slots += member.free_worker_slots();
         match (before, free_slots) {
             (0, 1..) => _ = self.available.insert(key),
             (1.., 0) => _ = self.available.remove(&key),
@@ -205,6 +235,7 @@ impl Members {
 
     /// Records that a member holds the current delivery of a job that has no other holder.
     pub fn assign(&mut self, key: usize, sequence: u64, hold: Hold) {
+        self.note_change(sequence);
         self.strays.remove(&(sequence, key));
         let before = self.holders.insert(sequence, key);
         debug_assert!(before.is_none(), "a job has one holder");
@@ -213,11 +244,13 @@ impl Members {
 
     /// Frees the slot of a job's current delivery. Returns its member and the delivery.
     pub fn release(&mut self, sequence: u64) -> Option<(usize, Hold)> {
+        self.note_change(sequence);
         let key = self.holders.remove(&sequence)?;
         Some((key, self.change(key, |member| member.held.remove(&sequence))?))
     }
 
     pub fn add_stray(&mut self, key: usize, sequence: u64, hold: Hold) {
+        self.note_change(sequence);
         self.strays.insert((sequence, key));
         self.change(key, |member| member.held.insert(sequence, hold));
     }
@@ -233,6 +266,7 @@ impl Members {
     pub fn release_stray(&mut self, key: usize, sequence: u64) -> bool {
         let is_stray = self.strays.remove(&(sequence, key));
         if is_stray {
+            self.note_change(sequence);
             self.change(key, |member| member.held.remove(&sequence));
         }
         is_stray
@@ -255,9 +289,15 @@ impl Members {
     }
 
     /// Chooses a member that can take a job now, if possible one whose number is not in `tried`.
-    pub fn choose(&mut self, tried: &[u64], account: &str, turn: &mut Turn<'_>) -> Option<usize> {
+    pub fn choose(
+        &mut self,
+        tried: &[u64],
+        needs_worker: bool,
+        account: &str,
+        turn: &mut Turn<'_>,
+    ) -> Option<usize> {
         loop {
-            let key = self.balance(tried, turn)?;
+            let key = self.balance(tried, needs_worker, turn)?;
             let member = &self.all[key];
             // A node that has restarted no longer has the member.
             if member.node_changes != turn.common.network.view.changes(member.id.0) {
@@ -275,8 +315,9 @@ impl Members {
         }
     }
 
-    fn balance(&self, tried: &[u64], turn: &mut Turn<'_>) -> Option<usize> {
+    fn balance(&self, tried: &[u64], needs_worker: bool, turn: &mut Turn<'_>) -> Option<usize> {
         let rotation = self.available.range(self.cursor..).chain(self.available.range(..self.cursor));
+        let rotation = rotation.filter(|&&key| !needs_worker || self.all[key].worker.is_some());
         let mut keys = [0; COMPARED_MAX];
         let mut count = 0;
         for (place, &key) in keys.iter_mut().zip(rotation) {

@@ -13,6 +13,8 @@ use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::base::group_protocol::{OUTCOME_REPLIES, StoreAnswer};
 use crate::base::headers::{put_headers, without_headers};
+use crate::base::task_protocol::SUSPEND;
+use crate::base::task_relay::JobName;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
 use crate::context::input::Input;
@@ -74,6 +76,7 @@ impl Consumer {
             return self.recall(sequence);
         }
         let outcome = Outcome {
+            is_suspension: result.is_some_and(|input| self.is_suspension(sequence, input, turn)),
             headers: result.map(result_headers).unwrap_or_default(),
             payload: result.map(|input| input.payload.to_vec()).unwrap_or_default(),
             ticket: turn.random(),
@@ -82,6 +85,12 @@ impl Consumer {
         self.lanes_mut().unsent.remove(sequence);
         self.group().insert_outcome(sequence, outcome);
         self.send_outcome(sequence, origin, turn);
+    }
+
+    fn is_suspension(&mut self, sequence: u64, result: Input<'_>, turn: &mut Turn<'_>) -> bool {
+        let Some(tasks) = &self.lanes().tasks else { return false };
+        headers::find(result.headers, SUSPEND).is_some()
+            && (tasks.traits(sequence).is_step || !self.group().members.is_plain_member(result.client, turn))
     }
 
     /// Starts to publish the failure of a job that has become a dead letter.
@@ -108,7 +117,7 @@ impl Consumer {
         let group = self.group();
         let retry_at = now + RETRY_NANOS + group.outcomes.len() as u64 * MILLISECOND;
         let outcome = group.outcomes.get_mut(&sequence).expect("the job has an outcome");
-        if outcome.subject.is_empty() {
+        if outcome.subject.is_empty() || outcome.is_suspension {
             let job = match origin.messages.read(sequence, false) {
                 Ok(job) => job,
                 Err(ReadError::Cold) => {
@@ -117,6 +126,12 @@ impl Consumer {
                 Err(ReadError::Failing) => return self.progress.reschedule(sequence, Next::Timer(retry_at)),
                 Err(ReadError::Absent | ReadError::Lost) => return self.complete(sequence, origin, turn),
             };
+            if outcome.is_suspension {
+                return match JobName::read(sequence, job.parts().0) {
+                    Some(_) => self.progress.reschedule(sequence, Next::Timer(retry_at)),
+                    None => self.abandon_outcome(sequence, "only a task can be suspended", origin, turn),
+                };
+            }
             match result_subject(job, turn) {
                 Ok(Some(subject)) => subject.clone_into(&mut outcome.subject),
                 Ok(None) => return self.complete(sequence, origin, turn),

@@ -46,6 +46,9 @@ pub enum Next {
     Queued(u64),
 }
 
+/// The timer of a retry that waits in the lanes instead. See [`super::task_choice`].
+pub const DEFERRED: Next = Next::Timer((1 << 62) + 1);
+
 impl Next {
     fn due(self) -> Option<u64> {
         match self {
@@ -133,6 +136,15 @@ impl Progress {
 
     pub fn is_open(&self, sequence: u64) -> bool {
         self.pending.contains_key(&sequence) || self.exhausted.contains(sequence)
+    }
+
+    pub fn is_deferred(&self, sequence: u64) -> bool {
+        self.pending.get(&sequence).is_some_and(|pending| pending.next == DEFERRED)
+    }
+
+    /// Whether a message is parked or deferred.
+    pub fn is_in_lanes(&self, sequence: u64) -> bool {
+        self.exhausted.contains(sequence) || self.is_deferred(sequence)
     }
 
     /// Settles a message. Returns whether it was open.

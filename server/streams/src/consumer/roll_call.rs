@@ -22,7 +22,7 @@ use crate::context::turn::Turn;
 /// Sweeps are a second apart. Counting them instead of time keeps a stalled leader from dropping its members.
 const SILENT_SWEEPS_MAX: u8 = 5;
 /// The sweeps after which a job that no member has claimed is delivered again.
-const ORPHAN_SWEEPS: u8 = 4;
+pub(super) const ORPHAN_SWEEPS: u8 = 4;
 
 /// All groups sweep at the same time, so that an idle shard wakes only once.
 fn next_sweep(now: u64) -> u64 {
@@ -216,7 +216,7 @@ impl Consumer {
     fn remove_member(&mut self, key: usize, is_closed: bool, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         while let Some((&sequence, _)) = self.group().members.all[key].held.first_key_value() {
             turn.budget.charge(8);
-            let keeps_job = !is_closed && self.lanes().has_key(sequence);
+            let keeps_job = !is_closed && (self.lanes().has_key(sequence) || self.limits_concurrency());
             let group = self.group();
             if group.members.release_stray(key, sequence) {
                 continue;
@@ -256,6 +256,10 @@ impl Consumer {
                 let count_down = |left: u8| if is_cut_off { ORPHAN_SWEEPS } else { left.saturating_sub(1) };
                 group.orphan_sweeps = group.orphan_sweeps.map(count_down);
                 group.keyless_sweeps = group.keyless_sweeps.map(|left| left.saturating_sub(1));
+                group.orphans_from = 0;
+                if let Some(tasks) = &mut group.tasks {
+                    tasks.roll_call_sweeps = tasks.roll_call_sweeps.saturating_sub(1);
+                }
             }
         }
         while self.lanes().is_indexed() && self.group().keyless_sweeps == Some(0) {
@@ -270,11 +274,14 @@ impl Consumer {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }
         }
-        while self.group().orphan_sweeps == Some(0)
-            && let Some(sequence) = self.group().orphans.at_least(0)
-        {
+        while self.group().orphan_sweeps == Some(0) {
+            let group = self.group();
+            let Some(sequence) = group.orphans.at_least(group.orphans_from) else { break };
             ready!(turn.budget.take(8));
-            self.fail(sequence, Failure::MemberGone, origin, turn);
+            group.orphans_from = sequence + 1;
+            if group.tasks.as_ref().is_none_or(|tasks| !tasks.attended.contains(sequence)) {
+                self.fail(sequence, Failure::MemberGone, origin, turn);
+            }
         }
         Poll::Ready(())
     }

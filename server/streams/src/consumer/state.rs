@@ -12,7 +12,7 @@ use super::filter_index::NODE_BYTES;
 use super::flow_control::Window;
 use super::lanes::{GROUPS, Lanes};
 use super::priority_options::Pin;
-use super::progress::{Next, Pair, Pending, Progress};
+use super::progress::{DEFERRED, Next, Pair, Pending, Progress};
 use super::pull::Pulls;
 use super::rate_limit::Bucket;
 use crate::base::budget::Budget;
@@ -175,8 +175,13 @@ impl Consumer {
     /// their timers move if the ack wait changes.
     pub fn redefine(&mut self, definition: Definition, config: ConsumerConfig) {
         let filter = Filter::new(config.patterns());
-        let before =
-            self.lanes.take_if(|_| filter != self.filter || config.ordered_by() != self.config.ordered_by());
+        let changes_kind = config.delivers_tasks() != self.config.delivers_tasks();
+        if changes_kind {
+            self.dispatch = None;
+        }
+        let before = self.lanes.take_if(|_| {
+            changes_kind || filter != self.filter || config.ordered_by() != self.config.ordered_by()
+        });
         if filter != self.filter {
             self.reset_backlog(Tally::EMPTY);
         }
@@ -188,12 +193,18 @@ impl Consumer {
         }
         if let Some(tasks) = self.tasks_mut() {
             tasks.options = config.task_options();
+            if tasks.limiter.configure(config.task_limits()) {
+                self.task_lanes_mut().aside.unblocks_all = true;
+            }
+        }
+        if config.pause_until != self.config.pause_until {
+            self.on_pause_configured(config.pause_until.map(|Time(until)| until));
         }
         self.is_unsaved = true;
         if config.priority_policy != self.config.priority_policy {
             self.pin = None;
         }
-        if config.deliver_subject != self.config.deliver_subject {
+        if config.deliver_subject != self.config.deliver_subject || changes_kind {
             let pending: Vec<u64> = self.progress.pending.keys().collect();
             for sequence in pending {
                 self.progress.queue_redelivery(sequence);
@@ -203,6 +214,7 @@ impl Consumer {
             for (sequence, &Pending { deliveries, next, not_before, .. }) in pending.iter() {
                 if let Next::Timer(due) = next
                     && not_before == 0
+                    && next != DEFERRED
                 {
                     let due = due
                         .saturating_add(config.wait(deliveries))
@@ -406,6 +418,11 @@ impl Consumer {
         if let Some(group) = &self.dispatch {
             group.members.check();
             group.tasks.iter().for_each(|tasks| tasks.check());
+            for rotation in self.lanes().parked.iter().flat_map(|lane| &lane.rotation) {
+                rotation.check();
+            }
+            let mut permitted = group.tasks.iter().flat_map(|tasks| tasks.limiter.permitted());
+            assert!(permitted.all(|job| self.lanes().staged.contains(&job)), "only staged jobs have permits");
         }
         self.backlog
             .check(entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry))));

@@ -1,17 +1,20 @@
 //! The attempts of tasks: their timeouts, errors and retries. A *worker* is a member with the option `task`.
 //! Other members keep the retry delays and breakers of any durable group.
 
+use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, DELIVERIES};
 
 use super::delivery::StreamView;
 use super::job_failures::Failure;
+use super::job_headers::{JobHeaders, NO_TENANT};
 use super::progress::Next;
 use super::state::Consumer;
-use super::task_jobs::Note;
+use super::task_jobs::{Note, TaskJobs};
 use crate::base::delivery::Delivery;
 use crate::base::headers::put;
-use crate::base::task_protocol::{ERROR_DETAIL, LEASE, TIMEOUT, decode};
+use crate::base::task_protocol::{ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
 use crate::base::task_relay::{AttemptError, header_text};
+use crate::base::task_run::Run;
 use crate::base::time::{MILLISECOND, SECOND, parse_duration};
 use crate::context::content::Status;
 use crate::context::input::Input;
@@ -35,48 +38,93 @@ impl Consumer {
     }
 
     /// The job as a worker receives it, and the length of its header block.
-    pub(super) fn job_for_worker(&self, job: Stored<'_>, deliveries: u64) -> (Vec<u8>, usize) {
+    pub(super) fn job_for_worker(
+        &self,
+        job: Stored<'_>,
+        task: &JobHeaders,
+        deliveries: u64,
+        turn: &Turn<'_>,
+    ) -> (Vec<u8>, usize) {
         let (block, payload) = job.parts();
         let (first, lines) = headers::first_line(block);
-        let mut whole = Vec::with_capacity(job.whole.len() + 128);
+        let mut whole = Vec::with_capacity(job.whole.len() + 192);
         whole.extend_from_slice(first);
-        put(&mut whole, format_args!("{LEASE}: {}ms\r\n", self.config.wait(deliveries) / MILLISECOND));
+        whole.extend_from_slice(LEASE.as_bytes());
+        whole.extend_from_slice(b": ");
+        decimal::put(&mut whole, self.config.wait(deliveries) / MILLISECOND);
+        whole.extend_from_slice(b"ms\r\n");
+        whole.extend_from_slice(RUN.as_bytes());
+        whole.extend_from_slice(b": ");
+        Run { ticket: task.ticket, attempt: deliveries, time: turn.clock.unix }.put(&mut whole);
+        whole.extend_from_slice(b"\r\n");
+        let is_first =
+            |tasks: &TaskJobs| job.sequence >= tasks.inherited_end && !tasks.recalled.contains(job.sequence);
+        if !task.resumes && (deliveries > 1 || !self.tasks().is_some_and(is_first)) {
+            headers::put(RESUME, b"true", &mut whole);
+        }
         if deliveries > 1 {
             put(&mut whole, format_args!("{DELIVERIES}: {deliveries}\r\n"));
         }
         let timeout = self.tasks().and_then(|tasks| tasks.options.timeout);
-        if let Some(timeout) = timeout.filter(|_| headers::find(block, TIMEOUT).is_none()) {
+        if let Some(timeout) = timeout.filter(|_| !task.has_timeout) {
             put(&mut whole, format_args!("{TIMEOUT}: {}ms\r\n", timeout.div_ceil(MILLISECOND)));
         }
-        whole.extend_from_slice(lines);
+        task.put_lines(lines, &mut whole);
         let header_bytes = whole.len();
         whole.extend_from_slice(payload);
         (whole, header_bytes)
     }
 
     /// Notes the delivery of a job, and starts its timeout.
-    pub(super) fn on_attempt_started(&mut self, job: Stored<'_>, attempt: u64, turn: &Turn<'_>) {
-        let timeout = self.timeout_of(job);
+    pub(super) fn on_attempt_started(
+        &mut self,
+        job: Stored<'_>,
+        task: &JobHeaders,
+        attempt: u64,
+        turn: &Turn<'_>,
+    ) {
+        let timeout = if task.has_timeout {
+            self.timeout_of(job)
+        } else {
+            self.tasks().and_then(|tasks| tasks.options.timeout)
+        };
         let group = self.group();
         let Some(tasks) = &mut group.tasks else { return };
         if let Some(worker) = group.members.worker_of(job.sequence) {
             tasks.note(job.sequence, Note::Started { attempt, worker: worker.into() });
         }
+        tasks.limiter.on_start(job.sequence, task.tenant, turn.clock.now);
+        if attempt == 1 && !tasks.recalled.contains(job.sequence) {
+            tasks.count_wait(turn.clock.unix.saturating_sub(job.time));
+        }
+        tasks.attended.remove(job.sequence);
         tasks.timeouts.remove(&job.sequence);
         if let Some(timeout) = timeout {
             tasks.timeouts.insert(job.sequence, turn.clock.now.saturating_add(timeout));
             let due = turn.clock.now + timeout.min(self.config.wait(attempt));
             self.progress.reschedule(job.sequence, Next::Timer(due));
         }
+        // The job may be gone, and its tenant unknown, before its handler has stopped.
+        if task.tenant != NO_TENANT {
+            self.count_usage(job.sequence);
+        }
     }
 
     /// When the current attempt times out. That of an earlier leader gets its whole timeout again.
-    pub(super) fn attempt_end(&mut self, sequence: u64, origin: &mut StreamView<'_>) -> Option<u64> {
+    pub(super) fn attempt_end(
+        &mut self,
+        sequence: u64,
+        origin: &mut StreamView<'_>,
+        now: u64,
+    ) -> Option<u64> {
         if let Some(&end) = self.tasks()?.timeouts.get(&sequence) {
             return Some(end);
         }
-        let (_, hold) = self.group().members.holder(sequence).filter(|(_, hold)| hold.serial == 0)?;
-        let end = hold.since.saturating_add(self.timeout_of(origin.messages.read(sequence, false).ok()?)?);
+        let since = match self.group().members.holder(sequence) {
+            Some((_, hold)) => (hold.serial == 0).then_some(hold.since)?,
+            None => now,
+        };
+        let end = since.saturating_add(self.timeout_of(origin.messages.read(sequence, false).ok()?)?);
         self.tasks_mut()?.timeouts.insert(sequence, end);
         Some(end)
     }
@@ -93,6 +141,12 @@ impl Consumer {
         if !is_progress {
             self.group().members.on_stopped(sequence, delivery.deliveries);
             return false;
+        }
+        let group = self.group();
+        if let Some(tasks) = group.tasks.as_mut().filter(|tasks| tasks.limiter.has_concurrency)
+            && group.orphans.contains(sequence)
+        {
+            tasks.attended.insert(sequence);
         }
         let keeps_key = self.has_task_ended(sequence) && self.group().is_in_flight(sequence);
         if keeps_key {

@@ -3,6 +3,7 @@
 use super::delivery::StreamView;
 use super::outcomes::publish;
 use super::progress::Next;
+use super::roll_call::ORPHAN_SWEEPS;
 use super::state::Consumer;
 use super::task_jobs::{HOLD_NANOS, Note, TaskJobs};
 use crate::base::delivery::Delivery;
@@ -17,6 +18,8 @@ const RELAYED_NANOS: u64 = 10 * SECOND;
 /// A failed task keeps its input, so its job does not wait indefinitely for a dead letter to be stored.
 const DEAD_LETTER_ATTEMPTS: u8 = 3;
 const DEAD_LETTER_PAUSE_NANOS: u64 = 60 * SECOND;
+/// Members report once per second, and the first sweep may come at once.
+const ROLL_CALL_SWEEPS: u8 = 2;
 
 impl Consumer {
     pub fn tasks(&self) -> Option<&TaskJobs> {
@@ -31,14 +34,32 @@ impl Consumer {
     pub(super) fn update_tasks(&mut self, origin: &StreamView<'_>, turn: &Turn<'_>) {
         let now = turn.clock.now;
         if !self.config.delivers_tasks() || !turn.common.network.has(Features::TASKS) {
-            self.group().tasks = None;
+            if self.group().tasks.take().is_some() {
+                self.lanes_mut().clear();
+            }
         } else if let Some(tasks) = self.tasks_mut() {
             tasks.held_until.take_if(|until| *until <= now);
         } else if origin.config.task_capability().is_some() {
-            let held_until = (origin.messages.count > 0).then_some(now + HOLD_NANOS);
-            self.group().tasks =
-                Some(Box::new(TaskJobs::new(self.config.task_options(), origin.end, held_until)));
+            self.start_tasks(origin, turn);
         }
+    }
+
+    #[cold]
+    fn start_tasks(&mut self, origin: &StreamView<'_>, turn: &Turn<'_>) {
+        let held_until = (origin.messages.count > 0).then_some(turn.clock.now + HOLD_NANOS);
+        let mut tasks = Box::new(TaskJobs::new(self.config.task_options(), origin.end, held_until));
+        tasks.limiter.configure(self.config.task_limits());
+        if turn.common.network.is_enabled && self.progress.delivered.consumer_seq > 0 {
+            tasks.roll_call_sweeps = ROLL_CALL_SWEEPS;
+        }
+        let group = self.group();
+        if tasks.limiter.has_concurrency {
+            // Handlers outlive their connections, so even a standalone server waits for them.
+            group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
+            group.keyless_sweeps = None;
+        }
+        group.members.changed = None;
+        group.tasks = Some(tasks);
     }
 
     /// Whether the consumer is done with a message that the stream may still have.
@@ -105,11 +126,12 @@ impl Consumer {
             return;
         }
         let is_dead = self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_some());
-        let has_key = self.lanes().has_key(sequence);
+        let awaits_handler = self.lanes().has_key(sequence) || self.limits_concurrency();
         let is_open = self.progress.is_open(sequence);
         let group = self.group();
         let is_in_flight = group.is_in_flight(sequence);
-        if let Some(outcome) = group.take_outcome(sequence).filter(|_| has_outcome)
+        if let Some(outcome) =
+            group.take_outcome(sequence).filter(|outcome| has_outcome && !outcome.is_suspension)
             && turn.host.may_be_received(origin.account, &outcome.subject, false)
         {
             publish(&outcome, origin.account, turn);
@@ -123,8 +145,8 @@ impl Consumer {
         } else if !is_open {
             tasks.ended.insert(sequence);
             origin.settled.push(sequence);
-        } else if is_in_flight && has_key {
-            // The key stays blocked until the handler has stopped.
+        } else if is_in_flight && awaits_handler {
+            // The key stays blocked, and any leader counts the handler, until that has stopped.
             tasks.ended.insert(sequence);
             group.members.tell_to_stop(sequence, "ended", origin.account, turn);
         } else {

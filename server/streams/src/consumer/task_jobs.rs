@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use compact_str::CompactString;
 
+use super::task_limits::Limiter;
+use super::task_pauses::RequestedPause;
 use crate::base::task_relay::AttemptError;
-use crate::base::time::SECOND;
+use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::group_options::TaskOptions;
 use crate::index::sequences::Sequences;
 
@@ -15,6 +17,16 @@ pub const HOLD_NANOS: u64 = 2 * SECOND;
 const PAUSING_BYTES: usize = 8 << 20;
 const NOTE_BYTES: usize = 128;
 const TIMEOUT_BYTES: usize = 40;
+pub const START_WAIT_BOUNDS: [u64; 8] = [
+    10 * MILLISECOND,
+    100 * MILLISECOND,
+    SECOND,
+    10 * SECOND,
+    60 * SECOND,
+    300 * SECOND,
+    1800 * SECOND,
+    21_600 * SECOND,
+];
 
 /// An event that the records of a job's task have yet to show.
 #[derive(Debug)]
@@ -62,6 +74,19 @@ pub struct TaskJobs {
     pub has_ledger: bool,
     /// A job was removed although its task may be unfinished.
     pub has_lost_job: bool,
+    /// The jobs that were taken back without counting their delivery.
+    pub(super) recalled: Sequences,
+    /// Under a limit on concurrency, the orphans whose handlers report progress through a new connection.
+    pub(super) attended: Sequences,
+    /// The sweeps within which the members report the handlers that an earlier leader has told to stop.
+    pub(super) roll_call_sweeps: u8,
+    /// The ledger has named all keys that suspended tasks hold.
+    pub(super) knows_held_keys: bool,
+    pub limiter: Limiter,
+    pub(super) pause: Option<RequestedPause>,
+    /// The first starts by the time that their jobs have waited, and the sum of those times.
+    pub start_waits: [u64; START_WAIT_BOUNDS.len() + 1],
+    pub start_wait_micros: u64,
 }
 
 impl TaskJobs {
@@ -70,10 +95,19 @@ impl TaskJobs {
     }
 
     pub fn bytes(&self) -> usize {
-        let sets = [&self.relayed, &self.ended, &self.postponed, &self.asked, &self.unanswered]
-            .map(Sequences::heap_bytes);
+        let sets = [
+            &self.relayed,
+            &self.ended,
+            &self.postponed,
+            &self.asked,
+            &self.unanswered,
+            &self.recalled,
+            &self.attended,
+        ]
+        .map(Sequences::heap_bytes);
         size_of::<TaskJobs>()
             + self.note_bytes
+            + self.limiter.bytes()
             + self.timeouts.len() * TIMEOUT_BYTES
             + sets.iter().sum::<usize>()
     }
@@ -85,6 +119,11 @@ impl TaskJobs {
     pub(super) fn note(&mut self, sequence: u64, note: Note) {
         self.note_bytes += note.bytes();
         self.notes.push_back((sequence, note));
+    }
+
+    pub(super) fn count_wait(&mut self, nanos: u64) {
+        self.start_waits[START_WAIT_BOUNDS.partition_point(|&bound| bound < nanos)] += 1;
+        self.start_wait_micros = self.start_wait_micros.wrapping_add(nanos / 1000);
     }
 
     pub fn notes(&self) -> &VecDeque<(u64, Note)> {
@@ -103,6 +142,9 @@ impl TaskJobs {
         self.asked.remove(sequence);
         self.unanswered.remove(sequence);
         self.timeouts.remove(&sequence);
+        self.recalled.remove(sequence);
+        self.attended.remove(sequence);
+        self.limiter.revoke(sequence);
     }
 
     pub(super) fn check(&self) {

@@ -66,6 +66,7 @@ impl Consumer {
             tasks.asked.insert(sequence);
             tasks.unanswered.insert(sequence);
             self.lanes_mut().staged.retain(|&staged| staged != sequence);
+            self.revoke_permit(sequence);
             self.reserve(sequence);
             self.progress.reschedule(sequence, Next::Timer(turn.clock.now + ANSWER_NANOS));
         }

@@ -4,6 +4,7 @@ use super::entry_points::Streams;
 use crate::base::features::Features;
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM, Presence};
 use crate::base::scheduler::earliest;
+use crate::consumer::task_jobs::START_WAIT_BOUNDS;
 use crate::context::host::StreamId;
 use crate::stream::state::Stream;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -39,6 +40,18 @@ pub struct GroupReport {
     /// The time that a member has to do so.
     pub wait_nanos: u64,
     pub is_paused: bool,
+    /// Members have free slots, but a limit or the key of a suspended task holds waiting jobs.
+    pub is_limited: bool,
+    /// The first starts of tasks' jobs under this leader, by the time that each has waited. The last number
+    /// counts those beyond all of [`GroupReport::START_WAIT_BOUNDS`].
+    pub start_waits: [u64; START_WAIT_BOUNDS.len() + 1],
+    /// The sum of those times.
+    pub start_wait_micros: u64,
+}
+
+impl GroupReport {
+    /// Upper bounds, in nanoseconds.
+    pub const START_WAIT_BOUNDS: [u64; 8] = START_WAIT_BOUNDS;
 }
 
 impl Streams {
@@ -90,7 +103,7 @@ fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         // Without the members' reports, any removal of a job counts.
         progress: machine.counters.last.saturating_sub(machine.messages.count),
         wait_nanos: consumer.config.wait(1),
-        is_paused: consumer.config.pause_remaining(unix) > 0,
+        is_paused: consumer.pause_remaining(unix) > 0,
         ..GroupReport::default()
     };
     let mut finished = 0;
@@ -106,8 +119,13 @@ fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         report.open_breakers = subscribed.filter(|(_, member)| member.is_suspect()).count() as u64;
     }
     let retries = unfinished.saturating_sub(report.in_flight + finished);
-    report.in_backoff = retries.saturating_sub(progress.redeliveries().len() as u64);
+    report.in_backoff = retries.saturating_sub(consumer.due_retries() as u64);
     report.waiting = consumer.backlog.count() + progress.exhausted.count() + retries;
+    if let Some(tasks) = consumer.tasks() {
+        report.is_limited = report.waiting > report.in_backoff && consumer.is_limited();
+        report.start_waits = tasks.start_waits;
+        report.start_wait_micros = tasks.start_wait_micros;
+    }
     let unparked = (consumer.backlog.count() > 0).then(|| consumer.backlog.next());
     if let Some(first) = earliest([progress.redeliveries().next(), progress.exhausted.at_least(0), unparked])
     {

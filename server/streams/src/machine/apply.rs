@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
-use super::command::{Command, Outcome, Purge};
+use super::command::{Command, Outcome, Position, Purge};
 use super::state::{Cleanup, Counters, ERASURES, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Error;
@@ -50,6 +50,7 @@ impl Machine {
             Command::Append(batch, message) => return self.append(time, batch, message, budget),
             Command::TaskRecords(ref records) => return self.change_task(time, records, budget),
             Command::TaskJob(job) => return self.store_task_job(time, job, budget),
+            Command::Bookmarks(ref changes) => self.set_bookmarks(changes, budget),
             Command::ForgetBatch(batch) => self.forget_batch(batch),
             Command::Totals(ref totals) => self.set_totals(totals, budget),
             Command::Fire { schedule, fired_to, message } => {
@@ -106,6 +107,16 @@ impl Machine {
             }
         }
         Poll::Ready(Outcome::Done)
+    }
+
+    fn set_bookmarks(&mut self, changes: &[(String, Option<Position>)], budget: &mut Budget) {
+        budget.charge(4 * changes.len());
+        for (name, position) in changes {
+            match position {
+                Some(position) => self.counters.positions.insert(name.clone(), *position),
+                None => self.counters.positions.remove(name),
+            };
+        }
     }
 
     fn release(&mut self, sequences: &[u64], budget: &mut Budget) -> Poll<()> {

@@ -132,6 +132,8 @@ pub enum Command<'a> {
     TaskRecords(TaskRecords<'a>),
     /// Stores the job of an accepted task, whatever the stream's limits. Needs `Features::TASKS`.
     TaskJob(Message<'a>),
+    /// Sets or removes bookmarks. Needs `Features::TASKS`.
+    Bookmarks(Vec<(String, Option<Position>)>),
 }
 
 /// A record is named by its *kind*, which is the end of its subject. A kind that ends with a dot stands for

@@ -9,10 +9,12 @@ use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::headers::{put, put_headers};
 use crate::base::json::{self, without_empty};
+use crate::base::time::Time;
 use crate::config::consumer::DeliverPolicy;
 use crate::config::stream::Retention;
 use crate::consumer::state::Definition;
 use crate::context::content::Content;
+use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use serde_json::{Value, json};
@@ -31,7 +33,11 @@ impl Stream {
         match control {
             Control::Pause(Pause { pause_until }) => {
                 let mut config = consumer.config.clone();
-                config.set_pause(pause_until);
+                if !self.first_call().kind.is_empty() {
+                    config.set_pause(pause_until);
+                } else if let remaining @ 1.. = consumer.pause_remaining(turn.clock.unix) {
+                    config.set_pause(Some(Time(turn.clock.unix + remaining)));
+                }
                 let definition = Definition { config: config.to_json().to_string(), ..consumer.definition };
                 if config == consumer.config {
                     self.answer_pause(key, turn);
@@ -51,6 +57,19 @@ impl Stream {
             Control::Reset(Reset { seq, .. }) => self.step = Step::Resetting(key, seq),
         }
         Ok(())
+    }
+
+    /// Queues an internal call that logs the pause that a task's handler has requested.
+    pub(super) fn log_requested_pause(&mut self, key: usize) {
+        self.call(Call {
+            account: self.account().to_owned(),
+            reply: Reply::default(),
+            verb: Verb::Pause,
+            kind: String::new(),
+            stream: String::new(),
+            rest: self.machine.consumers.all[key].config.name.clone(),
+            payload: b"{}".to_vec(),
+        });
     }
 
     pub(super) fn answer_pause(&mut self, key: usize, turn: &mut Turn<'_>) {
@@ -140,6 +159,9 @@ impl Stream {
         if let Some(key) = self.machine.consumers.find(&config.name) {
             let old = &self.machine.consumers.all[key].config;
             config.pause_until = old.pause_until;
+            if old.delivers_tasks() {
+                config.complete_queue_update(old, turn.clock.unix)?;
+            }
             if config.sourcing && !config.durable_name.is_empty() {
                 config.deliver_policy = old.deliver_policy;
                 config.opt_start_seq = old.opt_start_seq;

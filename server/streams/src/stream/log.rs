@@ -132,7 +132,7 @@ pub fn needs_space(commands: &[u8]) -> bool {
 }
 
 fn is_for_task(command: &Command<'_>) -> bool {
-    matches!(command, Command::TaskRecords(_) | Command::TaskJob(_))
+    matches!(command, Command::TaskRecords(_) | Command::TaskJob(_) | Command::Bookmarks(_))
 }
 
 impl Log {

@@ -374,6 +374,9 @@ impl Stream {
                 }
                 Poll::Ready(_) => earliest([consumer.due(), consumer.expires()]),
             };
+            if self.is_for_tasks && self.machine.consumers.all[key].should_log_pause(turn.clock) {
+                self.log_requested_pause(key);
+            }
             if is_cold {
                 self.cold_consumers.insert(key);
             }

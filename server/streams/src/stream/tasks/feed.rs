@@ -1,6 +1,8 @@
 //! The queue's side of a session: it stores and drops jobs as the ledger orders, and reports what happens to
 //! them. Times are monotonic, in nanoseconds.
 
+mod start_log;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::{Poll, ready};
@@ -8,14 +10,15 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 use ringbolt_protocol::headers;
 
+use self::start_log::StartLog;
 use super::session::{Session, detour, next_second, post};
 use super::site::{Site, read, read_in_order};
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::SUSPEND;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits, Relay, Report};
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::consumer::delivery::StreamView;
 use crate::consumer::lanes::parse_deadline;
+use crate::consumer::state::Consumer;
 use crate::consumer::task_jobs::{HOLD_NANOS, Note, TaskJobs};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
@@ -36,7 +39,8 @@ const CANCELLATION_NANOS: u64 = 60 * SECOND;
 #[derive(Debug)]
 struct Reporter {
     session: Session<Order, Report>,
-    limits: Option<QueueLimits>,
+    /// The limits as last reported, with a version in place of those of the tenants.
+    limits: Option<(QueueLimits, u64)>,
     /// The next sequence to list.
     next_job: u64,
     /// The last command that was proposed before the session, which its first listing must cover.
@@ -75,6 +79,9 @@ pub struct Feed {
     settled: Vec<u64>,
     release_at: Option<u64>,
     removal: Option<Removal>,
+    /// The held keys are those of an earlier session, or of records that no longer exist.
+    has_stale_keys: bool,
+    starts: StartLog,
 }
 
 impl Feed {
@@ -91,6 +98,8 @@ impl Feed {
             settled: Vec::new(),
             release_at: None,
             removal: None,
+            has_stale_keys: false,
+            starts: StartLog::default(),
         }
     }
 
@@ -115,11 +124,15 @@ impl Feed {
 
     pub fn on_refused_write(&mut self, now: u64) {
         self.paused_until = now + SECOND;
+        self.starts.on_refused_write();
         self.restart();
     }
 
     pub fn on_absent_ledger(&mut self) {
+        self.has_stale_keys |= !self.lacks_ledger;
         self.lacks_ledger = true;
+        // A session that went on would not list the keys again.
+        self.reporter = None;
     }
 
     pub fn receive(&mut self, relay: Relay, log: &Log, turn: &mut Turn<'_>) {
@@ -128,6 +141,7 @@ impl Feed {
         match relay.body {
             _ if now < self.paused_until => {}
             Body::Open => {
+                self.has_stale_keys = true;
                 if let Some(removal) = &mut self.removal {
                     removal.sessions = removal.sessions.saturating_add(1);
                 }
@@ -177,6 +191,13 @@ impl Feed {
 
     /// Carries out the ledger's orders. Returns whether more are waiting.
     pub fn obey(&mut self, site: &mut Site<'_, '_>) -> bool {
+        self.starts.confirm(self.consumer, site);
+        if std::mem::take(&mut self.has_stale_keys) {
+            self.change_keys(site, Consumer::forget_held_keys);
+            if self.lacks_ledger {
+                self.change_keys(site, Consumer::on_keys_listed);
+            }
+        }
         site.run(STEPS, |site| {
             while let Some(reporter) = &mut self.reporter
                 && let Some(order) = reporter.session.pop(site.log)
@@ -194,11 +215,14 @@ impl Feed {
 
     fn carry_out(&mut self, order: Order, site: &mut Site<'_, '_>) {
         let command = match &order {
-            Order::Ping
-            | Order::Flush
-            | Order::HoldKey { .. }
-            | Order::ReleaseKey { .. }
-            | Order::KeysListed => return,
+            Order::Ping | Order::Flush => return,
+            &Order::HoldKey { key, task } => {
+                return self.change_keys(site, |consumer| consumer.task_lanes_mut().hold_key(key, task));
+            }
+            &Order::ReleaseKey { key, task } => {
+                return self.change_keys(site, |consumer| consumer.task_lanes_mut().release_key(key, task));
+            }
+            Order::KeysListed => return self.change_keys(site, Consumer::on_keys_listed),
             &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
             Order::Commit => Command::Release(Vec::new()),
             Order::Add(job) => {
@@ -209,6 +233,11 @@ impl Feed {
         };
         site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
         self.release_at = Some(0);
+    }
+
+    fn change_keys(&self, site: &mut Site<'_, '_>, change: impl FnOnce(&mut Consumer)) {
+        site.machine.consumers.change(self.consumer, change);
+        site.machine.consumers.scheduler.wake(self.consumer);
     }
 
     fn drop_job(&mut self, sequence: u64, has_outcome: bool, site: &mut Site<'_, '_>) {
@@ -255,7 +284,12 @@ impl Feed {
                 false => self.release_at = Some(release_at),
             }
         }
-        earliest([due, self.release_at])
+        let starts_due = if now < self.paused_until {
+            Some(self.paused_until)
+        } else {
+            self.starts.serve(self.consumer, site)
+        };
+        earliest([due, self.release_at, starts_due])
     }
 
     fn change_jobs<R>(&self, machine: &mut Machine, change: impl FnOnce(&mut TaskJobs) -> R) -> R {
@@ -289,9 +323,17 @@ impl Feed {
                 || site.conditions.is_node_full
                 || site.machine.messages.bytes >= config.max_bytes as u64,
         };
-        if reporter.limits.as_ref() != Some(&limits) {
-            reporter.limits = Some(limits.clone());
-            reporter.session.push(Report::Limits(limits), 0);
+        let limiter =
+            &site.machine.consumers.all[self.consumer].tasks().expect("the feed is current").limiter;
+        if reporter
+            .limits
+            .as_ref()
+            .is_none_or(|(last, version)| *last != limits || *version != limiter.version)
+        {
+            let tenant_tasks = limiter.limits.tenant_tasks.clone();
+            site.turn.budget.charge(tenant_tasks.len());
+            reporter.session.push(Report::Limits(QueueLimits { tenant_tasks, ..limits }), 0);
+            reporter.limits = Some((limits, limiter.version));
         }
         let noted = site.run(STEPS, |site| self.report_notes(reporter, site));
         let listed = site.run(STEPS, |site| self.list(reporter, site));
@@ -392,7 +434,7 @@ impl Feed {
                             JobEvent::Failed(outcome.headers.clone().into(), Parts::new(job.parts())),
                             job.whole.len(),
                         )
-                    } else if headers::find(&outcome.headers, SUSPEND).is_some() {
+                    } else if outcome.is_suspension {
                         let parts =
                             (Parts::new((&outcome.headers, &outcome.payload)), Parts::new(job.parts()));
                         (JobEvent::Suspended(Box::new(parts)), outcome.payload.len() + job.whole.len())

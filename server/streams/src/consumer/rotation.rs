@@ -1,0 +1,87 @@
+//! The order of the tasks in one priority lane. Tenants take turns. Each has a *line*, in which its retries
+//! come first and its other jobs follow in the order of their arrival.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::job_headers::Tenant;
+
+/// Added to the sequence of a job that is no retry, which gives its place in its line.
+const FRESH: u64 = 1 << 63;
+const NO_DEADLINE: u64 = u64::MAX;
+const JOB_BYTES: usize = 48;
+const TENANT_BYTES: usize = 24;
+
+#[derive(Debug, Default)]
+pub struct Rotation {
+    /// The deadline of each job, by tenant and place.
+    jobs: BTreeMap<(Tenant, u64), u64>,
+    pub retries: usize,
+    /// Each tenant with a job is in one of these.
+    turns: VecDeque<Tenant>,
+    pub blocked: BTreeSet<Tenant>,
+}
+
+impl Rotation {
+    pub fn count(&self) -> usize {
+        self.jobs.len()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.jobs.len() * JOB_BYTES + (self.turns.len() + self.blocked.len()) * TENANT_BYTES
+    }
+
+    /// The place and the deadline of a tenant's first job.
+    fn head(&self, tenant: Tenant) -> Option<(u64, u64)> {
+        let lowest = self.jobs.first_key_value().filter(|&(&(own, _), _)| own >= tenant);
+        let (&(own, place), &deadline) = lowest.or_else(|| self.jobs.range((tenant, 0)..).next())?;
+        (own == tenant).then_some((place, deadline))
+    }
+
+    /// The sequence and the deadline of the job whose turn it is.
+    #[inline]
+    pub fn first(&self) -> Option<(u64, Option<u64>)> {
+        let (place, deadline) = self.head(*self.turns.front()?)?;
+        Some((place & !FRESH, (deadline != NO_DEADLINE).then_some(deadline)))
+    }
+
+    pub fn insert(&mut self, tenant: Tenant, sequence: u64, deadline: Option<u64>, is_retry: bool) {
+        if self.head(tenant).is_none() {
+            self.turns.push_back(tenant);
+        }
+        let place = if is_retry { sequence } else { sequence | FRESH };
+        if self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none() && is_retry {
+            self.retries += 1;
+            self.unblock(tenant);
+        }
+    }
+
+    /// Removes a job if it is the [`Rotation::first`]. Its tenant keeps its turn unless the job has started.
+    pub fn remove(&mut self, sequence: u64, has_started: bool) {
+        let Some(&tenant) = self.turns.front() else { return };
+        let Some((place, _)) = self.head(tenant).filter(|(place, _)| place & !FRESH == sequence) else {
+            return;
+        };
+        self.jobs.remove(&(tenant, place));
+        self.retries -= usize::from(place < FRESH);
+        if self.head(tenant).is_none() {
+            self.turns.pop_front();
+        } else if has_started {
+            self.turns.rotate_left(1);
+        }
+    }
+
+    /// Passes over the tenant whose turn it is, until it is unblocked.
+    pub fn block_first(&mut self) {
+        self.blocked.extend(self.turns.pop_front());
+    }
+
+    pub fn unblock(&mut self, tenant: Tenant) {
+        self.turns.extend(self.blocked.take(&tenant));
+    }
+
+    pub fn check(&self) {
+        let mut tenants = Vec::from_iter(self.jobs.keys().map(|(tenant, _)| tenant));
+        tenants.dedup();
+        assert_eq!(tenants.len(), self.turns.len() + self.blocked.len(), "a tenant has a turn or is blocked");
+    }
+}

@@ -1,0 +1,284 @@
+//! Chooses the next job of a capability's queue: one whose turn it is, and that no limit, held key or lack of
+//! workers keeps from starting.
+//!
+//! A retry normally goes ahead of all waiting jobs. With tenants or limits, or if it cannot start, it is
+//! *deferred* instead: it stays pending, and waits in the line of its tenant.
+
+use std::task::{Poll, ready};
+
+use super::delivery::{StopReason, StreamView};
+use super::job_headers::Tenant;
+use super::key_order::Key;
+use super::lanes::{Urgency, urgency_of};
+use super::progress::{DEFERRED, Pending, Standing};
+use super::state::Consumer;
+use super::task_lanes::TaskLanes;
+use super::task_limits::Usage;
+use crate::context::host::Incident;
+use crate::context::turn::Turn;
+
+/// Why a job cannot start, although others may.
+#[derive(Clone, Copy, Debug)]
+enum Obstacle {
+    HeldKey(Key),
+    NoWorker,
+    TenantLimit,
+    /// The job's tenant needs this much room for pending jobs.
+    NoRoom(usize, Tenant),
+}
+
+impl Consumer {
+    fn task_lanes(&self) -> &TaskLanes {
+        self.lanes().tasks.as_deref().expect("the queue is that of a capability")
+    }
+
+    pub fn task_lanes_mut(&mut self) -> &mut TaskLanes {
+        self.lanes_mut().tasks.as_deref_mut().expect("the queue is that of a capability")
+    }
+
+    pub(super) fn chooses_tasks(&self) -> bool {
+        self.dispatch.is_some() && self.lanes().tasks.is_some()
+    }
+
+    pub(super) fn has_start_limits(&self) -> bool {
+        self.tasks().is_some_and(|tasks| tasks.limiter.has_limits())
+    }
+
+    pub(super) fn limits_concurrency(&self) -> bool {
+        self.tasks().is_some_and(|tasks| tasks.limiter.has_concurrency)
+    }
+
+    /// Whether a limit or the key of a suspended task keeps jobs from free slots.
+    pub fn is_limited(&self) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
+        let awaits_key = tasks.knows_held_keys && !self.task_lanes().aside.for_key.is_empty();
+        group.members.free_slots > 0
+            && (awaits_key
+                || tasks.limiter.holds_queue(group.handlers())
+                || self.lanes().has_blocked_tenants())
+    }
+
+    /// The retries whose backoff is over.
+    pub fn due_retries(&self) -> usize {
+        self.progress.redeliveries().len() + self.lanes.as_ref().map_or(0, |lanes| lanes.deferred())
+    }
+
+    /// No job with a key starts between this call and [`Consumer::on_keys_listed`].
+    pub fn forget_held_keys(&mut self) {
+        self.task_lanes_mut().forget_holding_tasks();
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.knows_held_keys = false;
+        }
+    }
+
+    pub fn on_keys_listed(&mut self) {
+        self.task_lanes_mut().aside.frees_all_keys = true;
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.knows_held_keys = true;
+        }
+    }
+
+    /// Brings the rotations up to date with all that has happened since the last turn.
+    pub(super) fn update_rotations(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+        let lanes = self.lanes.as_deref_mut().expect("the consumer has lanes");
+        ready!(lanes.readmit(&self.progress, &mut turn.budget));
+        while let Some(tenant) = self.tasks_mut().and_then(|tasks| tasks.limiter.expire_next(turn.clock.now))
+        {
+            self.lanes_mut().unblock(tenant);
+            ready!(turn.budget.take(8));
+        }
+        self.review_attempts(origin, turn)
+    }
+
+    /// Counts the attempts that have begun or ended for their tenants, and defers retries.
+    pub(super) fn review_attempts(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
+        let has_tenants = self.task_lanes().has_tenants;
+        if let Some(group) =
+            self.dispatch.as_mut().filter(|group| has_tenants && group.members.changed.is_none())
+        {
+            turn.budget.charge(self.progress.pending.len() / 8);
+            group.members.watch(self.progress.pending.keys());
+        }
+        while let Some(sequence) = self.group().members.changed.as_mut().and_then(Vec::pop) {
+            self.count_usage(sequence);
+            ready!(turn.budget.take(4));
+        }
+        loop {
+            let must_wait =
+                |&retry: &u64| has_tenants || self.has_start_limits() || self.obstacle(retry, 0).is_some();
+            let Some(retry) = self.progress.redeliveries().next().filter(must_wait) else {
+                return Poll::Ready(());
+            };
+            let urgency = ready!(urgency_of(retry, origin.messages, &mut turn.budget));
+            // A delay that is over tells the next leader that no member has the job, and to count an attempt.
+            let not_before = u64::from(!self.lanes().unsent.contains(retry));
+            let pending = Pending { next: DEFERRED, not_before, ..self.progress.pending[&retry] };
+            self.progress.set(retry, Standing::Pending(pending));
+            self.has_progress_changed = true;
+            self.lanes_mut().enter(retry, urgency, true);
+            ready!(turn.budget.take(4));
+        }
+    }
+
+    pub(super) fn count_usage(&mut self, sequence: u64) {
+        let tenant = self.task_lanes().traits(sequence).tenant;
+        let has_failed =
+            self.progress.pending.contains_key(&sequence) && !self.lanes().unsent.contains(sequence);
+        let group = self.group();
+        let usage = Usage {
+            runs: group.members.handlers_of(sequence).max(group.orphans.contains(sequence).into()),
+            retries: usize::from(
+                has_failed && !group.is_in_flight(sequence) && !group.outcomes.contains_key(&sequence),
+            ),
+        };
+        if let Some(tasks) = &mut group.tasks {
+            let tenant = tasks.limiter.set_usage(sequence, tenant, usage);
+            self.lanes_mut().unblock(tenant);
+        }
+    }
+
+    /// The key for which a job has to wait, because a task holds it or may do so.
+    fn held_key_of(&self, sequence: u64) -> Option<Key> {
+        let key = *self.lanes().order.as_ref()?.heads.get(&sequence)?;
+        let is_unknown = self.tasks().is_some_and(|tasks| !tasks.knows_held_keys);
+        (is_unknown || self.task_lanes().is_held(key)).then_some(key)
+    }
+
+    /// Whether a worker has a slot that none of the first `staged` deliveries may need.
+    fn has_slot_for_step(&self, staged: usize) -> bool {
+        let Some(group) = self.dispatch.as_ref().filter(|group| group.tasks.is_some()) else { return false };
+        let slots = group.members.free_worker_slots as usize;
+        let is_step = |&&sequence: &&u64| self.task_lanes().traits(sequence).is_step;
+        slots > staged || self.lanes().staged.iter().take(staged).filter(is_step).take(slots).count() < slots
+    }
+
+    /// `room` is the number of further jobs that may become pending.
+    fn obstacle(&self, sequence: u64, room: usize) -> Option<Obstacle> {
+        let traits = self.task_lanes().traits(sequence);
+        let limiter = self.tasks().filter(|_| self.task_lanes().has_tenants).map(|tasks| &tasks.limiter);
+        // A tenant whose jobs fail leaves the others as much room as its retries take.
+        let retries = limiter.map_or(0, |limiter| limiter.usage(traits.tenant).retries);
+        if let Some(key) = self.held_key_of(sequence) {
+            Some(Obstacle::HeldKey(key))
+        } else if limiter.is_some_and(|limiter| limiter.holds_tenant(traits.tenant)) {
+            Some(Obstacle::TenantLimit)
+        } else if room <= retries && !self.progress.pending.contains_key(&sequence) {
+            Some(Obstacle::NoRoom(retries + 1, traits.tenant))
+        } else {
+            (traits.is_step && !self.has_slot_for_step(self.lanes().staged.len()))
+                .then_some(Obstacle::NoWorker)
+        }
+    }
+
+    /// Whether the limits of the whole queue allow no further start now.
+    pub(super) fn is_at_limit(&self, stream: &str, turn: &mut Turn<'_>) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else {
+            let has_limits = self.config.has_task_limits();
+            if has_limits {
+                let text = format_args!(
+                    "stream {stream:?}: jobs wait, because limits need version 0.4.0 on every node"
+                );
+                turn.host.report(Incident::Refused, text);
+            }
+            return has_limits;
+        };
+        tasks.limiter.has_limits() && tasks.limiter.holds_queue(group.handlers())
+            || tasks.limiter.has_concurrency && tasks.roll_call_sweeps > 0
+    }
+
+    pub(super) fn choose_task(&mut self, turn: &mut Turn<'_>) -> Poll<Result<u64, StopReason>> {
+        let finished = self.group().results;
+        let room = match self.check_room(finished, turn) {
+            None => self.room(finished).max(1),
+            Some(_) if self.lanes().deferred() + self.task_lanes().aside.for_worker.len() > 0 => 0,
+            Some(halt) => return Poll::Ready(Err(halt)),
+        };
+        if let Some(step) = ready!(self.choose_step(room, turn)) {
+            return Poll::Ready(Ok(step));
+        }
+        loop {
+            let lanes = self.lanes.as_deref_mut().expect("the consumer has lanes");
+            let crowded = lanes.tasks.as_mut().map(|tasks| &mut tasks.aside.for_room);
+            let crowded =
+                crowded.filter(|tenants| tenants.first().is_some_and(|&(needed, _)| needed <= room));
+            let unblocked = crowded.and_then(|tenants| tenants.pop_first());
+            if let Some((_, tenant)) = unblocked {
+                lanes.unblock(tenant);
+            }
+            if let Some(sequence) = ready!(lanes.choose(None, &self.progress, turn)) {
+                let Some(obstacle) = self.obstacle(sequence, room) else { return Poll::Ready(Ok(sequence)) };
+                self.pass_over(sequence, obstacle);
+            } else if unblocked.is_none() {
+                return Poll::Ready(Err(StopReason::NoMessages));
+            }
+            ready!(turn.budget.take(8));
+        }
+    }
+
+    /// A step that was set aside has had its turn, so it gets the first slot of a worker.
+    fn choose_step(&mut self, room: usize, turn: &mut Turn<'_>) -> Poll<Option<u64>> {
+        while let Some((&(lane, sequence), &deadline)) = self.task_lanes().aside.for_worker.first_key_value()
+            && self.has_slot_for_step(self.lanes().staged.len())
+        {
+            ready!(turn.budget.take(4));
+            if self.progress.is_in_lanes(sequence) {
+                let urgency = Urgency { lane, deadline };
+                if self.obstacle(sequence, room).is_none() {
+                    self.lanes_mut().choose_out_of_turn(sequence, urgency);
+                    return Poll::Ready(Some(sequence));
+                }
+                let is_retry = self.progress.is_deferred(sequence);
+                self.lanes_mut().enter(sequence, urgency, is_retry);
+            }
+            self.task_lanes_mut().aside.for_worker.pop_first();
+        }
+        Poll::Ready(None)
+    }
+
+    /// Sets the chosen job aside, or blocks its tenant.
+    fn pass_over(&mut self, sequence: u64, obstacle: Obstacle) {
+        let lanes = self.lanes_mut();
+        let urgency = lanes.urgency_of_choice(sequence);
+        let rotation = lanes.parked[urgency.lane].rotation.as_mut().expect("tasks have rotations");
+        match obstacle {
+            Obstacle::HeldKey(_) | Obstacle::NoWorker => rotation.remove(sequence, false),
+            Obstacle::TenantLimit | Obstacle::NoRoom(..) => rotation.block_first(),
+        }
+        let aside = &mut self.task_lanes_mut().aside;
+        match obstacle {
+            Obstacle::HeldKey(key) => _ = aside.for_key.insert(key, (sequence, urgency)),
+            Obstacle::NoWorker => _ = aside.for_worker.insert((urgency.lane, sequence), urgency.deadline),
+            Obstacle::NoRoom(needed, tenant) => _ = aside.for_room.insert((needed, tenant)),
+            Obstacle::TenantLimit => {}
+        }
+    }
+
+    pub(super) fn grant_permit(&mut self, sequence: u64) {
+        let tenant = self.task_lanes().traits(sequence).tenant;
+        self.group().members.note_change(sequence);
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.limiter.grant(sequence, tenant);
+        }
+    }
+
+    /// Call this when a delivery is no longer staged.
+    pub(super) fn revoke_permit(&mut self, sequence: u64) {
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.limiter.revoke(sequence);
+            self.group().members.note_change(sequence);
+        }
+    }
+
+    /// Whether the first staged job may be sent once it is committed. `None` if it has to be chosen again.
+    pub(super) fn may_send_staged(&self, sequence: u64) -> Option<bool> {
+        if !self.chooses_tasks() {
+            return Some(true);
+        }
+        let lacks_worker = self.task_lanes().traits(sequence).is_step && !self.has_slot_for_step(0);
+        match self.tasks() {
+            _ if lacks_worker || self.held_key_of(sequence).is_some() => None,
+            Some(tasks) if tasks.limiter.has_limits() => tasks.limiter.is_permit_saved(sequence),
+            _ => Some(true),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! What the lanes of a capability's queue have beyond those of any group: the tenants and steps of the jobs,
+//! the keys of suspended tasks, and the jobs that are *set aside* so that they block no others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::{Poll, ready};
+
+use super::job_headers::{JobHeaders, NO_TENANT, Tenant};
+use super::key_order::Key;
+use super::lanes::{Lanes, Urgency};
+use super::progress::Progress;
+use crate::base::budget::Budget;
+
+const JOB_BYTES: usize = 80;
+const PAIR_BYTES: usize = 32;
+
+/// How a job differs from that of a plain task.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Traits {
+    pub tenant: Tenant,
+    pub is_step: bool,
+    /// The key that its task has kept through a suspension.
+    pub held_key: Option<Key>,
+}
+
+/// What waits outside the rotations. It is dropped when the lanes are rebuilt.
+#[derive(Debug, Default)]
+pub struct Aside {
+    /// The first job of each key that is held.
+    pub for_key: BTreeMap<Key, (u64, Urgency)>,
+    /// The keys that may have become free. All may have, with `frees_all_keys`.
+    freed_keys: Vec<Key>,
+    pub frees_all_keys: bool,
+    /// The deadlines of the steps that only a busy or absent worker can run, by lane and sequence.
+    pub for_worker: BTreeMap<(usize, u64), Option<u64>>,
+    /// Blocked tenants, each after the room for pending jobs that it needs.
+    pub for_room: BTreeSet<(usize, Tenant)>,
+    /// The limits have changed.
+    pub unblocks_all: bool,
+}
+
+impl Aside {
+    pub fn count(&self) -> usize {
+        self.for_key.len() + self.for_worker.len()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct TaskLanes {
+    /// For the open jobs that are not plain.
+    traits: BTreeMap<u64, Traits>,
+    /// A job has named a tenant.
+    pub has_tenants: bool,
+    /// Each held key with the number of its task, and with the sequences of that task's open jobs. A job
+    /// outlasts its task while its handler is stopping.
+    holding_tasks: BTreeSet<(Key, u64)>,
+    holding_jobs: BTreeSet<(Key, u64)>,
+    pub aside: Aside,
+}
+
+impl TaskLanes {
+    pub fn bytes(&self) -> usize {
+        let pairs = self.holding_tasks.len() + self.holding_jobs.len() + self.aside.for_room.len();
+        size_of::<TaskLanes>() + (self.traits.len() + self.aside.count()) * JOB_BYTES + pairs * PAIR_BYTES
+    }
+
+    pub fn traits(&self, sequence: u64) -> Traits {
+        self.traits.get(&sequence).copied().unwrap_or_default()
+    }
+
+    pub fn first_job(&self) -> Option<u64> {
+        self.traits.keys().next().copied()
+    }
+
+    /// Notes an open job, and returns the key by which it is ordered. The jobs of a task that holds a key get
+    /// its complement, so that they pass the jobs that wait for it.
+    pub fn admit(&mut self, sequence: u64, job: &JobHeaders, key: Option<Key>) -> Option<Key> {
+        let held_key = key.filter(|_| job.holds_key);
+        let traits = Traits { tenant: job.tenant, is_step: job.is_step, held_key };
+        if traits != Traits::default() {
+            self.traits.insert(sequence, traits);
+            self.has_tenants |= job.tenant != NO_TENANT;
+            self.holding_jobs.extend(held_key.map(|key| (key, sequence)));
+        }
+        held_key.map(|key| !key).or(key)
+    }
+
+    /// Drops a settled job, which was the head of `key` if there is one.
+    pub fn forget(&mut self, sequence: u64, key: Option<&Key>) {
+        if let Some(key) = key {
+            self.aside.for_key.remove(key);
+        }
+        if let Some(key) = self.traits.remove(&sequence).and_then(|traits| traits.held_key) {
+            self.holding_jobs.remove(&(key, sequence));
+            self.aside.freed_keys.push(key);
+        }
+    }
+
+    pub fn is_held(&self, key: Key) -> bool {
+        let has_key = |holders: &BTreeSet<_>| holders.range((key, 0)..=(key, u64::MAX)).next().is_some();
+        has_key(&self.holding_tasks) || has_key(&self.holding_jobs)
+    }
+
+    pub fn hold_key(&mut self, key: Key, task: u64) {
+        self.holding_tasks.insert((key, task));
+    }
+
+    pub fn release_key(&mut self, key: Key, task: u64) {
+        self.holding_tasks.remove(&(key, task));
+        self.aside.freed_keys.push(key);
+    }
+
+    pub fn forget_holding_tasks(&mut self) {
+        self.holding_tasks.clear();
+    }
+}
+
+impl Lanes {
+    /// Returns to the rotations the jobs and the tenants that may no longer have to wait.
+    pub fn readmit(&mut self, progress: &Progress, budget: &mut Budget) -> Poll<()> {
+        while let Some(TaskLanes { aside, .. }) = self.tasks.as_deref_mut() {
+            let job = if let Some(key) = aside.freed_keys.pop() {
+                aside.for_key.remove(&key)
+            } else if aside.frees_all_keys {
+                aside.frees_all_keys = aside.for_key.len() > 1;
+                aside.for_key.pop_first().map(|(_, job)| job)
+            } else if aside.unblocks_all {
+                let tenant =
+                    self.parked.iter().find_map(|lane| lane.rotation.as_ref()?.blocked.first().copied());
+                aside.unblocks_all = tenant.is_some();
+                self.unblock(tenant.unwrap_or(NO_TENANT));
+                None
+            } else {
+                break;
+            };
+            if let Some((sequence, urgency)) = job.filter(|&(sequence, _)| progress.is_in_lanes(sequence)) {
+                self.enter(sequence, urgency, progress.is_deferred(sequence));
+            }
+            ready!(budget.take(4));
+        }
+        Poll::Ready(())
+    }
+
+    pub fn unblock(&mut self, tenant: Tenant) {
+        for rotation in self.parked.iter_mut().flat_map(|lane| &mut lane.rotation) {
+            rotation.unblock(tenant);
+        }
+    }
+
+    pub fn has_blocked_tenants(&self) -> bool {
+        self.parked.iter().flat_map(|lane| &lane.rotation).any(|rotation| !rotation.blocked.is_empty())
+    }
+
+    /// The retries that wait for their turn.
+    pub fn deferred(&self) -> usize {
+        self.parked.iter().flat_map(|lane| &lane.rotation).map(|rotation| rotation.retries).sum()
+    }
+}

@@ -1,0 +1,121 @@
+//! Keeps the starts that count against a queue's rate limits among the bookmarks of its stream, where the
+//! next leader and a backup find them.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::task::{Poll, ready};
+
+use crate::base::time::MILLISECOND;
+use crate::base::wall_clock::{CLOCK_TOLERANCE, EPOCH_NOISE};
+use crate::consumer::start_windows::{BucketId, StartWindows, Starts};
+use crate::machine::command::{Command, Position};
+use crate::machine::state::Machine;
+use crate::stream::tasks::site::Site;
+use crate::stream::waiters::Waiter;
+
+/// Such a bookmark has a number of starts in `created`, and the Unix time of the last in `time`.
+const PREFIX: &str = " starts ";
+const STEPS: i64 = 4096;
+/// Changes that no start waits for are logged within this time.
+const LAZY_NANOS: u64 = 50 * MILLISECOND;
+
+fn bookmark_of((owner, number): BucketId) -> String {
+    format!("{PREFIX}{owner:x} {number:016x}")
+}
+
+fn parse_bookmark(name: &str) -> Option<BucketId> {
+    let (owner, number) = name.strip_prefix(PREFIX)?.split_once(' ')?;
+    u64::from_str_radix(owner, 16).ok().zip(u64::from_str_radix(number, 16).ok())
+}
+
+#[derive(Debug, Default)]
+pub struct StartLog {
+    /// The last bookmark that was loaded.
+    loaded: Option<String>,
+    /// The Unix time at which the monotonic clock was zero, as the saved times assume.
+    epoch: Option<i64>,
+    /// The proposal number of the command that is not decided.
+    command: Option<u64>,
+    save_at: Option<u64>,
+}
+
+fn change<R>(machine: &mut Machine, consumer: usize, change: impl FnOnce(&mut StartWindows) -> R) -> R {
+    machine.consumers.scheduler.wake(consumer);
+    machine.consumers.change(consumer, |consumer| {
+        change(&mut consumer.tasks_mut().expect("the feed is current").limiter.windows)
+    })
+}
+
+fn windows(machine: &Machine, consumer: usize) -> &StartWindows {
+    &machine.consumers.all[consumer].tasks().expect("the feed is current").limiter.windows
+}
+
+impl StartLog {
+    pub fn on_refused_write(&mut self) {
+        self.command = None;
+    }
+
+    /// Lets the starts go ahead whose reservations are committed.
+    pub fn confirm(&mut self, consumer: usize, site: &mut Site<'_, '_>) {
+        if self.command.take_if(|command| site.log.has_applied(*command)).is_some() {
+            change(site.machine, consumer, StartWindows::on_saved);
+        }
+    }
+
+    /// Loads or saves the starts. Returns when to run again.
+    pub fn serve(&mut self, consumer: usize, site: &mut Site<'_, '_>) -> Option<u64> {
+        let clock = site.turn.clock;
+        let epoch = clock.unix.wrapping_sub(clock.now) as i64;
+        if !windows(site.machine, consumer).is_loaded {
+            return site.run(STEPS, |site| self.load(consumer, epoch, site)).map(|_| 0);
+        }
+        if self.epoch.get_or_insert(epoch).abs_diff(epoch) > EPOCH_NOISE {
+            self.epoch = Some(epoch);
+            change(site.machine, consumer, StartWindows::review);
+        }
+        let windows = windows(site.machine, consumer);
+        if !windows.has_changes() || self.command.is_some() || site.conditions.lacks_log_space() {
+            return None;
+        }
+        let save_at = *self.save_at.get_or_insert(clock.now + LAZY_NANOS);
+        if clock.now < save_at && !windows.has_unsaved_reservations() {
+            return Some(save_at);
+        }
+        let position = |Starts { count, last }| Position {
+            created: count,
+            sequence: 0,
+            time: last.saturating_add(epoch).max(0) as u64,
+        };
+        let changes: Vec<_> = change(site.machine, consumer, |windows| {
+            windows.take_changes().map(|(id, starts)| (bookmark_of(id), starts.map(position))).collect()
+        });
+        site.turn.budget.charge(4 * changes.len());
+        let waiter = Waiter::Tasks { number: 0, is_new: false };
+        self.command = Some(site.log.propose(clock.unix, &Command::Bookmarks(changes), waiter));
+        self.save_at = None;
+        None
+    }
+
+    fn load(&mut self, consumer: usize, epoch: i64, site: &mut Site<'_, '_>) -> Poll<()> {
+        let now = site.turn.clock.now;
+        // The clocks of two leaders may differ from the majority's in opposite directions.
+        let skew = if site.turn.common.network.is_enabled { 2 * CLOCK_TOLERANCE } else { EPOCH_NOISE };
+        loop {
+            let later = (Excluded(self.loaded.as_deref().unwrap_or(PREFIX)), Unbounded);
+            let next = site.machine.counters.positions.range::<str, _>(later).next();
+            let Some((name, id, position)) =
+                next.and_then(|(name, &at)| Some((name, parse_bookmark(name)?, at)))
+            else {
+                change(site.machine, consumer, |windows| windows.is_loaded = true);
+                return Poll::Ready(());
+            };
+            if site.turn.common.wall_clock.is_unknown() {
+                return Poll::Ready(());
+            }
+            self.loaded = Some(name.clone());
+            let last = (position.time as i64).saturating_sub(epoch).saturating_add_unsigned(skew);
+            let starts = Starts { count: position.created.min(u32::MAX.into()), last: last.min(now as i64) };
+            change(site.machine, consumer, |windows| windows.load(id, starts, now));
+            ready!(site.turn.budget.take(8));
+        }
+    }
+}

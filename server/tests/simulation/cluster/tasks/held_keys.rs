@@ -1,0 +1,159 @@
+//! The queue's part in steps: the headers of a run, who gets a step, and the keys of suspended tasks.
+
+use super::fleet::Version::{Current, Released};
+use super::fleet::{Fleet, QUEUE};
+use crate::simulation::cluster::world::{Message, SECOND, publish};
+use ringbolt_server::sim::cluster::Socket;
+
+const SUSPENSION: &str = "Ringbolt-Ack: result\r\nTask-Suspend: true\r\nTask-Signal: *";
+const RELEASED: &str = "ordered=header:Task-Key;prefetch=1";
+const KEY: &str = "Task-Key: k";
+
+/// A member of the queue that does only what its test says.
+#[derive(Clone, Copy)]
+pub struct Puppet(pub Socket);
+
+impl Puppet {
+    pub fn join(fleet: &mut Fleet, options: &str) -> Puppet {
+        let mut socket = None;
+        fleet.eventually("a node", |fleet| {
+            socket = fleet.connect();
+            socket.is_some()
+        });
+        let socket = socket.expect("it has connected");
+        fleet.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;{options};slots=4 jobs\r\n"));
+        Puppet(socket)
+    }
+
+    /// Waits, and returns the jobs that have arrived, which must be those of these tasks.
+    #[track_caller]
+    pub fn gets<const N: usize>(self, fleet: &mut Fleet, seconds: u64, ids: [&str; N]) -> [Message; N] {
+        fleet.pass(seconds * SECOND);
+        let mut jobs = fleet.read(self.0);
+        jobs.retain(|job| !job.reply.is_empty());
+        assert_eq!(Vec::from_iter(jobs.iter().filter_map(|job| job.header("Task-Id"))), ids);
+        jobs.try_into().expect("each job has an id")
+    }
+
+    pub fn answers(self, fleet: &mut Fleet, job: &Message, headers: &str, body: &str) {
+        fleet.write(self.0, &publish(&job.reply, headers, body));
+    }
+}
+
+/// Submits the task `holder`, and suspends it.
+fn suspend_holder(fleet: &mut Fleet) -> Puppet {
+    fleet.submit("holder", &[KEY], "");
+    let worker = Puppet::join(fleet, "task");
+    let [job] = worker.gets(fleet, 2, ["holder"]);
+    worker.answers(fleet, &job, SUSPENSION, "state");
+    fleet.verb("wait", "holder", &["Task-Until: signal"], "");
+    worker
+}
+
+#[test]
+fn only_a_job_that_may_have_run_before_asks_its_worker_to_resume() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit("t", &[KEY], "");
+        let worker = Puppet::join(&mut fleet, "task");
+        let [first] = worker.gets(&mut fleet, 2, ["t"]);
+        assert_eq!(first.header("Task-Resume"), None);
+        let mut last = first;
+        for (headers, attempt) in [("Task-Pause: 1s", "1"), ("", "2")] {
+            worker.answers(&mut fleet, &last, headers, "-NAK");
+            let [job] = worker.gets(&mut fleet, 2, ["t"]);
+            let run = Vec::from_iter(job.header("Task-Run").expect("a run").split('.'));
+            assert_eq!((Some(run[0]), run[1]), (job.header("Task-Ticket"), attempt));
+            assert_ne!(job.header("Task-Run"), last.header("Task-Run"));
+            assert_eq!(job.header("Task-Resume"), Some("true"));
+            last = job;
+        }
+    }
+}
+
+#[test]
+fn headers_that_a_client_has_copied_into_its_job_have_no_effect() {
+    for mut fleet in Fleet::each(1) {
+        let worker = suspend_holder(&mut fleet);
+        let copied = [KEY, "task-run: 1.2.3", "Task-Step: 2", "Task-Holds-Key: true", "Task-Resume: true"];
+        fleet.send_task(Released, "copy", &copied, "");
+        worker.gets(&mut fleet, 2, []);
+        fleet.verb("cancel", "holder", &[], "");
+        let [job] = worker.gets(&mut fleet, 1, ["copy"]);
+        assert!(job.header("Task-Run").is_some_and(|run| run.starts_with("0.1.")), "{job:?}");
+        assert!(copied[1..].iter().all(|line| !job.headers.contains(line)), "{job:?}");
+    }
+}
+
+#[test]
+fn a_released_worker_neither_suspends_a_task_nor_gets_a_step() {
+    for mut fleet in Fleet::each(2) {
+        let worker = suspend_holder(&mut fleet);
+        fleet.site.close(worker.0);
+        let released = Puppet::join(&mut fleet, RELEASED);
+        fleet.pass(SECOND);
+        fleet.verb("signal", "holder", &[], "");
+        fleet.submit("plain", &[], "");
+        let [job] = released.gets(&mut fleet, 2, ["plain"]);
+        released.answers(&mut fleet, &job, SUSPENSION, "result");
+        fleet.ends("plain", "completed");
+        for attempt in [None, Some("2")] {
+            let worker = Puppet::join(&mut fleet, "task");
+            let [step] = worker.gets(&mut fleet, 2, ["holder"]);
+            assert_eq!([step.header("Task-Step"), step.header("Ringbolt-Deliveries")], [Some("2"), attempt]);
+            fleet.site.close(worker.0);
+            let id = &format!("after{}", attempt.unwrap_or("1"));
+            fleet.pass(SECOND);
+            fleet.submit(id, &[], "");
+            released.gets(&mut fleet, 1, [id]);
+        }
+    }
+}
+
+#[test]
+fn a_suspended_task_keeps_its_key_when_either_leader_crashes() {
+    for mut fleet in Fleet::each(2) {
+        let mut worker = suspend_holder(&mut fleet);
+        fleet.submit("next", &[KEY], "");
+        fleet.submit("brief", &[KEY, "Task-Deadline: 2s"], "");
+        assert_eq!(fleet.ends("brief", "failed")["reason"], "expired");
+        for stream in [QUEUE, "TASKS"] {
+            let leader = fleet.leader(stream);
+            fleet.crash(leader, 5 * SECOND);
+            worker.gets(&mut fleet, 5, []);
+            fleet.site.close(worker.0);
+            worker = Puppet::join(&mut fleet, "task");
+            worker.gets(&mut fleet, 3, []);
+        }
+        fleet.submit("other", &["Task-Key: other"], "");
+        fleet.verb("signal", "holder", &[], "");
+        let [_, step] = worker.gets(&mut fleet, 2, ["other", "holder"]);
+        worker.answers(&mut fleet, &step, "", "+ACK");
+        worker.gets(&mut fleet, 1, ["next"]);
+    }
+}
+
+#[test]
+fn a_canceled_step_keeps_its_key_until_its_handler_has_stopped() {
+    for mut fleet in Fleet::each(2) {
+        let worker = suspend_holder(&mut fleet);
+        fleet.submit("next", &[KEY], "");
+        fleet.verb("signal", "holder", &[], "");
+        let [step] = worker.gets(&mut fleet, 1, ["holder"]);
+        fleet.verb("cancel", "holder", &[], "");
+        fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
+        worker.gets(&mut fleet, 8, []);
+        worker.answers(&mut fleet, &step, "", "-NAK");
+        worker.gets(&mut fleet, 1, ["next"]);
+    }
+}
+
+#[test]
+fn purging_the_records_frees_their_keys() {
+    for mut fleet in Fleet::each(2) {
+        let worker = suspend_holder(&mut fleet);
+        fleet.send_task(Current, "next", &[KEY], "");
+        worker.gets(&mut fleet, 1, []);
+        fleet.order("STREAM.PURGE.TASKS");
+        worker.gets(&mut fleet, 5, ["next"]);
+    }
+}
