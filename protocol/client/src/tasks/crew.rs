@@ -1,6 +1,6 @@
 //! What a worker shares with its jobs: which deliveries it has, and which of them have a slot.
 //!
-//! Locks are taken in the order client, roster, hold.
+//! Locks are taken in the order client, roster, hold or writer.
 
 use super::hold::{Delivery, Place};
 use super::setup::Tasks;

@@ -8,16 +8,16 @@ use super::crew::{Crew, change, until};
 use super::failure::Failure;
 use super::hold::{Delivery, Hold, Outcome, Stop, Terms};
 use super::names::{self, Name};
+use super::released::needs_upgrade;
+use super::request::GONE;
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
 use crate::message::{Message, Publish, term_payload};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-/// The status with which the server answers a message about a job that should stop.
-const GONE: u16 = 410;
 /// Without a subscription, a worker learns that a job should stop only by extending it.
 const DRAINING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,7 +56,16 @@ impl Delivery {
             verdict: None,
         });
         let place = lock(&crew.roster).new_place(sequence);
-        let delivery = Arc::new(Delivery { place, id, key, message, terms, hold });
+        let delivery = Arc::new(Delivery {
+            place,
+            id,
+            key,
+            message,
+            terms,
+            hold,
+            resumed: OnceLock::new(),
+            writer: Mutex::default(),
+        });
         crew.change(|roster| roster.add(&delivery));
         client.spawn(delivery.keep(crew.clone()))
     }
@@ -140,7 +149,7 @@ impl Delivery {
         }
     }
 
-    fn latest(&self) -> Arc<Message> {
+    pub fn latest(&self) -> Arc<Message> {
         lock(&self.hold).latest.clone()
     }
 
@@ -199,8 +208,10 @@ impl Delivery {
     async fn start(self: &Arc<Self>, crew: &Crew) -> Result<()> {
         let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(());
         until(&crew.tasks.client, &self.hold, is_decided).await?;
+        let may_have_state = !self.terms.is_released && self.message.headers.get(names::RESUME).is_some();
         let is_offered = !self.is_canceled(crew)
             && (!self.terms.is_released || Box::pin(self.record_run(crew)).await?)
+            && (!may_have_state || Box::pin(self.resume(crew)).await)
             && crew.change(|roster| {
                 roster.ready.extend((!roster.is_abandoned).then(|| self.clone()));
                 !roster.is_abandoned
@@ -213,8 +224,15 @@ impl Delivery {
 
     /// Sends the outcome until the server confirms it, or the job must have passed to another worker.
     async fn settle(&self, crew: &Crew, mut outcome: Outcome) -> Result<()> {
-        let start = Instant::now();
         let mut verdict = Ok(());
+        if let Some(error) = self.finish_output(crew).await?
+            && error != Error::TaskCanceled
+            && !matches!(outcome, Outcome::Failure(_))
+        {
+            outcome = Outcome::Failure(Failure::retry(format!("cannot store the output: {error}")));
+            verdict = Err(error);
+        }
+        let start = Instant::now();
         loop {
             match (self.send_outcome(crew, &outcome).await, &outcome) {
                 (Ok(()), _) => return verdict,
@@ -222,6 +240,10 @@ impl Delivery {
                 // Another run would only produce the same result.
                 (Err(error @ Error::Invalid(_)), Outcome::Result(_)) => {
                     outcome = Outcome::Failure(Failure::reject(format!("cannot send the result: {error}")));
+                    verdict = Err(error);
+                }
+                (Err(error @ Error::Invalid(_)), Outcome::Suspension(..)) => {
+                    outcome = Outcome::Failure(Failure::reject(format!("cannot send the state: {error}")));
                     verdict = Err(error);
                 }
                 (Err(Error::Invalid(_)), Outcome::Failure(failure)) if failure.has_detail() => {
@@ -248,6 +270,13 @@ impl Delivery {
         let publish = match (stop, outcome) {
             (Some(Stop::Lost), _) => return Ok(()),
             (None, Outcome::Result(result)) => latest.view().response(result)?.correlation_id(0),
+            // After a rollback, the server would take the state for the result.
+            (None, Outcome::Suspension(..)) if crew.tasks.has_older_server() => {
+                return Err(needs_upgrade("suspending a task"));
+            }
+            (None, Outcome::Suspension(state, wake)) => {
+                latest.view().response(state)?.correlation_id(0).headers(wake)
+            }
             // The server has taken the job back, and this is not about its next attempt.
             _ if !is_held => return Ok(()),
             (Some(Stop::Ended), _) if self.terms.is_released => Publish::new(subject, b"+ACK"),

@@ -1,6 +1,7 @@
 //! The outcome of an attempt that has no result.
 
 use super::names;
+use super::released::needs_upgrade;
 use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::{nak_payload, term_payload};
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 /// The server keeps no more of a detail.
 const DETAIL_BYTES_MAX: usize = 8192;
+const PAUSE_MAX: Duration = Duration::from_secs(86_400);
 const OMISSION: &str = "\n[...]\n";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -21,13 +23,24 @@ pub struct Failure {
     reason: String,
     is_permanent: bool,
     delay: Option<Duration>,
+    pause: Option<Duration>,
     detail: String,
 }
+
+/// A provider has asked for a pause of this length. It converts to a failure with [`Failure::pause`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RateLimited(pub Duration);
 
 impl Failure {
     /// The task runs again if it has attempts left. The server keeps the first 200 characters of the reason.
     pub fn retry(reason: impl Display) -> Failure {
-        Failure { reason: reason.to_string(), is_permanent: false, delay: None, detail: String::new() }
+        Failure {
+            reason: reason.to_string(),
+            is_permanent: false,
+            delay: None,
+            pause: None,
+            detail: String::new(),
+        }
     }
 
     /// The task fails now.
@@ -42,6 +55,13 @@ impl Failure {
         Failure { delay: Some(delay.clamp(Duration::from_millis(1), names::CENTURY)), ..self }
     }
 
+    /// Keeps all workers of the capability from starting tasks for this long, at most a day. The job returns
+    /// to its queue without using an attempt.
+    #[must_use]
+    pub fn pause(self, time: Duration) -> Failure {
+        Failure { pause: Some(time.min(PAUSE_MAX)), is_permanent: false, ..self }
+    }
+
     /// Adds a longer text to the task's `errors`, such as a stack. One of over 8 KiB loses its middle.
     #[must_use]
     pub fn with_detail(self, detail: impl Display) -> Failure {
@@ -52,6 +72,17 @@ impl Failure {
             detail.replace_range(middle, OMISSION);
         }
         Failure { detail, ..self }
+    }
+
+    /// An older server cannot pause, so only this task waits, and its error says so.
+    pub(super) fn for_older_server(self) -> Failure {
+        let Some(time) = self.pause else { return self };
+        let reason = format!("{}: {}", needs_upgrade("a pause"), self.reason);
+        Failure { reason, pause: None, ..self }.after(time)
+    }
+
+    pub(super) fn reason(&self) -> &str {
+        &self.reason
     }
 
     pub(super) fn has_detail(&self) -> bool {
@@ -67,7 +98,16 @@ impl Failure {
         if self.has_detail() {
             headers.append(names::ERROR_DETAIL, &utf8_percent_encode(&self.detail, ESCAPED).to_string())?;
         }
+        if let Some(time) = self.pause {
+            headers.append(names::PAUSE, &names::positive_duration(time))?;
+        }
         Ok(headers)
+    }
+}
+
+impl From<RateLimited> for Failure {
+    fn from(RateLimited(time): RateLimited) -> Failure {
+        Failure::retry("rate limited").pause(time)
     }
 }
 

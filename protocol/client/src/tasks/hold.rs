@@ -2,10 +2,13 @@
 
 use super::failure::Failure;
 use super::names::{self, Name};
+use super::steps::Resumed;
+use super::writer::Writer;
 use crate::error::Result;
+use crate::headers::Headers;
 use crate::message::Message;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// A job's sequence in its queue, and a number that tells its deliveries to this worker apart.
@@ -31,6 +34,8 @@ pub enum Stop {
 #[derive(Clone)]
 pub enum Outcome {
     Result(Bytes),
+    /// The state, and the headers that say what to wait for.
+    Suspension(Bytes, Headers),
     Failure(Failure),
 }
 
@@ -41,6 +46,8 @@ pub struct Delivery {
     pub message: Arc<Message>,
     pub terms: Terms,
     pub hold: Mutex<Hold>,
+    pub resumed: OnceLock<Resumed>,
+    pub writer: Mutex<Writer>,
 }
 
 pub struct Hold {

@@ -4,29 +4,45 @@ use super::crew::Crew;
 use super::failure::Failure;
 use super::hold::{Delivery, Outcome};
 use super::names::{self, headers};
+use super::trace::Span;
 use crate::client::race;
 use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::Publish;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// An attempt at a task. The client keeps the job from timing out until it has an outcome. Dropping the last
 /// clone without one fails the attempt.
 #[derive(Clone)]
-pub struct Job(Arc<Handle>);
+pub struct Job(pub(super) Arc<Handle>);
 
-struct Handle {
-    crew: Arc<Crew>,
-    delivery: Arc<Delivery>,
+pub(super) struct Handle {
+    pub crew: Arc<Crew>,
+    pub delivery: Arc<Delivery>,
+    pub span: Span,
+    /// How many children have been spawned with each hash.
+    pub spawned: Mutex<BTreeMap<String, u64>>,
     headers: OnceLock<Headers>,
+    tenant: OnceLock<Option<String>>,
+    parent: OnceLock<Option<String>>,
 }
 
 impl Job {
     pub(super) fn new(crew: Arc<Crew>, delivery: Arc<Delivery>) -> Job {
-        Job(Arc::new(Handle { crew, delivery, headers: OnceLock::new() }))
+        let span = Span::run(&crew.capability, &delivery);
+        Job(Arc::new(Handle {
+            crew,
+            delivery,
+            span,
+            spawned: Mutex::default(),
+            headers: OnceLock::new(),
+            tenant: OnceLock::new(),
+            parent: OnceLock::new(),
+        }))
     }
 
     /// The id of the task.
@@ -38,11 +54,29 @@ impl Job {
         self.0.delivery.key.as_deref()
     }
 
+    pub fn capability(&self) -> &str {
+        &self.0.crew.capability
+    }
+
+    pub fn tenant(&self) -> Option<&str> {
+        self.0.tenant.get_or_init(|| self.decoded(names::TENANT)).as_deref()
+    }
+
+    /// The id of the task that this one is a child of.
+    pub fn parent(&self) -> Option<&str> {
+        self.0.parent.get_or_init(|| self.decoded(names::PARENT)).as_deref()
+    }
+
+    /// Counts from 1, and rises each time that the task is [retried](super::Task::retry).
+    pub fn generation(&self) -> u64 {
+        names::ordinal(&self.0.delivery.message, names::GENERATION)
+    }
+
     pub fn data(&self) -> &Bytes {
         &self.0.delivery.message.payload
     }
 
-    /// Counts from 1. An earlier attempt may have done some or all of the work.
+    /// Counts from 1 in each step. An earlier attempt may have done some or all of the work.
     pub fn attempt(&self) -> u64 {
         self.0.delivery.message.deliveries()
     }
@@ -67,6 +101,12 @@ impl Job {
             }
             headers
         })
+    }
+
+    /// The context with this run's span. It is the current one in a handler of `Worker::run`.
+    #[cfg(feature = "opentelemetry")]
+    pub fn trace_context(&self) -> opentelemetry::Context {
+        self.0.span.0.clone()
     }
 
     /// Sends a report to those who are watching the task now. It is dropped if the client is disconnected
@@ -115,13 +155,36 @@ impl Job {
             self.canceled().await;
             Err(Failure::retry("the job was canceled"))
         };
-        let outcome = race(canceled, handling).await.map_or_else(Outcome::Failure, Outcome::Result);
-        self.0.delivery.conclude(&self.0.crew, outcome);
+        let outcome = race(canceled, self.0.span.around(handling)).await;
+        self.end(outcome.map_or_else(Outcome::Failure, Outcome::Result));
     }
 
-    async fn finish(&self, outcome: Outcome) -> Result<()> {
-        self.0.delivery.conclude(&self.0.crew, outcome);
+    pub(super) async fn finish(&self, outcome: Outcome) -> Result<()> {
+        self.end(outcome);
         self.0.delivery.verdict(&self.0.crew).await
+    }
+
+    pub(super) fn end(&self, outcome: Outcome) {
+        let Handle { crew, delivery, span, .. } = &*self.0;
+        let Outcome::Failure(mut failure) = outcome else {
+            span.end(None);
+            return delivery.conclude(crew, outcome);
+        };
+        if delivery.terms.is_released {
+            failure = failure.for_older_server();
+        }
+        span.end(Some(failure.reason()));
+        delivery.conclude(crew, Outcome::Failure(failure));
+    }
+
+    /// The parts of a job that may use the feature now.
+    pub(super) fn running(&self, feature: &str) -> Result<(&Arc<Crew>, &Arc<Delivery>)> {
+        self.0.delivery.check_running(feature)?;
+        Ok((&self.0.crew, &self.0.delivery))
+    }
+
+    fn decoded(&self, header: &str) -> Option<String> {
+        self.0.delivery.message.headers.get(header).map(names::decode)
     }
 }
 

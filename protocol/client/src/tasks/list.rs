@@ -5,8 +5,9 @@ use super::released::needs_upgrade;
 use super::request::Request;
 use super::setup::Tasks;
 use super::status::{State, Status, StatusJson, parse_json};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use serde::Deserialize;
+use std::time::SystemTime;
 
 const PAGE_TASKS_MAX: usize = 1000;
 
@@ -16,7 +17,16 @@ const PAGE_TASKS_MAX: usize = 1000;
 #[must_use]
 pub struct Filter {
     pub state: Option<State>,
+    /// Only tasks that are delayed or suspended.
+    pub is_waiting: bool,
     pub capability: Option<String>,
+    pub tenant: Option<String>,
+    /// The id of the task whose children are selected.
+    pub parent: Option<String>,
+    /// A part of [why the task failed](Status::why), in upper or lower case.
+    pub error: Option<String>,
+    /// Only tasks that were submitted or have ended since this time.
+    pub since: Option<SystemTime>,
 }
 
 impl Filter {
@@ -31,13 +41,68 @@ impl Filter {
     pub fn capability(self, capability: impl Into<String>) -> Self {
         Self { capability: Some(capability.into()), ..self }
     }
+
+    pub fn tenant(self, tenant: impl Into<String>) -> Self {
+        Self { tenant: Some(tenant.into()), ..self }
+    }
+
+    pub fn parent(self, parent: impl Into<String>) -> Self {
+        Self { parent: Some(parent.into()), ..self }
+    }
+
+    pub fn error(self, error: impl Into<String>) -> Self {
+        Self { error: Some(error.into()), ..self }
+    }
+
+    pub fn since(self, since: SystemTime) -> Self {
+        Self { since: Some(since), ..self }
+    }
+
+    /// Selects a state by its name, or `delayed` or `suspended`.
+    pub fn label(self, label: &str) -> Result<Self> {
+        let (state, is_waiting) = match label {
+            "delayed" => (Ok(State::Submitted), true),
+            "suspended" => (Ok(State::Working), true),
+            _ => (label.parse(), false),
+        };
+        let labels = "submitted, delayed, working, suspended, completed, failed or canceled";
+        let state =
+            state.map_err(|_| Error::Invalid(format!("a task's state is {labels}, not {label:?}")))?;
+        Ok(Self { state: Some(state), is_waiting, ..self })
+    }
+
+    /// Checks what the server does not.
+    fn admits(&self, task: &Status) -> bool {
+        let has_error =
+            |part: &String| task.why().is_some_and(|why| why.to_lowercase().contains(&part.to_lowercase()));
+        self.error.as_ref().is_none_or(has_error)
+            && task.finished.or(task.submitted) >= self.since
+            && (!self.is_waiting || task.waiting.is_some())
+    }
+
+    fn request(&self, wanted: usize, cursor: Option<String>) -> Result<Request<'static>> {
+        // An unset variable in a script must not select every task.
+        if self.error.as_deref() == Some("") {
+            return Err(Error::Invalid("the error to select tasks by is empty".into()));
+        }
+        let capability = self.capability.as_deref().map(names::check_capability).transpose()?;
+        let state = self.state.or(self.error.as_ref().map(|_| State::Failed));
+        let drops_some = self.error.is_some() || self.since.is_some();
+        let limit = if drops_some { PAGE_TASKS_MAX } else { wanted.min(PAGE_TASKS_MAX) };
+        Request::read("list", capability)
+            .with(names::LIMIT, &limit.to_string())?
+            .with_optional(names::STATE, state.map(|state| state.label(self.is_waiting)))?
+            .with_name(names::TENANT, "tenant", self.tenant.as_deref())?
+            .with_name(names::PARENT, "id", self.parent.as_deref())?
+            .with_optional(names::CURSOR, cursor)
+    }
 }
 
 #[derive(Deserialize)]
-struct Page {
+pub struct Page {
     #[serde(default)]
-    tasks: Vec<StatusJson>,
-    cursor: Option<String>,
+    pub tasks: Vec<StatusJson>,
+    pub cursor: Option<String>,
 }
 
 impl Tasks {
@@ -46,27 +111,27 @@ impl Tasks {
         self.list_with(limit, &Filter::new()).await
     }
 
-    /// Like `list`, for one state or capability. If few tasks match, the server searches all that it keeps.
+    /// Like `list`, with a filter. If few tasks match, the server searches all that it keeps.
     pub async fn list_with(&self, limit: usize, filter: &Filter) -> Result<Vec<Status>> {
-        let capability = filter.capability.as_deref().map(names::check_capability).transpose()?;
         let mut found = Vec::new();
         let mut cursor = None;
         while found.len() < limit {
-            let request = Request::read("list", capability)
-                .with(names::LIMIT, &(limit - found.len()).min(PAGE_TASKS_MAX).to_string())?
-                .with_optional(names::STATE, filter.state)?
-                .with_optional(names::CURSOR, cursor)?;
+            let request = filter.request(limit - found.len(), cursor)?;
             let page: Page = match self.ask(&request).await? {
                 Some(answer) => parse_json(&answer)?,
                 None if *filter == Filter::new() => return Box::pin(self.list_records(limit)).await,
-                None => return Err(needs_upgrade("listing tasks by state or capability")),
+                None => return Err(needs_upgrade("selecting tasks")),
             };
-            found.extend(page.tasks);
+            for task in page.tasks {
+                found.extend(Some(task.into_status()?).filter(|task| filter.admits(task)));
+            }
             cursor = page.cursor;
             if cursor.is_none() {
                 break;
             }
         }
-        found.into_iter().rev().map(StatusJson::into_status).collect()
+        found.truncate(limit);
+        found.reverse();
+        Ok(found)
     }
 }

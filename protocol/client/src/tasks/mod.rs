@@ -17,30 +17,46 @@
 //! # }
 //! ```
 
+mod bulk;
+mod children;
 mod crew;
 mod delivery;
 mod failure;
 mod hold;
 mod job;
+mod json;
+mod limits;
 mod list;
 mod membership;
 mod names;
 mod options;
+mod output;
 mod released;
 mod request;
+mod run;
+mod schedules;
 mod setup;
 mod status;
+mod steps;
 mod submit;
 mod task;
+#[cfg_attr(not(feature = "opentelemetry"), path = "untraced.rs")]
+mod trace;
 mod watch;
 mod worker;
+mod writer;
 
-pub use failure::Failure;
+pub use bulk::Changes;
+pub use failure::{Failure, RateLimited};
 pub use job::Job;
+pub use limits::{Limits, Rate, Settings, TenantLimits};
 pub use list::Filter;
 pub use options::{QueueOptions, Submission, TaskOptions, WorkerOptions};
-pub use setup::{Config, Tasks};
-pub use status::{AttemptError, State, Status};
+pub use output::{Chunk, Cut, Output, OutputEvent};
+pub use schedules::{Recurrence, Schedule};
+pub use setup::{Config, OutputConfig, Tasks};
+pub use status::{Attempt, AttemptError, State, Status, Waiting};
+pub use steps::{Signal, Wake, Woken};
 pub use task::Task;
 pub use watch::{Update, Watch};
 pub use worker::Worker;

@@ -14,6 +14,9 @@ pub const SUBMISSIONS: &str = "$TASK.state.*.submitted";
 pub const EVENTS: &str = "$TASK.event.>";
 /// How the names of the queues' streams start.
 pub const QUEUE_STREAMS: &str = "GROUP_task-";
+pub const OUTPUT_STREAM: &str = "TASK_OUTPUT";
+pub const OUTPUT: &str = "$TASKDATA.output.>";
+pub const SCHEDULES_STREAM: &str = "TASK_SCHEDULES";
 pub const CONSUMER: &str = "members";
 
 pub const ID: &str = "Task-Id";
@@ -38,6 +41,33 @@ pub const TICKET: &str = "Task-Ticket";
 pub const STOP: &str = "Task-Stop";
 pub const DELIVERY: &str = "Task-Delivery";
 pub const ERROR_DETAIL: &str = "Task-Error-Detail";
+pub const TENANT: &str = "Task-Tenant";
+pub const DELAY: &str = "Task-Delay";
+pub const START: &str = "Task-Start";
+pub const PARENT: &str = "Task-Parent";
+pub const PARENT_CAPABILITY: &str = "Task-Parent-Capability";
+pub const SIGNAL: &str = "Task-Signal";
+pub const SIGNAL_ID: &str = "Task-Signal-Id";
+pub const UNTIL: &str = "Task-Until";
+pub const RUN: &str = "Task-Run";
+pub const STEP: &str = "Task-Step";
+pub const RESUME: &str = "Task-Resume";
+pub const SUSPEND: &str = "Task-Suspend";
+pub const CHILDREN: &str = "Task-Children";
+pub const NOTE: &str = "Task-Note";
+pub const CHUNK: &str = "Task-Chunk";
+pub const LENGTHS: &str = "Task-Lengths";
+pub const CUT: &str = "Task-Cut";
+pub const PAUSE: &str = "Task-Pause";
+pub const RATE: &str = "Task-Rate";
+pub const CONCURRENCY: &str = "Task-Concurrency";
+pub const TENANT_RATE: &str = "Task-Tenant-Rate";
+pub const TENANT_CONCURRENCY: &str = "Task-Tenant-Concurrency";
+pub const TENANT_TASKS: &str = "Task-Tenant-Tasks";
+pub const SCHEDULE: &str = "Task-Schedule";
+pub const CRON: &str = "Task-Cron";
+pub const TIME_ZONE: &str = "Task-Time-Zone";
+pub const TRACE_PARENT: &str = "traceparent";
 
 /// The longest duration that is sent to the server.
 pub const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -58,17 +88,9 @@ pub struct Name {
 impl Name {
     pub fn new(kind: &str, text: &str) -> Result<Name> {
         let token = encode(text);
-        if text.is_empty() || text.contains(char::is_control) {
-            Err(Error::Invalid(format!("task {kind} {text:?} is empty or has a control character")))
-        } else if token.len() > TOKEN_BYTES_MAX {
-            Err(Error::Invalid(format!(
-                "a task {kind} has at most {TOKEN_BYTES_MAX} bytes, where each byte other than an ASCII \
-                 letter, a digit, - or _ counts three times; this one has {}",
-                token.len()
-            )))
-        } else {
-            Ok(Name { text: text.to_owned(), token })
-        }
+        check_text(kind, text)?;
+        check_length(kind, &token, TOKEN_BYTES_MAX)?;
+        Ok(Name { text: text.to_owned(), token })
     }
 
     /// `None` unless `new` would make this token.
@@ -80,6 +102,24 @@ impl Name {
     pub fn event(&self, kind: &str) -> String {
         format!("$TASK.event.{}.{kind}", self.token)
     }
+}
+
+pub fn check_text(kind: &str, text: &str) -> Result<()> {
+    if text.is_empty() || text.contains(char::is_control) {
+        return Err(Error::Invalid(format!("task {kind} {text:?} is empty or has a control character")));
+    }
+    Ok(())
+}
+
+pub fn check_length(kind: &str, token: &str, bytes_max: usize) -> Result<()> {
+    if token.len() > bytes_max {
+        return Err(Error::Invalid(format!(
+            "a task {kind} has at most {bytes_max} bytes, where each byte other than an ASCII letter, a \
+             digit, - or _ counts three times; this one has {}",
+            token.len()
+        )));
+    }
+    Ok(())
 }
 
 pub fn encode(text: &str) -> String {
@@ -95,6 +135,16 @@ pub fn duration(time: Duration) -> String {
     format!("{}ms", time.min(CENTURY).as_nanos().div_ceil(1_000_000))
 }
 
+/// Like `duration`, for a header in which zero is invalid or means none.
+pub fn positive_duration(time: Duration) -> String {
+    duration(time.max(Duration::from_millis(1)))
+}
+
+/// Reads a number whose header the server may omit for 1.
+pub fn ordinal(message: &Message, header: &str) -> u64 {
+    message.headers.get(header).and_then(|text| text.parse().ok()).unwrap_or(1)
+}
+
 /// Reads a positive duration from a header of a job.
 pub fn millis(job: &Message, header: &str) -> Option<Duration> {
     let count = job.headers.get(header)?.strip_suffix("ms")?.parse().ok()?;
@@ -105,6 +155,10 @@ pub fn millis(job: &Message, header: &str) -> Option<Duration> {
 pub fn is_reserved(header: &str) -> bool {
     let is_own = |word: &str| ["Task", "Nats", "Ringbolt"].iter().any(|own| own.eq_ignore_ascii_case(word));
     header.split_once('-').is_some_and(|(first, _)| is_own(first))
+}
+
+pub fn is_trace_context(header: &str) -> bool {
+    [TRACE_PARENT, "tracestate", "baggage"].iter().any(|own| own.eq_ignore_ascii_case(header))
 }
 
 pub fn headers(fields: &[(&str, &str)]) -> Result<Headers> {

@@ -4,7 +4,7 @@ use super::names;
 use crate::error::{Error, Result};
 use crate::headers::Headers;
 use ringbolt_protocol::command::Priority;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 const CONCURRENCY_MAX: usize = 4096;
 const ATTEMPTS_MAX: u32 = 100;
@@ -20,7 +20,8 @@ pub struct Submission {
     /// Tasks of one capability with the same key run one at a time, in the order of submission.
     pub key: Option<String>,
     pub priority: Priority,
-    /// The task fails unless it ends within this time. The default and limit is half of the `max_age`.
+    /// The task fails unless it ends within this time. By default each step has half of the `max_age`,
+    /// and the task may be delayed or suspended for any time.
     pub deadline: Option<Duration>,
 }
 
@@ -44,11 +45,32 @@ pub struct TaskOptions {
     /// Headers for the handler, such as `traceparent`. No name may start with `Task-`, `Nats-` or
     /// `Ringbolt-`.
     pub headers: Headers,
+    /// The tenants of a capability take turns, and can have [limits](super::Limits).
+    pub tenant: Option<String>,
+    /// The task starts no earlier than after this delay, or than at `start`.
+    pub delay: Option<Duration>,
+    pub start: Option<SystemTime>,
+    /// The id and the capability of the parent. A handler uses [`Job::spawn`](super::Job::spawn) instead.
+    pub parent: Option<(String, String)>,
+    /// The priority was chosen, so a child keeps it even if it is the default.
+    pub(super) has_priority: bool,
 }
 
 impl From<Submission> for TaskOptions {
     fn from(Submission { id, key, priority, deadline }: Submission) -> Self {
-        Self { id, key, priority, deadline, timeout: None, headers: Headers::new() }
+        Self {
+            id,
+            key,
+            priority,
+            deadline,
+            timeout: None,
+            headers: Headers::new(),
+            tenant: None,
+            delay: None,
+            start: None,
+            parent: None,
+            has_priority: false,
+        }
     }
 }
 
@@ -72,7 +94,7 @@ impl TaskOptions {
     }
 
     pub fn priority(self, priority: Priority) -> Self {
-        Self { priority, ..self }
+        Self { priority, has_priority: true, ..self }
     }
 
     pub fn deadline(self, deadline: Duration) -> Self {
@@ -87,11 +109,33 @@ impl TaskOptions {
         Self { headers, ..self }
     }
 
+    pub fn tenant(self, tenant: impl Into<String>) -> Self {
+        Self { tenant: Some(tenant.into()), ..self }
+    }
+
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay: Some(delay), ..self }
+    }
+
+    pub fn start(self, start: SystemTime) -> Self {
+        Self { start: Some(start), ..self }
+    }
+
+    pub fn parent(self, id: impl Into<String>, capability: impl Into<String>) -> Self {
+        Self { parent: Some((id.into(), capability.into())), ..self }
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.delay.is_some() || self.start.is_some()
+    }
+
     pub(super) fn check(&self) -> Result<()> {
         let reason = if let Some((name, _)) = self.headers.iter().find(|(name, _)| names::is_reserved(name)) {
             format!("the name of a task's header must not start with Task-, Nats- or Ringbolt-: {name}")
         } else if self.timeout == Some(Duration::ZERO) {
             "a task's timeout must be above 0".to_owned()
+        } else if self.delay.is_some() && self.start.is_some() {
+            "a task takes either a delay or a start".to_owned()
         } else {
             return Ok(());
         };

@@ -1,6 +1,7 @@
 //! Requests to `$TASKAPI`. Each is safe to repeat, and is repeated across reconnects and elections.
 
-use super::names;
+use super::names::{self, Name};
+use super::released::needs_upgrade;
 use super::setup::{Tasks, needs_streams};
 use crate::api::{ATTEMPT_TIME, NO_RESPONDERS_MAX, RETRY_DELAY, parse_body};
 use crate::client::Client;
@@ -22,23 +23,27 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
 /// The statuses of answers.
+pub const NOT_FOUND: u16 = 404;
 const LEADER_CHANGED: u16 = 409;
+/// The job should stop.
+pub const GONE: u16 = 410;
 const OTHER_CAPABILITY: u16 = 422;
 const BUSY: u16 = 429;
-const OLDER_NODE: u16 = 501;
+pub const OLDER_NODE: u16 = 501;
 const UNAVAILABLE: u16 = 503;
 
+#[derive(Clone)]
 pub struct Request<'a> {
     subject: String,
     pub headers: Headers,
-    pub payload: &'a [u8],
+    payload: &'a [u8],
     pub priority: Priority,
     /// How long the server may delay its answer.
     wait: Duration,
     is_write: bool,
 }
 
-impl Request<'_> {
+impl<'a> Request<'a> {
     pub fn read(verb: &str, capability: Option<&str>) -> Self {
         let subject = match capability {
             Some(capability) => format!("$TASKAPI.{verb}.{capability}"),
@@ -68,6 +73,16 @@ impl Request<'_> {
             Some(value) => self.with(name, &value.to_string()),
             None => Ok(self),
         }
+    }
+
+    /// Adds a header that is encoded like an id. `kind` names it in an error.
+    pub fn with_name(self, header: &str, kind: &str, text: Option<&str>) -> Result<Self> {
+        let name = text.map(|text| Name::new(kind, text)).transpose()?;
+        self.with_optional(header, name.map(|name| name.token))
+    }
+
+    pub fn payload(self, payload: &'a [u8]) -> Self {
+        Request { payload, ..self }
     }
 
     pub fn waiting(self, wait: Duration) -> Result<Self> {
@@ -116,6 +131,11 @@ impl Tasks {
             self.client.sleep(delay).await;
             delay = (delay * 5 / 4).clamp(RETRY_DELAY, RETRY_DELAY_MAX);
         }
+    }
+
+    /// Like `ask`, for a feature that older servers lack.
+    pub(super) async fn ask_for(&self, feature: &str, request: &Request<'_>) -> Result<Message> {
+        self.ask(request).await?.ok_or_else(|| needs_upgrade(feature))
     }
 
     pub(super) fn longest_wait(&self) -> Duration {

@@ -6,8 +6,8 @@ use crate::message::{Message, parse_time};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use ringbolt_protocol::headers::{ERROR, REASON};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use std::fmt;
 use std::str::FromStr;
 use std::time::SystemTime;
@@ -15,7 +15,7 @@ use std::time::SystemTime;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
     Submitted,
-    /// A worker has started the task. It stays in this state between attempts.
+    /// A worker has started the task. It stays in this state between attempts, and while it is suspended.
     Working,
     Completed,
     Failed,
@@ -26,17 +26,23 @@ impl State {
     pub fn is_final(self) -> bool {
         !matches!(self, State::Submitted | State::Working)
     }
-}
 
-impl fmt::Display for State {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
+    pub(super) fn label(self, is_waiting: bool) -> &'static str {
+        match self {
+            State::Submitted if is_waiting => "delayed",
+            State::Working if is_waiting => "suspended",
             State::Submitted => "submitted",
             State::Working => "working",
             State::Completed => "completed",
             State::Failed => "failed",
             State::Canceled => "canceled",
-        })
+        }
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.label(false))
     }
 }
 
@@ -81,6 +87,43 @@ pub struct Status {
     pub error: Option<String>,
     /// The attempts that have failed, oldest first.
     pub errors: Vec<AttemptError>,
+    /// The attempts that have started, oldest first.
+    pub attempts: Vec<Attempt>,
+    pub tenant: Option<String>,
+    pub parent: Option<String>,
+    /// Counts from 1, and rises with each suspension.
+    pub step: u64,
+    /// How many children the task has.
+    pub children: u64,
+    /// Present while the task is delayed or suspended.
+    pub waiting: Option<Waiting>,
+    /// The names of the signals that no suspension has taken yet.
+    pub signals: Vec<String>,
+}
+
+/// What a task waits for. The first of these that occurs wakes it.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Waiting {
+    pub signal: Option<String>,
+    pub children: bool,
+    #[serde(deserialize_with = "from_rfc3339")]
+    pub until: Option<SystemTime>,
+    /// The handler's text. Lists omit it.
+    pub note: Option<String>,
+}
+
+/// The start of one attempt.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct Attempt {
+    #[serde(default = "first")]
+    pub step: u64,
+    pub attempt: u64,
+    pub worker: Option<String>,
+    #[serde(default, deserialize_with = "from_rfc3339")]
+    pub time: Option<SystemTime>,
 }
 
 /// Why one attempt had no result.
@@ -88,6 +131,7 @@ pub struct Status {
 #[non_exhaustive]
 pub struct AttemptError {
     pub generation: u64,
+    pub step: u64,
     pub attempt: u64,
     pub worker: Option<String>,
     pub time: Option<SystemTime>,
@@ -112,6 +156,29 @@ impl Status {
         }
     }
 
+    /// The state for people, which is `delayed` or `suspended` while the task waits.
+    pub fn label(&self) -> &'static str {
+        self.state.label(self.waiting.is_some())
+    }
+
+    /// The reason and the last error of a failed task, as one text.
+    pub fn why(&self) -> Option<String> {
+        let reason = self.reason.as_deref()?;
+        Some(match (reason, &self.error) {
+            (_, Some(error)) => format!("{reason}: {error}"),
+            ("expired", None) if self.attempt == 0 && self.step == 1 => {
+                "expired: no worker started it before its deadline".to_owned()
+            }
+            ("expired", None) => "expired: it did not end before its deadline".to_owned(),
+            (_, None) => reason.to_owned(),
+        })
+    }
+
+    /// The name of the signal for which the task is suspended.
+    pub fn awaited_signal(&self) -> Option<&str> {
+        self.waiting.as_ref()?.signal.as_deref()
+    }
+
     pub(super) fn from_answer(answer: &Message) -> Result<Status> {
         parse_json::<StatusJson>(answer)?.into_status()
     }
@@ -133,12 +200,22 @@ pub(super) struct StatusJson {
     error: Option<String>,
     #[serde(default)]
     errors: Vec<ErrorJson>,
+    #[serde(default)]
+    attempts: Vec<Attempt>,
+    tenant: Option<String>,
+    parent: Option<String>,
+    step: Option<u64>,
+    children: Option<u64>,
+    waiting: Option<Waiting>,
+    #[serde(default)]
+    signals: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ErrorJson {
     generation: u64,
+    step: Option<u64>,
     attempt: u64,
     worker: Option<String>,
     time: String,
@@ -164,14 +241,22 @@ impl StatusJson {
             reason: self.reason,
             error: self.error.filter(|text| !text.is_empty()),
             errors: self.errors.into_iter().map(ErrorJson::into_error).collect(),
+            attempts: self.attempts,
+            tenant: self.tenant,
+            parent: self.parent,
+            step: self.step.unwrap_or(1),
+            children: self.children.unwrap_or(0),
+            waiting: self.waiting,
+            signals: self.signals,
         })
     }
 }
 
 impl ErrorJson {
     fn into_error(self) -> AttemptError {
-        let ErrorJson { generation, attempt, worker, time, cause, error, detail } = self;
-        AttemptError { generation, attempt, worker, time: parse_time(&time), cause, error, detail }
+        let ErrorJson { generation, step, attempt, worker, time, cause, error, detail } = self;
+        let step = step.unwrap_or(1);
+        AttemptError { generation, step, attempt, worker, time: parse_time(&time), cause, error, detail }
     }
 }
 
@@ -195,6 +280,19 @@ pub(super) fn outcome_of(answer: &Message) -> Result<Option<Result<Bytes>>> {
     })
 }
 
-fn malformed(error: impl fmt::Display) -> Error {
+pub(super) fn from_rfc3339<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SystemTime>, D::Error> {
+    Ok(Option::<String>::deserialize(input)?.as_deref().and_then(parse_time))
+}
+
+pub(super) fn from_base64<'de, D: Deserializer<'de>>(input: D) -> Result<Bytes, D::Error> {
+    let text = Option::<String>::deserialize(input)?.unwrap_or_default();
+    BASE64_STANDARD.decode(text).map(Bytes::from).map_err(serde::de::Error::custom)
+}
+
+fn first() -> u64 {
+    1
+}
+
+pub(super) fn malformed(error: impl fmt::Display) -> Error {
     Error::Protocol(format!("invalid answer about a task: {error}"))
 }

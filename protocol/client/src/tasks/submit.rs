@@ -1,12 +1,14 @@
 //! Submits a task. Every submission has an id, which makes it safe to repeat.
 
-use super::names::{self, Name};
+use super::names;
 use super::options::{Submission, TaskOptions};
 use super::request::{Request, is_denied, pause_after};
 use super::setup::Tasks;
-use super::status::{outcome_of, state_of};
+use super::status::{State, outcome_of, state_of};
 use super::task::Task;
+use super::trace::Span;
 use crate::error::Result;
+use crate::message::{Message, format_time};
 use crate::session::Session;
 use bytes::Bytes;
 
@@ -30,9 +32,9 @@ impl Tasks {
         options: &TaskOptions,
     ) -> Result<Task> {
         let data = data.as_ref();
-        let (mut task, request) = self.prepare("submit", capability, data, options)?;
-        let existing_state = match self.ask(&request).await? {
-            Some(answer) => answer.headers.get(names::EXISTED).map(|_| state_of(&answer)).transpose()?,
+        let (mut task, request, span) = self.prepare("submit", capability, data, options)?;
+        let existing_state = match span.record(self.ask(&request).await)? {
+            Some(answer) => existing_state(&answer)?,
             None => Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await?,
         };
         // A random id can only exist because the request was repeated.
@@ -49,11 +51,22 @@ impl Tasks {
         options: &TaskOptions,
     ) -> Result<Bytes> {
         let data = data.as_ref();
-        let (task, request) = self.prepare("call", capability, data, options)?;
+        let (task, request, span) = self.prepare("call", capability, data, options)?;
         let request = request.waiting(self.longest_wait())?;
+        span.record(self.await_call(&task, &request, capability, data, options).await)
+    }
+
+    async fn await_call(
+        &self,
+        task: &Task,
+        request: &Request<'_>,
+        capability: &str,
+        data: &[u8],
+        options: &TaskOptions,
+    ) -> Result<Bytes> {
         let mut may_wait = true;
         loop {
-            let Some(answer) = self.keep_asking(&request).await? else {
+            let Some(answer) = self.keep_asking(request).await? else {
                 match Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await {
                     Ok(_) => return Box::pin(task.result()).await,
                     Err(error) => pause_after(&self.client, error).await?,
@@ -73,27 +86,50 @@ impl Tasks {
         }
     }
 
-    fn prepare<'a>(
+    pub(super) fn prepare<'a>(
         &self,
         verb: &str,
         capability: &str,
         data: &'a [u8],
         options: &TaskOptions,
-    ) -> Result<(Task, Request<'a>)> {
-        options.check()?;
+    ) -> Result<(Task, Request<'a>, Span)> {
         let id = options.id.clone().unwrap_or_else(|| self.client.session(Session::unique_name));
         let task = self.task(&id, Some(capability))?;
-        let key = options.key.as_deref().map(|key| Name::new("key", key)).transpose()?;
-        let mut request = Request::write(verb, capability)
-            .with(names::ID, &task.id.token)?
-            .with_optional(names::KEY, key.map(|key| key.token))?
-            .with_optional(names::DEADLINE, options.deadline.map(names::duration))?
-            .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?;
-        for (name, value) in options.headers.iter() {
-            request.headers.append(name, value)?;
-        }
-        request.payload = data;
-        request.priority = options.priority;
-        Ok((task, request))
+        let mut request = submission(verb, capability, data, options)?.with(names::ID, &task.id.token)?;
+        let span = Span::submit(capability, &id, &mut request.headers);
+        Ok((task, request, span))
     }
+}
+
+/// A request with an input, and all options but the id.
+pub fn submission<'a>(
+    verb: &str,
+    capability: &str,
+    data: &'a [u8],
+    options: &TaskOptions,
+) -> Result<Request<'a>> {
+    options.check()?;
+    let mut request = Request::write(verb, names::check_capability(capability)?)
+        .payload(data)
+        .with_name(names::KEY, "key", options.key.as_deref())?
+        .with_name(names::TENANT, "tenant", options.tenant.as_deref())?
+        .with_optional(names::DEADLINE, options.deadline.map(names::duration))?
+        .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?
+        .with_optional(names::DELAY, options.delay.filter(|delay| !delay.is_zero()).map(names::duration))?
+        .with_optional(names::START, options.start.map(format_time).transpose()?)?;
+    if let Some((id, capability)) = &options.parent {
+        request = request
+            .with_name(names::PARENT, "id", Some(id))?
+            .with(names::PARENT_CAPABILITY, names::check_capability(capability)?)?;
+    }
+    for (name, value) in options.headers.iter() {
+        request.headers.append(name, value)?;
+    }
+    request.priority = options.priority;
+    Ok(request)
+}
+
+/// The state in an answer to `submit`, if the task existed.
+pub fn existing_state(answer: &Message) -> Result<Option<State>> {
+    answer.headers.get(names::EXISTED).map(|_| state_of(answer)).transpose()
 }

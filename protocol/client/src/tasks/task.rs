@@ -1,4 +1,4 @@
-//! A handle to one task: its status, its result, and cancelling or retrying it.
+//! A handle to one task: its status, its result, and signalling, cancelling or retrying it.
 
 use super::names::{self, Name};
 use super::released::needs_upgrade;
@@ -6,6 +6,8 @@ use super::request::{Request, WAIT_TIME, pause_after};
 use super::setup::Tasks;
 use super::status::{State, Status, outcome_of};
 use crate::error::{Error, Result};
+use crate::message::Message;
+use crate::session::Session;
 use bytes::Bytes;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -106,15 +108,56 @@ impl Task {
         self.restart(Some(deadline)).await
     }
 
+    /// Stores a signal, which wakes the task as soon as it is suspended for that name. Fails with status 412
+    /// if the task has ended.
+    pub async fn signal(&self, name: &str, data: impl AsRef<[u8]>) -> Result<Status> {
+        self.signal_with_id(name, data, &self.tasks.client.session(Session::unique_name)).await
+    }
+
+    /// Like `signal`. A second signal with the same id has no effect, which makes a retry safe.
+    pub async fn signal_with_id(&self, name: &str, data: impl AsRef<[u8]>, id: &str) -> Result<Status> {
+        if self.known_capability().is_none() {
+            self.status().await?;
+        }
+        let request = self
+            .write("signal")?
+            .payload(data.as_ref())
+            .with_name(names::SIGNAL, "signal", Some(name))?
+            .with_name(names::SIGNAL_ID, "signal's id", Some(id))?;
+        Status::from_answer(&self.tasks.ask_for("a signal", &request).await?)
+    }
+
+    /// Waits until the task is suspended for a signal or has ended, and returns its status.
+    pub async fn wait_for_signal(&self) -> Result<Status> {
+        let request = self.read("wait")?.with(names::UNTIL, "signal")?.waiting(self.tasks.longest_wait())?;
+        loop {
+            self.tasks.keep_asking(&request).await?.ok_or_else(|| needs_upgrade("a signal"))?;
+            match self.status().await {
+                Ok(status) if status.state.is_final() || status.awaited_signal().is_some() => {
+                    return Ok(status);
+                }
+                Ok(_) => {}
+                Err(error) => pause_after(&self.tasks.client, error).await?,
+            }
+        }
+    }
+
     async fn restart(&self, deadline: Option<Duration>) -> Result<Status> {
-        // With the generation, a repeated request cannot start the task twice.
         let generation = self.status().await?.generation;
+        Status::from_answer(&self.restart_generation(generation, deadline).await?)
+    }
+
+    /// With the generation, a repeated request cannot start the task twice.
+    pub(super) async fn restart_generation(
+        &self,
+        generation: u64,
+        deadline: Option<Duration>,
+    ) -> Result<Message> {
         let request = self
             .write("retry")?
             .with(names::GENERATION, &generation.to_string())?
             .with_optional(names::DEADLINE, deadline.map(names::duration))?;
-        let answer = self.tasks.ask(&request).await?;
-        Status::from_answer(&answer.ok_or_else(|| needs_upgrade("retrying a task"))?)
+        self.tasks.ask_for("retrying a task", &request).await
     }
 
     /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
@@ -138,11 +181,11 @@ impl Task {
         self.scope.as_ref().or(self.capability.get()).map(String::as_str)
     }
 
-    fn read(&self, verb: &str) -> Result<Request<'static>> {
+    pub(super) fn read(&self, verb: &str) -> Result<Request<'static>> {
         Request::read(verb, self.scope.as_deref()).with(names::ID, &self.id.token)
     }
 
-    fn write(&self, verb: &str) -> Result<Request<'static>> {
+    fn write<'a>(&self, verb: &str) -> Result<Request<'a>> {
         let capability = self.known_capability().ok_or_else(|| Error::Api {
             code: 412,
             error_code: 0,

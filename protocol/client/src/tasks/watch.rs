@@ -24,8 +24,18 @@ type Ending = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 pub struct Update {
     pub state: State,
     pub attempt: u64,
+    pub step: u64,
+    /// The task is delayed or suspended.
+    pub is_waiting: bool,
     /// Present for a report.
     pub progress: Option<Bytes>,
+}
+
+impl Update {
+    /// Like [`Status::label`](super::Status::label).
+    pub fn label(&self) -> &'static str {
+        self.state.label(self.is_waiting)
+    }
 }
 
 /// The updates of one task.
@@ -42,6 +52,8 @@ struct Seen {
     /// The state and the attempt of the latest update.
     state: Option<(State, u64)>,
     generation: u64,
+    step: u64,
+    is_waiting: bool,
     /// The connection on which the status was read, unless there has been a sign of a change since.
     read_on: Option<u64>,
     updates: VecDeque<Update>,
@@ -91,7 +103,11 @@ impl Watch {
                 _ => break,
             }
         }
-        if std::mem::replace(&mut seen.generation, status.generation) != status.generation {
+        let is_waiting = status.waiting.is_some();
+        if (seen.generation, seen.step, seen.is_waiting) != (status.generation, status.step, is_waiting) {
+            seen.generation = status.generation;
+            seen.step = status.step;
+            seen.is_waiting = is_waiting;
             seen.state = None;
         }
         seen.advance(status.state, status.attempt);
@@ -132,17 +148,29 @@ impl Seen {
 
     fn take_event(&mut self, event: &Message) {
         let attempt = event.headers.get(names::ATTEMPT).and_then(|text| text.parse().ok()).unwrap_or(0);
+        // Otherwise the event may belong to another step, whose attempts have the same numbers.
+        let has_one_step = self.step <= 1 && !self.is_waiting;
         match event.subject.split('.').nth(3) {
             Some("progress") => {
                 // A report can overtake the record of its attempt.
-                self.advance(State::Working, attempt);
+                if has_one_step {
+                    self.advance(State::Working, attempt);
+                }
                 let progress = Some(event.payload.clone());
-                self.updates.push_back(Update { state: State::Working, attempt, progress });
+                self.updates.push_back(Update {
+                    is_waiting: false,
+                    progress,
+                    ..self.update(State::Working, attempt)
+                });
             }
-            Some("working") => self.advance(State::Working, attempt),
-            Some("submitted" | "final") => self.read_on = None,
+            Some("working") if has_one_step => self.advance(State::Working, attempt),
+            Some("submitted" | "working" | "step" | "final") => self.read_on = None,
             _ => {}
         }
+    }
+
+    fn update(&self, state: State, attempt: u64) -> Update {
+        Update { state, attempt, step: self.step.max(1), is_waiting: self.is_waiting, progress: None }
     }
 
     /// Adds an update, unless a later one is known.
@@ -150,7 +178,7 @@ impl Seen {
         let is_new = state.is_final() || self.state.is_none_or(|(_, latest)| attempt > latest);
         if is_new && !self.has_ended() {
             self.state = Some((state, attempt));
-            self.updates.push_back(Update { state, attempt, progress: None });
+            self.updates.push_back(self.update(state, attempt));
         }
     }
 }

@@ -29,8 +29,12 @@ async fn examples_run_over_each_transport() {
 #[test]
 fn guide_quotes_the_examples() {
     let compact = |text: &str| text.split_whitespace().collect::<String>();
-    let sources =
-        [include_str!("../../examples/echo.rs"), include_str!("../../examples/orders.rs")].map(compact);
+    let sources = [
+        include_str!("../../examples/echo.rs"),
+        include_str!("../../examples/orders.rs"),
+        include_str!("task_steps.rs"),
+    ]
+    .map(compact);
     let blocks: Vec<&str> =
         include_str!("../../../../docs/guides/rust.md").split("```rust").skip(1).collect();
     assert!(!blocks.is_empty());

@@ -17,5 +17,8 @@ mod simulation;
 mod storage;
 mod support;
 mod task_faults;
+mod task_limits;
+mod task_output;
 mod task_requests;
+mod task_steps;
 mod tasks;

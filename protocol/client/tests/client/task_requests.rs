@@ -2,7 +2,9 @@
 
 use crate::support::*;
 use crate::tasks::*;
-use ringbolt_client::tasks::{Failure, Filter, QueueOptions, State, TaskOptions, WorkerOptions};
+use ringbolt_client::tasks::{
+    Failure, Filter, Limits, QueueOptions, State, TaskOptions, Wake, WorkerOptions,
+};
 use ringbolt_client::*;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -241,6 +243,21 @@ fn released_steps_are_used_until_the_server_is_upgraded() {
     assert_eq!(tasks.call("work", "", &TaskOptions::new().id("a")).done(), "done");
     assert_eq!(std::iter::from_fn(|| watch.next().done()).last().unwrap().state, State::Completed);
     let (canceled, job) = (submit(&tasks, "b"), take(&worker));
+    for error in [
+        job.write("x").error(),
+        job.checkpoint("x").error(),
+        job.children().error(),
+        job.spawn("work", "", &TaskOptions::new()).error(),
+        job.end_step("", &Wake::new().children()).error(),
+        canceled.signal("go", "").error(),
+        canceled.wait_for_signal().error(),
+        canceled.output(None).unwrap().next().error(),
+        tasks.submit_with("work", "", &TaskOptions::new().delay(SECOND)).error(),
+        tasks.configure("work", &Limits::new()).error(),
+        tasks.schedules(None).error(),
+    ] {
+        assert!(error.to_string().contains("needs ringbolt 0.4.0"), "{error}");
+    }
     canceled.cancel().done();
     job.canceled().wait_timeout(PATIENCE).unwrap();
     job.complete("too late").done();

@@ -361,15 +361,16 @@ fn odd_names_work_or_are_refused() {
 }
 
 #[test]
-fn job_never_outlasts_the_records_of_its_task() {
+fn max_age_limits_only_the_default_deadline() {
     let (_server, _client, tasks) = bus();
     let config = Config { replicas: None, max_age: Some(100 * SECOND) };
     assert_eq!(tasks.setup(&Config::default()).done().max_age, Some(14 * 86_400 * SECOND));
     assert_eq!(tasks.setup(&config).done(), Config { replicas: Some(1), ..config });
     let status = submit(&tasks, "a").status().done();
     assert!(status.deadline.unwrap() <= status.submitted.unwrap() + 50 * SECOND, "{status:?}");
-    let late = Submission { deadline: Some(51 * SECOND), ..with_id("b") };
-    assert!(tasks.submit("work", "", &late).error().to_string().contains("max_age"));
+    let late = Submission { deadline: Some(500 * SECOND), ..with_id("b") };
+    let status = tasks.submit("work", "", &late).done().status().done();
+    assert!(status.deadline.unwrap() > status.submitted.unwrap() + 499 * SECOND, "{status:?}");
     assert!(matches!(tasks.setup(&Config { replicas: Some(3), max_age: None }).error(), Error::Api { .. }));
 }
 

@@ -66,6 +66,13 @@ impl Status {
             reason,
             error: header(end, ERROR).filter(|text| !text.is_empty()),
             errors: Vec::new(),
+            attempts: Vec::new(),
+            tenant: None,
+            parent: None,
+            step: 1,
+            children: 0,
+            waiting: None,
+            signals: Vec::new(),
         }
     }
 }

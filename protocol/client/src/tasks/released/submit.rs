@@ -45,6 +45,9 @@ impl Tasks {
         if options.timeout.is_some() || !options.headers.is_empty() {
             return Err(needs_upgrade("a task with headers or a timeout"));
         }
+        if options.tenant.is_some() || options.parent.is_some() || options.is_delayed() {
+            return Err(needs_upgrade("a task with a tenant, a parent or a delay"));
+        }
         let request = Request {
             id,
             key: options.key.as_deref().map(|key| Name::new("key", key)).transpose()?,

@@ -1,0 +1,141 @@
+//! Retries or cancels many tasks: a list, and then one request for each task, several at a time.
+
+use super::list::Filter;
+use super::names;
+use super::setup::Tasks;
+use super::status::{State, Status};
+use crate::client::{FutureSet, lock};
+use crate::error::{Error, Result};
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::sync::Mutex;
+use std::task::Poll;
+use std::time::Duration;
+
+const REQUESTS_IN_FLIGHT: usize = 64;
+
+/// The ids of the selected tasks, by what became of them.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Changes {
+    pub changed: Vec<String>,
+    /// These were retried or ended by others after they were listed.
+    pub unchanged: Vec<String>,
+    pub refused: Vec<(String, Error)>,
+}
+
+impl Tasks {
+    /// Retries the tasks that [`retryable`](Self::retryable) finds.
+    pub async fn retry_all(&self, filter: &Filter) -> Result<Changes> {
+        Ok(self.retry_each(&self.retryable(filter).await?, None).await)
+    }
+
+    /// Cancels the tasks that [`cancelable`](Self::cancelable) finds.
+    pub async fn cancel_all(&self, filter: &Filter) -> Result<Changes> {
+        Ok(self.cancel_each(&self.cancelable(filter).await?).await)
+    }
+
+    /// All failed tasks that match, or the canceled ones if the filter says so. An empty filter is refused.
+    pub async fn retryable(&self, filter: &Filter) -> Result<Vec<Status>> {
+        check_selects(filter)?;
+        let state = filter.state.unwrap_or(State::Failed);
+        if !matches!(state, State::Failed | State::Canceled) {
+            return Err(Error::Invalid("only failed and canceled tasks can be retried".into()));
+        }
+        self.list_with(usize::MAX, &filter.clone().state(state)).await
+    }
+
+    /// All unfinished tasks that match. An empty filter is refused.
+    pub async fn cancelable(&self, filter: &Filter) -> Result<Vec<Status>> {
+        check_selects(filter)?;
+        if let Some(state) = filter.state {
+            if state.is_final() {
+                return Err(Error::Invalid(format!("{state} tasks have ended, and cannot be canceled")));
+            }
+            return self.list_with(usize::MAX, filter).await;
+        }
+        // In this order, a task that starts meanwhile is in at least one list.
+        let submitted = self.list_with(usize::MAX, &filter.clone().state(State::Submitted)).await?;
+        let mut found = self.list_with(usize::MAX, &filter.clone().state(State::Working)).await?;
+        let started = BTreeSet::from_iter(found.iter().map(|task| task.id.clone()));
+        found.extend(submitted.into_iter().filter(|task| !started.contains(&task.id)));
+        Ok(found)
+    }
+
+    /// Retries listed tasks in their order, unless they have been retried since.
+    pub async fn retry_each(&self, tasks: &[Status], deadline: Option<Duration>) -> Changes {
+        change_each(Vec::from_iter(tasks), |listed| self.retry_listed(listed, deadline)).await
+    }
+
+    /// Cancels listed tasks. The last goes first, so that no freed slot starts another of them.
+    pub async fn cancel_each(&self, tasks: &[Status]) -> Changes {
+        change_each(tasks.iter().rev().collect(), |listed| self.cancel_listed(listed)).await
+    }
+
+    async fn retry_listed(&self, listed: &Status, deadline: Option<Duration>) -> Result<bool> {
+        let task = self.task(&listed.id, listed.capability.as_deref())?;
+        let answer = task.restart_generation(listed.generation, deadline).await?;
+        Ok(answer.headers.get(names::EXISTED).is_none())
+    }
+
+    async fn cancel_listed(&self, listed: &Status) -> Result<bool> {
+        let task = self.task(&listed.id, listed.capability.as_deref())?;
+        Ok(task.cancel().await?.state == State::Canceled)
+    }
+}
+
+fn check_selects(filter: &Filter) -> Result<()> {
+    if *filter == Filter::new() {
+        return Err(Error::Invalid(
+            "select the tasks by state, capability, tenant, parent, error or time".into(),
+        ));
+    }
+    Ok(())
+}
+
+async fn change_each<'a, F>(tasks: Vec<&'a Status>, change: impl Fn(&'a Status) -> F) -> Changes
+where
+    F: Future<Output = Result<bool>>,
+{
+    let mut changes = Changes::default();
+    let mut outage: Option<Error> = None;
+    for group in tasks.chunks(REQUESTS_IN_FLIGHT) {
+        let answers = match &outage {
+            // Each further group would wait for the same timeout.
+            Some(error) => vec![Err(error.clone()); group.len()],
+            None => join(group.iter().map(|task| change(task)).collect()).await,
+        };
+        if answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)) {
+            outage = answers[0].clone().err();
+        }
+        for (task, answer) in group.iter().zip(answers) {
+            match answer {
+                Ok(true) => changes.changed.push(task.id.clone()),
+                Ok(false) => changes.unchanged.push(task.id.clone()),
+                Err(error) => changes.refused.push((task.id.clone(), error)),
+            }
+        }
+    }
+    changes
+}
+
+/// Starts the futures in order, and returns their outputs in that order.
+async fn join<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let count = futures.len();
+    let outputs = &Mutex::new(Vec::new());
+    let mut running = FutureSet::default();
+    for (index, future) in futures.into_iter().enumerate() {
+        running.push(Box::pin(async move {
+            let output = future.await;
+            lock(outputs).push((index, output));
+        }));
+    }
+    let finished = poll_fn(|context| {
+        running.poll(context.waker());
+        if lock(outputs).len() == count { Poll::Ready(()) } else { Poll::Pending }
+    });
+    finished.await;
+    let mut outputs = std::mem::take(&mut *lock(outputs));
+    outputs.sort_by_key(|(index, _)| *index);
+    outputs.into_iter().map(|(_, output)| output).collect()
+}

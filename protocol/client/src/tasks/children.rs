@@ -1,0 +1,115 @@
+//! The tasks that a job starts. Their ids follow from the job, so a repeated attempt finds them again.
+
+use super::job::Job;
+use super::list::Page;
+use super::names::{self, Name};
+use super::options::TaskOptions;
+use super::status::{Status, parse_json};
+use super::submit::existing_state;
+use super::task::Task;
+use crate::client::lock;
+use crate::error::{Error, Result};
+use crate::message::Message;
+use ringbolt_protocol::command::Priority;
+use sha2::{Digest, Sha256};
+
+const NAME_DIGITS: usize = 16;
+const ID_DIGITS: usize = 32;
+
+impl Job {
+    /// Submits a child, which is canceled if this task is canceled or fails. It inherits the tenant, the
+    /// priority and the trace context. Another attempt at this step gets the same child for the same
+    /// capability, input and key.
+    pub async fn spawn(
+        &self,
+        capability: &str,
+        data: impl AsRef<[u8]>,
+        options: &TaskOptions,
+    ) -> Result<Task> {
+        let name = self.child_name(capability, data.as_ref(), options);
+        self.spawn_named(&name, capability, data, options).await
+    }
+
+    /// Like `spawn`, for an input that may differ between attempts. The child's id is `PARENT-STEP-NAME`.
+    pub async fn spawn_named(
+        &self,
+        name: &str,
+        capability: &str,
+        data: impl AsRef<[u8]>,
+        options: &TaskOptions,
+    ) -> Result<Task> {
+        let (crew, delivery) = self.running("spawning a child")?;
+        let options = self.child_options(name, options)?;
+        let (mut task, request, span) = crew.tasks.prepare("submit", capability, data.as_ref(), &options)?;
+        let answer = span.record(delivery.ask(crew, |_| Ok(request.clone())).await)?;
+        task.existing_state = existing_state(&answer)?;
+        Ok(task)
+    }
+
+    /// The children that the task has last waited for, or all if it has not waited, in the order of their
+    /// submission. Each status has only the id, the capability, the state and the outcome.
+    pub async fn children(&self) -> Result<Vec<Status>> {
+        let (crew, delivery) = self.running("reading children")?;
+        let mut children = Vec::new();
+        let mut cursor: Option<String> = None;
+        loop {
+            let request = |latest: &Message| {
+                delivery.request(crew, "children", latest)?.with_optional(names::CURSOR, cursor.as_ref())
+            };
+            let page: Page = parse_json(&delivery.ask(crew, request).await?)?;
+            for child in page.tasks {
+                children.push(child.into_status()?);
+            }
+            cursor = page.cursor;
+            if cursor.is_none() {
+                return Ok(children);
+            }
+        }
+    }
+
+    /// A mere counter would give a later attempt the child of another input.
+    pub(super) fn child_name(&self, capability: &str, data: &[u8], options: &TaskOptions) -> String {
+        let key = options.key.as_deref().unwrap_or_default();
+        let hash = hash(&[capability.as_bytes(), key.as_bytes(), data], NAME_DIGITS);
+        let mut spawned = lock(&self.0.spawned);
+        let count = spawned.entry(hash.clone()).or_default();
+        *count += 1;
+        format!("{hash}-{count}")
+    }
+
+    fn child_options(&self, name: &str, options: &TaskOptions) -> Result<TaskOptions> {
+        if options.id.is_some() || options.parent.is_some() {
+            return Err(Error::Invalid("a child takes a name instead of an id or a parent".into()));
+        }
+        names::check_text("name", name)?;
+        let mut id = format!("{}-{}-{name}", self.id(), self.step());
+        if Name::new("id", &id).is_err() {
+            id = hash(&[id.as_bytes()], ID_DIGITS);
+        }
+        let mut options = options.clone().id(id).parent(self.id(), self.capability());
+        if !options.has_priority && options.priority == Priority::Normal {
+            options.priority = self.0.delivery.message.priority;
+        }
+        if !options.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(names::TRACE_PARENT)) {
+            for (name, value) in self.headers().iter().filter(|(name, _)| names::is_trace_context(name)) {
+                if options.headers.get(name).is_none() {
+                    options.headers.append(name, value)?;
+                }
+            }
+            self.0.span.propagate(&mut options.headers);
+        }
+        Ok(options)
+    }
+}
+
+/// Only the last part may contain a zero byte.
+fn hash(parts: &[&[u8]], digits: usize) -> String {
+    let mut hasher = Sha256::new();
+    for (index, part) in parts.iter().enumerate() {
+        if index > 0 {
+            hasher.update([0]);
+        }
+        hasher.update(part);
+    }
+    hasher.finalize()[..digits / 2].iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,95 @@
+//! The requests that a worker makes for a running job, and what it learns about the job's earlier steps.
+
+use super::crew::{Crew, until};
+use super::failure::Failure;
+use super::hold::{Delivery, Hold, Outcome, Stop};
+use super::names;
+use super::released::needs_upgrade;
+use super::request::{GONE, NOT_FOUND, OLDER_NODE, Request, is_denied, pause_after};
+use super::status::parse_json;
+use crate::client::{lock, race};
+use crate::error::{Error, Result};
+use crate::message::Message;
+use std::time::{Duration, Instant};
+
+/// How long a running task may be unknown. A client of version 0.3.0 stores the record after the job.
+const RECORD_DELAY_MAX: Duration = Duration::from_secs(2);
+
+impl Delivery {
+    /// Fails unless the handler may still act for its task, and the servers have the feature.
+    pub fn check_running(&self, feature: &str) -> Result<()> {
+        let hold = lock(&self.hold);
+        if hold.stop.is_some() {
+            Err(Error::TaskCanceled)
+        } else if hold.outcome.is_some() {
+            Err(Error::Invalid(format!("{feature} is not possible after the job has ended")))
+        } else if self.terms.is_released {
+            Err(needs_upgrade(feature))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A request in the name of the run that `job` has started.
+    pub fn request<'a>(&self, crew: &Crew, verb: &str, job: &Message) -> Result<Request<'a>> {
+        let run = job.headers.get(names::RUN).ok_or_else(|| needs_upgrade(verb))?;
+        Request::write(verb, &crew.capability).with(names::ID, &self.id.token)?.with(names::RUN, run)
+    }
+
+    /// Repeats a request until it has an answer or the job is over. `request` gets the latest delivery.
+    pub async fn ask<'a>(
+        &self,
+        crew: &Crew,
+        request: impl Fn(&Message) -> Result<Request<'a>>,
+    ) -> Result<Message> {
+        let over = async {
+            let is_over = |hold: &mut Hold| (hold.stop.is_some() || hold.verdict.is_some()).then_some(());
+            until(&crew.tasks.client, &self.hold, is_over).await?;
+            Err(Error::TaskCanceled)
+        };
+        race(over, Box::pin(self.keep_asking(crew, request))).await
+    }
+
+    async fn keep_asking<'a>(
+        &self,
+        crew: &Crew,
+        request: impl Fn(&Message) -> Result<Request<'a>>,
+    ) -> Result<Message> {
+        let mut unknown_since = None;
+        loop {
+            let latest = self.latest();
+            match crew.tasks.ask_for("this request of a job", &request(&latest)?).await {
+                Ok(answer) => return Ok(answer),
+                // The job has returned to this worker meanwhile.
+                Err(Error::Api { code: GONE, .. }) if self.latest().headers != latest.headers => {}
+                Err(Error::Api { code: GONE, .. }) => {
+                    self.stop(crew, Stop::Ended);
+                    return Err(Error::TaskCanceled);
+                }
+                Err(error @ Error::Api { code: NOT_FOUND, .. }) => {
+                    if unknown_since.get_or_insert_with(Instant::now).elapsed() > RECORD_DELAY_MAX {
+                        return Err(error);
+                    }
+                    crew.pause().await?;
+                }
+                Err(error) => pause_after(&crew.tasks.client, error).await?,
+            }
+        }
+    }
+
+    /// Reads the task's checkpoint. Returns whether the handler should run.
+    pub async fn resume(&self, crew: &Crew) -> bool {
+        let answer = self.ask(crew, |latest| self.request(crew, "resume", latest)).await;
+        let error = match answer.and_then(|answer| parse_json(&answer)) {
+            Ok(resumed) => return self.resumed.set(resumed).is_ok(),
+            Err(error) => error,
+        };
+        // A worker that cannot read checkpoints has not written one either.
+        let lacks_checkpoints = is_denied(&error) || matches!(error, Error::Api { code: OLDER_NODE, .. });
+        if lacks_checkpoints && names::ordinal(&self.message, names::STEP) == 1 {
+            return true;
+        }
+        self.conclude(crew, Outcome::Failure(Failure::retry(format!("cannot read the checkpoint: {error}"))));
+        false
+    }
+}

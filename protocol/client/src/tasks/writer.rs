@@ -1,0 +1,157 @@
+//! Stores the output of a job. One write is in flight at a time, and the next gathers the chunks that the
+//! handler produces meanwhile.
+
+use super::crew::{Crew, change, until};
+use super::hold::Delivery;
+use super::job::Job;
+use super::names;
+use super::output::Cut;
+use crate::client::lock;
+use crate::error::{Error, Result};
+use crate::message::Message;
+use ringbolt_protocol::limits::PAYLOAD_BYTES_MAX_DEFAULT;
+use std::fmt::Write;
+use std::sync::Arc;
+
+const BATCH_CHUNKS_MAX: u64 = 4096;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The part of a message that is left for the headers of a write, and of the answer to a viewer.
+const HEADERS_BYTES: usize = 512;
+
+#[derive(Default)]
+pub struct Writer {
+    next: Batch,
+    /// How many chunks have been accepted, and how many of them are stored.
+    accepted: u64,
+    stored: u64,
+    is_sending: bool,
+    cut: Option<Cut>,
+    /// Why no more can be written, and whether the handler has seen that.
+    error: Option<Error>,
+    is_reported: bool,
+}
+
+#[derive(Default)]
+struct Batch {
+    payload: Vec<u8>,
+    /// The length of each chunk, followed by a comma.
+    lengths: String,
+    count: u64,
+}
+
+impl Writer {
+    fn check(&mut self) -> Result<()> {
+        self.is_reported = self.error.is_some();
+        self.error.clone().map_or(Ok(()), Err)
+    }
+}
+
+impl Batch {
+    fn add(&mut self, chunk: &[u8], bytes_max: usize) -> bool {
+        let bytes = self.payload.len() + self.lengths.len() + chunk.len();
+        if self.count == BATCH_CHUNKS_MAX || (self.count > 0 && bytes > bytes_max) {
+            return false;
+        }
+        self.payload.extend_from_slice(chunk);
+        write!(self.lengths, "{},", chunk.len()).expect("a string accepts any text");
+        self.count += 1;
+        true
+    }
+}
+
+impl Job {
+    /// Adds a chunk to the task's [output](super::Task::output), unless it is empty. This waits only while
+    /// the server is behind. All chunks are stored before the job's outcome. If that is refused, the next
+    /// call fails, or else the attempt.
+    pub async fn write(&self, chunk: impl AsRef<[u8]>) -> Result<()> {
+        while !self.try_write(chunk.as_ref())? {
+            let has_room = |writer: &mut Writer| (writer.next.count == 0).then_some(());
+            until(&self.0.crew.tasks.client, &self.0.delivery.writer, has_room).await?;
+        }
+        Ok(())
+    }
+
+    /// Like `write`, but returns false instead of waiting.
+    pub fn try_write(&self, chunk: impl AsRef<[u8]>) -> Result<bool> {
+        let chunk = chunk.as_ref();
+        let (crew, delivery) = self.running("stored output")?;
+        let client = &crew.tasks.client;
+        let limit = client.session(|session| session.server_info().map(|server| server.payload_bytes_max));
+        let limit = limit.unwrap_or(PAYLOAD_BYTES_MAX_DEFAULT).saturating_sub(HEADERS_BYTES);
+        if chunk.len() > limit {
+            let reason = format!("a chunk of output has at most {limit} bytes, not {}", chunk.len());
+            return Err(Error::Invalid(reason));
+        }
+        let mut writer = lock(&delivery.writer);
+        writer.check()?;
+        if chunk.is_empty() || writer.cut.is_some() {
+            return Ok(true);
+        }
+        if !writer.next.add(chunk, limit.min(BATCH_BYTES_MAX)) {
+            return Ok(false);
+        }
+        writer.accepted += 1;
+        let was_sending = std::mem::replace(&mut writer.is_sending, true);
+        drop(writer);
+        if !was_sending {
+            client.spawn(delivery.clone().send_output(crew.clone()))?;
+        }
+        Ok(true)
+    }
+
+    /// Waits until the chunks so far are stored, or the output is [cut](Self::output_cut).
+    pub async fn flush(&self) -> Result<()> {
+        let writer = &self.0.delivery.writer;
+        let wanted = lock(writer).accepted;
+        let flushed =
+            |writer: &mut Writer| (writer.stored >= wanted || !writer.is_sending).then(|| writer.check());
+        until(&self.0.crew.tasks.client, writer, flushed).await?
+    }
+
+    /// Why the server stores no more output of this attempt. Further chunks are discarded.
+    pub fn output_cut(&self) -> Option<Cut> {
+        lock(&self.0.delivery.writer).cut
+    }
+}
+
+impl Delivery {
+    /// Waits for the last write. Returns an error of writing that the handler has not seen.
+    pub async fn finish_output(&self, crew: &Crew) -> Result<Option<Error>> {
+        let client = &crew.tasks.client;
+        while lock(&self.writer).is_sending {
+            let sent = until(client, &self.writer, |writer| (!writer.is_sending).then_some(()));
+            match Box::pin(client.timeout(self.terms.wait, sent)).await {
+                Err(Error::TimedOut) if !lock(&crew.roster).is_stopping => {}
+                sent => sent??,
+            }
+        }
+        let writer = lock(&self.writer);
+        Ok(writer.error.clone().filter(|_| !writer.is_reported))
+    }
+
+    async fn send_output(self: Arc<Self>, crew: Arc<Crew>) {
+        let take = |writer: &mut Writer| {
+            let batch = std::mem::take(&mut writer.next);
+            writer.is_sending = batch.count > 0 && writer.cut.is_none() && writer.error.is_none();
+            writer.is_sending.then_some((writer.stored, batch))
+        };
+        while let Some((first, batch)) = change(&crew.tasks.client, &self.writer, take) {
+            // The numbers belong to the first run, even if the job has returned to this worker since.
+            let request = |_: &Message| {
+                self.request(&crew, "write", &self.message)?
+                    .payload(&batch.payload)
+                    .with(names::CHUNK, &first.to_string())?
+                    .with(names::LENGTHS, batch.lengths.trim_end_matches(','))
+            };
+            let answer = self.ask(&crew, request).await;
+            let mut writer = lock(&self.writer);
+            match answer {
+                Ok(answer) => {
+                    writer.stored += batch.count;
+                    writer.cut = Cut::of(&answer);
+                }
+                Err(error) => writer.error = Some(error),
+            }
+        }
+    }
+}

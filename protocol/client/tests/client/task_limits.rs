@@ -1,0 +1,85 @@
+//! Limits, delays and schedules, and changes to many tasks at once.
+
+use crate::support::*;
+use crate::tasks::*;
+use ringbolt_client::tasks::{Failure, Filter, Limits, Rate, RateLimited, Recurrence, State, TaskOptions};
+use ringbolt_client::*;
+use std::time::{Duration, SystemTime};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[test]
+fn limits_are_set_kept_and_removed() {
+    let (_server, _client, tasks) = bus();
+    let rate: Rate = "100/1m".parse().unwrap();
+    tasks.configure("work", &Limits::new().rate(rate).concurrency(3).tenant_concurrency(2)).done();
+    let settings = tasks.configure("work", &Limits::new().tenant("a b").tenant_tasks(1)).done();
+    assert_eq!((settings.rate, settings.concurrency, settings.timeout), (Some(rate), Some(3), None));
+    assert_eq!((settings.tenant.concurrency, settings.tenants["a b"].tasks), (Some(2), Some(1)));
+    let options = TaskOptions::new().tenant("a b");
+    tasks.submit_with("work", "", &options).done();
+    assert!(tasks.submit_with("work", "", &options).error().to_string().contains("tenant"));
+    let settings = tasks.configure("work", &Limits::new().rate(Rate::default()).concurrency(0)).done();
+    assert_eq!((settings.rate, settings.concurrency), (None, None));
+    assert!(matches!(
+        tasks.configure("work", &Limits::new().tenant("a").rate(rate)).error(),
+        Error::Invalid(_)
+    ));
+    assert!(["", "5", "5/0s", "-1/1s"].iter().all(|text| text.parse::<Rate>().is_err()));
+}
+
+#[test]
+fn rate_limited_handler_pauses_the_capability_and_keeps_its_attempt() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    take(&worker).fail(RateLimited(HOUR).into()).done();
+    assert!(worker.next().wait_timeout(SECOND / 4).is_none());
+    eventually(|| tasks.configure("work", &Limits::new()).done().paused_until.is_some());
+    tasks.configure("work", &Limits::new().pause(Duration::ZERO)).done();
+    assert_eq!(take(&worker).attempt(), 1);
+}
+
+#[test]
+fn schedule_submits_tasks_until_it_is_removed() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    assert_eq!(tasks.schedules(None).done(), []);
+    let recurrence = Recurrence::new("a b", "* * * * * *").time_zone("UTC");
+    assert!(tasks.schedule("work", &recurrence, "in", &TaskOptions::new().tenant("t")).done().next.is_some());
+    let job = take(&worker);
+    assert_eq!((&job.data()[..], job.tenant()), (&b"in"[..], Some("t")));
+    assert_eq!(tasks.schedules(Some("work")).done()[0].name, "a b");
+    assert_eq!([(); 2].map(|()| tasks.unschedule("work", "a b").done()), [true, false]);
+    let delayed = TaskOptions::new().delay(HOUR);
+    assert!(matches!(tasks.schedule("work", &recurrence, "", &delayed).error(), Error::Invalid(_)));
+}
+
+#[test]
+fn only_the_selected_tasks_are_retried_or_canceled() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    for number in 0..80 {
+        submit_keyed(&tasks, &number.to_string(), "key");
+        take(&worker).fail(Failure::reject(if number < 70 { "Quota" } else { "bug" })).done();
+    }
+    let later = SystemTime::now() + HOUR;
+    tasks.submit_with("work", "", &TaskOptions::new().id("later").tenant("t").start(later)).done();
+    assert_eq!(tasks.list_with(9, &Filter::new().label("delayed").unwrap()).done()[0].id, "later");
+    for filter in [Filter::new(), Filter::new().error(""), Filter::new().state(State::Completed)] {
+        assert!(matches!(tasks.retry_all(&filter).error(), Error::Invalid(_)));
+        assert!(matches!(tasks.cancel_all(&filter).error(), Error::Invalid(_)));
+    }
+    assert_eq!(tasks.retryable(&Filter::new().since(later)).done(), []);
+    let quota = Filter::new().error("quota");
+    let listed = tasks.retryable(&quota).done();
+    assert_eq!(tasks.retry_all(&quota).done().changed.len(), 70);
+    for number in 0..5 {
+        let job = take(&worker);
+        assert_eq!(job.id(), number.to_string());
+        job.fail(Failure::reject("again")).done();
+    }
+    assert_eq!(tasks.retry_each(&listed, None).wait().unchanged.len(), 70);
+    assert_eq!(tasks.cancel_all(&Filter::new().tenant("t")).done().changed, ["later"]);
+    assert_eq!(tasks.cancel_all(&Filter::new().capability("work")).done().changed.len(), 65);
+}

@@ -1,0 +1,150 @@
+//! Checkpoints, suspensions, signals and children.
+
+use crate::support::*;
+use crate::tasks::*;
+use ringbolt_client::tasks::{Failure, Filter, Job, State, Status, TaskOptions, Wake, Woken};
+use ringbolt_client::*;
+use std::collections::HashMap;
+use std::time::SystemTime;
+
+/// The guide quotes this handler.
+async fn total(job: Job, numbers: Vec<u64>) -> Result<u64, Failure> {
+    match job.woken() {
+        None if numbers.len() == 1 => Ok(numbers[0] * numbers[0]),
+        None => {
+            for number in numbers {
+                job.spawn_json("total", [number], &TaskOptions::new()).await?;
+            }
+            job.suspend("", &Wake::new().children())
+        }
+        Some(Woken::Children) => {
+            let sum = job.children().await?.iter().map(Status::result_json::<u64>).sum::<Result<u64>>()?;
+            job.write(format!("The sum is {sum}.")).await?;
+            job.suspend_json(sum, &Wake::new().signal("approval").note("Publish it?"))
+        }
+        Some(_) => Ok(job.state_json()?.unwrap_or_default()),
+    }
+}
+
+#[tokio::test]
+async fn parent_children_and_approval_share_one_slot() {
+    let (_server, _client, tasks) = bus();
+    let worker = tasks.worker("total", &slots(1)).done();
+    let working = tokio::spawn(async move { worker.run_json(total).await });
+    let calling = async {
+        let task = tasks.submit_json("total", [2, 3, 3], &TaskOptions::new()).await?;
+        let status = task.wait_for_signal().await?;
+        assert_eq!((status.state, status.label(), status.children), (State::Working, "suspended", 3));
+        assert_eq!(status.waiting.unwrap().note.unwrap(), "Publish it?");
+        let refused = tasks.call_json::<u64>("total", "text", &TaskOptions::new()).await.unwrap_err();
+        assert!(refused.to_string().contains("(rejected): the input is not"), "{refused}");
+        task.signal_json("approval", true).await?;
+        task.result_json::<u64>().await
+    };
+    assert_eq!(tokio::time::timeout(PATIENCE, calling).await.unwrap(), Ok(22));
+    working.abort();
+}
+
+#[test]
+fn checkpoint_reaches_later_attempts_and_generations() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    let job = take(&worker);
+    assert_eq!((job.state(), job.step(), job.woken()), (None, 1, None));
+    job.checkpoint(b"\xff").done();
+    job.fail(Failure::retry("again")).done();
+    assert!(matches!(job.checkpoint("late").error(), Error::Invalid(_)));
+    let job = take(&worker);
+    assert_eq!(job.state().unwrap()[..], [0xff]);
+    job.checkpoint_json(7).done();
+    job.fail(Failure::reject("no")).done();
+    task.retry().done();
+    let job = take(&worker);
+    assert_eq!((job.state_json(), job.generation()), (Ok(Some(7)), 2));
+    task.cancel().done();
+    assert_eq!(job.checkpoint("late").error(), Error::TaskCanceled);
+    assert!(job.is_canceled());
+}
+
+#[test]
+fn early_signal_wakes_one_step_and_reaches_each_of_its_attempts() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    for _ in 0..2 {
+        assert_eq!(task.signal_with_id("ja, så", "yes", "once").done().signals, ["ja, så"]);
+    }
+    take(&worker).end_step("+TERM", &Wake::new().signal("ja, så")).done();
+    take(&worker).fail(Failure::retry("again")).done();
+    let job = take(&worker);
+    assert_eq!((job.step(), job.attempt(), job.woken()), (2, 2, Some(Woken::Signal)));
+    assert_eq!([job.state().unwrap(), &job.received().unwrap().data], ["+TERM", "yes"]);
+    job.end_step("", &Wake::new().signal("*").timeout(SECOND / 20)).done();
+    let job = take(&worker);
+    assert_eq!((job.woken(), job.received(), job.state()), (Some(Woken::Time), None, None));
+    job.complete("").done();
+    assert_eq!(task.wait_for_signal().done().errors[0].step, 2);
+    assert!(matches!(task.signal("late", "").error(), Error::Api { code: 412, .. }));
+}
+
+#[test]
+fn invalid_suspension_is_refused() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    let job = take(&worker);
+    let soon = || Wake::new().timeout(SECOND);
+    for wake in
+        [Wake::new(), soon().signal(""), soon().until(SystemTime::now()), soon().note("é".repeat(400))]
+    {
+        assert!(matches!(job.end_step("", &wake).error(), Error::Invalid(_)), "{wake:?}");
+    }
+    assert!(matches!(job.end_step(vec![0; 2 << 20], &soon()).error(), Error::Invalid(_)));
+    assert!(task.result().error().to_string().contains("cannot send the state"));
+}
+
+#[test]
+fn watch_shows_a_suspension_and_the_next_step() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    let watch = task.watch().done();
+    let mut updates = std::iter::from_fn(|| watch.next().done());
+    updates.next();
+    take(&worker).end_step("", &Wake::new().signal("go")).done();
+    assert!(updates.any(|update| update.label() == "suspended"));
+    task.signal("go", "").done();
+    let _job = take(&worker);
+    assert!(updates.any(|update| (update.label(), update.step, update.attempt) == ("working", 2, 1)));
+}
+
+#[test]
+fn repeated_attempt_finds_its_children_and_a_cancellation_reaches_them() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let mut options = TaskOptions::new().id("p".repeat(200)).tenant("a b").priority(Priority::High);
+    options.headers.append("traceparent", "00-1-2-01").unwrap();
+    let parent = tasks.submit_with("work", "", &options).done();
+    let spawn = |job: &Job, count: u32| {
+        let input: HashMap<_, _> = (0..count).zip(0..).collect();
+        job.spawn_json("part", input, &TaskOptions::new()).done()
+    };
+    let job = take(&worker);
+    job.spawn_named("slow", "part", "", &TaskOptions::new().priority(Priority::Normal)).done();
+    let first = [20, 20, 30].map(|count| spawn(&job, count));
+    assert!(first.iter().all(|child| !child.existed()));
+    job.fail(Failure::retry("again")).done();
+    let job = take(&worker);
+    assert_eq!([30, 40, 20, 20].map(|count| spawn(&job, count).existed()), [true, false, true, true]);
+    assert!(matches!(job.spawn("part", "", &TaskOptions::new().id("x")).error(), Error::Invalid(_)));
+    assert_eq!(tasks.list_with(9, &Filter::new().parent(parent.id())).done().len(), 5);
+
+    let parts = tasks.worker("part", &slots(1)).done();
+    let child = take(&parts);
+    assert_eq!((child.id(), child.parent(), child.tenant()), (first[0].id(), Some(parent.id()), Some("a b")));
+    assert_eq!(child.headers(), &options.headers);
+    parent.cancel().done();
+    child.canceled().wait_timeout(PATIENCE).unwrap();
+    assert_eq!(first[2].result().error(), Error::TaskCanceled);
+}
