@@ -1,6 +1,7 @@
 //! Errors and their exit statuses.
 
 use ringbolt_client::Error;
+use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
 pub const HELP: &str = "Exit status:
@@ -14,7 +15,7 @@ pub const HELP: &str = "Exit status:
 
 pub const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Status {
     Failed = 1,
     Usage = 2,
@@ -25,6 +26,7 @@ pub enum Status {
     OutputClosed = 141,
 }
 
+#[derive(Serialize, Deserialize)]
 pub struct Failure {
     pub status: Status,
     pub message: String,

@@ -4,6 +4,7 @@ use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
 use clap::{Args, ValueEnum};
 use ringbolt_client::{Client, Headers, Priority, Publish};
+use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -17,6 +18,18 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
     let time = humantime::parse_duration(text).ok().filter(|time| !time.is_zero() && *time <= DURATION_MAX);
     time.ok_or("expected a positive time with a unit, such as 500ms, 5s or 7d")
+}
+
+pub fn timestamp(text: &str) -> std::result::Result<SystemTime, &'static str> {
+    let time = text.parse::<jiff::Timestamp>().ok().filter(|time| *time >= jiff::Timestamp::UNIX_EPOCH);
+    let time = time.map(|time| SystemTime::UNIX_EPOCH + time.as_duration().unsigned_abs());
+    time.ok_or("expected a date and time with its offset, such as 2027-01-31T09:00:00Z")
+}
+
+/// A timestamp, or how long ago it was.
+pub fn past_time(text: &str) -> std::result::Result<SystemTime, &'static str> {
+    let time = duration(text).map(|age| SystemTime::now() - age).or_else(|_| timestamp(text));
+    time.map_err(|_| "expected a time such as 2h or 2027-01-31T09:00:00Z")
 }
 
 /// Parses arguments of the form `NAME:VALUE`.
@@ -41,7 +54,7 @@ pub fn with_count(text: &str, number: u64) -> String {
     spellings.iter().fold(text.to_owned(), |text, placeholder| text.replace(placeholder, &number.to_string()))
 }
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct Payload {
     /// The data [default: standard input]
     #[arg(allow_negative_numbers = true)]
@@ -51,19 +64,46 @@ pub struct Payload {
     file: Option<PathBuf>,
 }
 
+/// Data that is often absent, and so does not default to standard input.
+#[derive(Args, Default)]
+pub struct OptionalPayload {
+    /// The data
+    #[arg(allow_negative_numbers = true)]
+    payload: Option<OsString>,
+    /// Read the data from a file, such as /dev/stdin
+    #[arg(long, conflicts_with = "payload")]
+    file: Option<PathBuf>,
+}
+
+impl OptionalPayload {
+    pub fn given(&self) -> Option<Payload> {
+        let is_given = self.payload.is_some() || self.file.is_some();
+        is_given.then(|| Payload { payload: self.payload.clone(), file: self.file.clone() })
+    }
+}
+
 impl Payload {
     pub fn read(&self, client: &Client, out: Output) -> Result<Vec<u8>> {
         self.split(false, client, out)?.next().expect("unsplit input is one payload")
     }
 
+    /// Like `read`, without a connection.
+    pub fn read_up_to(&self, bytes_max: usize, out: Output) -> Result<Vec<u8>> {
+        self.payloads(false, bytes_max, out)?.next().expect("unsplit input is one payload")
+    }
+
     /// The whole input as one payload, or else each of its lines.
     pub fn split(&self, by_line: bool, client: &Client, out: Output) -> Result<Payloads<'_>> {
         let bytes_max = client.server_info().ok_or(ringbolt_client::Error::Closed)?.payload_bytes_max;
+        self.payloads(by_line, bytes_max, out)
+    }
+
+    fn payloads(&self, by_line: bool, bytes_max: usize, out: Output) -> Result<Payloads<'_>> {
         let input = BufReader::with_capacity(BUFFER_BYTES, self.open(out)?);
         Ok(Payloads { source: self, input, by_line, bytes_max, count: 0 })
     }
 
-    fn open(&self, out: Output) -> Result<Box<dyn Read + '_>> {
+    pub fn open(&self, out: Output) -> Result<Box<dyn Read + '_>> {
         Ok(match (&self.payload, &self.file) {
             (Some(payload), _) => Box::new(payload.as_encoded_bytes()),
             (_, Some(path)) => Box::new(File::open(path).map_err(|why| self.unreadable(&why))?),
@@ -134,7 +174,7 @@ impl Iterator for Payloads<'_> {
     }
 }
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, ValueEnum, Serialize, Deserialize)]
 pub enum Lane {
     Critical,
     High,

@@ -6,6 +6,8 @@ mod consumer;
 mod context;
 mod handover;
 mod info;
+mod job;
+mod job_socket;
 mod kv;
 mod locate;
 mod manual;
@@ -19,6 +21,9 @@ mod stream;
 mod stream_edit;
 mod stream_pub;
 mod task;
+mod task_output;
+mod task_selection;
+mod task_settings;
 mod task_worker;
 mod top;
 
@@ -62,6 +67,9 @@ enum Action {
     /// Submit tasks, get their results, and run workers
     #[command(subcommand)]
     Task(task::Action),
+    /// In a program of 'task work': write output, suspend the task, or spawn children
+    #[command(subcommand)]
+    Job(job::Action),
     /// Create, write and read streams
     #[command(subcommand)]
     Stream(stream::Action),
@@ -100,6 +108,7 @@ fn with_short_help(command: Command) -> Command {
             "top" | "dlq" | "nodes" => {
                 "Of the connection flags in 'ringbolt --help', only --context and --timeout apply."
             }
+            "job" => "These commands use the connection of the worker.",
             _ => "For the connection flags, see 'ringbolt --help'.",
         };
         command.args(&hidden).after_help(help)
@@ -112,7 +121,7 @@ fn refuse_unused_flags(name: &str, matches: &ArgMatches) -> Result {
     let is_used = |id: &str| match name {
         _ if is_admin => matches!(id, "timeout" | "context"),
         "context" if matches.subcommand_name() == Some("add") => id != "context",
-        "context" => false,
+        "context" | "job" => false,
         "stream" | "consumer" | "kv" | "object" => true,
         _ => id != "domain",
     };
@@ -157,6 +166,7 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
     let arguments = Arguments::from_arg_matches(matches).expect("clap checked it");
     match arguments.action {
         Action::Top(top) => top.run(admin(flags, out)?, out),
+        Action::Job(action) => action.run(out),
         Action::Migrate(migrate) => migrate.run(matches, out),
         Action::Context(action) => action.run(flags.subcommand().expect("clap requires it").1, out),
         _ => run_with_client(arguments, matches, out),
@@ -185,7 +195,9 @@ fn run_with_client(arguments: Arguments, matches: &ArgMatches, out: Output) -> R
         Action::Kv(action) => action.run(client, &scope.streams(client)?, out).wait(),
         Action::Object(action) => action.run(client, &scope.streams(client)?, out).wait(),
         Action::Agents(action) => action.run(client, out).wait(),
-        Action::Top(_) | Action::Migrate(_) | Action::Context(_) => unreachable!("these need no client"),
+        Action::Top(_) | Action::Migrate(_) | Action::Context(_) | Action::Job(_) => {
+            unreachable!("these need no client")
+        }
     };
     result.map_err(|failure| scope.explain(failure))
 }

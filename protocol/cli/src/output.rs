@@ -111,7 +111,8 @@ pub fn message_json(message: &Message) -> Value {
 
 /// A task without its result, and without the fields that it does not have.
 pub fn task_json(status: &tasks::Status) -> Value {
-    let errors = Vec::from_iter(status.errors.iter().map(attempt_json));
+    let errors = Vec::from_iter(status.errors.iter().map(error_json));
+    let attempts = Vec::from_iter(status.attempts.iter().map(attempt_json));
     without_nulls(json!({
         "id": status.id,
         "capability": status.capability,
@@ -125,12 +126,46 @@ pub fn task_json(status: &tasks::Status) -> Value {
         "reason": status.reason,
         "error": status.error,
         "errors": (!errors.is_empty()).then_some(errors),
+        "attempts": (!attempts.is_empty()).then_some(attempts),
+        "tenant": status.tenant,
+        "parent": status.parent,
+        "step": (status.step > 1).then_some(status.step),
+        "children": (status.children > 0).then_some(status.children),
+        "waiting": status.waiting.as_ref().map(waiting_json),
+        "signals": (!status.signals.is_empty()).then_some(&status.signals),
     }))
 }
 
-fn attempt_json(error: &tasks::AttemptError) -> Value {
+/// Like `task_json`, with the result.
+pub fn result_json(status: &tasks::Status) -> Value {
+    match &status.result {
+        Some(result) => with_bytes(task_json(status), "result", result),
+        None => task_json(status),
+    }
+}
+
+fn waiting_json(waiting: &tasks::Waiting) -> Value {
+    without_nulls(json!({
+        "signal": waiting.signal,
+        "children": waiting.children.then_some(true),
+        "until": waiting.until.map(time),
+        "note": waiting.note,
+    }))
+}
+
+fn attempt_json(attempt: &tasks::Attempt) -> Value {
+    without_nulls(json!({
+        "step": attempt.step,
+        "attempt": attempt.attempt,
+        "worker": attempt.worker,
+        "time": attempt.time.map(time),
+    }))
+}
+
+fn error_json(error: &tasks::AttemptError) -> Value {
     without_nulls(json!({
         "generation": error.generation,
+        "step": error.step,
         "attempt": error.attempt,
         "worker": error.worker,
         "time": error.time.map(time),
@@ -176,6 +211,6 @@ fn fields(prefix: &str, object: &Value) -> String {
     object.as_object().into_iter().flatten().map(line).collect()
 }
 
-fn json_line(value: &Value) -> String {
+pub fn json_line(value: &Value) -> String {
     format!("{}\n", text::json(&value.to_string()))
 }

@@ -69,6 +69,28 @@ impl<R: Read + AsFd> Read for Pipe<R> {
     }
 }
 
+/// Collects the output and copies it. An error of the copy waits for `flush`, because a canceled program
+/// must still be able to write.
+struct Tee<W> {
+    all: Vec<u8>,
+    copy: W,
+    copied: io::Result<()>,
+}
+
+impl<W: Write> Write for Tee<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.all.extend(bytes);
+        if self.copied.is_ok() {
+            self.copied = self.copy.write_all(bytes);
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        std::mem::replace(&mut self.copied, Ok(())).and_then(|()| self.copy.flush())
+    }
+}
+
 /// What a program left behind.
 struct Ending {
     /// `None` if the output was too long.
@@ -102,16 +124,18 @@ pub fn shell(command: &str) -> Command {
     shell
 }
 
-/// Returns the output of a [`shell`] command, or why it failed. `report` gets each line of standard error.
+/// Returns the output of a [`shell`] command, or why it failed. `report` gets each line of standard error,
+/// and `copy` gets the output as it arrives.
 pub fn run(
     shell: Command,
     input: Bytes,
     client: &Client,
     report: impl Fn(&[u8]) + Send + 'static,
+    copy: impl Write + Send + 'static,
     is_canceled: impl FnMut() -> bool,
 ) -> Result<Vec<u8>, Failed> {
     let bytes_max = client.server_info().map_or(0, |server| server.payload_bytes_max);
-    let ending = supervise(shell, input, bytes_max, report, is_canceled);
+    let ending = supervise(shell, input, bytes_max, report, copy, is_canceled);
     let Ending { output, errors, status } = ending.map_err(|error| Failed {
         reason: format!("cannot run the command: {error}"),
         is_final: false,
@@ -148,6 +172,7 @@ fn supervise(
     data: Bytes,
     bytes_max: usize,
     report: impl Fn(&[u8]) + Send + 'static,
+    copy: impl Write + Send + 'static,
     mut is_canceled: impl FnMut() -> bool,
 ) -> io::Result<Ending> {
     let (ended, running) = io::pipe()?;
@@ -167,23 +192,24 @@ fn supervise(
     thread::Builder::new().spawn(move || drop(input.write_all(&data)))?;
     let tail = thread::Builder::new().spawn(move || forward_reports(errors, report))?;
     thread::Builder::new().spawn(move || {
-        let mut result = Vec::new();
-        let read = output.take(bytes_max as u64 + 1).read_to_end(&mut result);
-        let output = (result.len() <= bytes_max).then_some(result);
+        let mut tee = Tee { all: Vec::new(), copy, copied: Ok(()) };
+        let read = io::copy(&mut output.take(bytes_max as u64 + 1), &mut tee).and_then(|_| tee.flush());
+        let output = (tee.all.len() <= bytes_max).then_some(tee.all);
         if output.is_none() {
             signal_group(group, Signal::KILL);
         }
         let errors = tail.join().unwrap_or_default();
-        _ = sender.send(Event::Read(read.map(|_| (output, errors))));
+        _ = sender.send(Event::Read(read.map(|()| (output, errors))));
     })?;
     let mut running = Some(running);
     let mut canceled: Option<Instant> = None;
     let mut status = None;
-    let mut texts = None;
+    let mut texts: Option<io::Result<_>> = None;
     loop {
         if let Some(status) = status
-            && let Some((output, errors)) = texts
+            && let Some(read) = texts
         {
+            let (output, errors) = read?;
             return Ok(Ending { output, errors, status });
         }
         match (events.recv_timeout(CHECK_INTERVAL), canceled) {
@@ -192,7 +218,7 @@ fn supervise(
                 // The children of a canceled program are awaited, and killed after the grace period.
                 running.take_if(|_| canceled.is_none());
             }
-            (Ok(Event::Read(read)), _) => texts = Some(read?),
+            (Ok(Event::Read(read)), _) => texts = Some(read),
             (Err(RecvTimeoutError::Disconnected), _) => return Err(io::ErrorKind::BrokenPipe.into()),
             (_, None) if is_canceled() => {
                 signal_group(group, Signal::TERM);

@@ -115,7 +115,7 @@ impl Runner {
         let report = move |line: &[u8]| out.note(String::from_utf8_lossy(line));
         self.is_idle.store(false, Ordering::SeqCst);
         holding.extend(request);
-        let answer = program::run(shell, request.payload.clone(), client, report, || {
+        let answer = program::run(shell, request.payload.clone(), client, report, std::io::sink(), || {
             holding.extend(request);
             is_late() || self.is_interrupted.load(Ordering::SeqCst)
         });

@@ -1,14 +1,20 @@
 //! `ringbolt task`.
 
 use crate::failure::{Result, Status};
-use crate::input::{Lane, Payload, duration, headers};
-use crate::output::{Output, task_json, with_bytes};
+use crate::input::{Lane, OptionalPayload, Payload, duration, headers, timestamp};
+use crate::output::{Output, result_json, task_json, time, with_bytes};
+use crate::task_output::Reading;
+use crate::task_selection::{List, Targets, print_table};
+use crate::task_settings;
 use crate::task_worker::Work;
 use clap::{Args, Subcommand};
-use ringbolt_client::tasks::{AttemptError, Config, Filter, State, Submission, Task, TaskOptions};
+use ringbolt_client::tasks::{Attempt, AttemptError, Filter, State, Task, TaskOptions, Tasks};
 use ringbolt_client::{Client, Error};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+const CHILDREN_SHOWN_MAX: usize = 20;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -22,7 +28,7 @@ pub enum Action {
     },
     /// Submit a task and print its result, with one request
     Call(NewTask),
-    /// Show the state of a task, and the error of each failed attempt
+    /// Show a task with its attempts, its errors, what it waits for, and its children
     Get(Id),
     /// Wait for the result of a task and print it
     Result {
@@ -34,40 +40,42 @@ pub enum Action {
     },
     /// Print the states and the progress of a task until it ends
     Watch(Id),
-    /// Cancel a task that has not ended
-    Cancel(Id),
-    /// Start a failed or canceled task again, with its id and its input
-    Retry {
+    /// Print the stored output of a task, and follow it until the task ends
+    Output {
         #[command(flatten)]
         task: Id,
-        /// Fail the task unless it ends within this time [default: half of setup's --max-age]
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Send a signal, which wakes the task when it is suspended for that name
+    Signal {
+        #[command(flatten)]
+        task: Id,
+        /// The name of the signal, such as approval
+        name: String,
+        #[command(flatten)]
+        body: OptionalPayload,
+        /// Sending an id again has no effect [default: random]
+        #[arg(long, value_name = "ID")]
+        signal_id: Option<String>,
+    },
+    /// Cancel a task, or the selected ones, with their children
+    Cancel(Targets),
+    /// Start a failed or canceled task again, or the selected ones (by default the failed)
+    Retry {
+        #[command(flatten)]
+        targets: Targets,
+        /// Fail the task unless it ends within this time [default: half of setup's --max-age per step]
         #[arg(long, value_name = "TIME", value_parser = duration)]
         deadline: Option<Duration>,
     },
     /// List the tasks that were submitted last
     #[command(alias = "ls")]
-    List {
-        /// Number of tasks
-        #[arg(long, value_name = "N", default_value = "20")]
-        limit: usize,
-        /// Only tasks in this state: submitted, working, completed, failed or canceled
-        #[arg(long)]
-        state: Option<State>,
-        /// Only tasks of this capability
-        #[arg(long)]
-        capability: Option<String>,
-    },
+    List(List),
     /// Run a program for each task of a capability
     Work(Work),
-    /// Choose how the account's tasks are stored, and print the settings
-    Setup {
-        /// Copies of each task [at first: 3 in a cluster, otherwise 1]
-        #[arg(long, value_name = "N")]
-        replicas: Option<usize>,
-        /// How long states and results are kept, at least 10s [at first: 14d]
-        #[arg(long, value_name = "TIME", value_parser = duration)]
-        max_age: Option<Duration>,
-    },
+    #[command(flatten)]
+    Settings(task_settings::Action),
 }
 
 #[derive(Args)]
@@ -79,13 +87,41 @@ pub struct NewTask {
     /// Submitting an id again returns the same task [default: random]
     #[arg(long)]
     id: Option<String>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    delay: Delay,
+    /// Make the task a child of this one, which cancels it if it fails or is canceled
+    #[arg(long, value_name = "ID")]
+    parent: Option<String>,
+    /// The parent's capability, for a user who may not read the parent
+    #[arg(long, value_name = "CAPABILITY", requires = "parent")]
+    parent_capability: Option<String>,
+}
+
+#[derive(Args, Serialize, Deserialize)]
+#[group(multiple = false)]
+pub struct Delay {
+    /// Start no earlier than after this long
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    delay: Option<Duration>,
+    /// Start no earlier than at this time, such as 2027-01-31T09:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = timestamp)]
+    start: Option<SystemTime>,
+}
+
+#[derive(Args, Serialize, Deserialize)]
+pub struct Options {
+    /// The tenants of a capability take turns, and can have limits
+    #[arg(long)]
+    tenant: Option<String>,
     /// Tasks with the same key run one at a time, in order
     #[arg(long, value_name = "KEY")]
     order_key: Option<String>,
-    /// More urgent tasks start first
-    #[arg(long, default_value = "normal")]
-    priority: Lane,
-    /// Fail the task unless it ends within this time [default: half of setup's --max-age]
+    /// More urgent tasks start first [default: normal, or in a job its own]
+    #[arg(long)]
+    priority: Option<Lane>,
+    /// Fail the task unless it ends within this time [default: half of setup's --max-age per step]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,
     /// Fail each attempt that runs for longer [default: that of the workers]
@@ -105,20 +141,44 @@ pub struct Id {
     capability: Option<String>,
 }
 
-impl NewTask {
-    fn options(&self) -> Result<TaskOptions> {
-        let mut options = TaskOptions::from(Submission {
-            id: self.id.clone(),
-            key: self.order_key.clone(),
-            priority: self.priority.into(),
-            deadline: self.deadline,
-        });
+impl Options {
+    pub fn build(&self) -> Result<TaskOptions> {
+        let mut options = TaskOptions::new().headers(headers(&self.header)?);
+        if let Some(priority) = self.priority {
+            options = options.priority(priority.into());
+        }
+        options.key.clone_from(&self.order_key);
+        options.tenant.clone_from(&self.tenant);
+        options.deadline = self.deadline;
         options.timeout = self.attempt_timeout;
-        Ok(options.headers(headers(&self.header)?))
+        Ok(options)
+    }
+}
+
+impl Delay {
+    pub fn add_to(&self, mut options: TaskOptions) -> TaskOptions {
+        options.delay = self.delay;
+        options.start = self.start;
+        options
+    }
+}
+
+impl NewTask {
+    async fn options(&self, client: &Client) -> Result<TaskOptions> {
+        let mut options = self.delay.add_to(self.options.build()?);
+        options.id.clone_from(&self.id);
+        let Some(parent) = &self.parent else { return Ok(options) };
+        let capability = match &self.parent_capability {
+            Some(capability) => Some(capability.clone()),
+            None => client.tasks().task(parent, None)?.status().await?.capability,
+        };
+        let capability =
+            capability.ok_or_else(|| Status::Failed.because(format!("task {parent} has ended")))?;
+        Ok(options.parent(parent, capability))
     }
 
     async fn submit(&self, waits: bool, client: &Client, out: Output) -> Result {
-        let options = self.options()?;
+        let options = self.options(client).await?;
         let task =
             client.tasks().submit_with(&self.capability, self.body.read(client, out)?, &options).await?;
         match task.existing_state() {
@@ -143,11 +203,11 @@ impl Action {
         match self {
             Self::Submit { task, wait } => task.submit(wait, client, out).await,
             Self::Call(task) => {
-                let options = task.options()?;
+                let options = task.options(client).await?;
                 let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await?;
                 print_result(task.id.as_deref(), &result, out)
             }
-            Self::Get(task) => print_status(&open(&task)?, out).await,
+            Self::Get(task) => print_status(&open(&task)?, &tasks, out).await,
             Self::Result { task, within } => {
                 match open(&task)?.result_within(within.unwrap_or(Duration::MAX)).await {
                     Err(Error::TimedOut) => {
@@ -157,32 +217,23 @@ impl Action {
                 }
             }
             Self::Watch(task) => watch(&open(&task)?, out).await,
-            Self::Cancel(task) => match open(&task)?.cancel().await? {
-                status if status.state == State::Canceled => out.line(&task_json(&status), "Canceled"),
-                status => {
-                    Err(Status::Failed.because(format!("task {} has already {}", task.id, status.state)))
-                }
-            },
-            Self::Retry { task, deadline } => {
-                let status = match deadline {
-                    Some(deadline) => open(&task)?.retry_with_deadline(deadline).await?,
-                    None => open(&task)?.retry().await?,
+            Self::Output { task, reading } => reading.run(&open(&task)?, out).await,
+            Self::Signal { task, name, body, signal_id } => {
+                let data = body.given().map(|body| body.read(client, out)).transpose()?.unwrap_or_default();
+                let status = match signal_id {
+                    Some(id) => open(&task)?.signal_with_id(&name, data, &id).await?,
+                    None => open(&task)?.signal(&name, data).await?,
                 };
-                out.line(&task_json(&status), format!("{}, generation {}", status.state, status.generation))
+                if let Some(other) = status.awaited_signal().filter(|other| ![&*name, "*"].contains(other)) {
+                    out.note(format!("Task {} is waiting for the signal {other}, not {name}", task.id));
+                }
+                out.line(&task_json(&status), "Stored")
             }
-            Self::List { limit, state, capability } => {
-                let mut filter = Filter::new();
-                filter.state = state;
-                filter.capability = capability;
-                let rows: Vec<_> = tasks.list_with(limit, &filter).await?.iter().map(task_json).collect();
-                out.table(&["/id", "/capability", "/state", "/attempt", "/worker", "/error"], &rows)
-            }
+            Self::Cancel(targets) => targets.cancel(&tasks, out).await,
+            Self::Retry { targets, deadline } => targets.retry(deadline, &tasks, out).await,
+            Self::List(list) => list.run(&tasks, out).await,
             Self::Work(work) => work.run(client, out).await,
-            Self::Setup { replicas, max_age } => {
-                let Config { replicas, max_age } = tasks.setup(&Config { replicas, max_age }).await?;
-                let max_age = max_age.map(|age| humantime::format_duration(age).to_string());
-                out.fields(&json!({ "replicas": replicas, "max_age": max_age }))
-            }
+            Self::Settings(action) => action.run(client, out).await,
         }
     }
 }
@@ -191,23 +242,40 @@ fn print_result(id: Option<&str>, result: &[u8], out: Output) -> Result {
     out.payload(&with_bytes(json!({ "id": id }), "result", result), result, b"")
 }
 
-async fn print_status(task: &Task, out: Output) -> Result {
+async fn print_status(task: &Task, tasks: &Tasks, out: Output) -> Result {
     let mut status = task.status().await?;
-    // As text, the errors need lines of their own.
-    let errors = if out.json { Vec::new() } else { std::mem::take(&mut status.errors) };
-    match &status.result {
-        Some(result) => out.fields(&with_bytes(task_json(&status), "result", result))?,
-        None => out.fields(&task_json(&status))?,
+    if out.json {
+        return out.fields(&result_json(&status));
     }
-    for AttemptError { generation, attempt, worker, cause, error, detail, .. } in errors {
-        let worker = worker.map(|name| format!(" on {name}")).unwrap_or_default();
-        out.line(
-            &Value::Null,
-            format!("generation {generation}, attempt {attempt}{worker} ({cause}): {error}"),
-        )?;
+    // As text, these need lines of their own.
+    let attempts = std::mem::take(&mut status.attempts);
+    let errors = std::mem::take(&mut status.errors);
+    let mut fields = result_json(&status);
+    fields["state"] = status.label().into();
+    out.fields(&fields)?;
+    let name = |step, attempt, worker: Option<String>| {
+        let step = if status.step > 1 { format!("step {step}, ") } else { String::new() };
+        format!("{step}attempt {attempt}{}", worker.map(|name| format!(" on {name}")).unwrap_or_default())
+    };
+    for Attempt { step, attempt, worker, time: start, .. } in attempts {
+        let start = start.map(time).unwrap_or_default();
+        out.line(&Value::Null, format!("{} started: {start}", name(step, attempt, worker)))?;
+    }
+    for AttemptError { generation, step, attempt, worker, cause, error, detail, .. } in errors {
+        let name = name(step, attempt, worker);
+        out.line(&Value::Null, format!("generation {generation}, {name} ({cause}): {error}"))?;
         for line in detail.unwrap_or_default().lines() {
             out.line(&Value::Null, format!("  {}", line.replace('\t', "    ")))?;
         }
+    }
+    if status.children > 0 {
+        match tasks.list_with(CHILDREN_SHOWN_MAX, &Filter::new().parent(task.id())).await {
+            Ok(children) => print_table(&children, out)?,
+            Err(error) => out.note(format!("Cannot list the children: {error}")),
+        }
+    }
+    if status.children > CHILDREN_SHOWN_MAX as u64 {
+        out.note("See all children with 'task list --parent ID --limit N'");
     }
     Ok(())
 }
@@ -217,10 +285,18 @@ async fn watch(task: &Task, out: Output) -> Result {
     let mut next = updates.next().await?;
     out.note(format!("Listening on task {}", task.id()));
     while let Some(update) = next {
-        let object = json!({ "state": update.state.to_string(), "attempt": update.attempt });
+        let mut object = json!({ "state": update.state.to_string(), "attempt": update.attempt });
+        if update.step > 1 || update.is_waiting {
+            object["step"] = update.step.into();
+            object["waiting"] = update.is_waiting.into();
+        }
         match (&update.progress, update.state) {
             (Some(report), _) => {
                 out.line(&with_bytes(object, "progress", report), [b"  ", &report[..]].concat())
+            }
+            _ if update.is_waiting => out.line(&object, update.label()),
+            (None, State::Working) if update.step > 1 => {
+                out.line(&object, format!("working, step {}, attempt {}", update.step, update.attempt))
             }
             (None, State::Working) => out.line(&object, format!("working, attempt {}", update.attempt)),
             (None, state) => out.line(&object, state.to_string()),

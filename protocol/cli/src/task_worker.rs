@@ -2,13 +2,16 @@
 
 use crate::failure::{Result, Status};
 use crate::input::duration;
+use crate::job_socket::{Ending, JobSocket};
 use crate::output::Output;
 use crate::program::{self, Failed};
+use crate::task_output::Chunker;
 use clap::Args;
-use ringbolt_client::tasks::{Failure, Job, QueueOptions, Worker, WorkerOptions};
+use ringbolt_client::tasks::{Failure, Job, QueueOptions, RateLimited, Worker, WorkerOptions};
 use ringbolt_client::{Client, Error, Wait};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::io::{self, Write};
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -23,9 +26,13 @@ pub struct Work {
     capability: String,
     /// A shell command. It reads the task from standard input and writes the result to standard output.
     /// Each line on standard error is a progress report. An exit status other than 0 fails the attempt,
-    /// and 65 fails the task without a retry. With 75, the output may be the time until the next attempt
+    /// and 65 fails the task without a retry. With 75, the output may be the time until the next attempt.
+    /// For checkpoints, signals and children, see 'ringbolt job'
     #[arg(long, value_name = "PROGRAM")]
     command: String,
+    /// Also store the program's standard output as it arrives, for 'task output'
+    #[arg(long)]
+    stream: bool,
     /// How many jobs run at once
     #[arg(long, value_name = "N", default_value = "1")]
     concurrency: usize,
@@ -78,13 +85,17 @@ impl Work {
                 return Ok(());
             }
         };
+        let socket = &JobSocket::new();
+        if let Err(error) = socket.clone().listen() {
+            out.note(format!("Programs cannot use 'ringbolt job', which needs a Unix socket: {error}"));
+        }
         out.note(format!("Listening on the queue of {}", self.capability));
         let (work, worker, handle) = (&self, &worker, signals.handle());
         thread::scope(|scope| {
             let interrupts = scope.spawn(move || obey(signals.forever(), worker, client, out));
             let ended = loop {
                 match worker.next().wait() {
-                    Ok(Some(job)) => drop(scope.spawn(move || work.handle(&job, client, out))),
+                    Ok(Some(job)) => drop(scope.spawn(move || work.handle(&job, socket, client, out))),
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(error.into()),
                 }
@@ -97,26 +108,45 @@ impl Work {
         })
     }
 
-    fn handle(&self, job: &Job, client: &Client, out: Output) {
+    fn handle(&self, job: &Job, socket: &JobSocket, client: &Client, out: Output) {
         let mut shell = program::shell(&self.command);
         shell.env("TASK_ID", job.id()).env("TASK_ATTEMPT", job.attempt().to_string());
         shell.env("TASK_CAPABILITY", &self.capability).env("TASK_KEY", job.key().unwrap_or_default());
+        shell.env("TASK_TENANT", job.tenant().unwrap_or_default());
+        shell.env("TASK_PARENT", job.parent().unwrap_or_default());
+        shell.env("TASK_STEP", job.step().to_string());
+        shell.env("TASK_WOKEN", job.woken().map(|woken| woken.to_string()).unwrap_or_default());
+        shell.env("TASK_SIGNAL", job.received().map_or("", |signal| &signal.name));
         export_headers(job, &mut shell);
         let reporter = job.clone();
         // Progress is best effort.
         let report = move |line: &[u8]| drop(reporter.progress(line));
-        let outcome = program::run(shell, job.data().clone(), client, report, || job.is_canceled());
-        let (note, sent) = match outcome {
+        let copy: Box<dyn Write + Send> =
+            if self.stream { Box::new(Chunker::new(job)) } else { Box::new(io::sink()) };
+        let run = socket.add(job, &mut shell);
+        let should_end = || job.is_canceled() || run.ending().is_some();
+        let outcome = program::run(shell, job.data().clone(), client, report, copy, should_end);
+        socket.remove(&run);
+        let (note, sent) = match (run.ending(), outcome) {
             _ if job.is_canceled() => {
                 // This only frees the job's slot. If it fails, the server does so later.
                 _ = job.fail(Failure::retry("stopped")).wait();
                 ("stopped".to_owned(), Ok(()))
             }
-            Ok(output) => ("completed".to_owned(), job.complete(output).wait()),
-            Err(Failed { reason, is_final: true, errors, .. }) => {
+            (Some(Ending::Suspend(state, wake)), _) => match job.end_step(state.clone(), wake).wait() {
+                Err(error @ (Error::Invalid(_) | Error::Api { code: 501, .. })) => {
+                    (format!("rejected: {error}"), job.fail(Failure::reject(error)).wait())
+                }
+                sent => ("suspended".to_owned(), sent),
+            },
+            (Some(Ending::Pause(time)), _) => {
+                ("paused".to_owned(), job.fail(RateLimited(*time).into()).wait())
+            }
+            (None, Ok(output)) => ("completed".to_owned(), job.complete(output).wait()),
+            (None, Err(Failed { reason, is_final: true, errors, .. })) => {
                 (format!("rejected: {reason}"), job.fail(Failure::reject(reason).with_detail(errors)).wait())
             }
-            Err(Failed { reason, errors, delay, .. }) => {
+            (None, Err(Failed { reason, errors, delay, .. })) => {
                 let mut failure = Failure::retry(&reason).with_detail(errors);
                 if let Some(delay) = delay {
                     failure = failure.after(delay);

@@ -14,5 +14,6 @@ mod repeating;
 mod replying;
 mod storage;
 mod support;
+mod task_steps;
 mod tasks;
 mod top;

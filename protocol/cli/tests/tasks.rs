@@ -2,20 +2,20 @@
 
 use crate::support::{Background, Shell, isolated, objects};
 
-fn shell() -> Shell {
+pub fn shell() -> Shell {
     Shell::start(&["--shards", "2"])
 }
 
 /// Starts a worker of the capability `work`, and saves its process id in the file `worker`.
-fn work(shell: &Shell, flags: &str) -> Background {
+pub fn work(shell: &Shell, flags: &str) -> Background {
     shell.listen(&format!(r#"echo $$ >worker; exec "$PROGRAM" --timeout 60s task work work {flags}"#))
 }
 
-fn await_file(shell: &Shell, name: &str) {
+pub fn await_file(shell: &Shell, name: &str) {
     shell.run(&format!("timeout 60 sh -c 'until test -s {name}; do sleep 0.02; done'"));
 }
 
-fn stop(shell: &Shell, worker: Background) {
+pub fn stop(shell: &Shell, worker: Background) {
     shell.run("kill -TERM $(<worker)");
     worker.exits(0);
 }

@@ -12,6 +12,9 @@ pub struct Allowed {
     /// 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
+    /// Allow sending signals, such as approvals, to the tasks of these capabilities
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    allow_signal: Vec<String>,
     /// Allow requests and prompts to these subjects, such as the endpoints of NATS services
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_request: Vec<String>,
@@ -32,6 +35,7 @@ impl Allowed {
     pub fn scope(&self, tool: &str) -> Option<&[String]> {
         match tool {
             "agent_call" | "task_submit" | "task_cancel" | "task_retry" => Some(&self.allow_call),
+            "task_signal" => Some(&self.allow_signal),
             "request" | "agent_prompt" => Some(&self.allow_request),
             "publish" => Some(&self.allow_publish),
             "dead_letter_replay" => Some(&self.allow_replay),

@@ -10,6 +10,7 @@ mod reading;
 mod replies;
 mod reply;
 mod services;
+mod task_output;
 mod tasks;
 mod writing;
 
@@ -48,7 +49,7 @@ impl Bus {
     /// Hosts ask the user before each call of a tool that lacks annotations, so every tool has all four.
     fn tools(&self) -> ToolRouter<Bus> {
         let mut tools = Bus::diagnosis_tools() + Bus::reading_tools() + Bus::writing_tools();
-        tools.merge(Bus::task_tools() + Bus::service_tools() + Bus::prompting_tools());
+        tools.merge(Bus::task_tools() + Bus::output_tools() + Bus::service_tools() + Bus::prompting_tools());
         tools.map.retain(|name, route| {
             let scope = self.allowed.scope(name);
             let writes = scope.is_some();

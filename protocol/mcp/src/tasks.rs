@@ -1,4 +1,4 @@
-//! The tools for tasks. Submitting, cancelling and retrying need the permission to call the capability.
+//! The tools for tasks. Each change must be allowed for the capability.
 
 use crate::answers::Answers;
 use crate::bus::Bus;
@@ -15,7 +15,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A reply has this many of a task's latest errors, and both ends of the last one's detail.
+/// A reply has this many of a task's latest attempts and errors, and both ends of the last error's detail.
 const ERRORS_MAX: usize = 5;
 
 #[derive(Deserialize, JsonSchema)]
@@ -35,6 +35,10 @@ struct Submit {
     deadline_seconds: Option<u64>,
     /// Each attempt fails if it runs for longer than this many seconds.
     attempt_timeout_seconds: Option<u64>,
+    /// The tenants of a capability take turns, and can have limits.
+    tenant: Option<String>,
+    /// The task starts no earlier than after this many seconds.
+    delay_seconds: Option<u64>,
     /// Headers for the worker, such as traceparent.
     #[serde(default)]
     headers: BTreeMap<String, String>,
@@ -47,8 +51,14 @@ struct Submit {
 struct Get {
     /// Without an id, lists the 20 tasks that were submitted last.
     id: Option<String>,
-    /// Lists only tasks in this state, such as failed.
+    /// Lists only tasks in this state, such as failed or suspended.
     state: Option<String>,
+    /// Lists only tasks of this tenant.
+    tenant: Option<String>,
+    /// Lists only the children of the task with this id.
+    parent: Option<String>,
+    /// Lists only failed tasks whose error contains this text.
+    error: Option<String>,
     /// Finds only tasks of this capability.
     capability: Option<String>,
     /// How long to wait for the task to end: not at all by default, at most 600.
@@ -61,6 +71,21 @@ struct Target {
     id: String,
     /// Needed only if the bus permits reading tasks by capability.
     capability: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Signal {
+    id: String,
+    /// Needed only if the bus permits reading tasks by capability.
+    capability: Option<String>,
+    /// The name of the signal. task_get shows the awaited one as `waiting.signal`.
+    name: String,
+    /// The data, as text.
+    #[serde(default)]
+    payload: String,
+    /// Sending an id again has no effect, so give one to make a retry safe. Random by default.
+    signal_id: Option<String>,
 }
 
 #[tool_router(router = task_tools, vis = "pub")]
@@ -77,6 +102,8 @@ impl Bus {
         let deadline = wanted.deadline_seconds.map(Duration::from_secs);
         let mut options = TaskOptions::from(Submission { id, key, priority: priority.into(), deadline });
         options.timeout = wanted.attempt_timeout_seconds.map(Duration::from_secs);
+        options.tenant = wanted.tenant;
+        options.delay = wanted.delay_seconds.map(Duration::from_secs);
         options.headers = content.headers(&self.allowed)?;
         let task = self.client().await?.tasks().submit_with(&capability, payload, &options).await?;
         let explain =
@@ -87,17 +114,23 @@ impl Bus {
     }
 
     /// Returns the state of a task: submitted, working, completed, failed or canceled. The payload of a
-    /// completed task is its result, and `errors` explains its failed attempts.
+    /// completed task is its result, and `errors` explains its failed attempts. A delayed or suspended task
+    /// has `waiting`, and a wait ends as soon as the task needs a signal.
     #[tool]
-    async fn task_get(&self, Parameters(Get { id, state, capability, seconds }): Parameters<Get>) -> Outcome {
+    async fn task_get(&self, Parameters(wanted): Parameters<Get>) -> Outcome {
+        let Get { id, state, tenant, parent, error, capability, seconds } = wanted;
+        let mut filter = state.map_or(Ok(Filter::new()), |state| Filter::new().label(&state))?;
+        filter.tenant = tenant;
+        filter.parent = parent;
+        filter.error = error;
         let (time, tasks) = (waiting_time(seconds)?, self.client().await?.tasks());
         match id {
-            Some(_) if state.is_some() => Err(Problem("give either id or state".into())),
+            Some(_) if filter != Filter::new() => {
+                Err(Problem("give either id, or state, tenant, parent and error".into()))
+            }
             Some(id) => show(&tasks.task(&id, capability.as_deref())?, time, &self.answers).await,
             None if time.is_some() => Err(Problem("seconds needs an id".into())),
             None => {
-                let mut filter = Filter::new();
-                filter.state = state.as_deref().map(str::parse).transpose()?;
                 filter.capability = capability;
                 let found = tasks.list_with(20, &filter).await?;
                 Ok(Reply(json!({ "tasks": Vec::from_iter(found.iter().rev().map(task_json)) })))
@@ -119,6 +152,19 @@ impl Bus {
         Ok(status_reply(task.retry().await?, &self.answers))
     }
 
+    /// Sends a signal to a task, such as the answer to the question in its `waiting.note`, and returns its
+    /// state. The signal is kept until the task waits for that name.
+    #[tool]
+    async fn task_signal(&self, Parameters(signal): Parameters<Signal>) -> Outcome {
+        let Signal { id, capability, name, payload, signal_id } = signal;
+        let task = self.allowed_task("task_signal", Target { id, capability }).await?;
+        let status = match signal_id {
+            Some(signal_id) => task.signal_with_id(&name, payload, &signal_id).await?,
+            None => task.signal(&name, payload).await?,
+        };
+        Ok(status_reply(status, &self.answers))
+    }
+
     async fn allowed_task(&self, tool: &str, Target { id, capability }: Target) -> Outcome<Task> {
         let task = self.client().await?.tasks().task(&id, capability.as_deref())?;
         let Some(capability) = task.status().await?.capability else {
@@ -129,14 +175,21 @@ impl Bus {
     }
 }
 
-fn waiting_time(seconds: Option<usize>) -> Outcome<Option<Duration>> {
+pub fn waiting_time(seconds: Option<usize>) -> Outcome<Option<Duration>> {
     let Some(seconds) = seconds.filter(|&seconds| seconds > 0) else { return Ok(None) };
     Ok(Some(Duration::from_secs(reply::bounded("seconds", Some(seconds), 1, 600)? as u64)))
 }
 
 async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome {
     if let Some(time) = time {
-        match task.result_within(time).await {
+        let waited = match tokio::time::timeout(time, task.wait_for_signal()).await {
+            Ok(Ok(status)) => return Ok(status_reply(status, answers)),
+            // An older server has no signals.
+            Ok(Err(Error::Api { code: 501, .. })) => task.result_within(time).await,
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(Error::TimedOut),
+        };
+        match waited {
             Ok(_) | Err(Error::TaskFailed { .. } | Error::TaskCanceled | Error::TimedOut) => {}
             Err(error) => return Err(error.into()),
         }
@@ -145,6 +198,7 @@ async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome
 }
 
 fn status_reply(mut status: Status, answers: &Answers) -> Reply {
+    status.attempts.drain(..status.attempts.len().saturating_sub(ERRORS_MAX));
     status.errors.drain(..status.errors.len().saturating_sub(ERRORS_MAX));
     status.errors.iter_mut().rev().skip(1).for_each(|error| error.detail = None);
     if let Some(detail) = status.errors.last_mut().and_then(|error| error.detail.as_mut())

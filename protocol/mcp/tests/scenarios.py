@@ -35,7 +35,7 @@ def start(mode: Literal["auto", "legacy"], *flags: str) -> Client:
 
 async def writes_need_a_flag(reader: Client, writer: Client) -> None:
     some, every = (await reader.list_tools()).tools, (await writer.list_tools()).tools
-    assert len(every) <= 20 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
+    assert len(every) <= 21 and {tool.name for tool in some} == {tool.name for tool in every} - WRITERS
     for tool in every:
         assert tool.description and tool.annotations
         assert tool.annotations.read_only_hint == (tool.name not in WRITERS)

@@ -4,6 +4,8 @@ import asyncio
 import sys
 
 import nats
+from mcp import Client
+from nats.aio.client import Client as Bus
 from nats.aio.msg import Msg
 from support import PATIENCE, call, connect, fails
 
@@ -14,6 +16,31 @@ async def shout(job: Msg) -> None:
     await job.respond(job.data.upper() if job.data else b"+TERM no input")
 
 
+async def output_and_signals(bus: Bus, mcp: Client) -> None:
+    await call(mcp, "task_submit", capability="ask", id="c", tenant="t")
+    jobs = await bus.subscribe("$TASK.job.ask", queue="task-ask;ack;durable;task")
+
+    async def step(chunks: list[str], outcome: dict[str, str]) -> None:
+        job = await jobs.next_msg(PATIENCE)
+        assert job.headers
+        headers = {"Task-Id": "c", "Task-Run": job.headers["Task-Run"], "Task-Chunk": "0"}
+        headers["Task-Lengths"] = ",".join(str(len(chunk)) for chunk in chunks)
+        await bus.request("$TASKAPI.write.ask", "".join(chunks).encode(), PATIENCE, headers=headers)
+        await bus.request(job.reply, b"", PATIENCE, headers={"Ringbolt-Ack": "result", **outcome})
+
+    assert (await call(mcp, "task_output", id="c"))["payload"] == ""
+    await step(["a" * 9000, "b" * 9000, "c"], {"Task-Suspend": "true", "Task-Signal": "approval"})
+    assert (await call(mcp, "task_get", id="c", seconds=600))["waiting"] == {"signal": "approval"}
+    assert len((await call(mcp, "task_get", state="suspended", tenant="t"))["tasks"]) == 1
+    await call(mcp, "task_signal", id="c", name="approval", payload="yes")
+    await step(["\x1b"], {})
+    parts = [await call(mcp, "task_output", id="c")]
+    while "state" not in parts[-1]:
+        parts.append(await call(mcp, "task_output", id="c", cursor=parts[-1]["cursor"], seconds=PATIENCE))
+    assert [part["payload"] for part in parts] == ["a" * 9000, "b" * 9000 + "c", "\\u{1b}"]
+    assert [part.get("start", {}).get("step") for part in parts] == [1, None, 2]
+
+
 async def main() -> None:
     async with (
         asyncio.timeout(4 * PATIENCE),
@@ -21,9 +48,11 @@ async def main() -> None:
         connect(PROGRAM, NATIVE) as reader,
         connect(PROGRAM, NATIVE, "--allow-call=shout") as writer,
         connect(PROGRAM, NATIVE, "--allow-call=deploy") as deployer,
+        connect(PROGRAM, NATIVE, "--allow-call=ask", "--allow-signal=ask") as approver,
     ):
         assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {
-            "task_get"
+            "task_get",
+            "task_output",
         }
         assert (await call(reader, "task_get"))["tasks"] == []
         await fails("not allowed", writer, "task_submit", capability="deploy")
@@ -60,6 +89,10 @@ async def main() -> None:
         jobs = await bus.subscribe("$TASK.job.deploy", queue="task-deploy;ack;durable;task;slots=2")
         headers = [(await jobs.next_msg(PATIENCE)).headers for _ in range(2)]
         assert ("t", "99000ms") in [(own.get("traceparent"), own.get("Task-Timeout")) for own in headers]
+
+        assert "task_signal" not in {tool.name for tool in (await deployer.list_tools()).tools}
+        await fails("not allowed", approver, "task_signal", id="b", name="approval")
+        await output_and_signals(bus, approver)
 
 
 asyncio.run(main())

@@ -1,0 +1,153 @@
+//! `ringbolt task output`, and the cutting of a byte stream into chunks.
+
+use crate::failure::{Result, Status};
+use crate::output::{self, Output, with_bytes};
+use clap::Args;
+use ringbolt_client::tasks::{Cut, Job, OutputEvent, State, Task};
+use ringbolt_client::{Error, Wait};
+use ringbolt_protocol::text;
+use serde_json::json;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+/// Small enough for a server with a low `payload_bytes_max`.
+const CHUNK_BYTES_MAX: usize = 2048;
+
+#[derive(Args)]
+pub struct Reading {
+    /// Print only what is stored already
+    #[arg(long)]
+    no_follow: bool,
+    /// Continue after the chunk that has this cursor in the output of --json
+    #[arg(long)]
+    cursor: Option<String>,
+}
+
+/// Holds back the start of a UTF-8 character until its end arrives.
+#[derive(Default)]
+struct Characters(Vec<u8>);
+
+/// Stores bytes as the output of a job, in chunks that split no character.
+pub struct Chunker {
+    job: Job,
+    characters: Characters,
+}
+
+struct Printer {
+    out: Output,
+    /// Present if standard output is a terminal.
+    terminal: Option<Characters>,
+    is_inside_line: bool,
+}
+
+impl Characters {
+    fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
+        let mut whole = [&self.0, bytes].concat();
+        let rest = whole.utf8_chunks().last().map_or(0, |last| last.invalid().len());
+        self.0 = whole.split_off(whole.len() - rest);
+        whole
+    }
+
+    fn finish(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.0)
+    }
+}
+
+impl Chunker {
+    pub fn new(job: &Job) -> Chunker {
+        Chunker { job: job.clone(), characters: Characters::default() }
+    }
+}
+
+impl io::Write for Chunker {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = bytes.len().min(CHUNK_BYTES_MAX);
+        self.job.write(self.characters.push(&bytes[..length])).wait().map_err(unstored)?;
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.job.write(self.characters.finish()).wait().map_err(unstored)?;
+        self.job.flush().wait().map_err(unstored)
+    }
+}
+
+fn unstored(error: Error) -> io::Error {
+    io::Error::other(format!("cannot store the output: {error}"))
+}
+
+impl Reading {
+    pub async fn run(self, task: &Task, out: Output) -> Result {
+        let output = task.output(self.cursor.as_deref())?;
+        let terminal = io::stdout().is_terminal().then(Characters::default);
+        let mut printer = Printer { out, terminal, is_inside_line: false };
+        let time = if self.no_follow { Duration::ZERO } else { Duration::MAX };
+        let ended = loop {
+            match output.next_within(time).await {
+                Ok(Some(event)) => printer.print(event)?,
+                Ok(None) | Err(Error::TimedOut) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        printer.end_line()?;
+        ended?;
+        match output.state() {
+            Some(State::Canceled) => Err(Error::TaskCanceled.into()),
+            Some(State::Failed) => {
+                // A viewer may lack the permission to read the status.
+                let why = task.status().await.ok().and_then(|status| status.why());
+                let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+                Err(Status::Failed.because(format!("the task failed{why}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Printer {
+    fn print(&mut self, event: OutputEvent) -> Result {
+        let (object, note) = match event {
+            OutputEvent::Chunk(chunk) if self.out.json => {
+                let object = json!({ "event": "chunk", "cursor": chunk.cursor });
+                return self.out.line(&with_bytes(object, "data", &chunk.data), "");
+            }
+            OutputEvent::Chunk(chunk) => {
+                let Some(characters) = &mut self.terminal else { return output::write(chunk.data) };
+                self.is_inside_line = !chunk.data.ends_with(b"\n");
+                return output::write(text::lines(characters.push(&chunk.data)));
+            }
+            OutputEvent::Start { generation, step, attempt } => (
+                json!({ "event": "start", "generation": generation, "step": step, "attempt": attempt }),
+                format!("Generation {generation}, step {step}, attempt {attempt}"),
+            ),
+            OutputEvent::Cut(cut) => {
+                let why = match cut {
+                    Cut::Expired => "it has expired",
+                    Cut::Full => "the storage was full",
+                    _ => "it exceeded the limit",
+                };
+                (
+                    json!({ "event": "cut", "reason": cut.to_string() }),
+                    format!("Output is missing here: {why}"),
+                )
+            }
+            _ => return Ok(()),
+        };
+        if self.out.json {
+            return self.out.line(&object, "");
+        }
+        self.end_line()?;
+        self.out.note(note);
+        Ok(())
+    }
+
+    fn end_line(&mut self) -> Result {
+        match &mut self.terminal {
+            Some(characters) if self.is_inside_line => {
+                self.is_inside_line = false;
+                output::write(text::lines(characters.finish()) + "\n")
+            }
+            _ => Ok(()),
+        }
+    }
+}

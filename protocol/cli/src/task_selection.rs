@@ -1,0 +1,192 @@
+//! `ringbolt task list`, `retry` and `cancel`, which select tasks with the same flags.
+
+use crate::failure::{Failure, Result, Status};
+use crate::input::past_time;
+use crate::output::{Output, task_json};
+use clap::Args;
+use ringbolt_client::tasks::{self, Changes, Filter, State, Tasks, Waiting};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+const REFUSALS_SHOWN_MAX: usize = 10;
+
+#[derive(Args)]
+pub struct Selectors {
+    /// Only tasks in this state: submitted, delayed, working, suspended, completed, failed or canceled
+    #[arg(long)]
+    state: Option<String>,
+    /// Only tasks of this capability
+    #[arg(long)]
+    capability: Option<String>,
+    /// Only tasks of this tenant
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Only the children of this task
+    #[arg(long, value_name = "ID")]
+    parent: Option<String>,
+    /// Only failed tasks whose reason or last error contains this text, in upper or lower case
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
+    /// Only tasks that were submitted or have ended since then, such as 2h or 2027-01-31T09:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    since: Option<SystemTime>,
+}
+
+#[derive(Args)]
+pub struct List {
+    /// Number of tasks
+    #[arg(long, value_name = "N", default_value = "20")]
+    limit: usize,
+    /// Count all selected tasks by capability, state and error instead
+    #[arg(long, conflicts_with = "limit")]
+    count: bool,
+    #[command(flatten)]
+    selectors: Selectors,
+}
+
+#[derive(Args)]
+pub struct Targets {
+    /// The task's id [default: all tasks that the flags select]
+    #[arg(conflicts_with_all = ["state", "tenant", "parent", "error", "since", "dry_run"])]
+    id: Option<String>,
+    #[command(flatten)]
+    selectors: Selectors,
+    /// List and count the selected tasks, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Selectors {
+    fn filter(self) -> Result<Filter> {
+        let mut filter = Filter::new();
+        if let Some(state) = &self.state {
+            filter = filter.label(state)?;
+        }
+        filter.capability = self.capability;
+        filter.tenant = self.tenant;
+        filter.parent = self.parent;
+        filter.error = self.error;
+        filter.since = self.since;
+        Ok(filter)
+    }
+
+    fn required_filter(self) -> Result<Filter> {
+        let flags = "--state, --capability, --tenant, --parent, --error or --since";
+        let filter = Some(self.filter()?).filter(|filter| *filter != Filter::new());
+        filter.ok_or_else(|| Status::Usage.because(format!("give a task's id, or select tasks with {flags}")))
+    }
+}
+
+impl List {
+    pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
+        let filter = self.selectors.filter()?;
+        if self.count {
+            return print_counts(&tasks.list_with(usize::MAX, &filter).await?, out);
+        }
+        let found = tasks.list_with(self.limit.saturating_add(1), &filter).await?;
+        let has_more = found.len() > self.limit;
+        print_table(&found[usize::from(has_more)..], out)?;
+        if has_more && !out.json {
+            out.note(format!("These are the latest {}; see more with --limit or --count", self.limit));
+        }
+        Ok(())
+    }
+}
+
+impl Targets {
+    pub async fn retry(self, deadline: Option<Duration>, tasks: &Tasks, out: Output) -> Result {
+        if let Some(id) = &self.id {
+            let task = tasks.task(id, self.selectors.capability.as_deref())?;
+            let status = match deadline {
+                Some(deadline) => task.retry_with_deadline(deadline).await?,
+                None => task.retry().await?,
+            };
+            let text = format!("{}, generation {}", status.label(), status.generation);
+            return out.line(&task_json(&status), text);
+        }
+        let selected = tasks.retryable(&self.selectors.required_filter()?).await?;
+        if self.dry_run {
+            return print_plan("retry", &selected, out);
+        }
+        print_changes("Retried", &tasks.retry_each(&selected, deadline).await, out)
+    }
+
+    pub async fn cancel(self, tasks: &Tasks, out: Output) -> Result {
+        if let Some(id) = &self.id {
+            let status = tasks.task(id, self.selectors.capability.as_deref())?.cancel().await?;
+            if status.state != State::Canceled {
+                return Err(Status::Failed.because(format!("task {id} has already {}", status.state)));
+            }
+            return out.line(&task_json(&status), "Canceled");
+        }
+        let selected = tasks.cancelable(&self.selectors.required_filter()?).await?;
+        if self.dry_run {
+            return print_plan("cancel", &selected, out);
+        }
+        print_changes("Canceled", &tasks.cancel_each(&selected).await, out)
+    }
+}
+
+pub fn print_table(found: &[tasks::Status], out: Output) -> Result {
+    let mut columns = vec!["/id", "/capability", "/state", "/attempt", "/worker"];
+    columns.extend(found.iter().any(|task| task.tenant.is_some()).then_some("/tenant"));
+    columns.extend(found.iter().any(|task| task.waiting.is_some()).then_some("/waiting"));
+    columns.push("/error");
+    out.table(&columns, &Vec::from_iter(found.iter().map(if out.json { task_json } else { text_row })))
+}
+
+fn text_row(task: &tasks::Status) -> Value {
+    let mut row = task_json(task);
+    row["state"] = task.label().into();
+    row["waiting"] = task.waiting.as_ref().map(describe).into();
+    row["error"] = task.why().into();
+    row
+}
+
+fn describe(waiting: &Waiting) -> String {
+    let signal = waiting.signal.as_ref().map(|name| format!("signal {name}"));
+    let children = waiting.children.then(|| "children".to_owned());
+    let until = waiting.until.map(|time| format!("until {}", humantime::format_rfc3339_seconds(time)));
+    Vec::from_iter([signal, children, until].into_iter().flatten()).join(", ")
+}
+
+fn print_counts(found: &[tasks::Status], out: Output) -> Result {
+    let mut counts = BTreeMap::new();
+    for task in found {
+        *counts.entry((&task.capability, task.label(), task.why())).or_insert(0_u64) += 1;
+    }
+    let mut rows = Vec::new();
+    for ((capability, state, error), count) in counts {
+        rows.push(json!({ "count": count, "capability": capability, "state": state, "error": error }));
+    }
+    rows.sort_by_key(|row| Reverse(row["count"].as_u64()));
+    out.table(&["/count", "/capability", "/state", "/error"], &rows)
+}
+
+fn print_plan(verb: &str, selected: &[tasks::Status], out: Output) -> Result {
+    print_table(selected, out)?;
+    out.note(format!("Would {verb} {}", counted(selected.len())));
+    Ok(())
+}
+
+fn print_changes(verb: &str, changes: &Changes, out: Output) -> Result {
+    let Changes { changed, unchanged, refused, .. } = changes;
+    let mut text = format!("{verb} {}", counted(changed.len()));
+    if !unchanged.is_empty() {
+        text += &format!("; {} had changed meanwhile", unchanged.len());
+    }
+    let counts = json!({ "changed": changed.len(), "unchanged": unchanged.len(), "refused": refused.len() });
+    out.line(&counts, text)?;
+    for (id, error) in refused.iter().take(REFUSALS_SHOWN_MAX) {
+        out.note(format!("Task {id}: {error}"));
+    }
+    let Some((_, error)) = refused.first() else { return Ok(()) };
+    let status = Failure::from(error.clone()).status;
+    Err(status.because(format!("the request failed for {}", counted(refused.len()))))
+}
+
+fn counted(tasks: usize) -> String {
+    if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
+}

@@ -1,0 +1,204 @@
+//! The `ringbolt task` commands for limits, schedules and storage.
+
+use crate::failure::{Result, Status};
+use crate::input::{Payload, duration, size};
+use crate::output::{Output, time};
+use crate::task::Options;
+use clap::{Args, Subcommand};
+use ringbolt_client::Client;
+use ringbolt_client::tasks::{Config, Limits, OutputConfig, Rate, Recurrence, Schedule, Tasks, TenantLimits};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[derive(Subcommand)]
+pub enum Action {
+    /// Show or change the limits of a capability and its tenants; 0 removes a limit
+    Limits(LimitFlags),
+    /// Start no tasks of a capability for a time; running ones continue
+    Pause {
+        /// The capability, such as summarize
+        capability: String,
+        /// The length of the pause, up to 24h
+        #[arg(value_parser = duration)]
+        time: Duration,
+    },
+    /// End the pause of a capability
+    Resume {
+        /// The capability, such as summarize
+        capability: String,
+    },
+    /// Submit a task at recurring times, or replace the schedule of that name
+    Schedule {
+        #[command(flatten)]
+        schedule: Named,
+        /// Cron fields such as '0 9 * * 1-5', optionally with the seconds first, or @daily or '@every 10m'
+        cron: String,
+        #[command(flatten)]
+        body: Payload,
+        /// The zone of the cron fields, such as Europe/Oslo [default: UTC]
+        #[arg(long, value_name = "ZONE")]
+        time_zone: Option<String>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Remove a schedule
+    Unschedule(Named),
+    /// List the schedules
+    Schedules {
+        /// Only those of this capability
+        capability: Option<String>,
+    },
+    /// Choose how the account's tasks are stored, and print the settings
+    Setup(Setup),
+}
+
+#[derive(Args)]
+pub struct Named {
+    /// The capability, such as summarize
+    capability: String,
+    /// The name of the schedule
+    name: String,
+}
+
+#[derive(Args)]
+pub struct LimitFlags {
+    /// The capability, such as summarize
+    capability: String,
+    /// How many attempts may start in any window, such as 100/1m
+    #[arg(long, value_name = "N/TIME")]
+    rate: Option<Rate>,
+    /// How many tasks may run at once
+    #[arg(long, value_name = "N")]
+    concurrency: Option<u64>,
+    /// The rate of each tenant
+    #[arg(long, value_name = "N/TIME")]
+    tenant_rate: Option<Rate>,
+    /// How many tasks of each tenant may run at once
+    #[arg(long, value_name = "N")]
+    tenant_concurrency: Option<u64>,
+    /// How many unfinished tasks each tenant may have
+    #[arg(long, value_name = "N")]
+    tenant_tasks: Option<u64>,
+    /// Apply the --tenant-* flags to this tenant only, and show no other
+    #[arg(long, conflicts_with_all = ["rate", "concurrency"])]
+    tenant: Option<String>,
+}
+
+#[derive(Args)]
+pub struct Setup {
+    /// Copies of each task [at first: 3 in a cluster, otherwise 1]
+    #[arg(long, value_name = "N")]
+    replicas: Option<usize>,
+    /// How long states and results are kept, at least 10s [at first: 14d]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    max_age: Option<Duration>,
+    /// Copies of the stored output [default: follows --replicas]
+    #[arg(long, value_name = "N")]
+    output_replicas: Option<usize>,
+    /// How long output is kept, at least 10s [at first: 3d]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    output_max_age: Option<Duration>,
+    /// The size of all stored output together [at first: 1GiB, or less on small storage]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    output_max_bytes: Option<i64>,
+}
+
+impl Action {
+    pub async fn run(self, client: &Client, out: Output) -> Result {
+        let tasks = &client.tasks();
+        match self {
+            Self::Limits(flags) => flags.run(tasks, out).await,
+            Self::Pause { capability, time } => pause(&capability, time, tasks, out).await,
+            Self::Resume { capability } => pause(&capability, Duration::ZERO, tasks, out).await,
+            Self::Schedule { schedule: Named { capability, name }, cron, body, time_zone, options } => {
+                let mut recurrence = Recurrence::new(name, cron);
+                recurrence.time_zone = time_zone;
+                let options = options.build()?;
+                let stored =
+                    tasks.schedule(&capability, &recurrence, body.read(client, out)?, &options).await?;
+                out.fields(&schedule_json(&stored))
+            }
+            Self::Unschedule(Named { capability, name }) => {
+                if !tasks.unschedule(&capability, &name).await? {
+                    return Err(Status::NotFound.because(format!("{capability} has no schedule {name}")));
+                }
+                out.line(&json!({ "removed": true }), "Removed")
+            }
+            Self::Schedules { capability } => {
+                let rows =
+                    Vec::from_iter(tasks.schedules(capability.as_deref()).await?.iter().map(schedule_json));
+                out.table(&["/capability", "/name", "/cron", "/time_zone", "/next"], &rows)
+            }
+            Self::Setup(setup) => setup.run(tasks, out).await,
+        }
+    }
+}
+
+impl LimitFlags {
+    async fn run(self, tasks: &Tasks, out: Output) -> Result {
+        let mut limits = Limits::new();
+        limits.rate = self.rate;
+        limits.concurrency = self.concurrency;
+        limits.tenant_rate = self.tenant_rate;
+        limits.tenant_concurrency = self.tenant_concurrency;
+        limits.tenant_tasks = self.tenant_tasks;
+        if limits != Limits::new() {
+            limits.tenant.clone_from(&self.tenant);
+        }
+        let mut settings = tasks.configure(&self.capability, &limits).await?;
+        settings.tenants.retain(|name, _| self.tenant.as_ref().is_none_or(|wanted| wanted == name));
+        out.fields(&json!({
+            "attempts": settings.attempts,
+            "backoff": settings.backoff,
+            "ack_wait": duration_text(settings.ack_wait),
+            "attempt_timeout": settings.timeout.map(duration_text),
+            "rate": settings.rate.map(|rate| rate.to_string()),
+            "concurrency": settings.concurrency,
+            "paused_until": settings.paused_until.map(time),
+            "tenant": tenant_json(&settings.tenant),
+            "tenants": Value::from_iter(settings.tenants.iter().map(|(name, own)| (name, tenant_json(own)))),
+        }))
+    }
+}
+
+impl Setup {
+    async fn run(self, tasks: &Tasks, out: Output) -> Result {
+        let config = tasks.setup(&Config { replicas: self.replicas, max_age: self.max_age }).await?;
+        let mut shown = json!({ "replicas": config.replicas, "max_age": config.max_age.map(duration_text) });
+        let mut output = OutputConfig::new();
+        output.replicas = self.output_replicas;
+        output.max_age = self.output_max_age;
+        output.max_bytes = self.output_max_bytes.map(i64::unsigned_abs);
+        if output != OutputConfig::new() {
+            let OutputConfig { replicas, max_age, max_bytes, .. } = tasks.setup_output(&output).await?;
+            let max_age = max_age.map(duration_text);
+            shown["output"] = json!({ "replicas": replicas, "max_age": max_age, "max_bytes": max_bytes });
+        }
+        out.fields(&shown)
+    }
+}
+
+async fn pause(capability: &str, length: Duration, tasks: &Tasks, out: Output) -> Result {
+    let until = tasks.configure(capability, &Limits::new().pause(length)).await?.paused_until.map(time);
+    let text = until.as_ref().map_or("Resumed".to_owned(), |until| format!("Paused until {until}"));
+    out.line(&json!({ "paused_until": until }), text)
+}
+
+fn tenant_json(limits: &TenantLimits) -> Value {
+    let rate = limits.rate.map(|rate| rate.to_string());
+    json!({ "rate": rate, "concurrency": limits.concurrency, "tasks": limits.tasks })
+}
+
+fn schedule_json(schedule: &Schedule) -> Value {
+    json!({
+        "capability": schedule.capability,
+        "name": schedule.name,
+        "cron": schedule.cron,
+        "time_zone": schedule.time_zone,
+        "next": schedule.next.map(time),
+    })
+}
+
+fn duration_text(time: Duration) -> String {
+    humantime::format_duration(time).to_string()
+}

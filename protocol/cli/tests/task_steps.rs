@@ -1,0 +1,115 @@
+//! `job`, and the `task` commands for output, signals, limits, schedules and many tasks.
+
+use crate::support::{Shell, objects};
+use crate::tasks::{await_file, shell, stop, work};
+use ringbolt_testkit::tool;
+
+/// Runs the lines while a worker of the capability `work` runs the program.
+#[track_caller]
+fn with_worker(flags: &str, program: &str, lines: &str) -> String {
+    let shell = shell();
+    let program = format!("set -e; ringbolt() {{ \"$PROGRAM\" \"$@\"; }}\n{program}");
+    std::fs::write(shell.0.directory.path().join("program"), program).unwrap();
+    let worker = format!("\"$PROGRAM\" --timeout 60s task work work {flags} --command 'sh program'");
+    shell.run(&format!("{worker} &\ntrap \"kill $!\" EXIT\n{lines}"))
+}
+
+#[test]
+fn program_fans_out_and_waits_for_approval_on_one_slot() {
+    let program = r#"test "$TASK_PARENT$TASK_TENANT" = at && exec tr a-z A-Z
+        case $TASK_WOKEN in
+        '') for word in $(cat); do ringbolt job spawn work $word; done
+            ringbolt job suspend --children ;;
+        children) ringbolt job children | ringbolt job checkpoint
+            ringbolt job write asking
+            ringbolt job suspend --signal approval --for 30d --note 'Send it?' || true ;;
+        signal) echo $(ringbolt job state) $TASK_STEP $TASK_SIGNAL $(ringbolt job received); exit ;;
+        esac
+        touch went-on"#;
+    let lines = "ringbolt task submit work 'fair winds' --id a --tenant t
+        await prints 0 'a  *suspended*signal approval, until' ringbolt task list --state suspended
+        prints 0 'note: Send it?*step 2, attempt 1 on work started*a-1-*completed' ringbolt task get a
+        [[ $(ringbolt task output a --no-follow) = asking ]]
+        prints 0 'waiting for the signal approval' ringbolt task signal a aproval
+        ringbolt task signal a approval yes; ringbolt task result a; test ! -e went-on";
+    assert_eq!(with_worker("", program, lines), "a\nStored\nFAIR WINDS 3 approval yes\n");
+}
+
+#[test]
+fn program_pauses_its_capability_and_continues_from_its_checkpoint() {
+    let program = r#"test "$(cat)" = bad && ringbolt job suspend --signal ''
+        test "$(ringbolt job state)" || { ringbolt job checkpoint half; ringbolt job pause 1h; }
+        echo $TASK_SOCKET >socket; echo $(ringbolt job state) $TASK_ATTEMPT"#;
+    let lines = "ringbolt task submit work x --id a
+        await prints 0 'paused_until: 2' ringbolt task limits work
+        ringbolt task resume work; ringbolt task result a
+        prints 1 'rejected*is empty' ringbolt task call work bad
+        TASK_SOCKET=$(<socket) prints 1 'the job has ended' $PROGRAM job checkpoint late
+        prints 2 'task work' $PROGRAM job state";
+    assert_eq!(with_worker("--attempts 1", program, lines), "a\nResumed\nhalf 1\n");
+}
+
+#[test]
+fn output_is_followed_live_and_is_harmless_on_a_terminal() {
+    let shell = shell();
+    let script = r#"printf "\033[2J\303"; until test -e go; do sleep 0.02; done; printf "\251"; exit 1"#;
+    let worker = work(&shell, &format!("--stream --attempts 2 --backoff 10ms --command '{script}'"));
+    shell.run("ringbolt task submit work x --id a");
+    let viewer = shell.listen("echo Listening on >&2; ringbolt task output a >seen 2>notes");
+    await_file(&shell, "seen");
+    shell.run("touch go");
+    viewer.exits(1);
+    stop(&shell, worker);
+    assert_eq!(shell.run("cat seen"), "\x1b[2Jé\x1b[2Jé");
+    shell.run("prints 0 'attempt 1*attempt 2*failed: exhausted' cat notes");
+    let events = objects(&shell.run("! ringbolt task output a --json"));
+    assert_eq!([&events[0]["event"], &events[2]["data"]], ["start", "é"]);
+    let resume = format!("! ringbolt task output a --cursor {}", events[1]["cursor"]);
+    assert_eq!(shell.run(&resume), "é\x1b[2Jé");
+    shell.fails("ringbolt task output a --cursor nonsense", 2, "ursor");
+    shell.fails("ringbolt task output b", 5, "no task");
+    let Some(_) = tool("script") else { return };
+    let shown = shell.run("script -qc '$PROGRAM task output a' /dev/null");
+    assert!(!shown.contains('\x1b') && shown.contains("[2Jé\r\nGeneration"), "{shown:?}");
+}
+
+#[test]
+fn user_finds_out_why_tasks_failed_and_reruns_only_those() {
+    let lines = "for number in $(seq 50); do ringbolt task submit work 'no quota' >>ids; done
+        ringbolt task submit idle x --deadline 100ms >>ids
+        prints 1 bug ringbolt task call work bug
+        await prints 0 'expired: ' ringbolt task list --capability idle
+        prints 0 'latest 20' ringbolt task list --state failed
+        prints 0 '50  *work  *failed  rejected: no quota' ringbolt task list --state failed --count
+        prints 2 'select tasks' ringbolt task retry
+        prints 2 'select tasks' ringbolt task cancel --dry-run
+        prints 2 'cannot be used' ringbolt task retry a --error quota
+        prints 0 'Would retry 50 tasks' ringbolt task retry --error quota --since 1h --dry-run
+        touch fixed; ringbolt task retry --error quota
+        await prints 0 '50  *work  *completed' ringbolt task list --count
+        ringbolt task list --state failed --json | wc -l";
+    assert_eq!(with_worker("", "test -e fixed || { cat >&2; exit 65; }", lines), "Retried 50 tasks\n2\n");
+}
+
+#[test]
+fn delays_limits_and_schedules_are_set_and_shown() {
+    Shell::start(&[]).run(
+        "ringbolt task submit work x --id a --delay 1h --tenant t
+        ringbolt task submit part x --id b --parent a --start 2090-01-01T01:00:00+01:00
+        prints 0 'b  *delayed*until 2090-01-01T00:00:00Z' ringbolt task list --parent a
+        prints 0 'Would cancel 2 tasks' ringbolt task cancel --state delayed --dry-run
+        prints 0 'Canceled 2 tasks' ringbolt task cancel --tenant t
+        prints 0 'Retried 2 tasks' ringbolt task retry --state canceled
+        prints 0 'rate: 100/1m' ringbolt task limits work --rate 100/60s
+        ringbolt task limits work --tenant t --tenant-tasks 5
+        prints 0 'tenants.t.tasks: 5' ringbolt task limits work --tenant t
+        prints 2 100/1m ringbolt task limits work --rate fast
+        prints 0 'Paused until' ringbolt task pause work 1h
+        ringbolt task schedule work nightly @daily x --tenant t
+        prints 2 never ringbolt task schedule work other never x
+        prints 0 'work  *nightly  @daily' ringbolt task schedules
+        ringbolt task unschedule work nightly
+        prints 5 'no schedule' ringbolt task unschedule work nightly
+        prints 0 'output.max_age: 1h' ringbolt task setup --output-max-age 1h --output-max-bytes 1MiB",
+    );
+}
