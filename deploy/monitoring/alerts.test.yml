@@ -378,3 +378,36 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="RingboltOpenListener",alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_task_oldest_waiting_seconds{instance="good"}', values: '300+0x80'}
+      - {series: 'ringbolt_task_oldest_waiting_seconds{instance="bad"}', values: '301+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTasksWaiting",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_tasks_failed_total{instance="good"}', values: '0+9x80'}
+      - {series: 'ringbolt_tasks_failed_total{instance="bad"}', values: '0+11x80'}
+      - {series: 'ringbolt_tasks_completed_total{instance="good"}', values: '0+100x80'}
+      - {series: 'ringbolt_tasks_completed_total{instance="bad"}', values: '0+100x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTasksFailing",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_tasks_failed_total{instance="good"}', values: '_x75 4+0x5'}
+      - {series: 'ringbolt_tasks_failed_total{instance="bad"}', values: '_x75 5+0x5'}
+      - {series: 'ringbolt_tasks_completed_total{instance="good"}', values: '_x75 0+0x5'}
+      - {series: 'ringbolt_tasks_completed_total{instance="bad"}', values: '_x75 0+0x5'}
+      - {series: 'ringbolt_build_info{instance="good"}', values: '1+0x80'}
+      - {series: 'ringbolt_build_info{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTasksFailing",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]

@@ -136,6 +136,27 @@ groups:
             is stuck: {{ $labels.cause | reReplaceAll "_" " " }}
           runbook: docs/operating/troubleshooting.md#a-queue-is-stuck
 
+      - alert: RingboltTasksWaiting
+        expr: ringbolt_task_oldest_waiting_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks of {{ $labels.capability }} in account {{ $labels.account }} wait over 5 minutes to start"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
+      # increase() would miss the failures of a new capability before its first scrape.
+      - alert: RingboltTasksFailing
+        expr: >-
+          (
+            ringbolt_tasks_failed_total unless ringbolt_tasks_failed_total offset 10m
+              and on (job, instance) ringbolt_build_info offset 10m
+            or increase(ringbolt_tasks_failed_total[10m])
+          ) >= 5 > 0.1 * increase(ringbolt_tasks_completed_total[10m])
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks of {{ $labels.capability }} in account {{ $labels.account }} are failing"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
       - alert: RingboltDeadLetters
         expr: sum by (job, instance) (increase(ringbolt_dead_letters_total[5m])) > 0
         labels: {severity: warning}

@@ -10,7 +10,9 @@ use std::time::Duration;
 use ureq::http::{Request, Uri};
 
 pub const DEFAULT_ADMIN: &str = "127.0.0.1:9090";
-/// The tables under `/overview`.
+/// The table of tasks, which has payloads, and the prefix of its further routes.
+pub const TASKS: &str = "/overview/tasks";
+/// The tables under `/overview` that a reader may see.
 pub const TABLES: [&str; 13] = [
     "connections",
     "shards",
@@ -128,12 +130,16 @@ impl Admin {
         let body = body.map_err(|error| self.unreachable(&error))?;
         let text: String = String::from_utf8_lossy(&body).trim().chars().take(500).collect();
         let foreign = || Status::Failed.because("not the admin API of a current ringbolt").about(&self.url);
-        let denied = |problem| Err(Status::Connection.because(problem).about(&self.url));
+        let denied = |problem: &str| Err(Status::Connection.because(problem).about(&self.url));
         match response.status().as_u16() {
             200 => serde_json::from_slice(&body).map_err(|_| foreign()),
             400 => Err(Status::Usage.because(text)),
             401 if self.has_credentials => denied("the credentials were not accepted"),
             401 => denied(NO_TOKEN),
+            403 if target.starts_with(TASKS) => denied(&text),
+            404 if target.starts_with(TASKS) && !text.starts_with("not found") => {
+                Err(Status::NotFound.because(text))
+            }
             404 if target.starts_with("/overview") => Err(foreign()),
             404 if target.starts_with("/dead-letters") => Err(Status::NotFound.because(text)),
             _ => Err(Status::Failed.because(text)),

@@ -4,6 +4,13 @@ use crate::support::Shell;
 use ringbolt_cli::admin::TABLES;
 use serde_json::{Value, json};
 
+/// Shell functions that drive tmux.
+const TERMINAL: &str = r#"
+    export LC_ALL=C.UTF-8 SHELL=/bin/sh
+    t() { tmux -S socket -f /dev/null "$@"; }
+    see() { until [[ $(t capture-pane -p) = *$1* ]]; do ((SECONDS < 100)); sleep 0.05; done; }
+    trap 't capture-pane -p; t kill-server' EXIT"#;
+
 /// Connects a client that never reads and whose name would clear the screen.
 fn slow_client(shell: &Shell) -> String {
     let address = shell.0.nats.replace(':', "/");
@@ -19,7 +26,8 @@ fn every_table_prints_and_shows_what_clients_created() {
     let shell = Shell::start(&[]);
     let rows = |words: &str| shell.json(&format!("ringbolt top {words}"))[0]["rows"].take();
     let tables = shell.json("ringbolt top")[0]["tables"].take();
-    assert_eq!(tables.as_array().unwrap().iter().map(|one| &one["name"]).collect::<Vec<&Value>>(), TABLES);
+    let names = tables.as_array().unwrap().iter().map(|one| &one["name"]);
+    assert_eq!(names.filter(|name| *name != "tasks").collect::<Vec<&Value>>(), TABLES);
     shell.run(&format!("for table in {}; do ringbolt top $table; done", TABLES.join(" ")));
     shell.run(
         r#"ringbolt request '$JS.API.STREAM.CREATE.S' '{"name":"S","max_msgs":4}'; ringbolt request S x"#,
@@ -66,10 +74,6 @@ fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
     let Some(_) = ringbolt_testkit::tool("tmux") else { return };
     let shell = Shell::start(&["--send-stall-time-max=10m"]);
     let session = r#"
-        export LC_ALL=C.UTF-8 SHELL=/bin/sh
-        t() { tmux -S socket -f /dev/null "$@"; }
-        see() { until [[ $(t capture-pane -p) = *$1* ]]; do ((SECONDS < 100)); sleep 0.05; done; }
-        trap 't capture-pane -p; t kill-server' EXIT
         t new -d -x 120 -y 30 '"$PROGRAM" top --timeout 60s; echo "exit $?"; stty -a; sleep 100'
         see '! *slow?u{1b}?2J界*MiB*prices.>'
         [[ $(ringbolt top) = *'slow\u{1b}[2J界'* ]]
@@ -81,5 +85,31 @@ fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
         t send Right; see 'Shard▲'
         t send p; see PAUSED
         t send q; see 'exit 0*[[:space:]]icanon'"#;
-    shell.run(&(slow_client(&shell) + session));
+    shell.run(&(slow_client(&shell) + TERMINAL + session));
+}
+
+#[test]
+fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
+    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
+    let shell = Shell::start(&[]);
+    let address = shell.0.nats.replace(':', "/");
+    let session = r#"
+        ringbolt task submit ocr 'page 1' --id 'a b'
+        ringbolt task submit mail x --id later --delay 1h
+        printf 'CONNECT {"headers":true}\r\nSUB $TASK.job.ocr task-ocr;ack;durable;task 1\r\n' >&3
+        while read -r word _ _ reply _ <&3; [[ $word != HMSG ]]; do :; done
+        while IFS=$'\r' read -r run <&3; [[ $run != Task-Run* ]]; do :; done
+        write() { ringbolt request '$TASKAPI.write.ocr' "$2" -H Task-Id:a%20b -H "$run" -H Task-Chunk:$1; }
+        write 0 'Dear '
+        t new -d -x 120 -y 30 '"$PROGRAM" top tasks --timeout 60s; sleep 100'
+        see 'later*delayed*a b*working'
+        t send End Enter; see 'Input*page 1*Output*attempt 1*Dear'
+        write 1 $'Ann\e[2J'; see 'Dear Ann?u{1b}?2J'
+        for size in 2 9 80; do t resize-window -x $size -y $size; sleep 0.1; done
+        printf 'PUB %s 12\r\n+TERM smudge\r\n' "$reply" >&3; see 'Errors*smudge'
+        t send Enter f; see '1 failed  ocr  rejected: smudge*state failed*1 of 1'"#;
+    shell.run(&format!("exec 3<>/dev/tcp/{address}{TERMINAL}{session}"));
+    assert!(shell.run("ringbolt top tasks --id 'a b'").contains(r"Dear Ann\u{1b}[2J"));
+    assert_eq!(shell.json("ringbolt top tasks --capability ocr")[0]["causes"][0]["count"], 1);
+    shell.fails("ringbolt top queues --state failed", 2, "top tasks");
 }

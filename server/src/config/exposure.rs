@@ -60,6 +60,15 @@ impl Config {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
+    /// Whether every user of this host can connect without credentials, with all rights in the default
+    /// account.
+    pub(crate) fn admits_anyone(&self, listening: &Config) -> bool {
+        let is_open = |listener| {
+            listening.address_of(listener).is_some() && self.exposure(listener) == Some(Exposure::Open)
+        };
+        !self.access.required(Transport::Tcp) && (is_open(Listener::Nats) || is_open(Listener::Native))
+    }
+
     /// Whether keys, passwords or tokens pass through the memory of the server.
     pub fn has_secrets(&self) -> bool {
         !self.tls.is_empty()

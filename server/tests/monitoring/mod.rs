@@ -3,3 +3,4 @@
 mod diagnostics;
 mod prometheus;
 mod queues;
+mod tasks;

@@ -61,10 +61,14 @@ fn metrics_follow_the_accept_header() {
 #[test]
 fn promtool_accepts_the_metrics() {
     let Some(promtool) = tool("promtool") else { return };
-    let server = Server::start(&[]);
+    let folder = scratch();
+    let server = Server::start(&["--streams-directory", folder.path().to_str().expect("UTF-8")]);
     let mut member = Nats::connect(&server, "");
     member.subscribe("jobs a\"\\b\u{1b};ack");
-    await_some("the queue", || http::get(&server.admin, "/metrics").body.contains("queue=").then_some(()));
+    member.request("$TASKAPI.submit.ocr", "page");
+    await_some("the task", || {
+        http::get(&server.admin, "/metrics").body.contains("capability=").then_some(())
+    });
     let plain = http::request(&server.admin, "GET /metrics", &["Accept: text/plain"]);
     let path = server.folder.path().join("metrics");
     fs::write(&path, plain.body).expect("a writable directory");
@@ -140,11 +144,19 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     await_replicas(&mut clients[0], "ORDERS", 3);
     clients.iter_mut().for_each(|client| client.subscribe("orders"));
     clients[0].subscribe("jobs workers;ack");
+    clients[0].subscribe("$TASK.job.ocr task-ocr;ack;durable;task;slots=1000");
     let mut await_series = |query: &str, count: usize| {
         await_some(query, || {
             for client in &mut clients {
                 client.say(&"PUB orders 5\r\nhello\r\n".repeat(5));
-                client.drain();
+                client.publish("$TASKAPI.submit.ocr", "unread", &[], "page");
+                for job in client
+                    .drain()
+                    .iter()
+                    .filter(|message| message.sid == "$TASK.job.ocr" && !message.reply.is_empty())
+                {
+                    client.publish(&job.reply, "", &[], "+ACK");
+                }
             }
             (prometheus.query(query).len() >= count).then_some(())
         });

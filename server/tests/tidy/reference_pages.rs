@@ -196,13 +196,14 @@ fn scrape() -> String {
     scrape
 }
 
-/// Some metrics exist only while a queue is stuck.
+/// Some metrics exist only while a queue is stuck, or there are tasks.
 fn stuck_queue() -> QueueMonitor {
     let monitor = QueueMonitor::default();
     for seconds in [0, 60] {
         let (mut census, figures) = (Census::default(), QueueFigures { waiting: 1, ..Default::default() });
         let account = QueueAccount::Number(0);
         census.add(QueueReport { account, name: "w".into(), is_durable: false, figures }, |_| "$G".into());
+        census.tasks.push(ringbolt_streams::TaskReport::default());
         monitor.record(census, Instant::now() + Duration::from_secs(seconds));
     }
     monitor

@@ -4,12 +4,14 @@ mod model;
 mod poll;
 mod screen;
 mod table;
+mod tasks;
 mod view;
 
 use crate::failure::{Result, Status};
 use crate::input::duration;
 use crate::output::{self, Output};
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use model::{Summary, Table, parse};
 use poll::Poll;
 use ratatui::DefaultTerminal;
@@ -20,6 +22,7 @@ use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tasks::{Selectors, TaskView};
 use view::{Selection, View};
 
 const SUMMARY: &str = "/overview";
@@ -28,7 +31,7 @@ const INPUT_WAIT: Duration = Duration::from_millis(50);
 #[derive(Args)]
 pub struct Top {
     /// The table to show first
-    #[arg(default_value = TABLES[0], value_parser = TABLES)]
+    #[arg(default_value = TABLES[0], value_parser = tables())]
     table: String,
     /// Sort by this column, named as in the JSON output
     #[arg(long, value_name = "COLUMN")]
@@ -46,18 +49,33 @@ pub struct Top {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
+    tasks: Selectors,
+    #[command(flatten)]
     admin: AdminFlags,
+}
+
+fn tables() -> PossibleValuesParser {
+    PossibleValuesParser::new(TABLES.into_iter().chain([tasks::TABLE]))
 }
 
 impl Top {
     pub fn run(self, admin: Admin, out: Output) -> Result {
-        let Top { table, sort, filter, limit, interval, once, .. } = self;
-        let selection = Selection { table, sort, filter: filter.unwrap_or_default(), limit, reverse: false };
+        let Top { table, sort, filter, limit, interval, once, tasks, .. } = self;
+        if table != tasks::TABLE && tasks != Selectors::default() {
+            return Err(Status::Usage.because("the flags that select tasks need 'ringbolt top tasks'"));
+        }
+        let task = tasks.id.clone().map(|id| TaskView::new(id, tasks.account.clone()));
+        let selection =
+            Selection { table, sort, filter: filter.unwrap_or_default(), limit, reverse: false, tasks };
         let summary = admin.get(SUMMARY, &Value::Null)?;
         if once || out.json || !io::stdout().is_terminal() {
+            if let Some(task) = task {
+                let (value, text) = task.read_once(&admin)?;
+                return if out.json { out.line(&value, "") } else { output::write(text + "\n") };
+            }
             return print(summary, admin.get(&selection.path(), &selection.query())?, out);
         }
-        let mut view = View::new(admin.url.clone(), selection);
+        let mut view = View::new(admin.url.clone(), selection, task);
         view.set_summary(Ok(parse(summary)?));
         let result =
             ratatui::try_init().and_then(|mut terminal| watch(&mut terminal, view, &admin, interval));
@@ -78,13 +96,26 @@ fn watch(
     }
     // The summary needs no reply from the shards, so it stays current while a table is stuck.
     let (mut summaries, mut tables) = (Poll::new(admin, interval), Poll::new(admin, interval));
+    let mut outputs = Poll::new(admin, interval);
     let mut has_changed = true;
     while !view.has_quit && !is_stopped.load(Ordering::Relaxed) {
         if let Some(summary) = summaries.next(SUMMARY.into(), Value::Null, view.is_paused) {
             view.set_summary(summary.and_then(parse));
             has_changed = true;
         }
-        if let Some(table) = tables.next(view.selection.path(), view.selection.query(), view.is_paused) {
+        if let Some(task) = &mut view.task {
+            if let Some(response) = tables.next(tasks::SHOW.into(), task.query(), view.is_paused) {
+                task.set_task(response.and_then(parse));
+                has_changed = true;
+            }
+            if !view.is_paused
+                && let Some(response) = outputs.next(tasks::OUTPUT.into(), task.output_query(), false)
+            {
+                task.add_output(response.and_then(parse));
+                has_changed = true;
+            }
+        } else if let Some(table) = tables.next(view.selection.path(), view.selection.query(), view.is_paused)
+        {
             view.set_table(table.and_then(parse));
             has_changed = true;
         }
@@ -106,6 +137,9 @@ fn print(mut summary: Value, table: Value, out: Output) -> Result {
         summary["rows"] =
             table["rows"].as_array().into_iter().flatten().map(|row| row["values"].clone()).collect();
         summary["total"] = json!(rows.total);
+        if let Some(causes) = table.get("causes") {
+            summary["causes"] = causes.clone();
+        }
         return out.line(&summary, "");
     }
     let mut text = format!("{server}: {status}, ringbolt {version}, up {uptime}\n");

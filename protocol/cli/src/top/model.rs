@@ -50,6 +50,18 @@ pub struct Table {
     pub sort: String,
     pub descending: bool,
     pub note: String,
+    /// These two are only in the table of tasks.
+    #[serde(default)]
+    pub causes: Vec<Cause>,
+    pub account: Option<String>,
+}
+
+/// Failed tasks with similar errors.
+#[derive(Deserialize)]
+pub struct Cause {
+    pub count: u64,
+    pub capability: String,
+    pub error: String,
 }
 
 #[derive(Deserialize)]
@@ -62,8 +74,44 @@ pub struct Column {
 #[derive(Deserialize)]
 pub struct Row {
     pub id: String,
+    pub key: Option<String>,
     pub text: Vec<String>,
     pub alert: bool,
+}
+
+#[derive(Default, Deserialize)]
+pub struct Task {
+    pub id: String,
+    pub state: String,
+    pub fields: Vec<Field>,
+    pub sections: Vec<Section>,
+    pub children: Table,
+}
+
+#[derive(Deserialize)]
+pub struct Field {
+    pub title: String,
+    pub text: String,
+}
+
+#[derive(Deserialize)]
+pub struct Section {
+    pub title: String,
+    pub lines: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub struct Output {
+    pub parts: Vec<Part>,
+    pub cursor: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Part {
+    Note(String),
+    /// The first continues the previous line.
+    Lines(Vec<String>),
 }
 
 /// Reads a response, and escapes the characters that would control the terminal.

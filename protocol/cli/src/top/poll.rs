@@ -1,7 +1,7 @@
 //! Repeats a request in the background, so that a slow server never delays a key press.
 
-use crate::failure::Result;
-use ringbolt_cli::admin::Admin;
+use crate::failure::{Result, Status};
+use ringbolt_cli::admin::{Admin, TASKS};
 use serde_json::Value;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 const GAP_MIN: Duration = Duration::from_millis(100);
 /// A request that is expensive for the server is repeated only after this multiple of its duration.
 const BACKOFF: u32 = 3;
+/// A list can search many tasks on the shard that serves them.
+const TASK_LIST_BACKOFF: u32 = 15;
+/// Tasks need more rights than other tables, and the server locks out an address that is often refused.
+const GAP_AFTER_REFUSAL: Duration = Duration::from_secs(15);
 
 pub struct Poll {
     admin: Admin,
@@ -39,7 +43,16 @@ impl Poll {
             return None;
         }
         let response = self.running.take_if(|thread| thread.is_finished())?.join().ok()?;
-        self.gap = if response.is_ok() { self.interval.max(elapsed * BACKOFF) } else { self.interval };
+        self.gap = match &response {
+            Ok(_) if self.request.0 == TASKS => self.interval.max(elapsed * TASK_LIST_BACKOFF),
+            Ok(_) => self.interval.max(elapsed * BACKOFF),
+            Err(failure)
+                if matches!(failure.status, Status::Connection) && self.request.0.starts_with(TASKS) =>
+            {
+                self.interval.max(GAP_AFTER_REFUSAL)
+            }
+            Err(_) => self.interval,
+        };
         Some(response)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::model::Figure;
 use super::table;
-use super::view::{KEYS, View};
+use super::view::View;
 use ratatui::prelude::*;
 use ratatui::widgets::{Block, BorderType, RenderDirection, Sparkline};
 use std::collections::VecDeque;
@@ -32,6 +32,9 @@ pub fn draw(frame: &mut Frame<'_>, view: &mut View) {
     frame.render_widget(Text::from(tabs), tab_area);
     frame.render_widget(footer(view), keys);
     table::draw(frame, view, body);
+    if let Some(task) = &mut view.task {
+        task.draw(frame, figures.union(body));
+    }
     if view.summary_error.is_some() {
         for stale in [figures, meter_area, body] {
             frame.buffer_mut().set_style(stale, Style::new().fg(Color::Reset).not_bold().dim());
@@ -137,7 +140,8 @@ fn footer(view: &View) -> Line<'static> {
         return Span::from(format!(" Filter: {}█", view.selection.filter))
             + "  enter keeps, esc clears".dim();
     }
-    KEYS.iter()
+    view.keys()
+        .iter()
         .flat_map(|(key, action)| [format!(" {key}").cyan().bold(), format!(" {action} ").dim()])
         .collect()
 }

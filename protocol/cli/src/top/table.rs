@@ -3,6 +3,7 @@
 use super::model::Table;
 use super::screen::panel;
 use super::view::View;
+use crate::output::cell;
 use ratatui::prelude::*;
 use ratatui::widgets::{self, Clear, Padding, Paragraph, Wrap};
 
@@ -12,10 +13,16 @@ const TEXT_WIDTH: u16 = 24;
 
 pub fn draw(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     let table = &view.table;
+    let causes = Text::from_iter(causes(table).take(usize::from(area.height / 3))).red();
+    let [cause_area, area] =
+        Layout::vertical([Constraint::Length(causes.height() as u16), Constraint::Fill(1)]).areas(area);
+    frame.render_widget(causes, cause_area);
+    let selectors =
+        view.selection.selectors().map(|(name, value)| format!(" {name} {} ", cell(&value.into())));
     let filter = Some(&view.selection.filter).filter(|text| !text.is_empty());
     let filter = filter.map(|text| format!("matching \"{text}\" ")).unwrap_or_default();
     let count = Line::from(format!(" {} of {} {filter}", table.rows.len(), table.total));
-    let block = panel().title(count.right_aligned());
+    let block = panel().title(Line::from_iter(selectors)).title(count.right_aligned());
     let note = match &view.table_error {
         Some(error) => format!(" {error} ").red(),
         None if table.columns.is_empty() => "Loading…".dim(),
@@ -68,6 +75,13 @@ fn draw_details(frame: &mut Frame<'_>, view: &View) {
     frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }).block(block), area);
 }
 
+fn causes(table: &Table) -> impl Iterator<Item = String> {
+    table
+        .causes
+        .iter()
+        .map(|cause| format!("{:>5} failed  {}  {}", cause.count, cause.capability, cause.error))
+}
+
 fn titles(table: &Table) -> Vec<String> {
     let arrow = if table.descending { "▼" } else { "▲" };
     table
@@ -115,6 +129,7 @@ pub fn shorten(text: &str, room: u16) -> String {
 
 pub fn plain(table: &Table) -> String {
     let (widths, titles, mut text) = (widths(table), titles(table), String::new());
+    text.extend(causes(table).map(|line| line + "\n"));
     for (is_alert, cells) in
         [(false, &titles)].into_iter().chain(table.rows.iter().map(|row| (row.alert, &row.text)))
     {

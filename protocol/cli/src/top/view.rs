@@ -1,6 +1,7 @@
 //! What `top` shows, and how keys change it.
 
 use super::model::{Row, Summary, Table};
+use super::tasks::{self, Selectors, TaskView};
 use crate::failure::{Failure, Result};
 use crate::output::cell;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
@@ -11,7 +12,7 @@ use std::collections::VecDeque;
 const HISTORY_MAX: usize = 200;
 const PAGE_ROWS: u16 = 10;
 
-pub const KEYS: [(&str, &str); 8] = [
+const KEYS: [(&str, &str); 8] = [
     ("q", "quit"),
     ("←→", "table"),
     ("↑↓", "row"),
@@ -22,6 +23,9 @@ pub const KEYS: [(&str, &str); 8] = [
     ("p", "pause"),
 ];
 
+const TASK_KEYS: [(&str, &str); 6] =
+    [("q", "quit"), ("esc", "back"), ("↑↓", "scroll"), ("end", "follow"), ("c", "children"), ("p", "pause")];
+
 /// The rows to request.
 #[derive(Default)]
 pub struct Selection {
@@ -30,6 +34,7 @@ pub struct Selection {
     pub reverse: bool,
     pub filter: String,
     pub limit: usize,
+    pub tasks: Selectors,
 }
 
 impl Selection {
@@ -38,7 +43,16 @@ impl Selection {
     }
 
     pub fn query(&self) -> Value {
-        json!({ "sort": self.sort, "reverse": self.reverse, "filter": self.filter, "limit": self.limit })
+        let mut query =
+            json!({ "sort": self.sort, "reverse": self.reverse, "filter": self.filter, "limit": self.limit });
+        for (name, value) in self.selectors() {
+            query[name] = value.into();
+        }
+        query
+    }
+
+    pub fn selectors(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.tasks.pairs().filter(|_| self.table == tasks::TABLE)
     }
 }
 
@@ -55,6 +69,7 @@ pub struct View {
     pub cursor: TableState,
     pub summary_error: Option<String>,
     pub table_error: Option<String>,
+    pub task: Option<TaskView>,
     pub shows_details: bool,
     pub is_typing: bool,
     pub is_paused: bool,
@@ -62,8 +77,8 @@ pub struct View {
 }
 
 impl View {
-    pub fn new(url: String, selection: Selection) -> View {
-        View { url, selection, ..View::default() }
+    pub fn new(url: String, selection: Selection, task: Option<TaskView>) -> View {
+        View { url, selection, task, ..View::default() }
     }
 
     pub fn set_summary(&mut self, summary: Result<Summary>) {
@@ -91,10 +106,21 @@ impl View {
         self.table.rows.get(self.cursor.selected()?).or(self.table.rows.last())
     }
 
+    pub fn keys(&self) -> Vec<(&'static str, &'static str)> {
+        let mut keys = if self.task.is_some() { TASK_KEYS.to_vec() } else { KEYS.to_vec() };
+        if self.task.is_none() && self.selection.table == tasks::TABLE {
+            keys.insert(4, ("f", "state"));
+        }
+        keys
+    }
+
     pub fn press(&mut self, key: KeyEvent) {
         match key.code {
             KeyCode::Char(letter) if key.modifiers.contains(KeyModifiers::CONTROL) => {
                 self.has_quit = letter == 'c';
+            }
+            code if self.task.is_some() && !matches!(code, KeyCode::Char('q' | 'p' | ' ')) => {
+                self.press_in_task(code);
             }
             KeyCode::Char(letter) if self.is_typing => self.selection.filter.push(letter),
             KeyCode::Backspace if self.is_typing => _ = self.selection.filter.pop(),
@@ -103,11 +129,14 @@ impl View {
             KeyCode::Esc => self.clear(),
             KeyCode::Enter if !self.table.rows.is_empty() => {
                 self.cursor.selected_mut().get_or_insert(0);
-                self.shows_details = true;
+                let id = self.selected().and_then(|row| tasks::id_of(row.key.as_ref()?));
+                self.task = id.map(|id| TaskView::new(id, self.table.account.clone()));
+                self.shows_details = self.task.is_none();
             }
             KeyCode::Char('q') => self.has_quit = true,
             KeyCode::Char('/') => self.is_typing = true,
             KeyCode::Char('p' | ' ') => self.is_paused ^= true,
+            KeyCode::Char('f') if self.selection.table == tasks::TABLE => self.selection.tasks.next_state(),
             KeyCode::Char('r') => self.selection.reverse ^= true,
             KeyCode::Char('s' | '>') => self.move_sort(1),
             KeyCode::Char('S' | '<') => self.move_sort(-1),
@@ -123,10 +152,22 @@ impl View {
         }
     }
 
+    fn press_in_task(&mut self, key: KeyCode) {
+        match key {
+            KeyCode::Esc | KeyCode::Enter => self.task = None,
+            KeyCode::Char('c') => {
+                self.clear();
+                self.selection.tasks.parent = self.task.take().map(|task| task.id);
+            }
+            _ => self.task.iter_mut().for_each(|task| task.scroll(key)),
+        }
+    }
+
     /// Returns to the table's default rows and order.
     fn clear(&mut self) {
-        let Selection { table, limit, .. } = std::mem::take(&mut self.selection);
-        self.selection = Selection { table, limit, ..Selection::default() };
+        let Selection { table, limit, tasks, .. } = std::mem::take(&mut self.selection);
+        let tasks = Selectors { account: tasks.account, ..Selectors::default() };
+        self.selection = Selection { table, limit, tasks, ..Selection::default() };
         (self.cursor, self.is_typing, self.shows_details) = Default::default();
     }
 
@@ -150,6 +191,6 @@ fn neighbour<T>(items: &[T], step: isize, is_current: impl Fn(&T) -> bool) -> Op
     items.get((current + step).rem_euclid(items.len() as isize) as usize)
 }
 
-fn describe(failure: &Failure) -> String {
+pub fn describe(failure: &Failure) -> String {
     cell(&json!(failure.message))
 }

@@ -103,7 +103,7 @@ impl AckGroups {
             open_breakers: tally.open_breakers,
             progress: group.reviews.progress().into(),
             wait_nanos: group.options.wait_nanos,
-            is_paused: false,
+            ..QueueFigures::default()
         }
     }
 }

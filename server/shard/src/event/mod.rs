@@ -83,6 +83,7 @@ pub enum StreamsEvent<'a> {
     /// A disk result, whose data the shard moves out. Owning it would make all events slower to drop.
     Disk(&'a mut ringbolt_streams::Done),
     /// An administrator's request to an account's API, answered in [`Effects::stream_answers`].
+    /// For a task request, `payload` is the header block.
     Ask { ticket: u64, account: &'a str, subject: &'a str, payload: &'a [u8] },
 }
 

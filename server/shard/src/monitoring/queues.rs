@@ -1,5 +1,7 @@
 //! What a shard reports about an ack group, in memory or durable.
 
+use ringbolt_streams::GroupReport;
+
 /// One shard's part of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueReport {
@@ -35,6 +37,11 @@ pub struct QueueFigures {
     pub wait_nanos: u64,
     /// The consumer of a durable group is paused.
     pub is_paused: bool,
+    /// Members have free slots, but a limit of the capability or a key holds the waiting tasks.
+    pub is_limited: bool,
+    /// The jobs of tasks that have started under this leader, by their waiting time, and its sum.
+    pub start_waits: [u64; GroupReport::START_WAIT_BOUNDS.len() + 1],
+    pub start_wait_micros: u64,
 }
 
 impl QueueFigures {
@@ -50,6 +57,11 @@ impl QueueFigures {
         self.progress = self.progress.wrapping_add(other.progress);
         self.wait_nanos = self.wait_nanos.max(other.wait_nanos);
         self.is_paused |= other.is_paused;
+        self.is_limited |= other.is_limited;
+        for (count, more) in self.start_waits.iter_mut().zip(other.start_waits) {
+            *count += more;
+        }
+        self.start_wait_micros += other.start_wait_micros;
     }
 
     /// The messages that are not finished.

@@ -23,7 +23,7 @@ use crate::monitoring::connections::{
 };
 use crate::monitoring::latency::LatencyHistogram;
 use crate::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
-use ringbolt_streams::{GroupReport, StreamId};
+use ringbolt_streams::{GroupReport, StreamId, TaskReport};
 
 /// Where the next page of [`Shard::report_queues`] starts.
 #[derive(Debug)]
@@ -95,6 +95,12 @@ impl Shard {
         (reports, next.map(QueueCursor))
     }
 
+    /// A page of the capabilities whose records are led here, and the cursor for the next page.
+    #[doc(hidden)]
+    pub fn report_tasks(&self, after: Option<StreamId>) -> (Vec<TaskReport>, Option<StreamId>) {
+        self.state.streams.as_ref().map(|own| own.streams.task_reports(after)).unwrap_or_default()
+    }
+
     /// Traffic totals of closed connections, by account.
     pub fn report_past(&self) -> Vec<(String, ClosedTotals)> {
         let access = self.state.bus.accounts.access();
@@ -129,6 +135,9 @@ fn durable_queue(group: GroupReport) -> QueueReport {
         free_slots: group.free_slots,
         open_breakers: group.open_breakers,
         is_paused: group.is_paused,
+        is_limited: group.is_limited,
+        start_waits: group.start_waits,
+        start_wait_micros: group.start_wait_micros,
         progress: group.progress,
         wait_nanos: group.wait_nanos,
     };

@@ -9,11 +9,14 @@ use super::mqtt_store::{Dispatch, MqttStore};
 use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
 use super::tasks::regions::marked_creation;
+use super::tasks::request::Failure;
 use super::tasks::routes::{TaskRoutes, is_imported};
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
-use crate::base::task_requests::{GET_RECORD, RECORD_PATTERN, is_task_request};
+use crate::base::task_requests::{
+    GET_RECORD, RECORD_PATTERN, has_crossed_import, is_task_request, is_worker_request,
+};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
@@ -213,10 +216,14 @@ impl Bridge {
                 }
                 StreamsEvent::Ask { ticket, account, subject, payload } => {
                     let (asker, reply) = (dispatcher.administrator(ticket), "operator");
-                    dispatcher.dispatch(
-                        StreamTarget::Api,
-                        Incoming { account, asker, subject, reply, headers: b"", payload },
-                    );
+                    let incoming = Incoming { account, asker, subject, reply, headers: b"", payload };
+                    match dispatcher.host.state.accounts.get(account) {
+                        Some(&number) if is_task_request(subject) => {
+                            let request = Incoming { headers: payload, payload: b"", ..incoming };
+                            dispatcher.dispatch_task_request(number, request);
+                        }
+                        _ => dispatcher.dispatch(StreamTarget::Api, incoming),
+                    }
                 }
                 StreamsEvent::Turn => dispatcher.take_turn(&mut unfinished),
             }
@@ -535,7 +542,10 @@ impl Dispatcher<'_, '_> {
 
     #[inline(never)]
     fn dispatch_task_request(&mut self, account: AccountId, incoming: Incoming<'_>) {
-        if !self.internal_client.tasks.takes(account, &incoming, self.streams, &mut self.host) {
+        if has_crossed_import(incoming.headers) && is_worker_request(incoming.subject, incoming.headers) {
+            let text = "children and the requests of workers cannot pass through an import";
+            Failure::new(403, text).answer(&incoming, &mut self.host);
+        } else if !self.internal_client.tasks.takes(account, &incoming, self.streams, &mut self.host) {
             self.dispatch(StreamTarget::Api, incoming);
         }
     }

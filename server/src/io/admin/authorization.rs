@@ -3,14 +3,17 @@
 
 use super::cluster;
 use super::dead_letters;
+use super::http::Request;
 use super::operations;
+use super::overview::tasks;
 use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::config::Role;
 use crate::io::telemetry::log::LogLimiter;
 use crate::io::transport::connection_limiter::Activity;
 use ringbolt_shard::Nanos;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
@@ -23,6 +26,9 @@ pub(super) const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
 /// The live page has no data, and must load before it can ask for a token.
 pub(super) const LIVE_PAGE: &str = "/live";
 const REFUSALS_REPORTED_EVERY: Duration = Duration::from_secs(1);
+/// The views of tasks poll, so the audit log gets the same read once in this time.
+const READS_AUDITED_EVERY: Duration = Duration::from_secs(60);
+const RECENT_READS_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Caller {
@@ -48,6 +54,17 @@ pub(super) fn is_admin_path(path: &str) -> bool {
     path.starts_with(dead_letters::PATH)
         || [operations::RELOAD, operations::KICK].contains(&path)
         || cluster::OPERATIONS.contains(&path)
+        || tasks::is_path(path)
+}
+
+/// Whether a caller may use the tasks of the default account without credentials, as it could over a client
+/// connection. Admin credentials, a proxy or a public name suggest callers that cannot reach a client port.
+pub(super) fn is_guest(state: &AdminState, caller: Caller, request: &Request) -> bool {
+    matches!(caller, Caller::Remote(address) if address.is_loopback())
+        && request.is_direct
+        && !state.info.is_exposed
+        && !state.credentials().exist()
+        && state.admits_anyone.load(Ordering::Relaxed)
 }
 
 /// Applies rate limits and access rules to callers.
@@ -55,11 +72,16 @@ pub(super) fn is_admin_path(path: &str) -> bool {
 pub(super) struct Guard {
     started: Instant,
     refusals: LogLimiter,
+    recent_reads: VecDeque<(Instant, Value)>,
 }
 
 impl Guard {
     pub fn new() -> Guard {
-        Guard { started: Instant::now(), refusals: LogLimiter::new(REFUSALS_REPORTED_EVERY) }
+        Guard {
+            started: Instant::now(),
+            refusals: LogLimiter::new(REFUSALS_REPORTED_EVERY),
+            recent_reads: VecDeque::new(),
+        }
     }
 
     /// Counts a request or handshake. Returns false if the address is over its rate.
@@ -82,6 +104,7 @@ impl Guard {
         path: &str,
         bearer: Option<&[u8]>,
         names: &[String],
+        is_guest: bool,
     ) -> Option<Response> {
         let Caller::Remote(address) = caller else { return None };
         let too_many = || Some((429, TEXT, "too many requests: try again later\n".to_owned()));
@@ -93,7 +116,7 @@ impl Guard {
         }
         let (limiter, credentials) = (&state.info.limiter, state.credentials());
         let is_guarded = is_admin_path(path) || state.info.is_exposed && credentials.exist();
-        if !is_guarded || path == LIVE_PAGE {
+        if !is_guarded || is_guest || path == LIVE_PAGE {
             return None;
         }
         if !limiter.allows(address, Activity::AdminFailure, self.now()) {
@@ -118,6 +141,17 @@ impl Guard {
                      'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or \
                      as the server's user";
         Some((401, TEXT, format!("{text}\n")))
+    }
+
+    /// Whether the audit log has a recent event with this data. If not, the caller must write one.
+    pub fn repeats_read(&mut self, data: &Value) -> bool {
+        self.recent_reads.retain(|(time, _)| time.elapsed() < READS_AUDITED_EVERY);
+        if self.recent_reads.iter().any(|(_, recent)| recent == data) {
+            return true;
+        }
+        self.recent_reads.push_front((Instant::now(), data.clone()));
+        self.recent_reads.truncate(RECENT_READS_MAX);
+        false
     }
 
     fn now(&self) -> Nanos {

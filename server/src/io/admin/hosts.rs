@@ -34,6 +34,13 @@ impl Hosts {
     }
 }
 
+/// Whether a `Host` header has a name that no DNS server can point at this host.
+pub(super) fn is_loopback(host: &[u8]) -> bool {
+    let name = without_port(str::from_utf8(host).unwrap_or_default());
+    name.eq_ignore_ascii_case("localhost")
+        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
 /// `pattern` is a name, `*.suffix` or `*`.
 fn matches(pattern: &str, name: &str) -> bool {
     let (pattern, name) = (pattern.to_ascii_lowercase(), name.to_ascii_lowercase());

@@ -1,5 +1,6 @@
 //! Minimal HTTP/1.1 for requests without bodies, on top of httparse.
 
+use super::hosts;
 use super::state::{JSON, TEXT};
 use ringbolt_protocol::text;
 use std::borrow::Cow;
@@ -7,6 +8,7 @@ use std::borrow::Cow;
 /// The limit on the request line and headers.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
+const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 const BEARER: &[u8] = b"Bearer ";
 
 #[derive(PartialEq, Eq)]
@@ -32,6 +34,10 @@ pub(super) struct Request {
     /// The request may come from a web page: it lacks a header that needs a CORS preflight, or has one that
     /// only browsers send.
     pub from_browser: bool,
+    /// The request may come from a web page that this listener has not served.
+    pub from_other_site: bool,
+    /// The request names a loopback host, and shows no sign of a proxy.
+    pub is_direct: bool,
     /// The bearer token (RFC 6750).
     pub bearer: Option<Vec<u8>>,
     pub accept: Vec<u8>,
@@ -96,6 +102,17 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         || value("origin").is_some()
         || value("sec-fetch-site").is_some_and(|site| site != b"none");
     let origin = value("origin").and_then(|origin| String::from_utf8(origin.to_vec()).ok());
+    let is_own = |origin: &str| {
+        origin.split_once("://").is_some_and(|(_, name)| Some(name.as_bytes()) == value("host"))
+    };
+    // A proxy may change `Host`, so the browser's own verdict comes first.
+    let is_same_origin = match value("sec-fetch-site") {
+        Some(site) => site == b"same-origin" || site == b"none",
+        None => origin.as_deref().is_none_or(is_own),
+    };
+    let from_other_site = value("ringbolt-admin").is_none() || !is_same_origin;
+    let is_direct = value("host").is_some_and(hosts::is_loopback)
+        && PROXY_HEADERS.iter().all(|name| value(name).is_none());
     let header = value("authorization").and_then(|header| header.split_at_checked(BEARER.len()));
     let bearer = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER));
     let bearer = bearer.map(|(_, token)| token.trim_ascii().to_vec());
@@ -108,6 +125,8 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         host,
         origin,
         from_browser,
+        from_other_site,
+        is_direct,
         bearer,
         accept: value("accept").unwrap_or_default().to_vec(),
     })
@@ -198,6 +217,8 @@ mod tests {
             host,
             origin,
             from_browser,
+            from_other_site: true,
+            is_direct: false,
             bearer: None,
             accept: Vec::new(),
         });

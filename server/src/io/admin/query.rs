@@ -19,6 +19,12 @@ impl Query<'_> {
         self.get(key).filter(|text| !text.is_empty())
     }
 
+    /// The query with only the parameters whose names are wanted.
+    pub(super) fn only(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let pairs = form_urlencoded::parse(self.0.as_bytes()).filter(|(name, _)| is_wanted(name));
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+    }
+
     pub(super) fn boolean(&self, key: &str) -> Result<bool, Response> {
         match self.text(key).as_deref() {
             None | Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),

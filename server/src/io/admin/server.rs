@@ -1,7 +1,7 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
 use super::authorization::{
-    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, is_admin_path, is_administrator, local_socket,
+    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, is_admin_path, is_administrator, is_guest, local_socket,
 };
 use super::backup::{self, Sessions};
 use super::cluster;
@@ -13,7 +13,7 @@ use super::http::{self, Method, Parsed, Request};
 use super::liveness::Liveness;
 use super::nats;
 use super::operations;
-use super::overview::{self, Baselines};
+use super::overview::{self, Baselines, tasks};
 use super::query::Query;
 use super::queues;
 use super::shard_queries::REQUEST_TIME_MAX;
@@ -294,21 +294,29 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
         let fix = "add its name to the admin_hosts setting (--admin-hosts NAME), or use an IP address";
         return (421, TEXT, format!("host '{}' is not allowed: {fix}\n", host.escape_ascii()));
     }
-    if is_admin_path(path) && request.from_browser {
+    let is_for_tasks = tasks::is_path(path);
+    if is_for_tasks && request.from_other_site {
+        let fix = "send 'Ringbolt-Admin: 1' and no other Origin";
+        return (403, TEXT, format!("requests from other web pages are refused: {fix}\n"));
+    }
+    if is_admin_path(path) && !is_for_tasks && request.from_browser {
         return (
             403,
             TEXT,
             "browser requests are refused: send 'Ringbolt-Admin: 1' and no Origin\n".to_owned(),
         );
     }
+    let is_guest = is_for_tasks && is_guest(state, caller, request);
     if let Some(refusal) =
-        context.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names)
+        context.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names, is_guest)
     {
         return refusal;
     }
     let was_starting = !state.ready.load(Ordering::Relaxed);
     let mut answer = if backup::is_path(&request.path) {
         context.backups.admit(state, caller)
+    } else if is_for_tasks {
+        tasks::answer(state, request.method, path, &query, is_guest).await
     } else {
         route(request.method, path, &query, context).await
     };
@@ -323,12 +331,16 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
         let about = match cluster::OPERATIONS.contains(&path) {
             true => Some(query.0.into()),
+            false if is_for_tasks => Some(query.only(|name| name != "cursor").into()),
             false => ["id", "cid"].iter().find_map(|key| query.get(key)),
         };
         let (user, status) = (names.first(), answer.0);
         let data =
             json!({ "path": path, "about": about, "status": status, "address": address, "user": user });
-        state.control().audit(|| Event::new("admin.request", data));
+        let is_poll = is_for_tasks && request.method != Method::Post;
+        if !(is_poll && context.guard.borrow_mut().repeats_read(&data)) {
+            state.control().audit(|| Event::new("admin.request", data));
+        }
     }
     answer
 }

@@ -68,6 +68,8 @@ pub struct AdminState {
     /// All shards have started.
     pub ready: AtomicBool,
     pub draining: AtomicBool,
+    /// Clients need no credentials, and have all rights in the default account.
+    pub(crate) admits_anyone: AtomicBool,
     replica_wait: Mutex<ReplicaWait>,
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
@@ -114,6 +116,7 @@ impl AdminState {
             query_sender,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            admits_anyone: AtomicBool::new(false),
             replica_wait: Mutex::default(),
             stop: AtomicBool::new(false),
             requests: Requests::default(),

@@ -12,7 +12,7 @@ use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::{AgentCursor, AgentPage, ConnectionReport, PatternReport};
 use ringbolt_shard::monitoring::queues::QueueReport;
 use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
-use ringbolt_streams::{ReplicaCursor, ReplicaPage, ReplicaQuery};
+use ringbolt_streams::{ReplicaCursor, ReplicaPage, ReplicaQuery, StreamId, TaskReport};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -102,6 +102,11 @@ pub enum ShardQuery {
     Queues {
         from: QueueCursor,
         answer: Sender<(Vec<QueueReport>, Option<QueueCursor>)>,
+    },
+    /// A page of the figures of tasks, and the cursor of the next page.
+    Tasks {
+        after: Option<StreamId>,
+        answer: Sender<(Vec<TaskReport>, Option<StreamId>)>,
     },
     /// The result of a dial that the shard asked for.
     Dialled {

@@ -255,5 +255,6 @@ pub(super) fn apply_security(config: &Config, at_start: &Config, admin: &AdminSt
         }
         open.extend((exposure == Exposure::Open).then_some(listener));
     }
+    admin.admits_anyone.store(config.admits_anyone(at_start), Ordering::Relaxed);
     admin.apply_security(config.security.admin.clone(), &open);
 }

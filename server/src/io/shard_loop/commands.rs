@@ -92,6 +92,9 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Queues { from, answer } => {
                     let _ = answer.send(self.shard.report_queues(from, now));
                 }
+                ShardQuery::Tasks { after, answer } => {
+                    let _ = answer.send(self.shard.report_tasks(after));
+                }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,
                 ShardQuery::Past { answer } => {

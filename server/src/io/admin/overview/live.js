@@ -1,4 +1,4 @@
-// Polls /overview and draws it. Text from the server reaches the document only through setText.
+// Polls /overview and draws it. Text from the server reaches the document only as text nodes.
 
 const INTERVAL_MS = 1000;
 const TIMEOUT_MS = 12000;
@@ -17,6 +17,12 @@ let selection;
 // Leaves unchanged text alone, so that it stays selected.
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
+}
+
+function setLink(link, text, target) {
+  setText(link, text);
+  if (target) link.href = target;
+  else link.removeAttribute("href");
 }
 
 // The server writes exactly the characters that must not be shown as JSON escapes. This keeps them spelled out.
@@ -114,12 +120,13 @@ function drawTable({ columns, rows, sort, descending, total, note }) {
     setText(heading.firstChild, title);
     heading.className = numeric ? "number" : "";
     heading.ariaSort = key !== sort ? "none" : descending ? "descending" : "ascending";
+    heading.firstChild.disabled = Boolean(selection.id);
     heading.onclick = () => select({ sort: key, reverse: key === sort && !selection.reverse });
   });
   drawEach($("rows"), "row", rows, (line, row) => {
     line.classList.toggle("alert", row.alert);
     drawEach(line, "cell", row.text, (cell, text, index) => {
-      setText(cell, text);
+      setLink(cell.firstChild, text, index === 0 && row.key && taskLink({ id: idOf(row.key) }));
       cell.className = columns[index].numeric ? "number" : text.length > 40 ? "long" : "";
     });
   });
@@ -148,6 +155,7 @@ function drawTableError(problem) {
 function askForToken() {
   summaryPoll.stop();
   tablePoll.stop();
+  outputPoll.stop();
   $("refused").hidden = !sessionStorage.getItem(TOKEN);
   sessionStorage.removeItem(TOKEN);
   $("main").hidden = $("outage").hidden = $("pause").hidden = true;
@@ -156,11 +164,13 @@ function askForToken() {
   drawStatus("locked");
 }
 
-async function get(url) {
-  const token = sessionStorage.getItem(TOKEN);
-  const headers = token ? { Authorization: `Bearer ${token}` } : {};
+async function request(url, method = "GET") {
+  const taskToken = url.startsWith(TASKS) && sessionStorage.getItem(TASK_TOKEN);
+  const token = taskToken || sessionStorage.getItem(TOKEN);
+  const headers = { "Ringbolt-Admin": "1", ...(token && { Authorization: `Bearer ${token}` }) };
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
-    const answer = await fetch(url, { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const answer = await fetch(url, { method, headers, signal, cache: "no-store" });
     if (answer.ok) return { data: parseVisibly(await answer.text()) };
     return { status: answer.status, problem: (await answer.text()).trim().slice(0, 300) };
   } catch {
@@ -169,7 +179,7 @@ async function get(url) {
 }
 
 // Repeats a request. After `stop` or another `start`, the response to an earlier request is discarded.
-function poll(url, draw, drawError, isWanted) {
+function poll(url, draw, drawError, isWanted, interval = () => INTERVAL_MS) {
   let current = null;
   const sleep = (time) => new Promise((resolve) => setTimeout(resolve, time));
   return {
@@ -180,29 +190,44 @@ function poll(url, draw, drawError, isWanted) {
       await sleep(delay);
       while (current === own) {
         const started = performance.now();
-        const { data, status, problem } = await get(url());
+        const { data, status, problem } = await request(url());
         const elapsed = performance.now() - started;
         if (current !== own) return;
+        // The poll stays active, so that only a token or another address starts it again.
+        if ([401, 403].includes(status) && url().startsWith(TASKS)) return askForTaskToken();
         if (status === 401) return askForToken();
         if (data) draw(data);
         else drawError(problem);
-        await sleep(data ? Math.max(INTERVAL_MS, BACKOFF * elapsed) - elapsed : INTERVAL_MS);
+        await sleep(data ? Math.max(interval(data, elapsed), BACKOFF * elapsed) - elapsed : INTERVAL_MS);
         while (current === own && !isWanted()) await sleep(INTERVAL_MS / 4);
       }
     },
   };
 }
 
-function selectionPath() {
-  const { table, ...parameters } = selection;
+function queryOf(parameters) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
-  return `/${table}${query && "?"}${query}`;
+  return query && `?${query}`;
+}
+
+const selectionPath = () => `/${selection.table}${queryOf({ ...selection, table: "" })}`;
+
+function tableUrl() {
+  if (selection.table !== "tasks") return `overview${selectionPath()}`;
+  return selection.id ? taskUrl("show") : taskListUrl();
+}
+
+function drawSelection(data) {
+  if (selection.table !== "tasks") drawTable(data);
+  else if (selection.id) drawTask(data);
+  else drawTaskList(data);
 }
 
 // The address holds the selection, so that a view can be bookmarked and shared.
 function select(change, delay) {
   Object.assign(selection, change);
   history.replaceState(null, "", `#${selectionPath()}`);
+  drawActions([]);
   tablePoll.start(delay);
 }
 
@@ -211,6 +236,7 @@ function readAddress() {
   selection = { ...Object.fromEntries(new URLSearchParams(query)), table };
   $("filter").value = selection.filter ?? "";
   markCurrentTab();
+  resetTasks();
   drawTable({ columns: [], rows: [], note: "Loading…" });
   if (tablePoll.isActive) tablePoll.start();
 }
@@ -218,7 +244,9 @@ function readAddress() {
 // Relative addresses stay under a base path. A hidden tab keeps only its title and its charts current.
 const isWatched = () => !isPaused && !document.hidden;
 const summaryPoll = poll(() => "overview", drawSummary, drawOutage, () => !isPaused);
-const tablePoll = poll(() => `overview${selectionPath()}`, drawTable, drawTableError, isWatched);
+const tablePoll = poll(tableUrl, drawSelection, drawTableError, isWatched, tablePause);
+const outputUrl = () => taskUrl("output", outputCursor);
+const outputPoll = poll(outputUrl, drawOutput, drawOutputError, isWatched, outputPause);
 
 $("filter").oninput = () => select({ filter: $("filter").value }, TYPING_MS);
 $("pause").onclick = () => {
@@ -245,5 +273,6 @@ addEventListener("keydown", (event) => {
   $("filter").focus();
 });
 addEventListener("hashchange", readAddress);
+listenForTasks();
 readAddress();
 summaryPoll.start();

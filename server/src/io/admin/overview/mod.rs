@@ -12,6 +12,7 @@ mod routes;
 mod storage;
 mod summary;
 mod table;
+pub(super) mod tasks;
 
 pub(super) use page::live_page;
 pub(super) use rates::Baselines;

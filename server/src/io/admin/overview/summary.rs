@@ -2,13 +2,13 @@
 
 use super::columns::Unit::{self, *};
 use super::table::{Layout, items};
-use super::{clients, load, peers, queues, storage};
+use super::{clients, load, peers, queues, storage, tasks};
 use crate::io::admin::state::{AdminState, Response};
 use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 
-pub const TABLES: [&Layout; 13] = [
+pub const TABLES: [&Layout; 14] = [
     &clients::CONNECTIONS,
     &load::SHARDS,
     &load::SUBJECTS,
@@ -16,6 +16,7 @@ pub const TABLES: [&Layout; 13] = [
     &storage::STREAMS,
     &storage::CONSUMERS,
     &queues::QUEUES,
+    &tasks::TASKS,
     &storage::DEAD_LETTERS,
     &peers::NODES,
     &peers::AGENTS,

@@ -11,8 +11,9 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Instant;
 
+pub const PARAMETERS: [&str; 4] = ["sort", "reverse", "filter", "limit"];
 const ROWS_DEFAULT: usize = 200;
-const ROWS_MAX: usize = 1000;
+pub const ROWS_MAX: usize = 1000;
 const TEXT_BYTES_MAX: usize = 512;
 
 pub struct Layout {
@@ -31,6 +32,8 @@ struct Row {
     number: usize,
     is_alert: bool,
     values: Vec<Value>,
+    /// Names the row's object in further requests.
+    key: Value,
 }
 
 pub struct Table {
@@ -39,7 +42,7 @@ pub struct Table {
     is_descending: bool,
     has_alerts_first: bool,
     filter: String,
-    limit: usize,
+    pub limit: usize,
     rows: Vec<Row>,
     total: usize,
     before: Option<Rc<Totals>>,
@@ -56,7 +59,7 @@ impl Table {
     ) -> Result<Table, Response> {
         let invalid = |problem: String| (400, TEXT, problem + "\n");
         let mut keys = form_urlencoded::parse(query.0.as_bytes()).map(|(key, _)| key);
-        if let Some(key) = keys.find(|key| !["sort", "reverse", "filter", "limit"].contains(&&**key)) {
+        if let Some(key) = keys.find(|key| !PARAMETERS.contains(&&**key)) {
             return Err(invalid(format!("unknown parameter {key:?}: use sort, reverse, filter or limit")));
         }
         let (wanted, is_reversed) = (query.text("sort"), query.boolean("reverse")?);
@@ -98,7 +101,7 @@ impl Table {
         };
         if self.filter.is_empty() || values.iter().zip(self.layout.columns).any(matches) {
             values.iter_mut().for_each(shorten);
-            self.rows.push(Row { id, number: self.total, is_alert, values });
+            self.rows.push(Row { id, number: self.total, is_alert, values, key: object["key"].take() });
             self.total += 1;
         }
         if self.rows.len() >= 2 * self.limit {
@@ -138,11 +141,16 @@ impl Table {
             let numeric = unit != Unit::Text;
             json!({ "key": key, "title": title, "numeric": numeric })
         };
-        let rows = self.rows.into_iter().map(|Row { id, is_alert, values, .. }| {
+        let rows = self.rows.into_iter().map(|Row { id, is_alert, values, key, .. }| {
             let text: Value =
                 columns.iter().zip(&values).map(|(column, value)| column.2.format(value)).collect();
             let values: Map<_, _> = columns.iter().map(|column| column.0.to_owned()).zip(values).collect();
-            json!({ "id": format!("{id:x}"), "alert": is_alert, "values": values, "text": text })
+            let mut row =
+                json!({ "id": format!("{id:x}"), "alert": is_alert, "values": values, "text": text });
+            if !key.is_null() {
+                row["key"] = key;
+            }
+            row
         });
         let note = match self.total {
             _ if self.is_partial => "Incomplete: some entries are unavailable or beyond a limit.",

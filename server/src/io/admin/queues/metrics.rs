@@ -68,6 +68,6 @@ impl Collector for QueueMonitor {
                 }
             }
         }
-        Ok(())
+        self.tasks().encode(&mut encoder)
     }
 }

@@ -5,6 +5,7 @@ mod metrics;
 mod monitor;
 mod survey;
 mod surveyor;
+mod task_metrics;
 #[cfg(test)]
 mod tests;
 

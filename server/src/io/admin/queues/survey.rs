@@ -1,6 +1,7 @@
 //! Sums the shards' reports by group, and decides which groups are stuck.
 
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use ringbolt_streams::TaskReport;
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -75,18 +76,19 @@ impl Queue {
         match self.stuck() {
             Some(cause) => format!("stuck: {}", cause.words()),
             None if self.figures.is_paused => "paused".to_owned(),
+            None if self.figures.is_limited => "limited".to_owned(),
             None => "ok".to_owned(),
         }
     }
 
     /// Whether jobs still wait and nothing has moved. Gaining the first member or losing the last is a new
-    /// situation, which gets its own time. A paused queue is not expected to move.
+    /// situation, which gets its own time. A paused or limited queue is not expected to move.
     fn is_still_stalled(&self, now: &QueueFigures) -> bool {
         let before = &self.figures;
         before.waiting > 0
             && now.waiting > 0
-            && !before.is_paused
-            && !now.is_paused
+            && !(before.is_paused || before.is_limited)
+            && !(now.is_paused || now.is_limited)
             && before.progress == now.progress
             && (before.members == 0) == (now.members == 0)
     }
@@ -94,7 +96,10 @@ impl Queue {
 
 /// The reports of a survey in progress.
 #[derive(Debug, Default)]
-pub struct Census(BTreeMap<QueueId, QueueFigures>);
+pub struct Census {
+    queues: BTreeMap<QueueId, QueueFigures>,
+    pub tasks: Vec<TaskReport>,
+}
 
 impl Census {
     pub fn add(&mut self, report: QueueReport, name_of_account: impl Fn(u16) -> String) {
@@ -106,7 +111,7 @@ impl Census {
         if name.len() > NAME_BYTES_MAX {
             name = format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], suffix(&name));
         }
-        self.0.entry(QueueId { account, name, is_durable }).or_default().add(&figures);
+        self.queues.entry(QueueId { account, name, is_durable }).or_default().add(&figures);
     }
 }
 
@@ -130,7 +135,7 @@ impl Survey {
     pub fn new(census: Census, started: Instant, before: Option<&Survey>) -> Survey {
         let elapsed = before.map_or(Duration::ZERO, |before| started.duration_since(before.started));
         let mut earlier = before.into_iter().flat_map(|before| &before.queues).peekable();
-        let queues = census.0.into_iter().map(|(id, figures)| {
+        let queues = census.queues.into_iter().map(|(id, figures)| {
             while earlier.next_if(|old| old.id < id).is_some() {}
             let old = earlier.next_if(|old| old.id == id).filter(|old| old.is_still_stalled(&figures));
             Queue { id, figures, stalled: old.map_or(Duration::ZERO, |old| old.stalled + elapsed) }

@@ -52,6 +52,16 @@ async fn take_census(state: &AdminState) -> Option<Census> {
                 census.add(report, |number| settings.account(number).unwrap_or_default().to_owned());
             }
         }
+        let mut after = None;
+        loop {
+            let (reports, last) =
+                query_shard(state, shard, |answer| ShardQuery::Tasks { after, answer }).await?;
+            census.tasks.extend(reports);
+            after = last;
+            if after.is_none() {
+                break;
+            }
+        }
     }
     Some(census)
 }

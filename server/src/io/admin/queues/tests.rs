@@ -5,6 +5,7 @@ use super::{Census, QueueMonitor};
 use crate::io::admin::history::{History, hints};
 use prometheus_client::registry::Registry;
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use ringbolt_streams::TaskReport;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -62,6 +63,11 @@ fn each_cause_is_reported_after_its_time() {
 fn a_paused_queue_is_not_stuck_and_its_time_starts_when_it_resumes() {
     let figures = |now| QueueFigures { is_paused: now < 100, ..backlog(2, 0, 0) };
     assert_eq!([99, 109, 110].map(|now| verdict(now, figures)), [None, None, Some(Cause::NoEligibleMember)]);
+}
+
+#[test]
+fn a_queue_that_its_limits_hold_is_not_stuck() {
+    assert_eq!(verdict(100, |_| QueueFigures { is_limited: true, ..backlog(2, 0, 0) }), None);
 }
 
 #[test]
@@ -131,4 +137,36 @@ fn odd_names_give_distinct_short_and_escaped_labels() {
     assert_eq!(series.len(), names.len(), "{text}");
     assert!(series.iter().all(|line| line.len() < 300) && !text.contains(['\u{1b}', '\u{202e}']), "{text}");
     assert!(text.contains(r#"queue="a\"b""#), "{text}");
+}
+
+/// Surveys once per day. Each day has a range of capabilities, and the failures that each reports.
+fn scrape_tasks(days: &[(std::ops::Range<u32>, u64)]) -> String {
+    let (monitor, start) = (QueueMonitor::default(), Instant::now());
+    for ((capabilities, failed), day) in days.iter().cloned().zip(0..) {
+        let mut census = Census::default();
+        for capability in capabilities.map(|number| number.to_string()) {
+            let mut report =
+                TaskReport { account: "A".into(), capability, unfinished: 2, ..TaskReport::default() };
+            report.counts.failed = failed;
+            census.tasks.push(report);
+        }
+        monitor.record(census, start + Duration::from_secs(day * 86_400));
+    }
+    scrape(monitor)
+}
+
+#[test]
+fn task_counters_keep_rising_when_the_leadership_comes_and_goes() {
+    let text = scrape_tasks(&[(0..1, 5), (0..1, 7), (0..1, 1), (0..0, 0), (0..1, 3), (0..0, 0)]);
+    assert!(text.contains("tasks_failed_total{account=\"A\",capability=\"0\"} 11\n"), "{text}");
+    assert!(text.contains("tasks_unfinished{account=\"A\",capability=\"0\"} 0"), "{text}");
+}
+
+#[test]
+fn capabilities_beyond_the_limit_share_a_series_until_others_are_gone() {
+    let text = scrape_tasks(&[(0..1200, 1), (0..1200, 3)]);
+    assert_eq!(text.matches("\ntasks_failed_total{").count(), 201);
+    assert!(text.contains("tasks_failed_total{account=\"*\",capability=\"*\"} 3000\n"), "{text}");
+    let text = scrape_tasks(&[(0..1200, 1), (999..1000, 1), (999..1000, 1), (999..1000, 5)]);
+    assert!(text.contains("tasks_failed_total{account=\"A\",capability=\"999\"} 4\n"), "{text}");
 }

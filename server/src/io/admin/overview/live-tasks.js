@@ -1,0 +1,181 @@
+// The tab of tasks: its selectors, the causes of failures, the view of one task, and retrying and canceling.
+
+const TASK_TOKEN = `ringbolt-task-token:${location.pathname}`;
+const TASKS = "overview/tasks";
+const SELECTORS = ["state", "capability", "tenant", "parent"];
+const FAILED_ROWS = 1000;
+// A list can search many tasks on the shard that serves them, so it backs off further than other tables.
+const LIST_BACKOFF = 15;
+const OUTPUT_MS = 250;
+const OUTPUT_CHARACTERS_MAX = 500e3;
+// The server limits the size of a request.
+const QUERY_BYTES_MAX = 4000;
+const ACTIONS = {
+  retry: { title: "Retry", done: "Retried", states: ["failed", "canceled"] },
+  cancel: { title: "Cancel", done: "Canceled", states: ["submitted", "delayed", "working", "suspended"] },
+};
+
+let outputCursor = "";
+
+const idOf = (key) => decodeURIComponent(key.split(":")[2]);
+const taskLink = (parameters) => `#/tasks${queryOf({ account: selection.account, ...parameters })}`;
+const taskUrl = (route, cursor) =>
+  `${TASKS}/${route}${queryOf({ account: selection.account, id: selection.id, cursor })}`;
+const counted = (count) => `${count} ${count === 1 ? "task" : "tasks"}`;
+const tablePause = ({ causes }, elapsed) =>
+  causes ? Math.min(TIMEOUT_MS, INTERVAL_MS + LIST_BACKOFF * elapsed) : INTERVAL_MS;
+const outputPause = ({ more, ended }) => (more ? 0 : ended ? INTERVAL_MS : OUTPUT_MS);
+
+function taskListUrl() {
+  const limit = selection.state === "failed" && FAILED_ROWS;
+  return `${TASKS}${queryOf({ limit, ...selection, table: "" })}`;
+}
+
+// Removes what belongs to the previous address.
+function resetTasks() {
+  const isTasks = selection.table === "tasks";
+  for (const name of SELECTORS) $(name).value = selection[name] ?? "";
+  for (const name of ["task", "task-login", "causes", "older", "transcript"]) $(name).hidden = true;
+  $("selectors").hidden = !isTasks || Boolean(selection.id);
+  $("filter").hidden = isTasks && Boolean(selection.id);
+  $("back").hidden = !$("filter").hidden;
+  $("output").replaceChildren();
+  $("confirm").close();
+  setText($("outcome"), "");
+  outputCursor = "";
+  outputPoll.stop();
+  drawActions([]);
+}
+
+function drawTaskList(page) {
+  const { account, accounts, causes, cursor, rows } = page;
+  // The default account changes when another one gets its first task.
+  if (accounts.length) selection.account = account;
+  $("back").href = `#${selectionPath()}`;
+  drawTable(page);
+  drawEach($("account"), "choice", accounts, (option, { name, title }) => {
+    setText(option, title);
+    option.value = name;
+  });
+  if ($("account").value !== account) $("account").value = account;
+  $("account").hidden = accounts.length < 2;
+  $("causes").hidden = !causes.length;
+  drawEach($("cause-list"), "cause", causes, (link, { key, count, capability, error }) => {
+    const isCurrent = key === selection.cause;
+    [`${count}`, capability, error].forEach((text, index) => setText(link.children[index], text));
+    link.href = taskLink({ ...selection, table: "", state: "failed", cause: !isCurrent && key });
+    link.ariaCurrent = isCurrent;
+  });
+  Object.assign($("older"), { hidden: !cursor, href: taskLink({ ...selection, table: "", cursor }) });
+  // Someone has stopped a canceled task on purpose, so a list retries those only if it selects them.
+  const isMeant = ({ state }) => state !== "canceled" || selection.state === state;
+  drawActions(rows.map(({ key, values }) => ({ key, state: values.state })).filter(isMeant));
+}
+
+function drawTask(task) {
+  selection.account = task.account;
+  $("task").hidden = false;
+  setText($("task-id"), task.id);
+  setText($("task-state"), task.state);
+  $("task-state").className = task.state;
+  const links = { Parent: { id: decodeURIComponent(task.parent) }, Children: { parent: selection.id } };
+  drawEach($("fields"), "field", task.fields, (field, { title, text }) => {
+    setText(field.firstChild, title);
+    setLink(field.querySelector("a"), text, links[title] && taskLink(links[title]));
+  });
+  drawEach($("sections"), "section", task.sections, (section, { title, lines }) => {
+    setText(section.firstChild, title);
+    setText(section.lastChild, lines.join("\n"));
+  });
+  drawTable({ ...task.children, note: "" });
+  setText($("count"), "");
+  $("empty").hidden = true;
+  $("children").hidden = !task.children.rows.length;
+  drawActions([task]);
+  if (!outputPoll.isActive) outputPoll.start();
+}
+
+function drawOutput({ parts, cursor }) {
+  const output = $("output");
+  const isAtEnd = output.scrollHeight - output.scrollTop - output.clientHeight < 8;
+  const noteOf = (textContent) => Object.assign(document.createElement("b"), { textContent });
+  outputCursor = cursor;
+  output.append(...parts.map(({ note, lines }) => (note ? noteOf(note) : lines.join("\n"))));
+  let excess = output.textContent.length - OUTPUT_CHARACTERS_MAX;
+  if (parts.length && excess > 0 && output.childNodes.length > 2) {
+    while (excess > 0 && output.childNodes.length > 1) {
+      excess -= output.removeChild(output.firstChild).textContent.length;
+    }
+    output.prepend(noteOf("earlier output is not shown"));
+  }
+  setText($("output-error"), "");
+  $("transcript").hidden = !output.firstChild;
+  if (isAtEnd) output.scrollTop = output.scrollHeight;
+}
+
+function drawOutputError(problem) {
+  setText($("output-error"), problem);
+  $("transcript").hidden = false;
+}
+
+// In a frame, another site could trick the user into a click.
+function drawActions(tasks) {
+  for (const [verb, { title, states }] of Object.entries(ACTIONS)) {
+    const keys = tasks.filter(({ state }) => states.includes(state)).map(({ key }) => key);
+    $(verb).hidden = !keys.length || window.top !== window;
+    setText($(verb), selection.id ? title : `${title} ${counted(keys.length)}`);
+    $(verb).onclick = () => {
+      const effect = verb === "cancel" ? " Any children are canceled too." : "";
+      setText($("question"), `${title} ${counted(keys.length)}?${effect}`);
+      $("yes").onclick = () => change(verb, selection.account, [...keys]);
+      $("confirm").showModal();
+    };
+  }
+}
+
+// Goes from the last row to the first, which by default is the order of submission.
+async function change(verb, account, keys) {
+  const total = keys.length;
+  const errors = [];
+  let changed = 0;
+  $("confirm").close();
+  setText($("outcome"), "Working…");
+  while (keys.length) {
+    const query = new URLSearchParams({ account });
+    while (keys.length && `${query}`.length < QUERY_BYTES_MAX) query.append("key", keys.pop());
+    const { data, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
+    if (!data) {
+      errors.unshift(`Stopped: ${problem}`);
+      break;
+    }
+    changed += data.changed;
+    errors.push(...data.refused.map(({ id, error }) => `${id}: ${error}`));
+  }
+  const why = errors[0] ?? (changed < total ? "The others had changed meanwhile." : "");
+  setText($("outcome"), `${ACTIONS[verb].done} ${changed} of ${counted(total)}. ${why}`);
+  $("outcome").className = errors.length ? "critical" : "healthy";
+  tablePoll.start();
+}
+
+// The other tabs keep working with a reader's token, or with none.
+function askForTaskToken() {
+  resetTasks();
+  drawTable({ columns: [], rows: [], note: "" });
+  $("task-refused").hidden = !sessionStorage.getItem(TASK_TOKEN);
+  sessionStorage.removeItem(TASK_TOKEN);
+  $("selectors").hidden = $("filter").hidden = $("empty").hidden = true;
+  $("task-login").hidden = false;
+}
+
+function listenForTasks() {
+  for (const name of [...SELECTORS, "account"]) {
+    $(name).oninput = () => select({ [name]: $(name).value, cause: "", cursor: "" }, TYPING_MS);
+  }
+  $("no").onclick = () => $("confirm").close();
+  $("task-login").onsubmit = (event) => {
+    event.preventDefault();
+    sessionStorage.setItem(TASK_TOKEN, $("task-token").value.trim());
+    $("task-login").reset();
+    readAddress();
+  };
+}

@@ -1,0 +1,145 @@
+//! Chooses the account of a request, and sends task requests in it.
+
+use crate::io::admin::shard_queries::{await_reply, request, response, send_request};
+use crate::io::admin::state::{AdminState, Response, TEXT};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ringbolt_protocol::headers;
+use ringbolt_shard::auth::GLOBAL_ACCOUNT;
+use ringbolt_streams::task_protocol::{RECORDS, REQUESTS, is_capability};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::sync::mpsc::Receiver;
+
+/// Concurrent requests.
+const AT_ONCE: usize = 64;
+
+pub fn problem(status: u16, text: impl Display) -> Response {
+    (status, TEXT, format!("{text}\n"))
+}
+
+/// The form of an id or a name in headers.
+pub fn encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// A string member, or nothing.
+pub fn text_of<'v>(object: &'v Value, member: &str) -> &'v str {
+    object[member].as_str().unwrap_or_default()
+}
+
+pub struct Account<'s> {
+    pub state: &'s AdminState,
+    pub name: String,
+    is_guest: bool,
+}
+
+impl<'s> Account<'s> {
+    /// Without a name, takes the first account that has tasks.
+    pub async fn select(
+        state: &'s AdminState,
+        name: Option<&str>,
+        is_guest: bool,
+    ) -> Result<Account<'s>, Response> {
+        let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), is_guest };
+        let name = match name {
+            Some(name) if default.permitted().iter().any(|known| known == name) => Some(name.to_owned()),
+            Some(_) if is_guest => {
+                return Err(problem(403, "other accounts need the token in admin_token_file"));
+            }
+            Some(name) => return Err(problem(400, format!("there is no account {name:?}"))),
+            None => default.choices().await?.into_iter().next(),
+        };
+        Ok(Account { name: name.unwrap_or(default.name), ..default })
+    }
+
+    /// The accounts that have tasks, and that the caller may use.
+    pub async fn choices(&self) -> Result<Vec<String>, Response> {
+        let mut found = Vec::new();
+        if self.state.info.streams.is_none() {
+            return Ok(found);
+        }
+        let body = json!({ "subject": format!("{RECORDS}>") });
+        for names in self.permitted().chunks(AT_ONCE) {
+            let ask = |name: &String| request(self.state, name, "STREAM.NAMES", body.to_string());
+            for (name, asked) in names.iter().zip(names.iter().map(ask).collect::<Vec<_>>()) {
+                if response(asked).await?["total"].as_u64() > Some(0) {
+                    found.push(name.clone());
+                }
+            }
+        }
+        match self.state.metadata_problem() {
+            Some(why) if found.is_empty() => Err(problem(503, format!("tasks cannot be listed: {why}"))),
+            _ => Ok(found),
+        }
+    }
+
+    /// The capability may be empty. Options with an empty value are left out.
+    pub fn send(&self, verb: &str, capability: &str, options: &[(&str, &str)]) -> Result<Pending, Response> {
+        if self.state.info.streams.is_none() {
+            return Err(problem(404, "this server has no tasks: start it with --streams-directory"));
+        }
+        let subject = match capability {
+            "" => format!("{REQUESTS}{verb}"),
+            _ if is_capability(capability) => format!("{REQUESTS}{verb}.{capability}"),
+            _ => return Err(problem(400, format!("{capability:?} is not a valid capability"))),
+        };
+        if let Some((name, value)) = options.iter().find(|(_, value)| value.contains(char::is_control)) {
+            return Err(problem(400, format!("{value:?} is not a valid {name}")));
+        }
+        let lines: Vec<_> = options.iter().map(|(name, value)| (*name, value.as_bytes())).collect();
+        let mut block = Vec::new();
+        headers::with(b"", &lines, &mut block);
+        Ok(Pending(send_request(self.state, &self.name, subject, block)))
+    }
+
+    fn permitted(&self) -> Vec<String> {
+        if self.is_guest { vec![GLOBAL_ACCOUNT.to_owned()] } else { self.state.settings().account_names() }
+    }
+}
+
+pub struct Pending(Receiver<Vec<u8>>);
+
+impl Pending {
+    /// The answer, or a refusal with its description.
+    pub async fn answer(self) -> Result<Answer, Response> {
+        const END: &[u8] = b"\r\n\r\n";
+        let late = || problem(503, "the leader of the tasks did not respond in time: try again");
+        let mut block = await_reply(&self.0).await.ok_or_else(late)?;
+        let end = block.windows(END.len()).position(|window| window == END);
+        let body = block.split_off(end.map_or(0, |end| end + END.len()));
+        let answer = Answer { block, body };
+        let status = match answer.block.strip_prefix(b"NATS/1.0 ").and_then(|rest| rest.first_chunk()) {
+            // An answer in JSON may have no headers.
+            None if end.is_some()
+                || !answer.body.is_empty() && !answer.body.starts_with(br#"{"error":{"#) =>
+            {
+                return Ok(answer);
+            }
+            Some(b"400" | b"412" | b"422") => 400,
+            Some(b"404") => 404,
+            _ => 503,
+        };
+        let error = answer.json();
+        Err(problem(
+            status,
+            error["error"]["description"].as_str().unwrap_or("the tasks have no leader: try again"),
+        ))
+    }
+}
+
+pub struct Answer {
+    block: Vec<u8>,
+    pub body: Vec<u8>,
+}
+
+impl Answer {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        str::from_utf8(headers::find(&self.block, name)?).ok()
+    }
+
+    pub fn json(&self) -> Value {
+        let object = serde_json::from_slice(&self.body).ok().filter(Value::is_object);
+        object.unwrap_or_default()
+    }
+}

@@ -1,0 +1,46 @@
+//! Retries or cancels the tasks that a view has shown. A key includes the generation, so that a second click
+//! does not retry a task that has failed again meanwhile.
+
+use super::account::{Account, Pending, encode, problem, text_of};
+use crate::io::admin::query::Query;
+use crate::io::admin::shard_queries::REQUEST_TIME_MAX;
+use crate::io::admin::state::Response;
+use ringbolt_streams::task_protocol::{EXISTED, GENERATION, ID, decode};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+/// `GENERATION:CAPABILITY:ID`, with the id percent-encoded, so that no view escapes any of it.
+pub fn key(status: &Value) -> String {
+    format!("{}:{}:{}", status["generation"], text_of(status, "capability"), encode(text_of(status, "id")))
+}
+
+/// The limit on a request's head bounds the number of keys.
+pub async fn apply(account: &Account<'_>, verb: &str, query: &Query<'_>) -> Result<Value, Response> {
+    let keys: Vec<_> = form_urlencoded::parse(query.0.as_bytes()).filter(|(name, _)| name == "key").collect();
+    let tasks: Option<Vec<[&str; 3]>> =
+        keys.iter().map(|(_, key)| Vec::from_iter(key.split(':')).try_into().ok()).collect();
+    let tasks = tasks.filter(|tasks| !tasks.is_empty());
+    let tasks = tasks.ok_or_else(|| problem(400, "select each task with key=GENERATION:CAPABILITY:ID"))?;
+    let send = |&[generation, capability, id]: &[&str; 3]| {
+        let generation = if verb == "retry" { generation } else { "" };
+        account.send(verb, capability, &[(ID, id), (GENERATION, generation)])
+    };
+    let requests: Vec<_> = tasks.iter().map(send).collect();
+    let deadline = Instant::now() + REQUEST_TIME_MAX;
+    let mut changed = 0;
+    let mut refused = Vec::new();
+    for ([.., id], request) in tasks.iter().zip(requests) {
+        let outcome = timeout_at(deadline, has_changed(verb, request)).await;
+        match outcome.unwrap_or_else(|_| Err(problem(503, "no response in time, so the outcome is unknown")))
+        {
+            Ok(has_changed) => changed += usize::from(has_changed),
+            Err((.., error)) => refused.push(json!({ "id": decode(id.as_bytes()), "error": error.trim() })),
+        }
+    }
+    Ok(json!({ "changed": changed, "unchanged": tasks.len() - changed - refused.len(), "refused": refused }))
+}
+
+async fn has_changed(verb: &str, request: Result<Pending, Response>) -> Result<bool, Response> {
+    let answer = request?.answer().await?;
+    Ok(answer.header(EXISTED).is_none() && (verb == "retry" || answer.json()["state"] == "canceled"))
+}

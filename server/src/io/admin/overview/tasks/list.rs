@@ -1,0 +1,140 @@
+//! The table of tasks. There may be millions, so a page reads only the newest that its selectors match.
+
+use super::account::{Account, encode, text_of};
+use super::{causes, changes};
+use crate::io::admin::overview::columns::{Column, Unit::*};
+use crate::io::admin::overview::table::{self, Layout, ROWS_MAX, Table, items};
+use crate::io::admin::query::Query;
+use crate::io::admin::state::Response;
+use jiff::Timestamp;
+use ringbolt_streams::task_protocol::{CURSOR, LIMIT, PARENT, STATE, TENANT};
+use serde_json::{Value, json};
+
+pub const PARAMETERS: [&str; 6] = ["state", "capability", "tenant", "parent", "cause", "cursor"];
+/// The requests for one page. Each examines a few thousand tasks.
+const REQUESTS_MAX: usize = 8;
+
+pub const TASKS: Layout = Layout {
+    name: "tasks",
+    title: "Tasks",
+    sort: "",
+    note: "Failed tasks first, then the newest.",
+    empty: "No task was found.",
+    columns: &[
+        Column("id", "Task", Text),
+        Column("state", "State", Text),
+        Column("capability", "Capability", Text),
+        Column("detail", "Error or wait", Text),
+        Column("age_seconds", "Age", Seconds),
+        Column("attempt", "Attempt", Count),
+        Column("tenant", "Tenant", Text),
+        Column("parent", "Parent", Text),
+        Column("worker", "Worker", Text),
+    ],
+};
+
+#[derive(Default)]
+pub struct Listing {
+    pub tasks: Vec<Value>,
+    /// Empty if there are no older tasks.
+    pub cursor: String,
+}
+
+pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Response> {
+    let mut table = Table::new(&TASKS, &Query(&query.only(|name| table::PARAMETERS.contains(&name))), None)?;
+    let choices = account.choices().await?;
+    let state = query.text("state").unwrap_or_default();
+    let listing = if choices.is_empty() {
+        Listing::default()
+    } else {
+        read(account, query, &state, table.limit).await?
+    };
+    // Failures must not go unseen because other tasks fill the table.
+    let lacks_failures = state.is_empty() || state == "failed" && table.limit < ROWS_MAX;
+    let causes = if lacks_failures && !listing.cursor.is_empty() {
+        causes::summarize(&read(account, query, "failed", ROWS_MAX).await?.tasks)
+    } else {
+        causes::summarize(&listing.tasks)
+    };
+    let cause = query.text("cause");
+    for task in &listing.tasks {
+        if cause.is_none() || cause.as_deref() == causes::key(task).as_deref() {
+            push(task, &mut table);
+        }
+    }
+    let mut page = table.finish();
+    if account.state.info.streams.is_none() {
+        page["note"] = "This server has no tasks, because it runs without --streams-directory.".into();
+    } else if !listing.cursor.is_empty() {
+        page["note"] = "Older tasks were not searched.".into();
+        page["cursor"] = listing.cursor.into();
+    }
+    let choice = |name: &String| json!({ "name": name, "title": account.state.account_name(name) });
+    page["accounts"] = choices.iter().map(choice).collect();
+    page["account"] = account.name.as_str().into();
+    page["causes"] = causes.into();
+    Ok(page)
+}
+
+/// Reads the tasks in a state that the query's other selectors match.
+pub async fn read(
+    account: &Account<'_>,
+    query: &Query<'_>,
+    state: &str,
+    limit: usize,
+) -> Result<Listing, Response> {
+    let [capability, tenant, parent, cursor] =
+        ["capability", "tenant", "parent", "cursor"].map(|name| query.text(name).unwrap_or_default());
+    let [tenant, parent] = [&*tenant, &*parent].map(encode);
+    let mut listing = Listing { tasks: Vec::new(), cursor: cursor.into_owned() };
+    for _ in 0..REQUESTS_MAX {
+        let left = (limit - listing.tasks.len()).to_string();
+        let options =
+            [(STATE, state), (TENANT, &tenant), (PARENT, &parent), (CURSOR, &listing.cursor), (LIMIT, &left)];
+        let page = account.send("list", &capability, &options)?.answer().await?.json();
+        listing.tasks.extend(items(&page["tasks"]).cloned());
+        listing.cursor = text_of(&page, "cursor").to_owned();
+        if listing.cursor.is_empty() || listing.tasks.len() >= limit {
+            break;
+        }
+    }
+    Ok(listing)
+}
+
+pub fn push(status: &Value, table: &mut Table) {
+    let submitted = text_of(status, "submitted").parse().ok();
+    let age = submitted.map(|time| Timestamp::now().duration_since(time).as_secs().max(0));
+    let mut row = status.clone();
+    row["key"] = changes::key(status).into();
+    row["state"] = label(status).into();
+    row["detail"] = (causes::why(status) + &awaited(status)).into();
+    row["age_seconds"] = age.into();
+    table.push(text_of(status, "id"), status["state"] == "failed", row);
+}
+
+/// The state as people see it.
+pub fn label(status: &Value) -> &str {
+    match text_of(status, "state") {
+        state if status["waiting"].is_null() => state,
+        "submitted" => "delayed",
+        _ => "suspended",
+    }
+}
+
+/// What a task waits for, or nothing.
+pub fn awaited(status: &Value) -> String {
+    let waiting = &status["waiting"];
+    let signal = waiting["signal"].as_str().map(|name| match name {
+        "*" => "any signal".to_owned(),
+        name => format!("the signal \"{name}\""),
+    });
+    let children = (waiting["children"] == true).then(|| "its children".to_owned());
+    let until = waiting.get("until").map(time);
+    Vec::from_iter([signal, children, until].into_iter().flatten()).join(", or ")
+}
+
+/// A time to the second, or nothing.
+pub fn time(value: &Value) -> String {
+    let time = value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
+    time.map(|time| time.strftime("%F %T UTC").to_string()).unwrap_or_default()
+}

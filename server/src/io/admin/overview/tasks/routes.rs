@@ -1,0 +1,63 @@
+//! Checks a request's method and parameters, and passes it on.
+
+use super::account::{Account, problem};
+use super::{changes, detail, list, output};
+use crate::io::admin::http::Method;
+use crate::io::admin::overview::table;
+use crate::io::admin::query::Query;
+use crate::io::admin::state::{AdminState, JSON, Response};
+use serde_json::Value;
+use std::sync::atomic::Ordering;
+
+const PATH: &str = "/overview/tasks";
+
+pub fn is_path(path: &str) -> bool {
+    path.starts_with(PATH)
+}
+
+/// A guest has only the default account.
+pub async fn answer(
+    state: &AdminState,
+    method: Method,
+    path: &str,
+    query: &Query<'_>,
+    is_guest: bool,
+) -> Response {
+    let page = route(state, method, &path[PATH.len()..], query, is_guest).await;
+    page.map_or_else(|refusal| refusal, |page| (200, JSON, page.to_string()))
+}
+
+async fn route(
+    state: &AdminState,
+    method: Method,
+    name: &str,
+    query: &Query<'_>,
+    is_guest: bool,
+) -> Result<Value, Response> {
+    let (is_change, parameters) = match name {
+        "" => (false, [&list::PARAMETERS[..], &table::PARAMETERS].concat()),
+        "/show" => (false, vec!["id"]),
+        "/output" => (false, vec!["id", "cursor"]),
+        "/retry" | "/cancel" => (true, vec!["key"]),
+        _ => return Err(problem(404, "not found: tasks have the routes show, output, retry and cancel")),
+    };
+    if is_change != (method == Method::Post) {
+        return Err(problem(405, "method not allowed: use POST to retry or cancel, and otherwise GET"));
+    }
+    let unknown = query.only(|name| name != "account" && !parameters.contains(&name));
+    if !unknown.is_empty() {
+        let known = parameters.join(", ");
+        return Err(problem(400, format!("unknown parameter in {unknown:?}: use {known} or account")));
+    }
+    if !state.ready.load(Ordering::Relaxed) {
+        return Err(problem(503, "the server is starting"));
+    }
+    let account = &Account::select(state, query.text("account").as_deref(), is_guest).await?;
+    let id = || query.text("id").ok_or_else(|| problem(400, "select a task with ?id=ID"));
+    match name {
+        "" => list::page(account, query).await,
+        "/show" => detail::show(account, &id()?).await,
+        "/output" => output::read(account, &id()?, query.text("cursor").as_deref()).await,
+        _ => changes::apply(account, &name[1..], query).await,
+    }
+}

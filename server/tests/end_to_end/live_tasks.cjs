@@ -1,0 +1,183 @@
+// Finds out on the live page why 50 tasks have failed, and runs them again. live_page.rs runs this in a
+// network namespace. A third argument names a directory for screenshots.
+
+const assert = require("node:assert/strict");
+const { spawn } = require("node:child_process");
+const { once } = require("node:events");
+const fs = require("node:fs");
+const http = require("node:http");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { connect, headers } = require("@nats-io/transport-node");
+const { chromium } = require("playwright-core");
+
+const [program, executablePath, pictures] = process.argv.slice(2);
+const ADMIN = "http://127.0.0.1:9090";
+const TOKEN = "0123456789abcdef0123456789abcdef";
+const MARKUP = "<img src=x onerror=alert`1`>";
+const PARENT = encodeURIComponent(`report&#:${MARKUP}\u202e`);
+const timeout = 60000;
+let bus;
+let page;
+
+async function start(...flags) {
+  const always = ["--shards=2", "--wait=efficient", "--log=error", "--streams-directory=data"];
+  const server = spawn(program, [...always, ...flags], { stdio: "inherit" });
+  process.on("exit", () => server.kill("SIGKILL"));
+  while (!(await fetch(`${ADMIN}/readyz`).catch(() => ({}))).ok) {
+    assert.equal(server.exitCode, null);
+    await sleep(50);
+  }
+  return server;
+}
+
+const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+const work = (name, options) =>
+  bus.subscribe(`$TASK.job.${name}`, { queue: `task-${name};ack;durable;task=gpu-1;slots=8`, ...options });
+
+async function inspect(name) {
+  assert.equal(await page.locator("img").count(), 0);
+  if (pictures) await page.screenshot({ path: `${pictures}/${name}.png`, fullPage: true });
+}
+
+function block(options) {
+  const all = headers();
+  for (const [name, value] of Object.entries(options)) {
+    all.set(name === "Ack" ? "Ringbolt-Ack" : `Task-${name}`, value);
+  }
+  return { headers: all, timeout };
+}
+
+async function ask(verb, options, payload = "") {
+  const answer = await bus.request(`$TASKAPI.${verb}`, payload, block(options));
+  assert.ok(!answer.headers?.code, answer.string());
+  return answer;
+}
+
+async function confirm(button, outcome) {
+  await page.click(`button:text-is("${button}")`);
+  await page.click("#yes");
+  await see("#outcome", outcome);
+}
+
+async function repairFailures() {
+  const reruns = [];
+  const callback = (_, job) => {
+    if (!job.reply) return;
+    const { number } = job.json();
+    const isRerun = job.headers.has("Task-Generation");
+    const trace = block({ "Error-Detail": encodeURIComponent(`Traceback:\n  File "agent.py"\n${MARKUP}`) });
+    if (isRerun) reruns.push(number);
+    if (isRerun || number >= 50) job.respond(`summary ${MARKUP}`, block({ Ack: "result" }));
+    else if (number < 38) job.respond(`-NAK HTTP 429 from the model for request req_${number}`, trace);
+    else job.respond(`+TERM document ${number} contains ${MARKUP}`);
+  };
+  await ask("configure.summarize", { Attempts: "2", Backoff: "10ms..20ms" });
+  work("summarize", { callback });
+  const numbers = [...Array(300).keys()];
+  const tenantOf = (number) => (number % 3 ? "acme" : "globex");
+  const call = (number) =>
+    ask("call.summarize", { Id: `doc-${number}`, Tenant: tenantOf(number) }, `{"number":${number}}`);
+  await Promise.all(numbers.map(call));
+  await see("#causes a:first-child", "38summarizeHTTP 429 from the model for request …");
+  await see("#causes a:last-child", `12summarizerejected: document … contains ${MARKUP}`);
+  await inspect("list");
+  await page.click("#causes a");
+  await see("#count", "38 of 38");
+  await inspect("cause");
+  await page.click("#rows >> text=doc-37");
+  await see("pre", /attempt 2 on gpu-1: failed\n.*req_37\n +Traceback:\n/);
+  await see("pre", '{"number":37}');
+  await inspect("failed");
+  await page.click("#back");
+  await confirm("Retry 38 tasks", "Retried 38 of 38");
+  await page.click("#causes a:has-text('document')");
+  await confirm("Retry 12 tasks", "Retried 12 of 12");
+  await Promise.all(numbers.map(call));
+  assert.deepEqual(reruns.sort((one, other) => one - other), numbers.slice(0, 50));
+  await page.selectOption("#state", "completed");
+  await page.fill("#tenant", "globex");
+  await see("#count", "100 of 100");
+  await page.click("#rows a[href]");
+  await see("pre", `summary ${MARKUP}`);
+}
+
+async function followParent() {
+  await ask("submit.report", { Id: PARENT }, "Write the weekly report");
+  const { value: job } = await work("report")[Symbol.asyncIterator]().next();
+  const write = (Chunk, text) =>
+    ask("write.report", { Id: PARENT, Run: job.headers.get("Task-Run"), Chunk }, text);
+  await write("0", "Sales rose ");
+  await page.click("nav >> text=Tasks");
+  await page.click("#rows >> text=report&#:");
+  await see("#output", "Sales rose");
+  await write("1", `by 4%.\n${MARKUP}\u202e`);
+  await see("#output", "4%");
+  assert.equal(await page.textContent("#output"), `attempt 1Sales rose by 4%.\n${MARKUP}\\u{202e}`);
+  for (const Id of ["chart-1", "chart-2"]) {
+    await ask("submit.draw", { Id, Parent: PARENT, "Parent-Capability": "report" });
+  }
+  job.respond("", block({ Ack: "result", Suspend: "true", Signal: "approval", Note: "Send%20it%3F" }));
+  await see("#fields", 'Waits forthe signal "approval"');
+  await see("pre", "Send it?");
+  await inspect("suspended");
+  await page.click("#rows >> text=chart-1");
+  await see("#task-id", "chart-1");
+  await confirm("Cancel", "Canceled 1 of 1");
+  await page.click("#fields a[href]");
+  await see("#rows", /chart-2submitted.*chart-1canceled/);
+}
+
+async function visitOtherSite(browser) {
+  const site = http.createServer((_, response) => response.end("another site")).listen(3000, "127.0.0.1");
+  const other = await browser.newPage();
+  await other.goto("http://127.0.0.1:3000");
+  const url = `${ADMIN}/overview/tasks/cancel?key=1:draw:chart-2`;
+  for (const mode of ["cors", "no-cors"]) {
+    const options = { mode, method: "POST", headers: { "Ringbolt-Admin": "1" } };
+    await other.evaluate((request) => fetch(...request).catch(() => {}), [url, options]);
+  }
+  assert.equal((await ask("get", { Id: "chart-2" })).json().state, "submitted");
+  await other.setContent(`<iframe src="${ADMIN}/live#/tasks?id=chart-2"></iframe>`);
+  await other.frameLocator("iframe").locator("#task").waitFor({ timeout });
+  assert.ok(await other.frameLocator("iframe").locator("#cancel").isHidden());
+  await other.close();
+  site.close();
+}
+
+async function signIn() {
+  await page.fill("#task-token", "wrong");
+  await page.keyboard.press("Enter");
+  await see("#task-refused");
+  await inspect("locked");
+  await page.fill("#task-token", TOKEN);
+  await page.keyboard.press("Enter");
+  await confirm("Cancel", "Canceled 1 of 1");
+  await see("#rows", "chart-2canceled");
+}
+
+async function main() {
+  const server = await start();
+  const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server"] });
+  const faults = [];
+  page = await browser.newPage();
+  page.setDefaultTimeout(timeout);
+  page.on("pageerror", (error) => faults.push(error));
+  page.on("console", (line) => /Security Policy/.test(line.text()) && faults.push(line.text()));
+  await page.goto(`${ADMIN}/live`);
+  await page.click("nav >> text=Tasks");
+  await see("#empty", "No task was found");
+  bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
+  await repairFailures();
+  await followParent();
+  await visitOtherSite(browser);
+  await bus.close();
+  server.kill();
+  await once(server, "exit");
+  fs.writeFileSync("token", TOKEN, { mode: 0o600 });
+  await start("--admin-token-file=token");
+  await signIn();
+  assert.deepEqual(faults, []);
+  await browser.close();
+}
+
+main().then(() => process.exit(0));
