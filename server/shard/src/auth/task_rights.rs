@@ -2,30 +2,40 @@
 //!
 //! An allow rule under `$TASKAPI.` grants a verb by itself. Without one, a user has a verb if it may publish
 //! to the subjects with which a client could do the same step by step. So rules that were written for those
-//! subjects keep their meaning, whether they allow or deny.
+//! subjects keep their meaning, whether they allow or deny. The verbs of workers follow from the right to work.
 
 use super::permissions::{GroupName, Permissions, Rule, Rules};
-use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, split_request};
+use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, is_worker_verb, split_request};
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use ringbolt_streams::task_protocol::{JOBS, REQUESTS, is_capability, queue_stream};
 
 const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
+const GET_OUTPUT: &str = "$JS.API.STREAM.MSG.GET.TASK_OUTPUT";
+const GET_SCHEDULE: &str = "$JS.API.STREAM.MSG.GET.TASK_SCHEDULES";
+const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
+const SIGNALS: &str = "$TASK.state.*.signal.*";
 const SUBMISSIONS: &str = "$TASK.state.*.submitted";
 const ENDS: &str = "$TASK.state.*.final";
 
-/// The subjects that a verb stands for, where `*` is any token. `None` for a request that is refused anyway.
+/// The subjects that a verb stands for, where `*` is any token. `None` for the verbs of workers, and for a
+/// request that is refused anyway.
 fn equivalents(verb: &str, capability: &str) -> Option<Vec<String>> {
     let job = format!("{JOBS}{capability}");
     let change = format!("$JS.API.CONSUMER.CREATE.{}.{GROUP_CONSUMER}", queue_stream(capability));
     let subjects: &[&str] = match verb {
         "get" | "wait" => &[GET_RECORD],
         "list" => &[DESCRIBE_RECORDS, GET_RECORD],
+        "output" => &[GET_RECORD, GET_OUTPUT],
+        "schedules" => &[GET_RECORD, GET_SCHEDULE],
         _ if !is_capability(capability) => return None,
         "cancel" => &[GET_RECORD, ENDS],
         "submit" | "call" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job],
         "retry" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_RECORD],
+        "signal" => &[GET_RECORD, ENDS, SIGNALS],
+        "schedule" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_SCHEDULE],
+        "unschedule" => &[DELETE_SCHEDULE],
         "configure" => &[DESCRIBE_RECORDS, &change],
         _ => return None,
     };
@@ -50,6 +60,27 @@ impl Rules {
         self.allow.iter().flatten().any(|rule| names(rule, request))
     }
 
+    fn denies_by_name(&self, request: &str) -> bool {
+        self.deny.iter().any(|rule| names(rule, request))
+    }
+
+    /// Whether the allow rules for other subjects amount to a request.
+    fn implies(&self, subject: &str, verb: &str, capability: &str) -> bool {
+        let is_allowed = |other: &String| self.allows_subject(other);
+        match equivalents(verb, capability) {
+            // A user that may read all inputs and results needs no further rule for these.
+            Some(subjects) if matches!(verb, "output" | "schedules") => subjects.iter().any(is_allowed),
+            Some(subjects) => subjects.iter().all(is_allowed),
+            None => self.allows_subject(subject),
+        }
+    }
+
+    /// Whether an allow rule grants a request without a wildcard for its verb.
+    fn grants_verb(&self, request: &str, verb: &str) -> bool {
+        let has_verb = |rule: &Rule| split_request(&rule.pattern).is_some_and(|(named, _)| named == verb);
+        self.allow.iter().flatten().any(|rule| has_verb(rule) && names(rule, request))
+    }
+
     /// Whether the subject is a task request that a deny rule for another subject forbids.
     #[cold]
     pub(crate) fn bars_task_request(&self, subject: &str) -> bool {
@@ -57,6 +88,9 @@ impl Rules {
             return false;
         };
         if !capability.is_empty() && self.denies_any_of(&format!("{JOBS}{capability}")) {
+            return true;
+        }
+        if verb == "schedule" && self.denies_by_name(&format!("{REQUESTS}submit.{capability}")) {
             return true;
         }
         !self.grants_by_name(subject)
@@ -69,13 +103,24 @@ impl Permissions {
     #[inline(never)]
     pub(super) fn may_request_task(&self, subject: &str) -> bool {
         let rules = &self.publish;
-        let is_implied = || match split_request(subject).and_then(|(verb, name)| equivalents(verb, name)) {
-            Some(subjects) => subjects.iter().all(|other| rules.allows_subject(other)),
-            None => rules.allows_subject(subject),
+        let (verb, capability) = split_request(subject).unwrap_or_default();
+        let is_granted = if !is_worker_verb(verb) || !is_capability(capability) {
+            rules.grants_by_name(subject) || rules.implies(subject, verb, capability)
+        } else if self.may_work_on(capability) {
+            // Like its acks, a worker's requests need no publish permission.
+            return !rules.denies_by_name(subject);
+        } else {
+            // A rule such as `$TASKAPI.*.echo` must not let a submitter forge checkpoints and output.
+            rules.grants_verb(subject, verb)
         };
-        (rules.grants_by_name(subject) || is_implied())
-            && !self.denies_publish(subject)
-            && !rules.bars_task_request(subject)
+        is_granted && !self.denies_publish(subject) && !rules.bars_task_request(subject)
+    }
+
+    /// Whether the user may tie a task of the capability `child` to one of `parent`. That holds up the
+    /// parent, and lets its worker read the child's result.
+    pub(crate) fn may_add_child(&self, parent: &str, child: &str) -> bool {
+        let may = |verb: &str, name: &str| self.may_request_task(&format!("{REQUESTS}{verb}.{name}"));
+        is_capability(parent) && may("children", parent) && (may("wait", child) || may("call", child))
     }
 
     /// Whether the server may create streams and write records for this user as a worker. If no rule names
@@ -94,8 +139,6 @@ impl Permissions {
     /// Whether the subject is that of `configure`, and the user may send it without options.
     pub(crate) fn may_prepare_queue(&self, subject: &str) -> bool {
         let Some(("configure", capability)) = split_request(subject) else { return false };
-        is_capability(capability)
-            && self.may_work_on(capability)
-            && !self.publish.deny.iter().any(|rule| names(rule, subject))
+        is_capability(capability) && self.may_work_on(capability) && !self.publish.denies_by_name(subject)
     }
 }

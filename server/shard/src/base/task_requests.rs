@@ -1,7 +1,7 @@
 //! The subjects of task requests: `$TASKAPI.VERB.CAPABILITY`.
 
 use ringbolt_protocol::headers;
-use ringbolt_streams::task_protocol::REQUESTS;
+use ringbolt_streams::task_protocol::{PARENT_CAPABILITY, REQUESTS, is_submission};
 
 /// The patterns of all requests, and of all records in the stream `TASKS`.
 pub const REQUEST_PATTERN: &str = "$TASKAPI.>";
@@ -22,6 +22,31 @@ pub fn is_task_request(subject: &str) -> bool {
 pub fn split_request(subject: &str) -> Option<(&str, &str)> {
     let rest = subject.strip_prefix(REQUESTS)?;
     Some(rest.split_once('.').unwrap_or((rest, "")))
+}
+
+/// Whether a worker sends this verb for one of its runs.
+pub fn is_worker_verb(verb: &str) -> bool {
+    matches!(verb, "resume" | "checkpoint" | "children" | "write")
+}
+
+/// The capability of the parent that a submission names. It is empty if there are several. The name counts
+/// anywhere in the block, because the removal of another header may move it to the start of a line.
+pub fn parent_capability(subject: &str, block: &[u8]) -> Option<String> {
+    let text = is_submission(subject).then(|| String::from_utf8_lossy(block))?;
+    let mut values = text.split(PARENT_CAPABILITY).skip(1).filter_map(|rest| rest.strip_prefix(':'));
+    let first = values.next()?.split_once('\n').filter(|_| values.next().is_none());
+    Some(first.map_or("", |(value, _)| value.trim_ascii()).to_owned())
+}
+
+/// Whether a request needs the rights of a worker.
+pub fn is_worker_request(subject: &str, block: &[u8]) -> bool {
+    split_request(subject).is_some_and(|(verb, _)| is_worker_verb(verb))
+        || parent_capability(subject, block).is_some()
+}
+
+/// Whether a request has crossed a service import. Nobody has checked that its sender is a worker here.
+pub fn has_crossed_import(block: &[u8]) -> bool {
+    headers::find(block, headers::REQUEST_INFO).is_some()
 }
 
 /// The name of a capability's durable group, without options.

@@ -8,7 +8,7 @@ use crate::auth::{GroupName, Method, NO_USER, Permissions, Rules};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, PublisherId};
 use crate::base::reserved;
-use crate::base::task_requests::option_lines;
+use crate::base::task_requests::{option_lines, parent_capability, split_request};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::steps_of_rules;
 use crate::bus::{Bus, system_requests};
@@ -66,6 +66,24 @@ impl Sender {
         let known = self.principal.permissions().zip(str::from_utf8(subject).ok());
         known.is_some_and(|(permissions, subject)| permissions.may_prepare_queue(subject))
             && option_lines(&publish.payload[..publish.header_bytes as usize]).next().is_none()
+    }
+
+    /// Whether a message submits a task as the child of a parent that this client may not give it to.
+    #[inline]
+    pub fn denies_child(&self, subject: &[u8], block: &[u8], turn: &mut Turn<'_>) -> bool {
+        subject.starts_with(b"$T") && self.may_add_child(subject, block, turn) == Some(false)
+    }
+
+    /// `None` if there is nothing to check.
+    #[cold]
+    fn may_add_child(&self, subject: &[u8], block: &[u8], turn: &mut Turn<'_>) -> Option<bool> {
+        let permissions = self.principal.permissions()?;
+        let subject = str::from_utf8(subject).ok()?;
+        let (_, child) = split_request(subject)?;
+        let parent = parent_capability(subject, block)?;
+        let rules = permissions.publish.count() + permissions.subscribe.count();
+        turn.charge(6 * steps_of_rules(rules, subject.len()));
+        Some(permissions.may_add_child(&parent, child))
     }
 
     /// Whether the client may subscribe to a capability with the option `task`.

@@ -8,6 +8,7 @@
 
 use crate::auth::Permissions;
 use crate::base::reserved::split_api_prefix;
+use crate::base::task_requests::is_task_request;
 
 const API: &str = "$JS.API.";
 /// These follow the domain's prefix whole, while an API request loses its own prefix.
@@ -29,6 +30,9 @@ impl Domain {
     }
 
     pub fn may_publish(&self, permissions: &Permissions, subject: &str) -> bool {
+        if is_task_request(subject) {
+            return permissions.may_publish(subject);
+        }
         let is_permitted = |other: String| permissions.may_publish(&other);
         let local = self.local_subject(subject);
         if permissions.denies_publish(local.as_deref().unwrap_or(subject)) {

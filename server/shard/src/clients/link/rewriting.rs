@@ -34,7 +34,11 @@ impl LinkClient {
             let Some(mapped @ Mappable { subject, header_bytes, payload }) = mapped else { return };
             let backing = arrival.backing.filter(|_| mapped.has_payload(arrival.payload));
             let is_changed = subject != head.subject;
-            if is_changed && !link.is_trusted && !may_map(link, head.subject, subject, turn) {
+            if is_changed
+                && !link.is_trusted
+                && (!may_map(link, head.subject, subject, turn)
+                    || self.lacks_worker_rights(subject, &payload[..header_bytes], turn))
+            {
                 turn.counters.add(Counter::DropsLink, 1);
                 let line = || {
                     format!(

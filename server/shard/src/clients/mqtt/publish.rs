@@ -187,8 +187,12 @@ impl MqttClient {
         Ok(())
     }
 
-    /// A subject in the headers to which the server would publish for a client that may not.
-    fn denied_header<'b>(&self, subject: &str, block: &'b [u8], turn: &mut Turn<'_>) -> Option<&'b [u8]> {
+    /// A subject in the headers to which the server would publish for a client that may not, or that of a
+    /// task whose parent is denied.
+    fn denied_header<'b>(&self, subject: &'b str, block: &'b [u8], turn: &mut Turn<'_>) -> Option<&'b [u8]> {
+        if self.sender.denies_child(subject.as_bytes(), block, turn) {
+            return Some(subject.as_bytes());
+        }
         let trace = headers::find(block, TRACE_DESTINATION);
         let trace = trace.filter(|to| reserved::refuses_reports(to) || !self.sender.may_publish_to(to, turn));
         trace.or_else(|| {

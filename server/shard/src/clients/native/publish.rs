@@ -533,6 +533,15 @@ fn publish_with_headers(
     let sanitized = SanitizedMessage::new(publish.payload, publication.header_bytes);
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
     let publication = sanitized.of(publication, &header_options);
+    if client.sender.principal.rights.is_some() {
+        let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
+        if client.sender.denies_child(subject.as_bytes(), publication.parts().0, turn) {
+            let subject = subject.to_owned();
+            let message = "this user may not work on the parent's capability, or not wait for the child";
+            client.refuse_subject(subject.as_bytes(), message, publish, bus, turn);
+            return true;
+        }
+    }
     let may_need_origin = client.sender.may_need_origin(publish, true, bus);
     let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));

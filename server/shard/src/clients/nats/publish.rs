@@ -124,8 +124,8 @@ impl NatsClient {
         bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
     }
 
-    /// Handles the acknowledgements of ack groups, and requests for the registry or for the streams of other
-    /// servers.
+    /// Handles the acknowledgements of ack groups, denied children of tasks, and requests for the registry or
+    /// for the streams of other servers.
     #[cold]
     fn intercept(
         &mut self,
@@ -134,6 +134,10 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> bool {
+        if self.sender.denies_child(subject, &publish.payload[..publish.header_bytes as usize], turn) {
+            self.refuse_publish_to(subject, bus, turn);
+            return true;
+        }
         if is_trace_only(publish) {
             return false;
         }

@@ -8,14 +8,20 @@ use ringbolt_server::sim::mqtt_client::Message;
 use ringbolt_shard::auth::{Permissions, Rules};
 use serde_json::json;
 
-const VERBS: [&str; 8] = ["submit", "call", "wait", "get", "list", "cancel", "retry", "configure"];
+const VERBS: &str = "submit call wait get list cancel retry configure";
 /// What every user of tasks had to publish to in version 0.3.0.
 const RELEASED: &str = "$JS.API.STREAM.INFO.TASKS $JS.API.STREAM.MSG.GET.TASKS $TASK.state.>";
 
 /// Patterns are separated by spaces. An empty `allow` allows everything.
-fn rules_of(allow: &str, deny: &str) -> Rules {
+pub fn rules_of(allow: &str, deny: &str) -> Rules {
     let parse = |text: &str| rules(&text.split_whitespace().collect::<Vec<_>>());
     Rules { allow: (!allow.is_empty()).then(|| parse(allow)), deny: parse(deny) }
+}
+
+/// Those of the verbs that are permitted for the capability `echo`.
+fn permitted(verbs: &str, permissions: &Permissions) -> String {
+    let is_permitted = |verb: &&str| permissions.may_publish(&format!("$TASKAPI.{verb}.echo"));
+    Vec::from_iter(verbs.split(' ').filter(is_permitted)).join(" ")
 }
 
 #[test]
@@ -34,9 +40,50 @@ fn a_user_has_the_verbs_that_its_rules_name_or_amount_to() {
         ("", "$TASK.state.>", "wait get list configure"),
     ] {
         let permissions = Permissions { publish: rules_of(allow, deny), ..Permissions::default() };
-        let verbs =
-            VERBS.into_iter().filter(|verb| permissions.may_publish(&format!("$TASKAPI.{verb}.echo")));
-        assert_eq!(verbs.collect::<Vec<_>>().join(" "), expected, "{allow} but {deny}");
+        assert_eq!(permitted(VERBS, &permissions), expected, "{allow} but {deny}");
+    }
+}
+
+#[test]
+fn signals_output_and_schedules_need_their_name_or_rights_on_their_streams() {
+    const ALL: &str = "signal output schedule unschedule schedules";
+    for (allow, deny, expected) in [
+        ("", "", ALL),
+        ("$TASKAPI.*.echo", "$JS.API.>", ALL),
+        ("$TASKAPI.submit.echo $TASKAPI.call.echo $TASKAPI.get.echo", "", ""),
+        ("$TASKAPI.>", "$TASK.job.echo", ""),
+        ("$TASKAPI.>", "$TASKAPI.submit.*", "signal output unschedule schedules"),
+        (&format!("{RELEASED} $TASK.job.echo"), "", "signal output schedules"),
+        ("$JS.API.STREAM.MSG.GET.TASK_OUTPUT", "", "output"),
+        ("$JS.API.>", "", "output unschedule schedules"),
+        ("", "$JS.API.STREAM.MSG.*.TASK_OUTPUT $JS.API.STREAM.MSG.*.TASK_SCHEDULES", "signal"),
+        ("", "$JS.API.>", ""),
+    ] {
+        let permissions = Permissions { publish: rules_of(allow, deny), ..Permissions::default() };
+        assert_eq!(permitted(ALL, &permissions), expected, "{allow} but {deny}");
+    }
+}
+
+#[test]
+fn the_verbs_of_workers_need_the_right_to_work_or_a_rule_with_that_verb() {
+    const ALL: &str = "resume checkpoint children write";
+    for (subscribe, allow, deny, expected) in [
+        ("", "", "", ALL),
+        ("$TASK.job.echo", "", ">", ALL),
+        ("$TASK.job.echo", RELEASED, "$TASK.job.>", ALL),
+        ("$TASK.job.echo", "", "$TASKAPI.write.*", "resume checkpoint children"),
+        ("$TASK.job.other", "", "", ""),
+        ("", "", "$JS.API.>", ""),
+        ("inbox", "$TASKAPI.*.echo $TASKAPI.>", "", ""),
+        ("inbox", "$TASKAPI.write.>", "", "write"),
+        ("inbox", "$TASKAPI.write.>", "$TASK.job.echo", ""),
+    ] {
+        let permissions = Permissions {
+            publish: rules_of(allow, deny),
+            subscribe: rules_of(subscribe, ""),
+            responses: None,
+        };
+        assert_eq!(permitted(ALL, &permissions), expected, "{subscribe}; {allow} but {deny}");
     }
 }
 
