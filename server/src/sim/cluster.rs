@@ -110,6 +110,8 @@ pub struct Network {
     pub store_sizes: Sizes,
     /// The limit on the file streams of servers that start later, as `max_file_store` sets it.
     pub stored_bytes_max: Option<u64>,
+    /// From their next start on, the streams of these hosts advertise no version and no features.
+    pub older_hosts: BTreeSet<Host>,
     /// The answers to [`Network::administer`], by ticket.
     pub answers: BTreeMap<u64, Vec<u8>>,
     /// The number of sends, mesh batches and disk operations so far.
@@ -152,6 +154,7 @@ impl Network {
             disks: BTreeMap::new(),
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
+            older_hosts: BTreeSet::new(),
             answers: BTreeMap::new(),
             transfers: 0,
             disk_faults_hit: 0,
@@ -198,7 +201,8 @@ impl Network {
                 sizes: self.store_sizes,
                 ..Settings::default()
             };
-            start_streams(&mut shards, disk, &store, &settings.cluster_name, seed);
+            let is_older = self.older_hosts.contains(&host);
+            start_streams(&mut shards, disk, &store, (&settings.cluster_name, is_older), seed);
         }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
@@ -665,7 +669,13 @@ impl Network {
 }
 
 /// A server without a cluster's name stands alone.
-fn start_streams(shards: &mut [Shard], disk: &mut Disk, settings: &Settings, name: &str, seed: u64) {
+fn start_streams(
+    shards: &mut [Shard],
+    disk: &mut Disk,
+    settings: &Settings,
+    (name, is_older): (&str, bool),
+    seed: u64,
+) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
     cluster.name = name.to_owned();
     let roots = ringbolt_streams::open(disk, count, seed).expect("the store opens");
@@ -677,10 +687,14 @@ fn start_streams(shards: &mut [Shard], disk: &mut Disk, settings: &Settings, nam
     for (id, shard) in (0..).zip(shards) {
         let own = volumes.extract_if(.., |volume| volume.volume() % count == id).collect();
         let (settings, seed) = (settings.clone(), seed ^ u64::from(id));
-        shard.start_streams(if name.is_empty() {
+        let mut streams = if name.is_empty() {
             Streams::new(settings, (id, count), seed, own, all.clone())
         } else {
             Streams::clustered((settings, cluster.clone()), (id, count), seed, own, all.clone())
-        });
+        };
+        if is_older {
+            ringbolt_streams::sim::hide_release(&mut streams);
+        }
+        shard.start_streams(streams);
     }
 }

@@ -191,6 +191,27 @@ async def is_empty(node: Node, capability: str) -> None:
     assert state["messages"] == 0, f"the queue of {capability} has jobs without an unfinished task: {state}"
 
 
+async def refuses_requests(node: Node) -> None:
+    """A current node names the version that a request needs, while another node is older."""
+    run = {"Task-Id": HELD, "Task-Run": "0.1.1"}
+    requests = {
+        "submit": {"Task-Delay": "1h"},
+        "signal": {"Task-Id": HELD},
+        "resume": run,
+        "checkpoint": run,
+        "children": run,
+        "write": run | {"Task-Chunk": "0"},
+        "output": {"Task-Id": HELD},
+        "configure": {"Task-Rate": "1/1s"},
+        "schedule": {"Task-Schedule": "nightly", "Task-Cron": "@daily"},
+        "unschedule": {"Task-Schedule": "nightly"},
+        "schedules": {},
+    }
+    for verb, headers in requests.items():
+        answer = await node.client.request(f"$TASKAPI.{verb}.{HELD}", b"", 30, headers=headers)
+        assert json.loads(answer.data)["error"]["code"] == 501, (verb, answer)
+
+
 async def upgrade(nodes: list[Node], builds: dict[str, Path], fleet: Fleet, group: asyncio.TaskGroup) -> None:
     stored = Stored(fleet.peers)
     capabilities = [*fleet.names, SHARED, PARKED, HELD]
@@ -211,6 +232,8 @@ async def upgrade(nodes: list[Node], builds: dict[str, Path], fleet: Fleet, grou
         await restart(nodes[index], signal.SIGTERM, builds[build], fleet)
         await move_leaders(nodes, fleet)
         await stored.add(step)
+        if step < len(STEPS):
+            await refuses_requests(nodes[0])
         print(f"{nodes[index].name} runs the {build} build, after {len(fleet.outcomes)} tasks", flush=True)
 
     # A current worker that joined a mixed cluster has kept to the released steps until now.

@@ -243,7 +243,9 @@ impl Request {
                 put(self.job_headers(), format_args!("{TIMEOUT}: {millis}ms\r\n"));
             }
             WAIT if matches!(verb, Verb::Call | Verb::Wait) => self.wait = Some(duration(name, value)?),
-            GENERATION if verb == Verb::Retry => self.generation = Some(number(name, value)?),
+            GENERATION if matches!(verb, Verb::Retry | Verb::Cancel) => {
+                self.generation = Some(number(name, value)?);
+            }
             STATE if verb == Verb::List => self.select_state(value)?,
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {
                 "signal" => self.until_signal = true,

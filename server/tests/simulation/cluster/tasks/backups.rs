@@ -1,7 +1,8 @@
 //! Backups and restores with the client code of the command line, while callers and workers go on.
 
+use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::{Current, Released};
-use super::fleet::{Fleet, QUEUE};
+use super::fleet::{DAY, Fleet, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Selection, Server};
 use std::time::Duration;
@@ -165,5 +166,78 @@ fn an_older_queue_runs_no_finished_task_again_and_loses_no_later_one() {
             assert_eq!(fleet.check_ended_once(id, None)["state"], "completed");
         }
         assert_eq!([fleet.starts_of("new").len(), fleet.starts_of("old").len()], [1, 1]);
+    }
+}
+
+#[test]
+fn a_restore_keeps_waiting_tasks_signals_children_output_schedules_and_limits() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("delayed", &["Task-Delay: 1h"], "echo");
+        fleet.submit("t", &["Task-Key: k", "Task-Tenant: blue"], "hold");
+        let job = fleet.running_job("t");
+        let write = fleet.send_for_run("write", &job, &["Task-Chunk: 0"], "before");
+        fleet.succeed(write);
+        fleet.add_child("t", "done", "hold");
+        fleet.add_child("t", "asking", "hold");
+        assert!(fleet.end_run("done", &[], "one"));
+        fleet.end_step("asking", &[ANY_SIGNAL], "question");
+        fleet.end_step("t", &[CHILDREN], "state");
+        fleet.give_signal("t", "go", "early");
+        fleet.submit("behind", &["Task-Key: k"], "echo");
+        fleet.request("$TASKAPI.schedule.c", &["Task-Schedule: nightly", "Task-Cron: @daily"], "echo");
+        fleet.configure(&["Task-Tenant: red", "Task-Tenant-Tasks: 1"]);
+        let limits = fleet.configure(&["Task-Rate: 50/1s", "Task-Concurrency: 3", "Task-Pause: 1h"]);
+        let ids = ["delayed", "t", "done", "asking", "behind"];
+        let statuses = ids.map(|id| fleet.get(id));
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+
+        let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 1));
+        fleet.restore(&file, &[], &RestoreOptions::default()).expect("a restore");
+        fleet.add_worker(Current, 4);
+        assert_eq!(ids.map(|id| fleet.get(id)), statuses);
+        assert_eq!(fleet.configure(&[]), limits);
+        let output = fleet.verb("output", "t", &[], "");
+        assert_eq!(output.body, "before");
+        assert_eq!(fleet.give_signal("t", "go", "early").header("Task-Existed"), Some("true"));
+        fleet.give_signal("asking", "go", "yes");
+        fleet.pass(3 * SECOND);
+        assert!(fleet.starts.is_empty(), "the pause is lost");
+        fleet.configure(&["Task-Pause: 0s"]);
+        assert_eq!(fleet.resumed("asking"), "2 question signal yes");
+        assert!(fleet.end_run("asking", &[], "two"));
+        assert_eq!(fleet.joined("t"), ["done completed one", "asking completed two"]);
+        fleet.end_step("t", &[ANY_SIGNAL], "next");
+        assert_eq!(fleet.resumed("t"), "3 next signal early");
+        let job = fleet.running_job("t");
+        fleet.send_for_run("write", &job, &["Task-Chunk: 0"], "after");
+        let cursor = format!("Task-Cursor: {}", output.header("Task-Cursor").expect("a cursor"));
+        assert_eq!(fleet.verb("output", "t", &[&cursor, "Task-Wait: 3s"], "").body, "after");
+        assert!(fleet.starts_of("behind").is_empty(), "the key is lost");
+        assert!(fleet.end_run("t", &[], ""));
+        fleet.put_clocks_ahead(DAY);
+        fleet.eventually("the schedule", |fleet| {
+            fleet.starts.iter().any(|start| start.id.contains("nightly"))
+        });
+        fleet.ends("delayed", "completed");
+        fleet.ends("behind", "completed");
+    }
+}
+
+#[test]
+fn every_family_in_a_backup_made_between_its_steps_completes() {
+    for mut fleet in Fleet::each_with_worker(2) {
+        let ids = ["a", "b", "c", "d", "e", "f"];
+        for id in ids {
+            fleet.submit(id, &[], "agent 9 fork signal fork sleep fork signal");
+            fleet.give_signal(id, "go", "s0");
+        }
+        let file = fleet.save(&mut |fleet| fleet.pass(20 * MILLISECOND)).expect("a backup");
+        fleet.restore(&file, &[], &replacing()).expect("a restore");
+        for id in ids {
+            fleet.give_signal(id, "go", "s1");
+            let status = fleet.ends(id, "completed");
+            fleet.check_wakes(&status);
+        }
+        fleet.check_all_end();
     }
 }

@@ -11,6 +11,7 @@ use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 
 pub const MINUTE: u64 = 60 * SECOND;
+pub const DAY: u64 = 24 * 60 * MINUTE;
 /// The queue of the capability `c`, which all tests use.
 pub const QUEUE: &str = "GROUP_task-c";
 /// Clients look at their timers this often.
@@ -54,7 +55,7 @@ impl Message {
 impl Fleet {
     pub fn new(mut world: World, nodes: Host) -> Fleet {
         world.unix_epoch_nanos = 1_800_000_000 * SECOND;
-        world.payload_bytes_max = 32 << 10;
+        world.payload_bytes_max = world.payload_bytes_max.max(32 << 10);
         Fleet {
             site: Site::new(world, nodes, if nodes == 1 { 3 } else { 2 }),
             callers: Callers::default(),
@@ -70,6 +71,15 @@ impl Fleet {
     /// Standalone servers and clusters in turn. With `quick` 1, only the long tier has clusters.
     pub fn each(quick: u64) -> impl Iterator<Item = Fleet> {
         World::each(quick).map(Fleet::by_seed)
+    }
+
+    /// A standalone server and a cluster, each with a worker that has these slots.
+    pub fn each_with_worker(slots: usize) -> impl Iterator<Item = Fleet> {
+        Fleet::each(2).map(move |mut fleet| {
+            fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
+            fleet.add_worker(Version::Current, slots);
+            fleet
+        })
     }
 
     pub fn by_seed(world: World) -> Fleet {
@@ -194,6 +204,20 @@ impl Fleet {
             self.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
             self.pass(SECOND);
         }
+    }
+
+    /// Puts the clocks of all nodes this far ahead of simulated time.
+    pub fn put_clocks_ahead(&mut self, nanos: u64) {
+        for host in 0..self.site.nodes {
+            self.site.set_clock(host, nanos as i64);
+        }
+        self.pass(3 * SECOND);
+    }
+
+    /// Makes a new ledger read the records.
+    pub fn crash_ledger(&mut self) {
+        let leader = self.leader("TASKS");
+        self.crash(leader, SECOND);
     }
 
     /// Cuts the power of a node, and starts it again after `nanos`.

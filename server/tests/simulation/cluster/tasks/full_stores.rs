@@ -1,5 +1,6 @@
 //! A full store refuses new tasks, and lets the accepted ones end.
 
+use super::agents::CHILDREN;
 use super::callers::is_success;
 use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE, Version};
@@ -204,5 +205,29 @@ fn streams_can_be_purged_and_deleted_when_tasks_have_used_up_the_log() {
                 fleet.api(&format!("STREAM.{verb}.{stream}"), &json!({}));
             }
         }
+    }
+}
+
+#[test]
+fn a_full_store_takes_checkpoints_suspensions_and_the_signal_that_a_task_waits_for() {
+    for mut fleet in fleets(Some(64 << 10)).chain(fleets(None)) {
+        fleet.limit_disks();
+        fleet.submit("t", &[], "hold");
+        fleet.add_child("t", "a", "agent 0 sleep");
+        fleet.fill_other_stream(8000);
+        let large = "x".repeat(16_000);
+        fleet.add_worker(Current, 1);
+        fleet.end_step("t", &[CHILDREN], "x");
+        fleet.end_step("t", &["Task-Signal: go"], "y");
+        if fleet.site.stored_bytes_max.is_some() {
+            assert_eq!(fleet.give_signal("t", "other", &large).task_status(), 507);
+            let child = fleet.send_child("t", "b", &[], &large);
+            assert_eq!(fleet.answer(child).task_status(), 507);
+        }
+        assert_eq!(fleet.give_signal("t", "go", &large).task_status(), 200);
+        assert!(fleet.resumed("t") == format!("3 y signal {large}"));
+        assert!(fleet.end_run("t", &[], ""));
+        fleet.ends("a", "completed");
+        assert_eq!(fleet.ends("t", "completed")["children"], 1);
     }
 }

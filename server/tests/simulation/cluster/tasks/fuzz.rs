@@ -2,53 +2,110 @@
 
 use super::fleet::Fleet;
 use super::fleet::Version::Current;
-use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, publish};
+use crate::simulation::cluster::world::{MILLISECOND, Message, World, publish};
 use ringbolt_testkit::seeds;
 use std::time::{Duration, Instant};
 
-const VERBS: &str = "submit submit submit call wait get cancel retry retry list configure signal";
+const VERBS: &str = "submit submit submit call wait get cancel retry retry list configure signal signal \
+    resume checkpoint children write write output schedule unschedule schedules";
 const IDS: &str = "a b c d e f g h %C3%A9";
-const RECORDS: &str =
-    "claimed submitted input final working.1 working.0 working.x error.1 error.4294967295 x";
+const RECORDS: &str = "claimed submitted input final working.1 working.0 working.x error.1 error.4294967295 x \
+    step checkpoint signal.1 signal.0 child output";
 const NAMES: &str = "Task-Id Task-Key Task-Deadline Task-Timeout Task-Wait Task-Generation Task-State \
     Task-Limit Task-Cursor Task-Attempts Task-Ack-Wait Task-Backoff Task-Ticket Task-Capability Task-Attempt \
     Task-Canceled Task-Error-Detail Task-Input-Headers task-id Ringbolt-Priority Ringbolt-Deadline \
-    Ringbolt-Result Ringbolt-Ack Ringbolt-Reason Nats-Msg-Id Nats-TTL Other";
+    Ringbolt-Result Ringbolt-Ack Ringbolt-Reason Nats-Msg-Id Nats-TTL Other Task-Tenant Task-Delay \
+    Task-Start Task-Parent Task-Parent-Capability Task-Signal Task-Signal-Id Task-Until Task-Run Task-Step \
+    Task-Resume Task-Suspend Task-Children Task-Child Task-Note Task-Holds-Key Task-Key-Hash Task-Origin \
+    Task-Pause Task-Chunk Task-Lengths Task-Rate Task-Concurrency Task-Tenant-Concurrency Task-Tenant-Rate \
+    Task-Tenant-Tasks Task-Schedule Task-Cron Task-Time-Zone Ringbolt-Compression";
 const VALUES: &str = " 0 1 2 -1 4294967295 18446744073709551615 99999999999999999999 0s 1ns 50ms 2s 2562047h \
     1ms..1s 1h..2562047h .. f a.b * > % %FF é true failed result critical 1970-01-01T00:00:00Z \
-    9999-12-30T00:00:00Z $TASK.state.a.final";
+    9999-12-30T00:00:00Z $TASK.state.a.final a signal suspended 1.1.1 0.0.9999999999999999999 1,0,3 , +1 \
+    1+18446744073709551615 4294967295,1 5/1s 1/0s 4294967295/1ns @daily @every_1ns 0_0_30_2_* Europe/Berlin";
+/// Payloads for a forged record `step`.
+const STEPS: &str = r#"{} {"number":4294967295,"waiting":{"children":true,"until":1,"note":"%"}}
+    {"number":2,"key":1,"has_checkpoint":true,"children":{"start":0,"end":18446744073709551615}}
+    {"deadline":18446744073709551615,"received":{"name":"","number":0,"slot":18446744073709551615}}"#;
 const BODIES: &str = r#" +ACK -NAK +WPI +TERM -NAK_{"delay":9223372036854775807} -NAK_{"delay":-1} -NAK_{ é"#;
 
 fn word(world: &mut World, words: &'static str) -> &'static str {
     world.pick(&Vec::from_iter(words.split(' ')))
 }
 
-/// One publish about the capability `f`. `acks` are the reply subjects of its jobs so far.
-fn operation(world: &mut World, inbox: &str, acks: &[String]) -> String {
+/// Headers with which a verb or an ack is valid.
+fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>) -> String {
+    let of_job = |name| job.and_then(|job| job.header(name)).unwrap_or(id);
+    let choices = match verb {
+        "list" => "Other:x Task-Parent:ID Task-Tenant:a Task-State:suspended",
+        "schedules" => "Other:x Task-Cursor:1",
+        "configure" => {
+            "Task-Rate:50/1s Task-Concurrency:2 Task-Pause:0s Task-Tenant-Rate:9/1s Task-Tenant-Tasks:2 \
+             Task-Tenant:a;Task-Tenant-Concurrency:1"
+        }
+        "schedule" => {
+            "Task-Schedule:ID;Task-Cron:@every_1s Task-Schedule:ID;Task-Cron:@daily;Task-Time-Zone:UTC"
+        }
+        "unschedule" => "Task-Schedule:ID",
+        "submit" => {
+            "Task-Id:ID Task-Id:ID;Task-Delay:40ms Task-Tenant:a;Task-Key:ID \
+             Task-Id:ID;Task-Parent:JOB;Task-Parent-Capability:f"
+        }
+        "output" => "Task-Id:JOB Task-Id:JOB;Task-Cursor:+1;Task-Wait:50ms",
+        "write" => {
+            "Task-Id:JOB;Task-Run:RUN;Task-Chunk:0 Task-Id:JOB;Task-Run:RUN;Task-Chunk:1;Task-Lengths:1,3"
+        }
+        "resume" | "checkpoint" | "children" => "Task-Id:JOB;Task-Run:RUN",
+        "ack" => "Other:x Other:x Task-Pause:9ms END;Task-Signal:* END;Task-Children:true END;Task-Delay:9ms",
+        _ => "Task-Id:ID",
+    };
+    let chosen = word(world, choices).replace("END", "Ringbolt-Ack:result;Task-Suspend:true");
+    let lines = chosen.split(';').map(|line| {
+        let (name, value) = line.split_once(':').expect("a header");
+        let value = match value {
+            _ if world.below(8) == 0 => word(world, VALUES),
+            "ID" => id,
+            "JOB" => of_job("Task-Id"),
+            "RUN" => of_job("Task-Run"),
+            _ => value,
+        };
+        format!("{name}: {}", value.replace('_', " "))
+    });
+    Vec::from_iter(lines).join("\r\n")
+}
+
+/// One publish about the capability `f`, which has delivered these jobs so far.
+fn operation(world: &mut World, inbox: &str, jobs: &[Message]) -> String {
     let id = word(world, IDS);
+    let job = jobs.iter().nth_back(world.pick(&[0, 0, 0, 1, 2, 3]));
     let mut headers = Vec::new();
-    for _ in 0..world.pick(&[0, 0, 1, 1, 1, 2, 5]) {
+    for _ in 0..world.pick(&[0, 0, 0, 0, 0, 1, 1, 2, 5]) {
         let value = word(world, VALUES).repeat(world.pick(&[1, 1, 1, 1, 1, 1, 1, 150]));
         headers.push(format!("{}: {value}", word(world, NAMES)));
     }
-    let (subject, usual) = match world.below(12) {
-        0 => (format!("$TASK.state.{id}.{}", word(world, RECORDS)), "Task-Capability: f".to_owned()),
-        1 => ("$TASK.job.f".to_owned(), format!("Task-Id: {id}\r\nRingbolt-Result: $TASK.state.{id}.final")),
-        2..5 if !acks.is_empty() => {
-            let latest = acks.len() - 1 - world.below(acks.len().min(4));
-            (acks[latest].clone(), "Other: x".to_owned())
+    let (subject, usual) = match (world.below(12), job) {
+        (0, _) => {
+            let owner = word(world, "  ~1");
+            (format!("$TASK.state.{id}{owner}.{}", word(world, RECORDS)), "Task-Capability: f".to_owned())
         }
+        (1, _) => {
+            ("$TASK.job.f".to_owned(), format!("Task-Id: {id}\r\nRingbolt-Result: $TASK.state.{id}.final"))
+        }
+        (2..4, Some(job)) => (job.reply.clone(), usual_headers(world, "ack", id, None)),
         _ => {
             let verb = word(world, VERBS);
-            let name = if matches!(verb, "list" | "configure") { "Other" } else { "Task-Id" };
-            (format!("$TASKAPI.{verb}{}", word(world, ".f .f .f .f .f .f .f.g .é ")), format!("{name}: {id}"))
+            let subject = format!("$TASKAPI.{verb}{}", word(world, ".f .f .f .f .f .f .f .f .f.g .é "));
+            (subject, usual_headers(world, verb, id, job))
         }
     };
     if world.below(8) > 0 {
         headers.push(usual);
     }
     let reply = if world.below(8) > 0 { inbox } else { "" };
-    let body = word(world, BODIES).replace('_', " ").repeat(world.pick(&[1, 1, 1, 300]));
+    let body = match subject.ends_with(".step") {
+        true => word(world, STEPS).to_owned(),
+        false => word(world, BODIES).replace('_', " ").repeat(world.pick(&[0, 0, 0, 1, 1, 1, 300])),
+    };
     publish(format!("{subject} {reply}").trim_end(), &headers.join("\r\n"), &body)
 }
 
@@ -63,20 +120,19 @@ fn fuzz(mut fleet: Fleet) {
         });
         let socket = socket.expect("a connection");
         fleet.write(socket, "SUB $TASK.job.f task-f;ack;durable;task;slots=4 jobs\r\n");
-        let mut acks = Vec::new();
-        for _ in 0..200 {
-            let text = operation(&mut fleet.site, &format!("inbox.{socket}.x"), &acks);
+        let mut jobs = Vec::new();
+        for _ in 0..400 {
+            let text = operation(&mut fleet.site, &format!("inbox.{socket}.x"), &jobs);
             fleet.write(socket, &text);
             let millis = fleet.site.pick(&[0, 0, 1, 30]);
             fleet.pass(millis * MILLISECOND);
-            acks.extend(fleet.read(socket).into_iter().map(|job| job.reply).filter(|ack| !ack.is_empty()));
+            jobs.extend(fleet.read(socket).into_iter().filter(|job| !job.reply.is_empty()));
         }
         fleet.site.close(socket);
         // The next leader reads whatever has been stored.
-        let leader = fleet.leader("TASKS");
-        fleet.crash(leader, SECOND);
+        fleet.crash_ledger();
         let id = format!("healthy{round}");
-        fleet.submit(&id, &[], "echo");
+        fleet.submit(&id, &[], "agent 0 fork");
         fleet.ends(&id, "completed");
         assert!(fleet.request("$TASKAPI.list", &[], "").task_json()["tasks"].is_array());
     }

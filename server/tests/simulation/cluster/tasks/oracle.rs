@@ -1,12 +1,13 @@
 //! Checks the guarantees of tasks against the streams themselves.
 
 use super::fleet::{Fleet, MINUTE, QUEUE};
+use super::workers::Start;
 use crate::simulation::cluster::world::{Message, SECOND};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-fn decode(text: &Value) -> String {
+pub fn decode(text: &Value) -> String {
     let bytes = BASE64_STANDARD.decode(text.as_str().unwrap_or_default().as_bytes()).expect("base64");
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -48,17 +49,25 @@ impl Fleet {
         ids
     }
 
-    /// Waits until unfinished tasks and jobs match one to one, and returns their ids.
+    /// The unfinished tasks that are neither delayed nor suspended.
+    fn runnable(&mut self) -> Vec<String> {
+        let steps = self.records("*.step");
+        let mut ids = self.unfinished();
+        ids.retain(|id| !steps.contains(&format!("{id}.step")) || self.get(id)["waiting"].is_null());
+        ids
+    }
+
+    /// Waits until runnable tasks and jobs match one to one, and returns their ids.
     #[track_caller]
     pub fn check_jobs_match(&mut self) -> Vec<String> {
         let end = self.now() + MINUTE;
         loop {
-            let tasks = self.unfinished();
+            let tasks = self.runnable();
             let jobs = self.jobs();
             if tasks == jobs {
                 return tasks;
             }
-            assert!(self.now() < end, "the unfinished tasks are {tasks:?}, but the jobs are {jobs:?}");
+            assert!(self.now() < end, "the runnable tasks are {tasks:?}, but the jobs are {jobs:?}");
             self.pass(SECOND / 2);
         }
     }
@@ -71,6 +80,27 @@ impl Fleet {
             assert!(self.now() < end, "{:?} never end; the jobs are {:?}", self.unfinished(), self.jobs());
             self.pass(SECOND);
         }
+    }
+
+    /// Checks that a completed agent was woken once by each of its signals `s0`, `s1` and so on, and only
+    /// after both children of each fork.
+    #[track_caller]
+    pub fn check_wakes(&self, status: &Value) {
+        let start = decode(&status["result"]).parse().ok().map(|run: usize| &self.starts[run]);
+        let Some(Start { job, wakes: Some(wakes), .. }) = start else { return };
+        let mut signals = Vec::new();
+        for (step, wake) in job.body.split(' ').skip(2).zip(wakes) {
+            match step {
+                "signal" => signals.push(wake.clone()),
+                // The late request of an earlier generation may have started a child again.
+                "fork" => assert!(wake == "2/2" || status["generation"] != 1, "{wakes:?}: {status}"),
+                _ => assert_eq!(wake, "time", "{status}"),
+            }
+        }
+        signals.sort();
+        let sent = (0..job.body.matches("signal").count()).map(|number| format!("s{number}"));
+        assert_eq!(signals, Vec::from_iter(sent), "{status}");
+        assert!(status["signals"].is_null(), "a signal was stored twice: {status}");
     }
 
     /// Checks that each generation of a task has ended once, and that a result comes from one of its runs.

@@ -9,12 +9,16 @@ use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
 use serde_json::json;
 
+const AGENTS: [&str; 5] = ["signal signal", "sleep signal", "fork", "fork signal fork", "nest"];
+
 struct Task {
     id: String,
     version: Version,
     input: String,
     submission: Ticket,
     wait: Option<Ticket>,
+    /// Each request for a signal, after the number of that signal.
+    signals: Vec<(usize, Ticket)>,
     has_key: bool,
     has_time_limit: bool,
     may_be_canceled: bool,
@@ -34,11 +38,39 @@ struct Run {
     victim: Option<Host>,
 }
 
+impl Task {
+    /// Sends the signals that are not confirmed. Without its records, a task has lost these and its children.
+    fn release(&self, has_records: bool, fleet: &mut Fleet) {
+        let mut missing = Vec::from_iter(0..self.input.matches("signal").count());
+        for &(number, ticket) in &self.signals {
+            if is_success(&fleet.answer(ticket)) && has_records {
+                missing.retain(|&other| other != number);
+            }
+        }
+        for number in missing {
+            fleet.give_signal(&self.id, "go", &format!("s{number}"));
+        }
+        if !has_records && self.input.ends_with("nest") {
+            for child in 0..2 {
+                fleet.verb("cancel", &format!("{}-1-{child}", self.id), &[], "");
+            }
+        }
+    }
+}
+
 impl Run {
     fn new(world: World) -> Run {
         let nodes = [1, 3, 3, 5][world.seed as usize % 4];
         let mut fleet = Fleet::new(world, nodes);
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
+        let limit = fleet.site.pick(&[
+            "Task-Concurrency: 0",
+            "Task-Concurrency: 0",
+            "Task-Concurrency: 4",
+            "Task-Rate: 30/1s",
+            "Task-Tenant-Concurrency: 1",
+        ]);
+        fleet.configure(&[limit]);
         for version in [Current, Current, Released] {
             fleet.add_worker(version, 2);
         }
@@ -59,14 +91,20 @@ impl Run {
         let version = site.pick(&[Current, Current, Released]);
         let action = site.pick(&["echo", "echo", "echo", "echo", "hang", "flaky", "fail", "reject"]);
         let millis = site.pick(&[0, 0, 30, 300, 1500]);
-        let input = format!("{action} {millis} {}", "x".repeat(site.pick(&[1, 1, 2000])));
+        let input = match site.below(3) {
+            0 => format!("agent {} {}", millis / 10, site.pick(&AGENTS)),
+            _ => format!("{action} {millis} {}", "x".repeat(site.pick(&[1, 1, 2000]))),
+        };
         let key = site.pick(&[None, None, None, Some("Task-Key: a"), Some("Task-Key: b")]);
         let limit = site.pick(&[None, None, None, Some("Task-Deadline: 1s"), Some("Task-Timeout: 200ms")]);
         // A handler that is told to stop may overlap with the next job of its key.
         let limit = limit.filter(|_| version == Current && (key.is_none() || !self.fleet.checks_keys));
         let priority =
             site.pick(&[None, Some("Ringbolt-Priority: low"), Some("Ringbolt-Priority: critical")]);
-        let headers = Vec::from_iter([key, limit, priority].into_iter().flatten());
+        let option =
+            site.pick(&[None, Some("Task-Delay: 400ms"), Some("Task-Tenant: x"), Some("Task-Tenant: y")]);
+        let option = option.filter(|_| version == Current);
+        let headers = Vec::from_iter([key, limit, priority, option].into_iter().flatten());
         let submission = self.fleet.send_task(version, &id, &headers, &input);
         self.tasks.push(Task {
             id,
@@ -74,20 +112,26 @@ impl Run {
             input,
             submission,
             wait: None,
+            signals: Vec::new(),
             has_key: key.is_some(),
             has_time_limit: limit.is_some(),
             may_be_canceled: false,
         });
     }
 
-    /// Cancels or retries one of the latest tasks, or waits for it.
+    /// Cancels, retries or signals one of the latest tasks, or waits for it.
     fn touch(&mut self) {
         let fleet = &mut self.fleet;
         let Some(task) = self.tasks.iter_mut().nth_back(fleet.site.below(6)) else { return };
         if !fleet.callers.answers.get(&task.submission).is_some_and(is_success) {
             return;
         }
-        match fleet.site.below(3) {
+        let signals = task.input.matches("signal").count();
+        match fleet.site.below(3 + 3 * signals) {
+            3.. => {
+                let number = fleet.site.below(signals);
+                task.signals.push((number, fleet.send_signal(&task.id, "go", &format!("s{number}"))));
+            }
             0 if !(task.has_key && fleet.checks_keys) => {
                 let version = fleet.site.pick(&[Current, Released]);
                 task.may_be_canceled = true;
@@ -194,6 +238,9 @@ impl Run {
             fleet.answer(ticket);
         }
         fleet.check_jobs_match();
+        for (number, task) in tasks.iter().enumerate() {
+            task.release(number >= self.first_kept, &mut fleet);
+        }
         fleet.add_worker(Current, 8);
         fleet.check_all_end();
         for (number, task) in tasks.iter().enumerate() {
@@ -205,10 +252,11 @@ impl Run {
                 continue;
             }
             let status = fleet.check_ended_once(&task.id, seen.as_ref());
+            fleet.check_wakes(&status);
             let is_justified = match status["reason"].as_str().or(status["state"].as_str()) {
                 Some("canceled") => task.may_be_canceled,
                 Some("expired") => task.has_time_limit,
-                Some("rejected") => task.input.starts_with("reject"),
+                Some("rejected") => task.input.starts_with("reject") || task.input.ends_with("nest"),
                 Some("lost") => task.version == Released && self.has_lost_jobs,
                 Some("exhausted" | "poison") => status["error"].is_string(),
                 state => state == Some("completed"),

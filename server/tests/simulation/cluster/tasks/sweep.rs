@@ -26,7 +26,8 @@ struct Life {
     worker: Version,
     headers: &'static [&'static str],
     input: &'static str,
-    /// Each request follows the answer to the one before.
+    /// Each request follows the answer to the one before. `pause` waits for a suspension, and `s0` and `s1`
+    /// are signals.
     verbs: &'static [&'static str],
 }
 
@@ -68,6 +69,8 @@ impl Case {
                 None => return true,
                 Some(&"submit") => fleet.send_task(life.caller, "t", life.headers, life.input),
                 Some(&"retry") => fleet.send_verb("retry", "t", &["Task-Generation: 1"], ""),
+                Some(&data @ ("s0" | "s1")) => fleet.send_signal("t", "go", data),
+                Some(&"pause") => fleet.send_verb("wait", "t", &["Task-Until: signal"], ""),
                 Some(verb) => fleet.send_verb(verb, "t", &[], ""),
             });
             false
@@ -97,7 +100,9 @@ impl Case {
             assert!(is_success(answer) || answer.body.contains("it has completed"), "{answer:?}");
         }
         let status = fleet.check_ended_once("t", answers.last());
-        assert_eq!(status["state"], if life.input == "reject" { "failed" } else { "completed" }, "{status}");
+        fleet.check_wakes(&status);
+        let fails = life.input == "reject" || life.input.ends_with("nest");
+        assert_eq!(status["state"], if fails { "failed" } else { "completed" }, "{status}");
         // The worker's only slot and the key are free again.
         fleet.submit("later", life.headers, "echo");
         fleet.ends("later", "completed");
@@ -156,4 +161,25 @@ fn a_task_that_a_released_worker_rejects_ends_once() {
 #[test]
 fn a_canceled_task_that_is_retried_ends_once_more() {
     sweep(Life { input: "echo 40", verbs: &["submit", "cancel", "retry", "wait"], ..PLAIN });
+}
+
+#[test]
+fn a_keyed_task_takes_an_early_and_a_late_signal_once() {
+    let verbs = &["submit", "s0", "pause", "s1", "wait"];
+    sweep(Life { headers: &["Task-Key: k"], input: "agent 0 signal signal", verbs, ..PLAIN });
+}
+
+#[test]
+fn a_delayed_parent_wakes_after_its_children_on_one_slot() {
+    sweep(Life { headers: &["Task-Delay: 20ms"], input: "agent 0 fork", ..PLAIN });
+}
+
+#[test]
+fn a_parent_of_a_released_caller_wakes_on_a_standalone_server() {
+    sweep(Life { nodes: 1, caller: Released, input: "agent 0 fork", ..PLAIN });
+}
+
+#[test]
+fn the_children_of_a_failed_parent_end() {
+    sweep(Life { input: "agent 0 nest", ..PLAIN });
 }

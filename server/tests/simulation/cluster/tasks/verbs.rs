@@ -1,5 +1,6 @@
 //! The answers to each request, with good and bad input.
 
+use super::agents::ANY_SIGNAL;
 use super::fleet::Fleet;
 use super::fleet::Version::Current;
 use crate::simulation::cluster::world::SECOND;
@@ -19,7 +20,18 @@ const REFUSALS: &[(&str, &[&str], u16)] = &[
     ("submit.c", &["Task-Deadline: soon"], 400),
     ("submit.c", &["Task-Deadline: 0s"], 400),
     ("submit.c", &["Task-Deadline: -1s"], 400),
-    ("submit.c", &["Task-Deadline: 169h"], 400),
+    ("submit.c", &["Task-Deadline: 876001h"], 400),
+    ("submit.c", &["Task-Delay: 1h", "Task-Deadline: 1m"], 400),
+    ("submit.c", &["Task-Delay: 1h", "Task-Start: 2030-01-01T00:00:00Z"], 400),
+    ("submit.c", &["Task-Delay: -1s"], 400),
+    ("submit.c", &["Task-Start: 9000-01-01T00:00:00Z"], 400),
+    ("submit.c", &["Task-Tenant: a b"], 400),
+    ("submit.c", &["Task-Parent: done"], 400),
+    ("submit.c", &["Task-Parent-Capability: c"], 400),
+    ("submit.c", &["Task-Parent: none", "Task-Parent-Capability: c"], 404),
+    ("submit.c", &["Task-Parent: done", "Task-Parent-Capability: other"], 404),
+    ("submit.c", &["Task-Parent: done", "Task-Parent-Capability: c"], 412),
+    ("submit.c", &["Task-Id: done", "Task-Parent: done", "Task-Parent-Capability: c"], 422),
     ("submit.c", &["Task-Timeout: 5"], 400),
     ("submit.c", &["Task-Wait: 1s"], 400),
     ("submit.c", &["Task-Canceled: true"], 400),
@@ -52,6 +64,19 @@ const REFUSALS: &[(&str, &[&str], u16)] = &[
     ("configure.c", &["Task-Ack-Wait: 0s"], 400),
     ("configure.c", &["Task-Backoff: 5s..1s"], 400),
     ("configure.c", &["Task-Id: t"], 400),
+    ("wait", &["Task-Id: done", "Task-Until: later"], 400),
+    ("signal", &["Task-Id: done"], 400),
+    ("signal.c", &["Task-Id: done", "Task-Signal: *"], 400),
+    ("signal.c", &["Task-Id: none"], 404),
+    ("signal.other", &["Task-Id: done"], 404),
+    ("signal.c", &["Task-Id: done"], 412),
+    ("resume.c", &["Task-Id: done"], 400),
+    ("resume.c", &["Task-Id: done", "Task-Run: 1"], 400),
+    ("resume.other", &["Task-Id: done", "Task-Run: 1.1.1"], 404),
+    ("checkpoint.c", &["Task-Id: none", "Task-Run: 1.1.1"], 404),
+    ("checkpoint.c", &["Task-Id: done", "Task-Run: 1.1.1"], 410),
+    ("children", &["Task-Id: done", "Task-Run: 1.1.1"], 400),
+    ("children.c", &["Task-Id: done", "Task-Run: 1.1.1"], 410),
     ("finish.c", &["Task-Id: done"], 400),
 ];
 
@@ -126,12 +151,13 @@ fn a_wait_with_a_limit_returns_the_present_state() {
 fn cancel_and_retry_are_safe_to_repeat() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("t", &[], "echo");
-        let steps: [(&str, &[&str], &str, u64); 7] = [
+        let steps: [(&str, &[&str], &str, u64); 8] = [
             ("retry", &[], "submitted", 1),
             ("cancel", &[], "canceled", 1),
             ("cancel", &[], "canceled", 1),
             ("retry", &["Task-Generation: 1"], "submitted", 2),
-            ("cancel", &[], "canceled", 2),
+            ("cancel", &["Task-Generation: 1"], "submitted", 2),
+            ("cancel", &["Task-Generation: 2"], "canceled", 2),
             ("retry", &["Task-Generation: 1"], "canceled", 2),
             ("retry", &[], "submitted", 3),
         ];
@@ -172,5 +198,30 @@ fn lists_have_the_newest_task_first_and_filter_by_capability_and_state() {
         assert_eq!(list(&mut fleet, "$TASKAPI.list.other.kind", &[]), "f");
         assert_eq!(list(&mut fleet, "$TASKAPI.list.c", &["Task-State: submitted", "Task-Limit: 1"]), "edca");
         assert_eq!(list(&mut fleet, "$TASKAPI.list", &["Task-State: canceled"]), "b");
+    }
+}
+
+#[test]
+fn lists_filter_by_tenant_parent_and_what_a_task_waits_for() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("a", &["Task-Tenant: blue"], "hold");
+        fleet.submit("b", &["Task-Tenant: red", "Task-Delay: 1h"], "hold");
+        for id in ["c", "d", "e"] {
+            fleet.add_child("a", id, "hold");
+        }
+        fleet.end_step("c", &[ANY_SIGNAL], "");
+        fleet.verb("cancel", "d", &[], "");
+        for (headers, ids) in [
+            (&["Task-Tenant: blue"][..], "edca"),
+            (&["Task-Tenant: red", "Task-State: submitted"], "b"),
+            (&["Task-State: delayed"], "b"),
+            (&["Task-State: suspended"], "c"),
+            (&["Task-Parent: a", "Task-Limit: 1"], "edc"),
+            (&["Task-Parent: a", "Task-State: canceled"], "d"),
+            (&["Task-Parent: none"], ""),
+        ] {
+            assert_eq!(list(&mut fleet, "$TASKAPI.list", headers), ids, "{headers:?}");
+        }
+        assert_eq!(list(&mut fleet, "$TASKAPI.list.other", &["Task-Parent: a"]), "");
     }
 }

@@ -7,9 +7,12 @@
 //! | `fail` | fails |
 //! | `flaky` | fails in the first attempt, and names a delay of 1 ms |
 //! | `reject` | fails the task |
+//! | `hold` | runs until the test calls [`Fleet::end_run`] |
+//! | `agent` | takes the [steps](super::agents) in the rest of the script. A released worker only echoes. |
 
+use super::agents::{Agent, Turn};
 use super::callers::{is_preceded, is_success};
-use super::fleet::{Fleet, Version};
+use super::fleet::{Fleet, MINUTE, Version};
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, publish};
 use ringbolt_server::sim::cluster::Socket;
 use std::rc::Rc;
@@ -28,6 +31,8 @@ pub struct Start {
     pub job: Rc<Message>,
     /// Why the server has told the handler to stop.
     pub stop: Option<String>,
+    /// What has woken each step of an agent, if this run was its last.
+    pub wakes: Option<Vec<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +55,9 @@ struct Run {
     start: usize,
     send_at: u64,
     confirmed_at: u64,
+    agent: Option<Agent>,
+    /// Further headers and the payload of a result other than the number of the run.
+    result: Option<(String, String)>,
 }
 
 pub struct Worker {
@@ -128,6 +136,29 @@ impl Fleet {
         assert!(self.within(nanos, |fleet| fleet.starts_of(id).len() >= count), "{id} has not started");
     }
 
+    /// Waits until a handler runs for a task, and returns its job.
+    #[track_caller]
+    pub fn running_job(&mut self, id: &str) -> Rc<Message> {
+        let find = |fleet: &Fleet| {
+            let mut runs = fleet.workers.iter().flat_map(|worker| &worker.runs);
+            runs.rfind(|run| run.id() == id && run.is_running()).map(|run| Rc::clone(&run.job))
+        };
+        assert!(self.within(MINUTE, |fleet| find(fleet).is_some()), "{id} does not run: {}", self.get(id));
+        find(self).expect("it runs")
+    }
+
+    /// Makes the handler of a task return this result. Returns whether that is confirmed within 20 s.
+    #[track_caller]
+    pub fn end_run(&mut self, id: &str, headers: &[&str], body: &str) -> bool {
+        let job = self.running_job(id);
+        let is_own = |run: &Run| Rc::ptr_eq(&run.job, &job);
+        for run in self.workers.iter_mut().flat_map(|worker| &mut worker.runs).filter(|run| is_own(run)) {
+            run.result = Some(([&["Kind: run"], headers].concat().join("\r\n"), body.to_owned()));
+            run.phase = Phase::Running { until: 0 };
+        }
+        self.within(20 * SECOND, |fleet| !fleet.workers.iter().flat_map(|worker| &worker.runs).any(is_own))
+    }
+
     pub fn serve_workers(&mut self) {
         for place in 0..self.workers.len() {
             let worker = &self.workers[place];
@@ -140,6 +171,7 @@ impl Fleet {
                         self.on_worker_message(place, message);
                     }
                     for run in 0..self.workers[place].runs.len() {
+                        self.serve_agent(place, run);
                         if let Some(text) = self.advance(place, run, socket) {
                             self.write(socket, &text);
                         }
@@ -180,6 +212,8 @@ impl Fleet {
             }
             return;
         }
+        let is_resumed = message.header("Task-Step").is_some();
+        assert!(worker.version == Version::Current || !is_resumed, "a released worker would run {message:?}");
         worker.deliveries += 1;
         let run = worker.runs.len();
         worker.runs.push(Run {
@@ -189,6 +223,8 @@ impl Fleet {
             start: 0,
             send_at: now,
             confirmed_at: now,
+            agent: None,
+            result: None,
         });
         if worker.version == Version::Current {
             self.start_handler(place, run);
@@ -227,7 +263,9 @@ impl Fleet {
         let worker = &mut self.workers[place];
         let run = &mut worker.runs[position];
         let millis = if worker.is_broken { 0 } else { run.word(1).parse().unwrap_or(0) };
-        run.phase = Phase::Running { until: now + millis * MILLISECOND };
+        let until = if run.word(0) == "hold" { u64::MAX } else { now + millis * MILLISECOND };
+        run.phase = Phase::Running { until };
+        run.agent = (run.word(0) == "agent" && worker.version == Version::Current).then(Agent::default);
         run.start = self.starts.len();
         run.send_at = now + REPEAT_NANOS;
         self.starts.push(Start {
@@ -236,6 +274,7 @@ impl Fleet {
             worker: place,
             job: Rc::clone(&run.job),
             stop: None,
+            wakes: None,
         });
     }
 
@@ -255,6 +294,20 @@ impl Fleet {
         }
     }
 
+    fn serve_agent(&mut self, place: usize, position: usize) {
+        let run = &mut self.workers[place].runs[position];
+        let Some(mut agent) = run.agent.take() else { return };
+        let job = Rc::clone(&run.job);
+        let turn = agent.advance(&job, self);
+        let run = &mut self.workers[place].runs[position];
+        match turn {
+            Turn::Busy => run.agent = Some(agent),
+            Turn::Suspends(headers, state) => run.result = Some((headers, state)),
+            Turn::Completes(wakes) => self.starts[run.start].wakes = Some(wakes),
+            Turn::Refused(status) => self.starts[run.start].stop = Some(status.to_string()),
+        }
+    }
+
     /// Returns what the worker sends for a run now.
     fn advance(&mut self, place: usize, position: usize, socket: Socket) -> Option<String> {
         let now = self.now();
@@ -262,13 +315,16 @@ impl Fleet {
         let run = &mut worker.runs[position];
         if let Phase::Running { until } = run.phase {
             let is_stopped = self.starts[run.start].stop.is_some();
-            if until <= now || is_stopped && run.word(0) != "hang" {
+            if until <= now && run.agent.is_none() || is_stopped && run.word(0) != "hang" {
                 let failure = match run.word(0) {
                     _ if is_stopped => Some("-NAK"),
                     _ if worker.is_broken || self.is_provider_down => Some("-NAK no provider"),
                     "fail" => Some("-NAK bad input"),
                     "flaky" if run.delivery()[0] == "1" => Some(r#"-NAK {"reason":"busy","delay":1000000}"#),
                     "reject" => Some("+TERM hopeless"),
+                    "agent" if run.result.is_none() && run.job.body.ends_with("nest") => {
+                        Some("+TERM hopeless")
+                    }
                     _ => None,
                 };
                 if let Some(words) = failure {
@@ -300,8 +356,10 @@ impl Fleet {
             }
             Phase::Running { .. } => Some(publish(&format!("{ack} {inbox}.beat.{now}"), "", "+WPI")),
             Phase::Reporting => {
-                let headers = "Ringbolt-Ack: result\r\nKind: run";
-                Some(publish(&format!("{ack} {inbox}.result"), headers, &run.start.to_string()))
+                let plain = ("Kind: run".to_owned(), run.start.to_string());
+                let (more, body) = run.result.as_ref().unwrap_or(&plain);
+                let headers = format!("Ringbolt-Ack: result\r\n{more}");
+                Some(publish(&format!("{ack} {inbox}.result"), &headers, body))
             }
             Phase::Done => None,
         }

@@ -32,7 +32,7 @@ enum Decision {
     /// The status follows the queue's pending reports.
     Flush(Place),
     Read,
-    /// The task has had this signal before.
+    /// The task has had this signal before, or is past the generation to cancel.
     Repeated,
     Change(Box<StepChange>),
 }
@@ -175,7 +175,7 @@ impl Ledger {
         }
         Poll::Ready(Ok(match request.verb {
             Verb::Submit => {
-                let state = ready!(unfinished_state(id, site.machine));
+                let state = ready!(self.state_of(id, site.machine));
                 send_state(request.reply.within(&site.machine.birth.account), id, state, true, site.turn);
                 Decision::Answered
             }
@@ -183,6 +183,9 @@ impl Ledger {
                 TOO_MANY_REQUESTS
                     .when(request.lacks_memory && self.waits.bytes() > WAITS_LOW_MEMORY_BYTES)?;
                 Decision::Wait(place)
+            }
+            Verb::Cancel if request.generation.is_some_and(|named| named != u64::from(task.generation)) => {
+                Decision::Repeated
             }
             Verb::Cancel => Decision::Cancel(place),
             Verb::Get => Decision::Flush(place),
@@ -195,6 +198,14 @@ impl Ledger {
                 step => Decision::Change(Box::new(self.change_for_signal(request, step, place, site)?)),
             },
         }))
+    }
+
+    /// The state of an unfinished task. A retry removes its runs, but leaves it in its step.
+    pub(super) fn state_of(&self, id: &str, machine: &Machine) -> Poll<State> {
+        match self.places.get(id) {
+            Some(&place) if self.task(place).step > 1 => Poll::Ready(State::Working),
+            _ => unfinished_state(id, machine),
+        }
     }
 
     pub(super) fn refuse(&mut self, request: &Request, refusal: &Refusal, site: &mut Site<'_, '_>) {

@@ -10,7 +10,6 @@ use crate::context::host::Reach;
 use crate::stream::tasks::answers::{send_repeat, send_state};
 use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::site::Site;
-use crate::stream::tasks::status::unfinished_state;
 
 const STEPS: i64 = 4096;
 
@@ -58,11 +57,8 @@ impl Ledger {
         let now = site.turn.clock.now;
         while let Some((_, first)) = self.waits.first().filter(|&(due, _)| due <= now) {
             ready!(site.turn.budget.take(8));
-            let state = if first.until <= now {
-                Some(ready!(unfinished_state(&first.id, site.machine)))
-            } else {
-                None
-            };
+            let state =
+                if first.until <= now { Some(ready!(self.state_of(&first.id, site.machine))) } else { None };
             let (position, wait) = self.waits.pop_first().expect("there is a first");
             let to = wait.reply.within(&site.machine.birth.account);
             match state {

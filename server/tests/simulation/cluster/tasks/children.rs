@@ -1,0 +1,228 @@
+//! Parents and children: waiting, cancellation, retries, limits, and the removal of their records.
+
+use super::agents::{ANY_SIGNAL, CHILDREN};
+use super::fleet::Version::{Current, Released};
+use super::fleet::{Fleet, QUEUE};
+use crate::simulation::cluster::world::SECOND;
+use serde_json::json;
+
+fn status_of_child(fleet: &mut Fleet, parent: &str, id: &str, header: &str) -> u16 {
+    let ticket = fleet.send_child(parent, id, &[header], "hold");
+    fleet.answer(ticket).task_status()
+}
+
+#[test]
+fn more_parents_than_slots_finish() {
+    for mut fleet in Fleet::each_with_worker(2) {
+        let ids = Vec::from_iter((0..12).map(|number| format!("t{number}")));
+        for id in &ids {
+            fleet.submit(id, &[], "agent 0 fork fork");
+        }
+        for id in &ids {
+            let status = fleet.ends(id, "completed");
+            fleet.check_wakes(&status);
+            assert_eq!(json!([status["step"], status["children"]]), json!([3, 4]));
+        }
+    }
+}
+
+#[test]
+fn a_wait_covers_the_children_since_the_last_one_that_they_have_ended() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &[], "hold");
+        for (id, input) in [("a", "hold"), ("b", "reject"), ("c", "hold"), ("a", "repeated")] {
+            fleet.add_child("t", id, input);
+        }
+        fleet.end_step("t", &[CHILDREN, "Task-Delay: 1s"], "x");
+        assert_eq!(fleet.resumed("t"), "2 x time");
+        assert_eq!(fleet.joined("t"), ["a working", "b failed", "c working"]);
+        fleet.end_step("t", &[CHILDREN], "x");
+        assert!(fleet.end_run("a", &[], "found"));
+        fleet.send_cancel(Released, "c");
+        assert_eq!(fleet.joined("t"), ["a completed found", "b failed", "c canceled"]);
+        fleet.add_child("t", "d", "reject");
+        fleet.end_step("t", &[CHILDREN], "x");
+        assert_eq!(fleet.joined("t"), ["d failed"]);
+        fleet.end_step("t", &[CHILDREN], "x");
+        assert!(fleet.joined("t").is_empty());
+    }
+}
+
+#[test]
+fn a_parent_gets_more_children_than_fit_a_page_from_a_released_worker() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        fleet.submit("t", &[], "hold");
+        fleet.running_job("t");
+        fleet.add_worker(Released, 16);
+        let ids = Vec::from_iter((0..150).map(|number| format!("{number:0>100}")));
+        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_child("t", id, &[], "echo"))) {
+            fleet.succeed(ticket);
+        }
+        fleet.end_step("t", &[CHILDREN], "");
+        let children = fleet.joined("t");
+        assert!(children.iter().filter_map(|child| Some(child.split_once(" completed ")?.0)).eq(&ids));
+    }
+}
+
+#[test]
+fn a_cancellation_or_a_failure_reaches_all_descendants_and_a_completion_none() {
+    for mut fleet in Fleet::each_with_worker(8) {
+        for end in ["canceled", "released", "failed", "completed"] {
+            let ids = ["suspended", "running", "delayed"].map(|kind| format!("{end}-{kind}"));
+            let [suspended, running, delayed] = &ids;
+            fleet.submit(end, &[], "hold");
+            fleet.add_child(end, suspended, "hold");
+            fleet.add_child(suspended, running, "hold");
+            assert_eq!(status_of_child(&mut fleet, running, delayed, "Task-Delay: 1h"), 200);
+            fleet.end_step(suspended, &[CHILDREN], "");
+            fleet.running_job(running);
+            match end {
+                "canceled" => _ = fleet.send_cancel(Current, end),
+                "released" => _ = fleet.send_cancel(Released, end),
+                "failed" => fleet.end_step(end, &[], "an invalid suspension"),
+                _ => assert!(fleet.end_run(end, &[], "")),
+            }
+            fleet.pass(SECOND);
+            let is_stopped = end != "completed";
+            assert_eq!(
+                ids.each_ref().map(|id| fleet.get(id)["state"] == "canceled"),
+                [is_stopped; 3],
+                "{end}"
+            );
+            assert_eq!(fleet.starts_of(running)[0].stop.is_some(), is_stopped, "{end}");
+            assert_eq!(fleet.starts_of(suspended).len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_retried_parent_starts_only_its_unsuccessful_children_again() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &[], "hold");
+        for id in ["a", "b"] {
+            fleet.add_child("t", id, "hold");
+        }
+        assert!(fleet.end_run("a", &[], "first"));
+        fleet.verb("cancel", "t", &[], "");
+        fleet.ends("b", "canceled");
+        fleet.verb("retry", "t", &[], "");
+        let existed =
+            ["a", "b", "b"].map(|id| fleet.add_child("t", id, "hold").header("Task-Existed").is_some());
+        assert_eq!(existed, [true, false, true]);
+        fleet.end_step("t", &[CHILDREN], "");
+        assert!(fleet.end_run("b", &[], "second"));
+        assert_eq!(fleet.joined("t"), ["a completed first", "b completed second"]);
+    }
+}
+
+#[test]
+fn a_parent_that_is_retried_after_its_child_waits_for_the_new_result() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &[], "hold");
+        fleet.add_child("t", "a", "hold");
+        fleet.end_step("t", &[CHILDREN], "state");
+        fleet.end_step("a", &[], "an invalid suspension");
+        assert_eq!(fleet.joined("t"), ["a failed"]);
+        fleet.end_step("t", &[], "an invalid suspension");
+        fleet.stop_workers();
+        for id in ["a", "t"] {
+            fleet.verb("retry", id, &[], "");
+            fleet.crash_ledger();
+        }
+        assert_eq!(fleet.check_jobs_match(), ["a"]);
+        fleet.add_worker(Current, 4);
+        assert!(fleet.end_run("a", &[], "found"));
+        assert_eq!(fleet.resumed("t"), "2 state children");
+        assert_eq!(fleet.joined("t"), ["a completed found"]);
+    }
+}
+
+#[test]
+fn a_child_cannot_wait_for_the_key_of_an_ancestor() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &["Task-Key: k"], "hold");
+        assert_eq!(status_of_child(&mut fleet, "t", "a", "Task-Key: other"), 200);
+        for parent in ["t", "a"] {
+            assert_eq!(status_of_child(&mut fleet, parent, "b", "Task-Key: k"), 400);
+        }
+        let headers = ["Task-Parent: t", "Task-Parent-Capability: c", "Task-Key: k"];
+        assert_eq!(fleet.request("$TASKAPI.submit.other", &headers, "").task_status(), 200);
+    }
+}
+
+#[test]
+fn a_tenants_limit_counts_waiting_tasks_and_admits_children() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.configure(&["Task-Tenant-Tasks: 2"]);
+        let blue = "Task-Tenant: blue";
+        fleet.submit("t", &[blue], "hold");
+        fleet.end_step("t", &[ANY_SIGNAL], "");
+        fleet.crash_ledger();
+        fleet.get("t");
+        let tickets = ["a", "b"].map(|id| fleet.send_task(Current, id, &[blue, "Task-Delay: 1h"], ""));
+        let mut statuses = tickets.map(|ticket| fleet.answer(ticket).task_status());
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 507]);
+        fleet.submit("red", &["Task-Tenant: red"], "echo");
+        fleet.add_child("t", "child", "hold");
+        assert_eq!(fleet.running_job("child").header("Task-Tenant"), Some("blue"));
+        fleet.verb("cancel", "t", &[], "");
+        fleet.ends("child", "canceled");
+        fleet.submit("later", &[blue], "hold");
+        assert_eq!(fleet.verb("retry", "t", &[], "").task_status(), 507);
+    }
+}
+
+#[test]
+fn expiry_leaves_no_record_of_a_family() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        for (version, id, input) in [
+            (Current, "t", "agent 0 fork signal signal"),
+            (Current, "failed", "agent 0 signal signal nest"),
+            (Released, "old", "agent 0 fork signal signal"),
+        ] {
+            let ticket = fleet.send_task(version, id, &[], input);
+            fleet.succeed(ticket);
+            for data in ["a", "b", "c"] {
+                fleet.give_signal(id, "go", data);
+            }
+        }
+        fleet.check_all_end();
+        fleet.update("TASKS", &[("max_age", 5 * SECOND), ("duplicate_window", SECOND)]);
+        fleet.pass(10 * SECOND);
+        assert_eq!(Vec::from_iter(fleet.records(">")), [""; 0]);
+    }
+}
+
+#[test]
+fn purging_a_child_wakes_its_parent_and_purging_a_parent_leaves_no_record() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &[], "hold");
+        assert_eq!(status_of_child(&mut fleet, "t", "a", "Task-Delay: 1h"), 200);
+        fleet.end_step("t", &[CHILDREN], "");
+        fleet.api("STREAM.PURGE.TASKS", &json!({ "filter": "$TASK.state.a.>" }));
+        assert_eq!(fleet.joined("t"), ["a canceled"]);
+        fleet.end_step("t", &[ANY_SIGNAL], "");
+        fleet.check_jobs_match();
+        fleet.api("STREAM.PURGE.TASKS", &json!({ "filter": "$TASK.state.t.>" }));
+        assert_eq!(Vec::from_iter(fleet.records(">")), [""; 0]);
+    }
+}
+
+#[test]
+fn waiting_tasks_outlast_the_deletion_of_their_queue_and_end_with_its_purge() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        fleet.submit("delayed", &["Task-Delay: 1h"], "echo");
+        fleet.submit("t", &["Task-Key: k"], "hold");
+        fleet.end_step("t", &[ANY_SIGNAL], "state");
+        fleet.api(&format!("STREAM.DELETE.{QUEUE}"), &json!({}));
+        fleet.give_signal("t", "go", "yes");
+        assert_eq!(fleet.resumed("t"), "2 state signal yes");
+        fleet.end_step("t", &[ANY_SIGNAL], "state");
+        fleet.api(&format!("STREAM.PURGE.{QUEUE}"), &json!({}));
+        fleet.ends("t", "canceled");
+        fleet.ends("delayed", "canceled");
+        fleet.submit("later", &["Task-Key: k"], "echo");
+        fleet.ends("later", "completed");
+    }
+}
