@@ -10,6 +10,7 @@ export { type Bus, type BusOptions, type PublishOptions, ringbolt } from "./bus.
 export {
   type ErrorCode,
   type FailureReason,
+  RateLimited,
   Reject,
   Retry,
   RingboltError,
@@ -32,13 +33,21 @@ export type {
   QueueWorkOptions,
 } from "./queues/queue.js";
 export type { GatherOptions, RequestOptions } from "./requests.js";
-export type { Job } from "./tasks/job.js";
+export type { Capability, TypedHandler } from "./tasks/capability.js";
+export type { Child, SpawnOptions } from "./tasks/children.js";
+export type { TaskCodecs } from "./tasks/format.js";
+export type { Job, Received, TypedJob } from "./tasks/job.js";
+export type { LimitOptions, Limits, TenantLimits } from "./tasks/limits.js";
 export type { RetryStatus } from "./tasks/operations.js";
-export type { AttemptError, TaskState, TaskStatus } from "./tasks/status.js";
+export type { OutputEvent, OutputOptions } from "./tasks/output.js";
+export type { Schedule, ScheduleOptions } from "./tasks/schedules.js";
+export type { BulkOutcome, Filter } from "./tasks/selection.js";
+export type { Attempt, AttemptError, TaskState, TaskStatus, Waiting } from "./tasks/status.js";
 export type { TaskStorage } from "./tasks/storage.js";
 export type { SubmitOptions } from "./tasks/submission.js";
-export type { RetryOptions, Task, TaskUpdate } from "./tasks/task.js";
+export type { SuspendOptions, Suspension } from "./tasks/suspension.js";
+export type { RetryOptions, SignalOptions, Task, TaskUpdate, TypedTask, UntilOptions } from "./tasks/task.js";
 export type { GetOptions, ListOptions, Tasks } from "./tasks/tasks.js";
-export type { TaskHandler, WorkOptions } from "./tasks/worker.js";
+export type { SuspendingHandler, TaskHandler, WorkOptions } from "./tasks/worker.js";
 export type * from "./typed-messages.js";
 export type { Worker } from "./workers/member.js";

@@ -155,7 +155,7 @@ test("bad arguments are rejected before anything is stored", async (t) => {
     await assert.rejects(bus.tasks.submit("a", "", { id } as never), invalid);
   }
   for (const options of [
-    { deadline: 30_001 },
+    { deadline: new Date("2999-01-01") },
     { deadline: 0 },
     { timeout: NaN },
     { priority: 1 },

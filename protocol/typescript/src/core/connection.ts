@@ -76,6 +76,7 @@ export class Connection {
   readonly #subscribing = new Mutex();
   #inbox: string | undefined;
   #requestCount = 0;
+  #payloadBytesMax: number;
 
   static of(nc: NatsConnection): Connection {
     const connection = connections.get(nc) ?? new Connection(nc);
@@ -84,6 +85,7 @@ export class Connection {
   }
 
   private constructor(readonly nc: NatsConnection) {
+    this.#payloadBytesMax = nc.info?.max_payload ?? 0;
     if (!nc.info) this.epoch = undefined;
     void this.#follow();
   }
@@ -91,6 +93,11 @@ export class Connection {
   /** Also true just before `closure` is set, when nats.js already refuses calls. */
   get isClosing(): boolean {
     return this.nc.isClosed() || this.nc.isDraining();
+  }
+
+  /** With the headers. nats.js forgets it during a reconnect. */
+  get payloadBytesMax(): number {
+    return this.nc.info?.max_payload ?? this.#payloadBytesMax;
   }
 
   /** Returns the function that removes the listener. */
@@ -271,6 +278,7 @@ export class Connection {
       if (status.type === "error") {
         this.#emit(status.error);
       } else if (status.type === "reconnect") {
+        this.#payloadBytesMax = this.payloadBytesMax;
         this.epoch = ++connects;
         this.#emit("connected");
       } else if (["disconnect", "reconnecting"].includes(status.type) && this.epoch !== undefined) {

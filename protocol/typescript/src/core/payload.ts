@@ -60,6 +60,16 @@ export function toBytes(payload: unknown): Uint8Array {
   throw invalid(`a payload must be a string or a Uint8Array, not ${typeof payload}; use JSON.stringify`);
 }
 
+export function concat(parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
+  const whole = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
+  let offset = 0;
+  for (const part of parts) {
+    whole.set(part, offset);
+    offset += part.length;
+  }
+  return whole;
+}
+
 export function fromBase64(text: string): Uint8Array {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);

@@ -12,7 +12,7 @@ export const EVENTS = "$TASK.event.>";
 /** How the names of the queues' streams start. */
 export const QUEUE_STREAMS = "GROUP_task-";
 
-const TOKEN_BYTES_MAX = 200;
+export const TOKEN_BYTES_MAX = 200;
 const PLAIN_TOKEN = new RegExp(`^[\\w-]{1,${TOKEN_BYTES_MAX}}$`);
 
 export function percentEncode(text: string): string {
@@ -30,12 +30,23 @@ export function isReservedHeader(name: string): boolean {
   return /^(task|nats|ringbolt)-/i.test(name);
 }
 
-/** An id or a key, with its percent-encoded form for subjects and headers. */
+type Kind = "id" | "key" | "tenant" | "parent" | "signal" | "signal's id" | "schedule";
+
+/** Checks and encodes an option. */
+export function tokenOf(kind: Kind, text: string | undefined): string | undefined {
+  return text === undefined ? undefined : new Name(kind, text).token;
+}
+
+export function textOf(token: string | undefined): string | undefined {
+  return token && (Name.fromToken(token)?.text ?? token);
+}
+
+/** An id or another name, with its percent-encoded form for subjects and headers. */
 export class Name {
   readonly token: string;
 
   constructor(
-    kind: "id" | "key",
+    kind: Kind,
     readonly text: string,
   ) {
     if (typeof text === "string" && PLAIN_TOKEN.test(text)) {

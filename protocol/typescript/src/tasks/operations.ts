@@ -1,5 +1,6 @@
 // The operations on tasks. Each is one request, or the steps in `released` if the server is older than 0.4.0.
 
+import { persist } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
 import {
   type FailureReason,
@@ -11,28 +12,22 @@ import {
   TaskFailedError,
 } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
-import { type Deadline, timeUntil } from "../core/headers.js";
+import { buildHeaders, type Deadline, timeUntil } from "../core/headers.js";
 import { Content } from "../core/payload.js";
-import { NANOS_PER_MILLI } from "../core/streams.js";
 import type { Limit } from "../core/time.js";
+import { type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
 import type { Name } from "./names.js";
-import { needsUpgrade, ReleasedSteps } from "./released/steps.js";
+import { ReleasedSteps } from "./released/steps.js";
 import { type Reply, type Request, Requester } from "./requester.js";
-import { type Ending, parseStatus, type StatusJson, type TaskState, type TaskStatus } from "./status.js";
-import { type QueueLimits, Storage } from "./storage.js";
+import { type Ending, parseStatus, type TaskState, type TaskStatus } from "./status.js";
+import { Storage } from "./storage.js";
 import type { Receipt, Submission } from "./submission.js";
-
-const PAGE_TASKS_MAX = 1000;
+import { Tracer } from "./tracing.js";
 
 /** A task. Its capability is part of each request's subject, which permissions name. */
 export interface Target {
   readonly id: Name;
   readonly capability: string | undefined;
-}
-
-export interface Filter {
-  state?: TaskState | undefined;
-  capability?: string | undefined;
 }
 
 export interface Restart {
@@ -58,7 +53,15 @@ export class Operations {
     this.requester = new Requester(connection);
   }
 
-  async submit(submission: Submission): Promise<Receipt> {
+  submit(submission: Submission): Promise<Receipt> {
+    return traced(submission, () => this.#submit(submission));
+  }
+
+  call(submission: Submission): Promise<Content> {
+    return traced(submission, () => this.#call(submission));
+  }
+
+  async #submit(submission: Submission): Promise<Receipt> {
     if (submission.isLate) return this.#findLate(submission);
     const reply = await this.#send("submit", submission);
     if (!reply) return this.released.submit(submission);
@@ -68,9 +71,9 @@ export class Operations {
     };
   }
 
-  async call(submission: Submission): Promise<Content> {
+  async #call(submission: Submission): Promise<Content> {
     const reply = submission.isLate ? undefined : await this.#send("call", submission);
-    if (!reply) await this.submit(submission);
+    if (!reply) await this.#submit(submission);
     const ending = reply && endingOf(reply);
     return resultOf(submission.id, ending ?? (await this.#awaitCall(submission)));
   }
@@ -95,6 +98,20 @@ export class Operations {
       const reply = await this.#ask("wait", target, limit);
       const ending = reply ? endingOf(reply) : await this.released.waitBriefly(target.id, limit);
       if (ending) return ending;
+    }
+  }
+
+  /** Returns the status once the task has ended, or is suspended for a signal. */
+  async waitForSignal(target: Target, limit: Limit): Promise<TaskStatus> {
+    const { id, capability } = target;
+    const headers = (): OutgoingHeaders =>
+      new OutgoingHeaders().put("Task-Id", id.token).put("Task-Until", "signal");
+    const request: Request = { verb: "wait", capability, headers, retry: "always" };
+    for (;;) {
+      const reply = await this.requester.require("the option until", request, limit);
+      if (!endingOf(reply) && !reply.headers.get("Task-Signal")) continue;
+      const status = await persist(this.connection, id.label, limit, () => this.status(target, limit));
+      if (status.finished ?? status.waiting?.signal) return status;
     }
   }
 
@@ -123,40 +140,14 @@ export class Operations {
         .put("Task-Generation", generation?.toString())
         .putDuration("Task-Deadline", deadline === undefined ? undefined : timeUntil(deadline));
     const retry = generation === undefined ? "unapplied" : "write";
-    const reply = await this.requester.ask({ verb: "retry", capability, headers, retry }, limit);
-    if (!reply) throw needsUpgrade("retrying a task");
+    const request: Request = { verb: "retry", capability, headers, retry };
+    const reply = await this.requester.require("retrying a task", request, limit);
     return { ...parseStatus(reply.message.json()), restarted: !reply.headers.get("Task-Existed") };
-  }
-
-  /** The latest tasks, oldest first. */
-  async list({ state, capability }: Filter, count: number, limit: Limit): Promise<TaskStatus[]> {
-    const found: TaskStatus[] = [];
-    let cursor: string | undefined;
-    const headers = (): OutgoingHeaders =>
-      new OutgoingHeaders()
-        .put("Task-State", state)
-        .put("Task-Limit", String(Math.min(count - found.length, PAGE_TASKS_MAX)))
-        .put("Task-Cursor", cursor);
-    while (found.length < count) {
-      const reply = await this.requester.ask({ verb: "list", capability, headers, retry: "always" }, limit);
-      if (!reply && (state ?? capability)) throw needsUpgrade("listing tasks by state or capability");
-      if (!reply) return this.released.list(count, limit);
-      const page = reply.message.json<{ tasks: StatusJson[]; cursor?: string }>();
-      for (const json of page.tasks) found.push({ ...parseStatus(json), result: undefined });
-      cursor = page.cursor;
-      if (cursor === undefined) break;
-    }
-    return found.reverse();
   }
 
   /** Creates a queue or changes its limits. Returns false if the server is older. */
   async configure(capability: string, wanted: QueueLimits, limit: Limit): Promise<boolean> {
-    const { attempts, wait, backoff, attemptTimeout } = wanted;
-    const headers = new OutgoingHeaders()
-      .put("Task-Attempts", attempts?.toString())
-      .put("Task-Backoff", backoff && `${backoff.min}ms..${backoff.max}ms`)
-      .putDuration("Task-Ack-Wait", wait)
-      .putDuration("Task-Timeout", attemptTimeout);
+    const headers = queueHeaders(wanted);
     const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
     try {
       return (await this.requester.ask(request, limit)) !== undefined;
@@ -165,7 +156,7 @@ export class Operations {
       // A worker that changes nothing needs no permission to configure.
       if (headers.size() === 0) return true;
       const reply = await this.requester.ask({ ...request, headers: () => new OutgoingHeaders() }, limit);
-      if (reply && !hasLimits(reply.message.json(), wanted)) throw error;
+      if (reply && !hasLimits(parseLimits(reply.message.json()), wanted)) throw error;
       return reply !== undefined;
     }
   }
@@ -193,10 +184,17 @@ export class Operations {
   }
 }
 
-function hasLimits(found: { attempts: number; ack_wait: number }, wanted: QueueLimits): boolean {
-  const wait = found.ack_wait / NANOS_PER_MILLI;
+function traced<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
+  const tracer = Tracer.find();
+  if (!tracer) return send();
+  const headers = buildHeaders({}, { headers: submission.headers }) ?? new OutgoingHeaders();
+  submission.tracedHeaders = headers;
+  return tracer.submit({ capability: submission.capability, id: submission.id.text, headers }, send);
+}
+
+function hasLimits({ attempts, wait }: Limits, wanted: QueueLimits): boolean {
   if (wanted.backoff !== undefined || wanted.attemptTimeout !== undefined) return false;
-  return (wanted.attempts ?? found.attempts) === found.attempts && (wanted.wait ?? wait) === wait;
+  return (wanted.attempts ?? attempts) === attempts && (wanted.wait ?? wait) === wait;
 }
 
 /** Undefined if the task has not ended. */

@@ -14,6 +14,7 @@ import {
   timeLeft,
   within,
 } from "../core/time.js";
+import { needsUpgrade } from "./released/steps.js";
 import { needsStreams, tooFewNodes } from "./storage.js";
 
 /** How long the server holds a request that waits for a task. */
@@ -25,12 +26,29 @@ const OLDER_TIME = 3000;
 
 const LEADER_CHANGED = 409;
 const OTHER_CAPABILITY = 422;
-const BUSY = 429;
+export const BUSY = 429;
 const OLDER_NODE = 501;
 const UNAVAILABLE = 503;
 
 export interface Request {
-  verb: "submit" | "call" | "wait" | "get" | "cancel" | "retry" | "list" | "configure";
+  verb:
+    | "submit"
+    | "call"
+    | "wait"
+    | "get"
+    | "cancel"
+    | "retry"
+    | "list"
+    | "configure"
+    | "signal"
+    | "output"
+    | "schedule"
+    | "unschedule"
+    | "schedules"
+    | "resume"
+    | "checkpoint"
+    | "children"
+    | "write";
   capability: string | undefined;
   /** Called for each attempt. */
   headers(): OutgoingHeaders;
@@ -57,12 +75,20 @@ export class Requester {
     return this.#olderUntil > 0 && performance.now() < this.#olderUntil;
   }
 
-  /** Undefined if the server is older. `call` and `wait` have no default timeout. */
+  /** For a feature that an older server lacks. */
+  async require(feature: string, request: Request, limit: Limit): Promise<Reply> {
+    const reply = await this.ask(request, limit);
+    if (!reply) throw needsUpgrade(feature);
+    return reply;
+  }
+
+  /** Undefined if the server is older. `call`, `wait` and `output` have no default timeout. */
   async ask(request: Request, callerLimit: Limit): Promise<Reply | undefined> {
     const { connection } = this;
     const { verb, capability, data, retry } = request;
     const subject = capability === undefined ? `$TASKAPI.${verb}` : `$TASKAPI.${verb}.${capability}`;
-    const waits = verb === "call" || verb === "wait";
+    const watches = verb === "wait" || verb === "output";
+    const waits = watches || verb === "call";
     const limit = waits ? callerLimit : bounded(callerLimit);
     let attemptTime = retry === "unapplied" ? Infinity : ATTEMPT_TIME;
     let unanswered: Error | undefined;
@@ -98,11 +124,11 @@ export class Requester {
         const error = refusal(subject, status, message);
         // The other refusals would have met the earlier attempt too.
         throw retry === "write" && unanswered && status >= 500 ? uncertain(error) : error;
-      } else if (verb !== "wait" && !unanswered && repeats >= NO_RESPONDERS_MAX && this.#lacksHub(message)) {
+      } else if (!watches && !unanswered && repeats >= NO_RESPONDERS_MAX && this.#lacksHub(message)) {
         throw needsStreams();
       }
       // A call that is only ever refused has no task to wait for, so it gives up as a submission does.
-      const persists = verb === "wait" || (waits && unanswered);
+      const persists = watches || (waits && unanswered);
       patience ??= bounded(limit);
       if (!persists && timeLeft(patience) <= RETRY_DELAY) {
         throw unanswered ?? refusal(subject, status, message);

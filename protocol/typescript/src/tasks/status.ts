@@ -12,6 +12,7 @@ export type TaskState = (typeof STATES)[number];
 /** Why one attempt had no result. */
 export interface AttemptError {
   generation: number;
+  step: number;
   attempt: number;
   worker: string | undefined;
   time: Date | undefined;
@@ -22,12 +23,36 @@ export interface AttemptError {
   detail: string | undefined;
 }
 
+/** What a delayed or suspended task waits for. The first event wakes it. */
+export interface Waiting {
+  /** A name, or `*` for any signal. */
+  signal: string | undefined;
+  children: boolean;
+  until: Date | undefined;
+  note: string | undefined;
+}
+
+/** When and where an attempt started. */
+export type Attempt = Pick<AttemptError, "step" | "attempt" | "worker" | "time">;
+
 export interface TaskStatus {
   id: string;
   capability: string | undefined;
   state: TaskState;
   /** Counts from 1, and rises with each `retry`. */
   generation: number;
+  tenant: string | undefined;
+  /** The id of the task that spawned this one. */
+  parent: string | undefined;
+  /** Counts from 1, and rises with each suspension. */
+  step: number;
+  /** How many tasks this one has spawned. */
+  children: number;
+  /** Present while a `submitted` task is delayed, or a `working` one is suspended. */
+  waiting: Waiting | undefined;
+  /** The names of the signals that no suspension has taken yet. */
+  signals: string[];
+  attempts: Attempt[];
   /** The latest attempt, or 0 before the first. */
   attempt: number;
   /** The name of the worker that started last. */
@@ -50,10 +75,12 @@ export type Ending = Partial<Pick<TaskStatus, "result" | "reason" | "error">>;
 
 type Json<T> = { [K in keyof T]?: NonNullable<T[K]> extends Date | Content ? string : T[K] };
 
-export interface StatusJson extends Json<Omit<TaskStatus, "errors">> {
+export interface StatusJson extends Json<Omit<TaskStatus, "errors" | "attempts" | "waiting">> {
   id: string;
   state: TaskState;
   errors?: Json<AttemptError>[];
+  attempts?: Json<Attempt>[];
+  waiting?: Json<Waiting>;
 }
 
 export function parseStatus(json: StatusJson): TaskStatus {
@@ -62,6 +89,13 @@ export function parseStatus(json: StatusJson): TaskStatus {
     capability: json.capability,
     state: json.state,
     generation: json.generation ?? 1,
+    tenant: json.tenant,
+    parent: json.parent,
+    step: json.step ?? 1,
+    children: json.children ?? 0,
+    waiting: json.waiting && parseWaiting(json.waiting),
+    signals: json.signals ?? [],
+    attempts: json.attempts?.map(parseAttempt) ?? [],
     attempt: json.attempt ?? 0,
     worker: json.worker,
     submitted: parseTime(json.submitted),
@@ -74,7 +108,15 @@ export function parseStatus(json: StatusJson): TaskStatus {
   };
 }
 
+function parseWaiting({ signal, children = false, until, note }: Json<Waiting>): Waiting {
+  return { signal, children, until: parseTime(until), note };
+}
+
+function parseAttempt({ step = 1, attempt = 0, worker, time }: Json<Attempt>): Attempt {
+  return { step, attempt, worker, time: parseTime(time) };
+}
+
 function parseError(json: Json<AttemptError>): AttemptError {
-  const { generation = 1, attempt = 0, worker, time, cause = "failed", error, detail } = json;
-  return { generation, attempt, worker, time: parseTime(time), cause, error, detail };
+  const { generation = 1, cause = "failed", error, detail } = json;
+  return { generation, ...parseAttempt(json), cause, error, detail };
 }

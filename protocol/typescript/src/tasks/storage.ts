@@ -14,25 +14,8 @@ const CLUSTER_REPLICAS = 3;
 export interface TaskStorage {
   /** On how many nodes tasks are stored. The default is 3 in a cluster, and otherwise 1. */
   replicas: number;
-  /** How long states and results are kept, 14 days by default. A task expires after half of this at most. */
+  /** How long states and results are kept, 14 days by default. Half of this is the default deadline. */
   maxAge: number;
-}
-
-export interface QueueLimits {
-  /** Sets the attempts per task for the whole queue. A new queue allows 5. */
-  attempts?: number | undefined;
-  /**
-   * Sets, for the whole queue, how long a silent worker keeps a job. In a new queue that is 30 seconds. This
-   * does not limit how long a job runs.
-   */
-  wait?: number | undefined;
-  /**
-   * Sets, for the whole queue, the delay after a failed attempt, which doubles from `min` to `max`. In a new
-   * queue the delays are 1, 5, 25 and 125 seconds.
-   */
-  backoff?: { min: number; max: number } | undefined;
-  /** Sets, for the whole queue, how long an attempt may run. A new queue has no limit, and 0 removes it. */
-  attemptTimeout?: number | undefined;
 }
 
 export function needsStreams(): RingboltError {

@@ -14,7 +14,7 @@ import {
 } from "../core/headers.js";
 import { toBytes } from "../core/payload.js";
 import { type Limit, limitOf, type WaitOptions } from "../core/time.js";
-import { checkCapability, isReservedHeader, Name } from "./names.js";
+import { checkCapability, isReservedHeader, Name, tokenOf } from "./names.js";
 import type { TaskState } from "./status.js";
 
 export interface SubmitOptions extends WaitOptions {
@@ -23,15 +23,35 @@ export interface SubmitOptions extends WaitOptions {
   /** Tasks of one capability with the same key run one at a time, in the order in which they were stored. */
   key?: string | undefined;
   priority?: Priority | undefined;
-  /** The task fails unless it ends by then. The default and the limit are half of the storage's `maxAge`. */
+  /** The task fails unless it ends by then. By default each step has half of the storage's `maxAge`. */
   deadline?: Deadline | undefined;
   /** An attempt fails if it runs for longer. The default is the queue's. */
   attemptTimeout?: number | undefined;
   /** Passed to the handler, such as `traceparent`. */
   headers?: MsgHdrs | Record<string, string> | undefined;
+  /** Tenants take turns in the queue, and each can have limits. */
+  tenant?: string | undefined;
+  /** The task starts after so many milliseconds at the earliest. */
+  delay?: number | undefined;
+  /** The task starts at this time at the earliest. */
+  start?: Date | undefined;
 }
 
-const OPTIONS = ["id", "key", "priority", "deadline", "attemptTimeout", "headers"] as const;
+/** The options that a schedule has too. */
+export const TASK_OPTIONS = ["key", "priority", "deadline", "attemptTimeout", "headers", "tenant"] as const;
+const OPTIONS = ["id", ...TASK_OPTIONS, "delay", "start"] as const;
+
+/** Checks two options, with their names, which give one time as a duration or as a date. */
+export function checkStart([delayName, delay]: [string, unknown], [timeName, time]: [string, unknown]): void {
+  if (delay !== undefined && time !== undefined) throw invalid(`give ${delayName} or ${timeName}, not both`);
+  if (delay !== undefined && !(typeof delay === "number" && delay >= 0 && delay <= DURATION_MAX)) {
+    throw invalid(`${delayName} must be a number of milliseconds from 0 to ${DURATION_MAX}`);
+  }
+  if (time === undefined) return;
+  if (!(time instanceof Date && time.getTime() >= 0 && time.getTime() <= Date.now() + DURATION_MAX)) {
+    throw invalid(`${timeName} must be a valid Date, at most 30 years from now`);
+  }
+}
 
 export interface Receipt {
   existed: boolean;
@@ -46,7 +66,12 @@ export class Submission {
   readonly priority: Priority | undefined;
   readonly deadline: Deadline | undefined;
   readonly attemptTimeout: number | undefined;
+  readonly tenant: string | undefined;
+  readonly delay: number | undefined;
+  readonly start: Date | undefined;
   readonly headers: MsgHdrs | undefined;
+  /** The caller's headers with the context of a span. The released steps do without it. */
+  tracedHeaders: MsgHdrs | undefined;
   readonly limit: Limit;
   /** The server may have a task with this id. */
   mayExist: boolean;
@@ -55,11 +80,13 @@ export class Submission {
     readonly capability: string,
     data: Payload,
     options: SubmitOptions,
+    readonly parent?: { id: Name; capability: string },
   ) {
     this.limit = limitOf(options, OPTIONS);
     checkCapability(capability);
     checkChoice("priority", options.priority, PRIORITIES);
     checkInteger("attemptTimeout", options.attemptTimeout, 1, DURATION_MAX);
+    checkStart(["delay", options.delay], ["start", options.start]);
     this.id = new Name("id", options.id ?? nuid.next());
     this.hasRandomId = options.id === undefined;
     this.mayExist = !this.hasRandomId;
@@ -68,6 +95,9 @@ export class Submission {
     this.priority = options.priority;
     this.deadline = options.deadline;
     this.attemptTimeout = options.attemptTimeout;
+    this.tenant = tokenOf("tenant", options.tenant);
+    this.delay = options.delay;
+    this.start = options.start;
     this.headers = options.headers && buildHeaders({}, { headers: options.headers });
     const reserved = this.headers?.keys().find(isReservedHeader);
     if (reserved) throw invalid(`header ${reserved} of a task must not start with Task-, Nats- or Ringbolt-`);
@@ -82,10 +112,15 @@ export class Submission {
     const headers = new OutgoingHeaders()
       .put("Task-Id", this.id.token)
       .put("Task-Key", this.key?.token)
+      .put("Task-Tenant", this.tenant)
+      .put("Task-Parent", this.parent?.id.token)
+      .put("Task-Parent-Capability", this.parent?.capability)
+      .put("Task-Start", this.start?.toISOString())
+      .putDuration("Task-Delay", this.delay)
       .put("Ringbolt-Priority", this.priority)
       .putDuration("Task-Deadline", this.deadline && Math.max(timeUntil(this.deadline), 1))
       .putDuration("Task-Timeout", this.attemptTimeout);
-    for (const [name, values] of this.headers ?? []) headers.headers.set(name, values);
+    for (const [name, values] of this.tracedHeaders ?? this.headers ?? []) headers.headers.set(name, values);
     this.mayExist = true;
     return headers;
   }

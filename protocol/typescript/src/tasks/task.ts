@@ -1,18 +1,38 @@
-// A handle to one task: its status, result, progress, cancellation and retry.
+// A handle to one task: its status, result, output, signals, cancellation and retry.
 
-import type { Msg } from "@nats-io/nats-core";
+import { type Msg, nuid, type Payload } from "@nats-io/nats-core";
 import { persist } from "../core/api.js";
-import { checkInteger } from "../core/checks.js";
+import { checkChoice, checkInteger } from "../core/checks.js";
 import { type Feed, openFeed } from "../core/feed.js";
+import { OutgoingHeaders } from "../core/header-block.js";
 import { numberHeader } from "../core/headers.js";
 import { Mailbox } from "../core/mailbox.js";
 import { Content } from "../core/payload.js";
 import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
+import type { Format } from "./format.js";
+import { Name, tokenOf } from "./names.js";
 import { type Operations, type Restart, resultOf, type RetryStatus, type Target } from "./operations.js";
-import type { TaskState, TaskStatus } from "./status.js";
+import { type OutputEvent, type OutputOptions, readOutput } from "./output.js";
+import type { Request } from "./requester.js";
+import { parseStatus, type TaskState, type TaskStatus } from "./status.js";
 import type { Receipt } from "./submission.js";
 
 export interface RetryOptions extends Restart, WaitOptions {}
+
+export interface SignalOptions extends WaitOptions {
+  /** Sending an id again has no effect, which makes a retry safe. The default is random. */
+  id?: string | undefined;
+}
+
+export interface UntilOptions extends WaitOptions {
+  /** Also ends the wait when the task is suspended for a signal. */
+  until?: "signal" | undefined;
+}
+
+export interface TaskFormats<Result, Signal> {
+  result: Format<never, Result>;
+  signal: Format<Signal, unknown>;
+}
 
 /** A change of a task's state or attempt, or a report from its worker. */
 export interface TaskUpdate {
@@ -23,22 +43,30 @@ export interface TaskUpdate {
 }
 
 /** A stored task. It reaches exactly one final state, but may run more than once. */
-export class Task {
+export class TypedTask<Result, Signal = unknown> {
   readonly id: string;
   /** The id had a task before. That may be this call's own, if it had to repeat its request. */
   readonly existed: boolean;
   /** The state when `submit` or `get` returned this handle. `status()` has the current one. */
   readonly state: TaskState;
   readonly #operations: Operations;
+  readonly #formats: TaskFormats<Result, Signal>;
   /** Reads name a capability only if the caller did, so they need the same kind of permission. */
   readonly #target: Target;
   readonly #capability: string | undefined;
 
-  constructor(operations: Operations, target: Target, receipt: Receipt, capability = target.capability) {
+  constructor(
+    operations: Operations,
+    formats: TaskFormats<Result, Signal>,
+    target: Target,
+    receipt: Receipt,
+    capability = target.capability,
+  ) {
     this.id = target.id.text;
     this.existed = receipt.existed;
     this.state = receipt.state;
     this.#operations = operations;
+    this.#formats = formats;
     this.#target = target;
     this.#capability = capability;
   }
@@ -51,8 +79,44 @@ export class Task {
    * Waits for the final state, across reconnects and elections, by default without a timeout. Throws
    * `TaskFailedError` or `TaskCanceledError` if there is no result. Ending the wait does not cancel the task.
    */
-  async result(options: WaitOptions = {}): Promise<Content> {
-    return resultOf(this.#target.id, await this.#operations.wait(this.#target, limitOf(options)));
+  async result(options: WaitOptions = {}): Promise<Result> {
+    const ending = await this.#operations.wait(this.#target, limitOf(options));
+    return this.#formats.result.decode(resultOf(this.#target.id, ending));
+  }
+
+  /** Waits as `result` does, and returns the status, also of a task that has no result. */
+  async wait(options: UntilOptions = {}): Promise<TaskStatus> {
+    const limit = limitOf(options, ["until"]);
+    checkChoice("until", options.until, ["signal"]);
+    if (options.until) return this.#operations.waitForSignal(this.#target, limit);
+    await this.#operations.wait(this.#target, limit);
+    return this.#persist(limit, () => this.#operations.status(this.#target, limit));
+  }
+
+  /** Yields the stored output and then the new, once and in order across reconnects, until the task ends. */
+  output(options: OutputOptions = {}): AsyncIterable<OutputEvent> {
+    return readOutput(this.#operations.requester, this.#target, limitOf(options, ["cursor"]), options.cursor);
+  }
+
+  /**
+   * Returns once the signal is stored. It waits there until a suspension asks for its name. A task that has
+   * ended is an error with status 412.
+   */
+  async signal(name = "signal", data?: Signal, options: SignalOptions = {}): Promise<TaskStatus> {
+    const limit = limitOf(options, ["id"]);
+    const headers = new OutgoingHeaders()
+      .put("Task-Id", this.#target.id.token)
+      .put("Task-Signal", tokenOf("signal", name))
+      .put("Task-Signal-Id", new Name("signal's id", options.id ?? nuid.next()).token);
+    const request: Request = {
+      verb: "signal",
+      capability: this.#capability,
+      headers: () => headers,
+      data: data === undefined ? undefined : this.#formats.signal.encode(data),
+      retry: "write",
+    };
+    const reply = await this.#operations.requester.require("sending a signal", request, limit);
+    return parseStatus(reply.message.json());
   }
 
   /**
@@ -67,7 +131,7 @@ export class Task {
     });
   }
 
-  /** Cancels the task unless it has ended, and returns its final status. Its worker is told to stop. */
+  /** Cancels an unfinished task and its children, stops their handlers, and returns its final status. */
   async cancel(options: WaitOptions = {}): Promise<TaskStatus> {
     return this.#operations.cancel({ id: this.#target.id, capability: this.#capability }, limitOf(options));
   }
@@ -85,10 +149,10 @@ export class Task {
   /** Events say when to read the status. They can be lost, so a request also waits for the end. */
   async *#follow(events: Mailbox, limit: Limit): AsyncGenerator<TaskUpdate> {
     let end: Watch | undefined;
-    let seen = { generation: 0, attempt: 0 };
+    let seen = { generation: 0, step: 0, attempt: 0 };
     for (;;) {
       const status = await this.#persist(limit, () => this.#operations.status(this.#target, limit));
-      const { state, generation, attempt } = status;
+      const { state, generation, step, attempt } = status;
       if (status.finished) {
         for (let event = events.take(); event; event = events.take()) {
           if (isReport(event)) yield toUpdate(event);
@@ -96,8 +160,8 @@ export class Task {
         yield { state, attempt };
         return;
       }
-      if (generation !== seen.generation || attempt > seen.attempt) {
-        seen = { generation, attempt };
+      if (generation !== seen.generation || step !== seen.step || attempt > seen.attempt) {
+        seen = { generation, step, attempt };
         yield { state, attempt };
       }
       end ??= this.#watchEnd(events, limit);
@@ -130,6 +194,9 @@ export class Task {
     return persist(this.#operations.connection, this.#target.id.label, limit, action);
   }
 }
+
+/** A task whose result and signals are bytes. */
+export class Task extends TypedTask<Content, Payload> {}
 
 interface Watch {
   isOver: boolean;

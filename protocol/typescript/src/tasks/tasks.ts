@@ -1,19 +1,26 @@
 // Submits tasks by capability, finds them by id, and runs workers.
 
 import type { Payload } from "@nats-io/nats-core";
-import { checkChoice, checkInteger } from "../core/checks.js";
+import { checkHandler, checkInteger } from "../core/checks.js";
 import type { Connection } from "../core/connection.js";
 import type { Reporter } from "../core/errors.js";
 import type { Content } from "../core/payload.js";
 import { limitOf, type WaitOptions } from "../core/time.js";
 import type { Worker } from "../workers/member.js";
+import { Capability } from "./capability.js";
+import { formatsOf, RAW_FORMATS, type TaskCodecs } from "./format.js";
+import { Job } from "./job.js";
+import { LIMIT_OPTIONS, limitHeaders, type LimitOptions, type Limits, parseLimits } from "./limits.js";
 import { checkCapability, Name, TaskQueue } from "./names.js";
-import { type Filter, Operations } from "./operations.js";
-import { STATES, type TaskStatus } from "./status.js";
+import { Operations } from "./operations.js";
+import type { Request } from "./requester.js";
+import { listSchedules, type Schedule, schedule, type ScheduleOptions, unschedule } from "./schedules.js";
+import { type BulkOutcome, type Filter, FILTERS, Selection } from "./selection.js";
+import type { TaskStatus } from "./status.js";
 import type { TaskStorage } from "./storage.js";
 import { Submission, type SubmitOptions } from "./submission.js";
 import { Task } from "./task.js";
-import { startWorker, type TaskHandler, type WorkOptions } from "./worker.js";
+import { startWorker, type SuspendingHandler, type TaskHandler, type WorkOptions } from "./worker.js";
 
 export interface GetOptions extends WaitOptions {
   /** Finds only a task of this capability. A user whose permissions name capabilities must give it. */
@@ -34,6 +41,14 @@ export class Tasks {
     this.#report = report;
   }
 
+  /** Describes a capability whose inputs, results, states and signals are typed JSON. This sends nothing. */
+  define<Input = unknown, Result = unknown, State = unknown, Signal = unknown>(
+    capability: string,
+    codecs: TaskCodecs<Input, Result, State, Signal> = {},
+  ): Capability<Input, Result, State, Signal> {
+    return new Capability(this.#operations, this.#report, capability, formatsOf(codecs));
+  }
+
   /**
    * Returns once the task is stored, whether or not the capability has a worker. After a timeout or a lost
    * connection the task may exist: submit the same id again.
@@ -41,7 +56,7 @@ export class Tasks {
   async submit(capability: string, data: Payload = "", options: SubmitOptions = {}): Promise<Task> {
     const submission = new Submission(capability, data, options);
     const receipt = await this.#operations.submit(submission);
-    return new Task(this.#operations, { id: submission.id, capability }, receipt);
+    return new Task(this.#operations, RAW_FORMATS, { id: submission.id, capability }, receipt);
   }
 
   /** Submits a task and waits for its result, in one request. It waits and fails as `Task.result` does. */
@@ -55,24 +70,64 @@ export class Tasks {
     const target = { id: new Name("id", id), capability: (options as GetOptions).capability };
     if (target.capability !== undefined) checkCapability(target.capability);
     const { state, capability } = await this.#operations.status(target, limit);
-    return new Task(this.#operations, target, { existed: true, state }, capability);
+    return new Task(this.#operations, RAW_FORMATS, target, { existed: true, state }, capability);
   }
 
   /** The matching tasks that were submitted last, oldest first, without `result` and `errors`. */
   async list(options: ListOptions = {}): Promise<TaskStatus[]> {
-    const limit = limitOf(options, ["limit", "state", "capability"]);
+    const limit = limitOf(options, ["limit", ...FILTERS]);
     checkInteger("limit", options.limit, 0, Number.MAX_SAFE_INTEGER);
-    checkChoice("state", options.state, STATES);
-    if (options.capability !== undefined) checkCapability(options.capability);
-    return this.#operations.list(options, options.limit ?? 20, limit);
+    return new Selection(this.#operations, options, limit).latest(options.limit ?? 20);
+  }
+
+  /** Starts each matching task again. The `state` is `failed`, which is the default, or `canceled`. */
+  async retryAll(options: Filter & WaitOptions): Promise<BulkOutcome> {
+    return new Selection(this.#operations, options, limitOf(options, FILTERS)).retry();
+  }
+
+  /** Cancels each matching task that is unfinished. */
+  async cancelAll(options: Filter & WaitOptions): Promise<BulkOutcome> {
+    return new Selection(this.#operations, options, limitOf(options, FILTERS)).cancel();
+  }
+
+  /** Changes the given limits of a capability, also while it runs, and returns all of them. */
+  async configure(capability: string, options: LimitOptions & WaitOptions = {}): Promise<Limits> {
+    const limit = limitOf(options, LIMIT_OPTIONS);
+    checkCapability(capability);
+    const headers = limitHeaders(options);
+    const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
+    const reply = await this.#operations.requester.require("tasks.configure", request, limit);
+    return parseLimits(reply.message.json());
+  }
+
+  /** Creates or replaces a schedule, which submits a task at each of its times. */
+  async schedule(capability: string, data: Payload, options: ScheduleOptions): Promise<Schedule> {
+    return schedule(this.#operations.requester, capability, data, options);
+  }
+
+  /** Returns false if there was no such schedule. The tasks that it has submitted stay. */
+  async unschedule(capability: string, name: string, options: WaitOptions = {}): Promise<boolean> {
+    return unschedule(this.#operations.requester, capability, name, limitOf(options));
+  }
+
+  async schedules(options: GetOptions = {}): Promise<Schedule[]> {
+    return listSchedules(this.#operations.requester, options.capability, limitOf(options, ["capability"]));
   }
 
   /**
    * Starts a worker, and returns once it has joined the queue. The handler returns the result. An exception
    * fails the attempt, `Retry` also names the delay until the next, and `Reject` fails the task.
    */
-  async work(capability: string, handler: TaskHandler, options: WorkOptions = {}): Promise<Worker> {
-    return startWorker(this.#operations, this.#report, new TaskQueue(capability), handler, options);
+  async work(
+    capability: string,
+    handler: TaskHandler | SuspendingHandler,
+    options: WorkOptions = {},
+  ): Promise<Worker> {
+    checkHandler(handler);
+    return startWorker(this.#operations, this.#report, new TaskQueue(capability), options, {
+      handle: (run) => handler(new Job(run, RAW_FORMATS)),
+      result: RAW_FORMATS.result,
+    });
   }
 
   /** Creates or changes the storage of the account's tasks, and returns its settings. */

@@ -1,21 +1,24 @@
 // What a worker of tasks adds to a member of a durable group.
 
 import type { Msg } from "@nats-io/nats-core";
-import { checkBackoff, checkHandler, checkInteger, checkText, DAY } from "../core/checks.js";
-import type { Connection } from "../core/connection.js";
-import { Reject, type Reporter } from "../core/errors.js";
+import { checkInteger, checkText } from "../core/checks.js";
+import { invalid, Reject, type Reporter } from "../core/errors.js";
 import { HeaderBlock } from "../core/header-block.js";
-import { DURATION_MAX } from "../core/headers.js";
 import { type Answer, toBytes } from "../core/payload.js";
-import { type Limit, limitOf, type WaitOptions } from "../core/time.js";
+import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
+import type { Outcome } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
-import { Job } from "./job.js";
+import type { Format } from "./format.js";
+import type { Job } from "./job.js";
+import { QUEUE_OPTIONS, type QueueLimits } from "./limits.js";
 import { Name, percentEncode, type TaskQueue } from "./names.js";
 import type { Operations } from "./operations.js";
 import { Presence } from "./presence.js";
 import type { Duties } from "./released/steps.js";
-import type { QueueLimits } from "./storage.js";
+import { Run } from "./run.js";
+import { Suspension } from "./suspension.js";
+import { Tracer } from "./tracing.js";
 
 /** The timeout and the signal apply to starting the worker. */
 export interface WorkOptions extends QueueLimits, WaitOptions {
@@ -26,23 +29,25 @@ export interface WorkOptions extends QueueLimits, WaitOptions {
 }
 
 export type TaskHandler = (job: Job) => Answer | Promise<Answer>;
+export type SuspendingHandler = (job: Job) => Answer | Suspension | Promise<Answer | Suspension>;
+
+/** A handler with the encodings of its capability. */
+export interface Handling {
+  handle(run: Run): unknown;
+  result: Format<unknown>;
+}
 
 export async function startWorker(
   operations: Operations,
   report: Reporter,
   queue: TaskQueue,
-  handler: TaskHandler,
   options: WorkOptions,
+  handling: Handling,
 ): Promise<Worker> {
-  const limit = limitOf(options, ["concurrency", "name", "attempts", "wait", "backoff", "attemptTimeout"]);
+  const limit = limitOf(options, ["concurrency", "name", ...QUEUE_OPTIONS]);
   const { capability, subject } = queue;
   const { concurrency = 1, name = capability } = options;
-  checkHandler(handler);
   checkInteger("concurrency", concurrency, 1, CONCURRENCY_MAX);
-  checkInteger("attempts", options.attempts, 1, 100);
-  checkInteger("wait, in milliseconds,", options.wait, 1000, DAY);
-  checkInteger("attemptTimeout", options.attemptTimeout, 0, DURATION_MAX);
-  checkBackoff(options.backoff);
   checkText("worker name", name, /^[^\p{Cc}\p{Cs}]*$/u, "text without control characters");
   checkInteger("the size of a worker's name", toBytes(name).length, 1, 128);
 
@@ -67,7 +72,7 @@ export async function startWorker(
     isGroupOutdated: () => requester.isServerOlder !== (duties !== undefined),
     refreshGroup: (rejoining) => prepare({}, rejoining),
     assign: (message) => {
-      const assignment = new TaskAssignment(connection, handler, message);
+      const assignment = new TaskAssignment(operations, capability, handling, message);
       return duties ? Object.assign(assignment, duties.of(assignment.name)) : assignment;
     },
     onLoad: (load) => presence?.setLoad(load),
@@ -84,8 +89,9 @@ class TaskAssignment implements Assignment {
   readonly #headers: HeaderBlock;
 
   constructor(
-    readonly connection: Connection,
-    readonly handler: TaskHandler,
+    readonly operations: Operations,
+    readonly capability: string,
+    readonly handling: Handling,
     readonly message: Msg,
   ) {
     this.#headers = new HeaderBlock(message);
@@ -105,13 +111,41 @@ class TaskAssignment implements Assignment {
     return this.#headers.millis("Task-Timeout");
   }
 
-  async run(delivery: Delivery): Promise<Uint8Array> {
-    const { connection, handler, name, message } = this;
-    const answer: unknown = await handler(new Job(connection, name, message.data, this.#headers, delivery));
+  get runToken(): string | undefined {
+    return this.#headers.get("Task-Run");
+  }
+
+  run(delivery: Delivery): Promise<Uint8Array | Outcome> {
+    const { operations, capability, name, message } = this;
+    const run = new Run(operations, { id: name, capability }, message.data, this.#headers, delivery);
+    const tracer = Tracer.find();
+    if (!tracer) return this.#handle(run);
+    const task = {
+      capability,
+      id: name.text,
+      step: run.step,
+      attempt: delivery.attempt,
+      headers: run.headers,
+    };
+    return tracer.run(task, () => this.#handle(run));
+  }
+
+  async #handle(run: Run): Promise<Uint8Array | Outcome> {
+    if (this.#headers.get("Task-Resume")) await run.resume();
+    let answer: unknown;
     try {
-      return toBytes(answer ?? "");
+      answer = await this.handling.handle(run);
     } catch (error) {
-      throw delivery.refuseResult(error);
+      await run.finish()?.catch(ignore);
+      throw error;
+    }
+    await run.finish();
+    if (answer instanceof Suspension) return Suspension.outcomeOf(answer);
+    try {
+      if (run.hasSuspension && answer === undefined) throw invalid("the handler must return job.suspend(…)");
+      return this.handling.result.encode(answer);
+    } catch (error) {
+      throw run.delivery.refuseResult(error);
     }
   }
 }

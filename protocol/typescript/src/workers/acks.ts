@@ -2,7 +2,7 @@
 
 import type { Msg } from "@nats-io/nats-core";
 import type { Outgoing } from "../core/connection.js";
-import { describe, describeFully, Reject, Retry } from "../core/errors.js";
+import { describe, describeFully, RateLimited, Reject, Retry } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { Content, toBytes } from "../core/payload.js";
 import { NANOS_PER_MILLI } from "../core/streams.js";
@@ -57,6 +57,10 @@ export function failure(error: unknown, delayNanos?: number): Outcome {
 
 /** A failure with the stack and the causes, which the server keeps for a task. */
 export function detailedFailure(error: unknown): Outcome {
+  if (error instanceof RateLimited) {
+    // An older server ignores the header, and delays only this job.
+    return { ...failure(error), headers: new OutgoingHeaders().putDuration("Task-Pause", error.delay || 1) };
+  }
   // The way through UTF-8 also replaces lone surrogates, which cannot be percent-encoded.
   const detail = new Content(toBytes(describeFully(error)).subarray(0, DETAIL_BYTES_MAX)).string();
   const encoded = detail.replace(/[^ -$&-~]+/g, encodeURIComponent);

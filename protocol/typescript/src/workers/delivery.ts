@@ -24,7 +24,7 @@ import { type AckSubject, detailedFailure, failure, type Outcome, STOPPED, succe
 
 export const DEFAULT_WAIT = 30_000;
 /** The server's answer to a message about a delivery that it has stopped. */
-const GONE = 410;
+export const GONE = 410;
 /** How often a task is extended while only the answer can tell the worker to stop. */
 const UNSUBSCRIBED_INTERVAL = 1000;
 const ENDED = "the task was canceled, has expired or was finished elsewhere";
@@ -53,11 +53,13 @@ export interface Assignment {
   readonly wait: number;
   /** How long the server lets this attempt run. */
   readonly timeout?: number | undefined;
+  /** How the server knows this delivery of a task in the worker's requests. */
+  readonly runToken?: string | undefined;
   /** Cancels the job by this host's clock. */
   readonly deadline?: Date | undefined;
   /** Precedes the handler, and returns false if the job needs only an acknowledgement. */
   admit?(delivery: Delivery): Promise<boolean>;
-  run(delivery: Delivery): Promise<Uint8Array | undefined>;
+  run(delivery: Delivery): Promise<Uint8Array | Outcome | undefined>;
   /** Resolves when the job has ended elsewhere. */
   watch?(limit: Limit): Promise<void>;
 }
@@ -66,6 +68,8 @@ export class Delivery {
   readonly attempt: number;
   /** When `assist` must be called. */
   due: number;
+  /** Replaces `assignment` when the job returns to this worker while it runs. */
+  latest: Assignment;
   readonly #arrival = performance.now();
   readonly #context: Context;
   /** Receives the value of `Task-Stop`. */
@@ -90,6 +94,7 @@ export class Delivery {
     ack: AckSubject,
     onStop: (delivery: Delivery, reason: string) => void,
   ) {
+    this.latest = assignment;
     this.#onStop = onStop;
     this.#context = context;
     this.attempt = ack.attempt;
@@ -109,6 +114,10 @@ export class Delivery {
     this.#controller ??= new AbortController();
     if (this.isCanceled()) this.#controller.abort(this.#cancellation);
     return this.#controller.signal;
+  }
+
+  get isWorkerStopping(): boolean {
+    return this.#context.stopping.aborted;
   }
 
   /** Also notices a lease that ran out while the event loop was blocked. */
@@ -141,6 +150,11 @@ export class Delivery {
     this.#onStop(this, reason);
   }
 
+  /** Obeys an answer which says that the latest delivery no longer counts. */
+  stopAsGone(): void {
+    this.stop(this.#ack.delivery, this.#hasTimedOut() ? "timeout" : "ended");
+  }
+
   /** Reports a result that cannot be sent, and returns the job's error. A task does not run again for it. */
   refuseResult(cause: unknown): unknown {
     const text = `cannot send the result: ${describe(cause)}`;
@@ -149,7 +163,7 @@ export class Delivery {
   }
 
   /** Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way to it. */
-  adopt(ack: AckSubject): boolean {
+  adopt(ack: AckSubject, assignment: Assignment): boolean {
     if (ack.job !== this.#ack.job) return false;
     if (!this.#outcome && this.#hasTimedOut()) {
       // The order to stop was lost. If the new delivery has the same name, this one must also keep quiet.
@@ -160,6 +174,7 @@ export class Delivery {
       this.#lose("the job was delivered again");
       return false;
     }
+    this.latest = assignment;
     this.#ack = ack;
     this.#epoch = this.#context.connection.epoch;
     return true;
@@ -173,7 +188,8 @@ export class Delivery {
       // Awaiting also keeps the handler from running inside the parser of nats.js.
       if (!this.isCanceled() && (await assignment.admit?.(this)) === false) this.#end();
       isAdmitted = true;
-      this.#outcome = success(this.isCanceled() ? undefined : await assignment.run(this));
+      const result = this.isCanceled() ? undefined : await assignment.run(this);
+      this.#outcome = result && "isSuccess" in result ? result : success(result);
     } catch (error) {
       if (!isAdmitted && isDenial(error)) throw error;
       if (!this.isCanceled() && !isDeliberate(error)) {
@@ -291,7 +307,7 @@ export class Delivery {
       await this.#context.connection.request({ subject: ack.subject, data: "+WPI" }, limit);
     } catch (error) {
       if (!hasStatus(error, GONE) || ack !== this.#ack) return false;
-      this.stop(ack.delivery, this.#hasTimedOut() ? "timeout" : "ended");
+      this.stopAsGone();
     }
     return true;
   }

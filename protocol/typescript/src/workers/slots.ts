@@ -42,7 +42,7 @@ export class Slots {
 
   accept(assignment: Assignment, ack: AckSubject): void {
     for (const own of [this.#started.get(assignment.id), ...this.#waiting]) {
-      if (own?.assignment.id === assignment.id && own.adopt(ack)) return;
+      if (own?.assignment.id === assignment.id && own.adopt(ack, assignment)) return;
     }
     const delivery = new Delivery(this.context, assignment, ack, this.#onStop);
     this.#all.add(delivery);

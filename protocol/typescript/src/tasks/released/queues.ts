@@ -6,7 +6,8 @@ import { Mutex } from "../../core/mutex.js";
 import { NANOS_PER_MILLI } from "../../core/streams.js";
 import type { Limit } from "../../core/time.js";
 import type { TaskQueue } from "../names.js";
-import type { QueueLimits, Storage } from "../storage.js";
+import type { QueueLimits } from "../limits.js";
+import type { Storage } from "../storage.js";
 
 /** How long a handle relies on what it has learned about the streams. */
 const CACHE_TIME = 10_000;

@@ -7,7 +7,7 @@ import { Content } from "../../core/payload.js";
 import type { StoredMessage } from "../../core/streams.js";
 import type { Limit } from "../../core/time.js";
 import { Name, STREAM, SUBMISSIONS } from "../names.js";
-import type { TaskState, TaskStatus } from "../status.js";
+import { parseStatus, type TaskState, type TaskStatus } from "../status.js";
 import type { Storage } from "../storage.js";
 
 type Found = Partial<Record<"submission" | "run" | "end", StoredMessage>>;
@@ -21,10 +21,8 @@ function stateOf({ run, end }: Found): TaskState {
 export function statusOf(id: Name, { submission, run, end }: Found): TaskStatus {
   const state = stateOf({ run, end });
   return {
-    id: id.text,
+    ...parseStatus({ id: id.text, state }),
     capability: header(submission, "Task-Capability") ?? header(run, "Task-Capability"),
-    state,
-    generation: 1,
     attempt: Math.max(numberHeader(run, "Task-Attempt"), numberHeader(end, "Ringbolt-Deliveries")),
     worker: header(run, "Task-Worker"),
     submitted: submission?.time,
@@ -33,7 +31,6 @@ export function statusOf(id: Name, { submission, run, end }: Found): TaskStatus 
     result: end && state === "completed" ? new Content(end.data) : undefined,
     reason: header(end, "Ringbolt-Reason") as FailureReason | undefined,
     error: header(end, "Ringbolt-Error"),
-    errors: [],
   };
 }
 

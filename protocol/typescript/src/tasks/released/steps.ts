@@ -10,7 +10,8 @@ import { ignore, type Limit, RETRY_DELAY } from "../../core/time.js";
 import type { Assignment, Delivery } from "../../workers/delivery.js";
 import type { Name, TaskQueue } from "../names.js";
 import type { Ending, TaskStatus } from "../status.js";
-import type { QueueLimits, Storage } from "../storage.js";
+import type { QueueLimits } from "../limits.js";
+import type { Storage } from "../storage.js";
 import type { Receipt, Submission } from "../submission.js";
 import { Queues } from "./queues.js";
 import { Records, statusOf } from "./records.js";
@@ -39,8 +40,10 @@ export class ReleasedSteps {
   }
 
   async submit(submission: Submission): Promise<Receipt> {
-    if (submission.headers) throw needsUpgrade("the option headers");
-    if (submission.attemptTimeout) throw needsUpgrade("the option attemptTimeout");
+    if (submission.parent) throw needsUpgrade("spawning a child");
+    for (const option of ["headers", "attemptTimeout", "tenant", "delay", "start"] as const) {
+      if (submission[option] !== undefined) throw needsUpgrade(`the option ${option}`);
+    }
     const isNew = await new SubmissionSteps(this.#records, this.queues, submission).send();
     if (isNew || submission.hasRandomId) return { existed: false, state: "submitted" };
     return { existed: true, state: (await this.status(submission.id, submission.limit)).state };

@@ -1,0 +1,65 @@
+// The children of a task, and the ids by which a repeated attempt finds them.
+
+import { checkText } from "../core/checks.js";
+import { RingboltError } from "../core/errors.js";
+import { concat, type Content, toBytes } from "../core/payload.js";
+import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
+import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
+import { type SubmitOptions, TASK_OPTIONS } from "./submission.js";
+
+const NAME_HASH_BYTES = 8;
+const ID_HASH_BYTES = 16;
+
+export interface SpawnOptions extends Omit<SubmitOptions, "id" | "timeout" | "signal"> {
+  /**
+   * The child's id is `PARENT-STEP-NAME`. The default name derives from the capability, the input and the
+   * key, so give one if the input can differ between attempts.
+   */
+  name?: string | undefined;
+}
+
+export const SPAWN_OPTIONS = ["name", ...TASK_OPTIONS, "delay", "start"] as const;
+
+export interface Child<Result = Content> extends Pick<
+  TaskStatus,
+  "id" | "capability" | "state" | "reason" | "error"
+> {
+  /** Present if the child is completed. */
+  result: Result | undefined;
+}
+
+export function parseChild(json: StatusJson): Child {
+  const { id, capability, state, result, reason, error } = parseStatus(json);
+  return { id, capability, state, result, reason, error };
+}
+
+/** The clients of all languages derive the same ids, because any of them may run the next attempt. */
+export class ChildIds {
+  readonly #counts = new Map<string, number>();
+
+  constructor(
+    readonly parent: Name,
+    readonly step: number,
+  ) {}
+
+  async next(capability: string, input: Uint8Array, key = "", name?: string): Promise<string> {
+    if (name !== undefined) checkText("a child's name", name, /^[^\p{Cc}\p{Cs}]+$/u, "one line of text");
+    const id = `${this.parent.text}-${this.step}-${name ?? (await this.#name(capability, input, key))}`;
+    return percentEncode(id).length > TOKEN_BYTES_MAX ? hash([toBytes(id)], ID_HASH_BYTES) : id;
+  }
+
+  /** A mere counter would give a later attempt the child of another input. */
+  async #name(capability: string, input: Uint8Array, key: string): Promise<string> {
+    const digits = await hash([toBytes(`${capability}\0${key}\0`), input], NAME_HASH_BYTES);
+    const count = (this.#counts.get(digits) ?? 0) + 1;
+    this.#counts.set(digits, count);
+    return `${digits}-${count}`;
+  }
+}
+
+async function hash(parts: Uint8Array[], bytes: number): Promise<string> {
+  const { subtle } = crypto as Partial<Crypto>;
+  if (!subtle) throw new RingboltError("unsupported", "in a page without HTTPS, a child needs a short name");
+  const digest = new Uint8Array(await subtle.digest("SHA-256", concat(parts)), 0, bytes);
+  return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}

@@ -1,0 +1,200 @@
+// The requests that a worker makes for one delivery of a task.
+
+import type { MsgHdrs } from "@nats-io/nats-core";
+import { checkOptions } from "../core/checks.js";
+import { hasCode, hasStatus, invalid, isDenial, isTransient, type RingboltError } from "../core/errors.js";
+import { type HeaderBlock, OutgoingHeaders } from "../core/header-block.js";
+import { buildHeaders, parseHeaders, parsePriority } from "../core/headers.js";
+import { ignore, type Limit, RETRY_DELAY } from "../core/time.js";
+import { type Delivery, GONE } from "../workers/delivery.js";
+import { type Child, ChildIds, parseChild, SPAWN_OPTIONS, type SpawnOptions } from "./children.js";
+import { isReservedHeader, type Name } from "./names.js";
+import type { Operations, Target } from "./operations.js";
+import { needsUpgrade } from "./released/steps.js";
+import { BUSY, type Reply, type Request } from "./requester.js";
+import type { StatusJson } from "./status.js";
+import { type Receipt, Submission } from "./submission.js";
+import { inheritTrace } from "./tracing.js";
+import { Writer } from "./writer.js";
+
+/** A client of 0.3.0 stores the record of a task after its job. */
+const RECORD_TIME = 2000;
+/** Of the largest payload, for the headers of a write or of a viewer's answer. */
+const HEADER_BYTES = 512;
+
+export type Woken = "signal" | "children" | "time";
+
+interface Resumed {
+  state?: string;
+  woken?: Woken;
+  signal?: { name: string; number: number; data?: string };
+}
+
+export class Run {
+  resumed: Resumed | undefined;
+  writer: Writer | undefined;
+  hasSuspension = false;
+  #isFinished = false;
+  #headers: MsgHdrs | undefined;
+  #childIds: ChildIds | undefined;
+  /** Resolves when the checkpoints and spawns so far have ended. Their callers get the errors. */
+  #pending: Promise<unknown> | undefined;
+
+  constructor(
+    readonly operations: Operations,
+    readonly task: { id: Name; capability: string },
+    readonly input: Uint8Array,
+    readonly block: HeaderBlock,
+    readonly delivery: Delivery,
+  ) {}
+
+  get step(): number {
+    return Number(this.block.get("Task-Step") ?? 1);
+  }
+
+  /** The caller's own. */
+  get headers(): MsgHdrs {
+    if (!this.#headers) {
+      this.#headers = parseHeaders(this.block.text);
+      for (const name of this.#headers.keys().filter(isReservedHeader)) this.#headers.delete(name);
+    }
+    return this.#headers;
+  }
+
+  /** A worker that joined beside an older node gets jobs without a token. */
+  requireToken(feature: string): void {
+    if (!this.delivery.assignment.runToken) throw needsUpgrade(feature);
+  }
+
+  async resume(): Promise<void> {
+    try {
+      this.resumed = (await this.#ask("resume")).message.json<Resumed>();
+    } catch (error) {
+      // Such a worker cannot have stored a checkpoint either.
+      if (this.step > 1 || !(isDenial(error) || hasCode(error, "unsupported"))) throw error;
+    }
+  }
+
+  write(chunk: Uint8Array): Promise<void> {
+    if (!this.writer) {
+      this.requireToken("job.write");
+      const bytesMax = this.operations.connection.payloadBytesMax - HEADER_BYTES;
+      this.writer = new Writer((headers, data) => this.#ask("write", headers, data), bytesMax);
+    }
+    if (chunk.length > this.writer.payloadBytesMax) {
+      throw invalid(`a chunk has at most ${this.writer.payloadBytesMax} bytes, not ${chunk.length}`);
+    }
+    const ended = this.#endError();
+    if (!ended) return this.writer.write(chunk);
+    const refusal = Promise.reject(ended);
+    // A write that is not awaited must not end the process.
+    refusal.catch(ignore);
+    return refusal;
+  }
+
+  /** Waits for the earlier requests, so that the state never claims more than is stored. */
+  checkpoint(state: Uint8Array): Promise<Reply> {
+    return this.#inOrder(async () => {
+      await this.writer?.stored;
+      return this.#ask("checkpoint", new OutgoingHeaders(), state);
+    });
+  }
+
+  spawn(
+    capability: string,
+    input: Uint8Array,
+    options: SpawnOptions,
+  ): Promise<{ target: Target; receipt: Receipt }> {
+    this.requireToken("job.spawn");
+    checkOptions(options, SPAWN_OPTIONS);
+    const { name, priority = parsePriority(this.block.get("Ringbolt-Priority")), ...rest } = options;
+    const headers = buildHeaders({}, { headers: options.headers }) ?? new OutgoingHeaders();
+    inheritTrace(this.headers, headers);
+    return this.#inOrder(async () => {
+      this.#childIds ??= new ChildIds(this.task.id, this.step);
+      const id = await this.#childIds.next(capability, input, options.key, name);
+      const { signal } = this.delivery;
+      const submission = new Submission(
+        capability,
+        input,
+        { ...rest, id, priority, headers, signal },
+        this.task,
+      );
+      const receipt = await this.#persist(() => this.operations.submit(submission));
+      return { target: { id: submission.id, capability }, receipt };
+    });
+  }
+
+  async children(): Promise<Child[]> {
+    const found: Child[] = [];
+    let cursor: string | undefined;
+    do {
+      const reply = await this.#ask("children", new OutgoingHeaders().put("Task-Cursor", cursor));
+      const page = reply.message.json<{ tasks: StatusJson[]; cursor?: string }>();
+      found.push(...page.tasks.map(parseChild));
+      cursor = page.cursor;
+    } while (cursor !== undefined);
+    return found;
+  }
+
+  /** Call this when the handler has returned. The outcome must wait for the promise, if there is one. */
+  finish(): Promise<void> | undefined {
+    this.#isFinished = true;
+    return this.#pending?.then(() => this.writer?.stored) ?? this.writer?.stored;
+  }
+
+  #endError(): Error | undefined {
+    if (this.delivery.isCanceled()) return this.delivery.signal.reason as RingboltError;
+    return this.#isFinished ? invalid(`the handler of ${this.task.id.label} has returned`) : undefined;
+  }
+
+  /** One at a time, because repeated requests can overtake each other, which would reorder children. */
+  #inOrder<T>(start: () => Promise<T>): Promise<T> {
+    const ended = this.#endError();
+    if (ended) throw ended;
+    const work = this.#pending?.then(start) ?? start();
+    this.#pending = work.then(ignore, ignore);
+    return work;
+  }
+
+  async #ask(verb: Request["verb"], given = new OutgoingHeaders(), data?: Uint8Array): Promise<Reply> {
+    const { delivery } = this;
+    const { id, capability } = this.task;
+    const feature = `job.${verb}`;
+    this.requireToken(feature);
+    // Chunks are numbered within the run that wrote the first.
+    const token = (): string | undefined =>
+      (verb === "write" ? delivery.assignment : delivery.latest).runToken;
+    const headers = (): OutgoingHeaders => given.put("Task-Id", id.token).put("Task-Run", token());
+    const request: Request = { verb, capability, headers, data, retry: "always" };
+    for (;;) {
+      try {
+        return await this.#persist((limit) => this.operations.requester.require(feature, request, limit));
+      } catch (error) {
+        if (!hasStatus(error, GONE)) throw error;
+        if (given.get("Task-Run") !== token()) continue;
+        delivery.stopAsGone();
+        throw this.#endError() ?? error;
+      }
+    }
+  }
+
+  /** Repeats a request while the server is away, unless the job is canceled or the program wants to exit. */
+  async #persist<T>(action: (limit: Limit) => Promise<T>): Promise<T> {
+    const { delivery } = this;
+    const limit = { signal: delivery.signal };
+    const start = performance.now();
+    for (;;) {
+      try {
+        return await action(limit);
+      } catch (error) {
+        const waited = performance.now() - start;
+        const isPassing = hasCode(error, "not_found")
+          ? waited < RECORD_TIME
+          : isTransient(error) || hasStatus(error, BUSY);
+        if (!isPassing || (delivery.isWorkerStopping && waited > delivery.assignment.wait)) throw error;
+      }
+      await this.operations.connection.sleep(RETRY_DELAY, limit);
+    }
+  }
+}

@@ -1,0 +1,179 @@
+// Typed tasks, checkpoints, suspensions, signals and children.
+
+import assert from "node:assert/strict";
+import { type Job, jsonCodec, Reject, type SuspendOptions } from "ringbolt";
+import { start } from "./support/servers.js";
+import { aborted, eventually, Gate, test } from "./support/waiting.js";
+
+const QUICK = { backoff: { min: 1, max: 1 } };
+
+test("a typed capability sends plain JSON, and rejects what it cannot decode", async (t) => {
+  const { bus } = await start(t);
+  const half = bus.tasks.define<{ n: number }, number | undefined>("half");
+  await half.work(({ input }) => (input.n % 2 ? undefined : input.n / 2));
+  assert.equal(await half.call({ n: 0 }), 0);
+  assert.equal(await half.call({ n: 1 }), undefined);
+  assert.equal((await bus.tasks.call("half", '{"n":8}', { id: "raw" })).string(), "4");
+  assert.equal(await (await half.get("raw")).result(), 4);
+  await assert.rejects(bus.tasks.call("half", "{"), { reason: "rejected", error: /decode the input/ });
+  // @ts-expect-error -- The input has a type.
+  await half.submit({ n: "2" });
+  const strict = bus.tasks.define("strict", {
+    codec: { ...jsonCodec(), decode: () => assert.fail("wrong") },
+  });
+  await strict.work(() => 1);
+  await assert.rejects(strict.call(1), { reason: "rejected", error: /wrong/ });
+});
+
+test("later attempts and a retry continue from the last checkpoint", async (t) => {
+  const { bus } = await start(t);
+  const count = bus.tasks.define<null, number, number>("count");
+  const seen: unknown[] = [];
+  await count.work(async (job) => {
+    const { state = 0 } = job;
+    seen.push(job.state);
+    if (state === 4) return state;
+    await Promise.all([job.checkpoint(state + 1), job.checkpoint(state + 2)]);
+    throw state === 0 ? new Error("again") : new Reject("stop");
+  }, QUICK);
+  const task = await count.submit(null);
+  assert.equal((await task.wait()).state, "failed");
+  await task.retry();
+  assert.equal(await task.result(), 4);
+  assert.deepEqual(seen, [undefined, 2, 4]);
+});
+
+test("a suspended task outlasts a restart, and takes each signal once", async (t) => {
+  const { server, bus } = await start(t);
+  const poll = bus.tasks.define<null, string[], string[], string>("poll");
+  const task = await poll.submit(null);
+  await task.signal("other");
+  await task.signal("a vote", "early", { id: "é" });
+  assert.deepEqual((await task.signal("a vote", "early", { id: "é" })).signals, ["other", "a vote"]);
+  await poll.work((job) => {
+    if (job.step === 3 && job.attempt === 1) throw new Error("again");
+    const votes = [...(job.state ?? []), ...(job.received ? [job.received.data] : [])];
+    if (votes.length === 2) return votes;
+    return job.suspend(votes, { signal: "a vote", timeout: 30 * 86_400_000, note: "Oui?\nNon?" });
+  }, QUICK);
+  const { state, waiting } = await task.wait({ until: "signal" });
+  assert.deepEqual([state, waiting?.signal, waiting?.note], ["working", "a vote", "Oui?\nNon?"]);
+  assert.ok(Number(waiting?.until) > Date.now() + 29 * 86_400_000);
+  await server.kill();
+  await server.start();
+  assert.equal((await bus.tasks.list({ state: "suspended" })).length, 1);
+  await task.signal("a vote", "late");
+  assert.deepEqual(await task.result(), ["early", "late"]);
+  const { errors, attempts } = await task.status();
+  assert.deepEqual([errors[0]?.step, attempts.at(-1)?.step, attempts.at(-1)?.attempt], [3, 3, 2]);
+  assert.equal((await task.signal("a vote", "early", { id: "é" })).state, "completed");
+  await assert.rejects(task.signal(), { status: 412 });
+});
+
+test("a time wakes a task, and an invalid or dropped suspension is an error", async (t) => {
+  const { bus, errors } = await start(t);
+  const wrong: SuspendOptions[] = [
+    {},
+    { children: false },
+    { signal: "" },
+    { timeout: -1 },
+    { until: new Date(NaN) },
+    { timeout: 1, until: new Date() },
+    { children: true, note: "é".repeat(400) },
+  ];
+  await bus.tasks.work(
+    "nap",
+    (job) => {
+      for (const options of wrong) assert.throws(() => job.suspend("", options), { code: "invalid" });
+      if (job.step === 1) return job.suspend("", { timeout: 0 });
+      if (job.step === 2) return job.suspend("rested", { signal: "*", until: new Date(Date.now() + 50) });
+      return [job.woken, job.state?.string()].join();
+    },
+    { attempts: 1 },
+  );
+  assert.equal((await bus.tasks.call("nap")).string(), "time,rested");
+  assert.deepEqual(errors, []);
+  await bus.tasks.work("careless", (job) => void job.suspend("", { signal: "*" }));
+  await assert.rejects(bus.tasks.call("careless"), { reason: "rejected", error: /must return/ });
+});
+
+test("parents share one slot with their children, and a repeated attempt finds them", async (t) => {
+  const { bus } = await start(t);
+  const tree = bus.tasks.define<number | number[]>("tree");
+  let leaves = 0;
+  await tree.work(async (job) => {
+    if (typeof job.input === "number") {
+      leaves++;
+      if (job.input < 0) throw new Reject("negative");
+      return [job.input, job.parent, job.tenant, job.priority].join();
+    }
+    if (job.woken) return (await job.children(tree)).map(({ result, error }) => result ?? error);
+    const inputs = job.attempt === 1 ? job.input : job.input.reverse();
+    await Promise.all(inputs.map((input) => job.spawn(tree, input)));
+    if (job.attempt === 1) throw new Error("again");
+    return job.suspend(null, { children: true });
+  }, QUICK);
+  for (const id of ["père", "x".repeat(200)]) {
+    const results = await tree.call([1, 1, 2, -1], { id, tenant: "A & B", priority: "low" });
+    assert.deepEqual(results, [...[1, 1, 2].map((input) => `${input},${id},A & B,low`), "negative"]);
+    assert.equal((await bus.tasks.list({ parent: id })).length, 4);
+  }
+  assert.equal(leaves, 8);
+});
+
+test("canceling a parent stops its child, which can then store nothing", async (t) => {
+  const { bus } = await start(t);
+  const jobs: Job[] = [];
+  const gate = new Gate();
+  await bus.tasks.work("child", (job) => (jobs.push(job), gate.passed));
+  await bus.tasks.work("parent", async (job) => {
+    await job.spawn("child", "", { name: "only" });
+    return job.suspend("", { children: true });
+  });
+  const task = await bus.tasks.submit("parent", "", { id: "p", headers: { Traceparent: "00-ab-cd-01" } });
+  await eventually(() => jobs.length);
+  const [job = assert.fail()] = jobs;
+  assert.deepEqual([job.id, job.headers.get("traceparent")], ["p-1-only", "00-ab-cd-01"]);
+  await task.cancel();
+  await aborted(job.signal);
+  void job.write("not awaited");
+  for (const call of [() => job.write("x"), () => job.checkpoint("x"), () => job.spawn("child")]) {
+    await assert.rejects(call, { code: "canceled" });
+  }
+  gate.open();
+});
+
+test("with an older server, each new call says what it needs", async (t) => {
+  const { nc, bus } = await start(t);
+  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
+  const unsupported = { code: "unsupported", message: /0\.4\.0/ };
+  const { tasks } = bus;
+  await tasks.define("a").work(
+    async (job) => {
+      assert.throws(() => job.write("x"), unsupported);
+      assert.throws(() => job.suspend("", { timeout: 1 }), unsupported);
+      await assert.rejects(job.checkpoint(""), unsupported);
+      await assert.rejects(job.spawn("b"), unsupported);
+      await assert.rejects(job.children(), unsupported);
+    },
+    { attempts: 1 },
+  );
+  const task = await tasks.submit("a");
+  await task.result();
+  const calls = [
+    task.signal(),
+    task.wait({ until: "signal" }),
+    task.output()[Symbol.asyncIterator]().next(),
+    ...[{ tenant: "t" }, { delay: 0 }, { start: new Date() }].map((options) =>
+      tasks.submit("a", "", options),
+    ),
+    tasks.list({ tenant: "t" }),
+    tasks.retryAll({ capability: "a" }),
+    tasks.cancelAll({ parent: "p" }),
+    tasks.configure("a"),
+    tasks.schedule("a", "", { name: "n", cron: "@daily" }),
+    tasks.unschedule("a", "n"),
+    tasks.schedules(),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, unsupported)));
+});

@@ -1,0 +1,55 @@
+// Tasks under the OpenTelemetry SDK, which is global to this file's process.
+
+import assert from "node:assert/strict";
+import { SpanStatusCode, trace } from "@opentelemetry/api";
+import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { start } from "./support/servers.js";
+import { test } from "./support/waiting.js";
+
+const exporter = new InMemorySpanExporter();
+new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+
+function pathOf(id: string | undefined): string {
+  const span = exporter.getFinishedSpans().find((other) => other.spanContext().spanId === id);
+  if (!span) return "";
+  const mark = span.status.code === SpanStatusCode.ERROR ? " (failed)" : "";
+  return `${pathOf(span.parentSpanContext?.spanId)}/${span.name}${mark}`;
+}
+
+test("one trace covers a task, its runs, its children and their own spans", async (t) => {
+  const { bus } = await start(t);
+  const tracer = trace.getTracer("test");
+  await bus.tasks.work(
+    "child",
+    (job) => {
+      if (job.attempt === 1) throw new Error("again");
+      tracer.startSpan("model").end();
+    },
+    { backoff: { min: 1, max: 1 } },
+  );
+  await bus.tasks.work("parent", async (job) => {
+    if (job.woken) return "";
+    await job.spawn("child");
+    return job.suspend("", { children: true });
+  });
+  await tracer.startActiveSpan("app", (span) => bus.tasks.call("parent").finally(() => span.end()));
+  const contexts = exporter.getFinishedSpans().map((span) => span.spanContext());
+  assert.equal(new Set(contexts.map(({ traceId }) => traceId)).size, 1);
+  const run = "/app/submit parent/run parent";
+  assert.deepEqual(contexts.map(({ spanId }) => pathOf(spanId)).sort(), [
+    "/app",
+    "/app/submit parent",
+    run,
+    run,
+    `${run}/submit child`,
+    `${run}/submit child/run child`,
+    `${run}/submit child/run child (failed)`,
+    `${run}/submit child/run child/model`,
+  ]);
+});
+
+test("a traced program still submits to an older server", async (t) => {
+  const { nc, bus } = await start(t);
+  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
+  assert.equal((await bus.tasks.submit("a")).state, "submitted");
+});
