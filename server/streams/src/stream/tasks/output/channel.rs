@@ -7,22 +7,13 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 
 use super::page::Page;
-use super::record::{Head, decode};
+use super::record::{Head, Tail, decode};
 use super::request::{Caller, Viewer, Write};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{OUTPUT_SUBJECTS, STREAM};
 use crate::base::task_relay::TaskView;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::site::{Site, read};
-
-/// The last write of a task. It stays known if its message is removed.
-#[derive(Clone, Copy, Debug)]
-pub struct Tail {
-    pub head: Head,
-    /// The sequence and the timestamp of its message.
-    pub sequence: u64,
-    pub time: u64,
-}
 
 #[derive(Debug, Default)]
 pub struct Channel {

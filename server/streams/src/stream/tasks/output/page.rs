@@ -8,9 +8,8 @@ use std::task::{Poll, ready};
 
 use ringbolt_protocol::decimal;
 
-use super::channel::Tail;
 use super::cursor::Cursor;
-use super::record::{CHUNKS_MAX, Chunks, Cut, Head, Place, decode};
+use super::record::{CHUNKS_MAX, Chunks, Cut, Head, Place, Tail, decode};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{ATTEMPT, CHUNK, CURSOR, CUT, GENERATION, LENGTHS, STATE, STEP};
 use crate::context::reply::Destination;

@@ -65,6 +65,15 @@ impl Head {
     }
 }
 
+/// The last write of a task. It stays known if its message is removed.
+#[derive(Clone, Copy, Debug)]
+pub struct Tail {
+    pub head: Head,
+    /// The sequence and the timestamp of its message.
+    pub sequence: u64,
+    pub time: u64,
+}
+
 /// Chunks as a request carries them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Chunks<'a> {

@@ -23,7 +23,7 @@ use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 8192;
-/// A channel without requests is forgotten after this long, or later if its task lacks the record `output`.
+/// How long a channel without requests stays while its task is unfinished, or lacks the record `output`.
 const IDLE_NANOS: u64 = 5 * SECOND;
 const UNMARKED_NANOS: u64 = 600 * SECOND;
 /// Viewers are refused once the channels take this fraction of the memory for streams, and writes at twice
@@ -236,14 +236,15 @@ impl Output {
     /// Repeats the messages that may have been lost. Returns false after forgetting an idle channel.
     fn review(&mut self, key: usize, now: u64) -> bool {
         let channel = &mut self.channels[key];
-        let kept_nanos = if channel.lacks_mark() { UNMARKED_NANOS } else { IDLE_NANOS };
+        let is_open = channel.view.as_ref().is_some_and(|view| view.end.is_none());
+        let idle_nanos = if is_open { IDLE_NANOS } else { 0 };
+        let kept_nanos = if channel.lacks_mark() { UNMARKED_NANOS } else { idle_nanos };
         if !channel.has_requests() && channel.active_at + kept_nanos <= now {
             self.bytes -= channel.bytes();
             self.keys.remove(&self.channels.remove(key).id);
             self.scheduler.forget(key);
             return false;
         }
-        let is_open = channel.view.as_ref().is_some_and(|view| view.end.is_none());
         channel.needs_mark = channel.lacks_mark();
         channel.needs_view |= is_open || channel.needs_mark || channel.has_requests();
         channel.viewers.append(&mut channel.held);

@@ -2,8 +2,8 @@
 
 use std::task::{Poll, ready};
 
-use super::channel::{Channel, Tail, silent_ledger};
-use super::record::{Chunks, Cut, Head, Place, encode};
+use super::channel::{Channel, silent_ledger};
+use super::record::{Chunks, Cut, Head, Place, Tail, encode};
 use super::request::Write;
 use crate::base::codes;
 use crate::base::error::DISK_FULL;
