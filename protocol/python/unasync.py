@@ -11,6 +11,8 @@ REPLACEMENTS = {
     r"\b(async|await) ": "",
     r"__a(enter|exit|iter|next)__": r"__\1__",
     "StopAsyncIteration": "StopIteration",
+    # The imports must stay sorted.
+    "AsyncIterator, Callable": "Callable, Iterator",
     "AsyncIterator": "Iterator",
     "The asyncio client": "The blocking client",
 }

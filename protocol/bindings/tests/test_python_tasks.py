@@ -38,7 +38,7 @@ def test_task_is_run_and_found_again(client: Client) -> None:
     [
         (ValueError("bad \udc80"), "exhausted", "ValueError: bad ?"),
         (ringbolt.RejectTask("no"), "rejected", "no"),
-        ({}, "rejected", "TypeError: a payload must be bytes-like or str, not dict"),
+        ({1}, "rejected", "TypeError: a value of type set has no form in JSON"),
     ],
 )
 def test_failure_reaches_the_submitter(client: Client, outcome: bytes, reason: str, error: str) -> None:
@@ -152,7 +152,7 @@ def test_worker_and_waiting_submitter_survive_a_restart(server: Server, client: 
 
 def test_bad_arguments_are_refused(client: Client) -> None:
     client.tasks.setup(max_age=3600)
-    with pytest.raises(ringbolt.InvalidError, match="max_age"):
+    with pytest.raises(ringbolt.InvalidError, match="deadline"):
         client.tasks.submit("work", deadline=time.time() + 5)
     with pytest.raises(ringbolt.InvalidError, match="capability"):
         client.tasks.submit("two words")

@@ -11,8 +11,14 @@ from conftest import ROOT, Server, run
 from ringbolt import Client, types
 
 PROGRAM = """
+import pydantic
 import ringbolt
 from ringbolt import aio
+
+async def handle(job: aio.Job) -> dict[str, int] | ringbolt.Suspension:
+    await job.spawn("a", pydantic.BaseModel(), delay=1)
+    await job.spawn("a", {1})  # type: ignore[arg-type]
+    return job.suspend(job.received, children=True)
 
 def blocking(client: ringbolt.Client) -> float | None:
     info = client.streams.create("M", mirror={"name": "S"}, republish={"dest": "b"}, allow_msg_ttl=True)
@@ -23,6 +29,7 @@ def blocking(client: ringbolt.Client) -> float | None:
     return client.registry.list_agents()[0]["ttl"]
 
 async def concurrent(client: aio.Client) -> int:
+    await client.tasks.work("a", handle, interrupt=True)
     await client.streams.create_consumer("S", max_waiting=1, priority_policy="overflow")
     return (await client.streams.consumer_info("S", "c"))["num_waiting"]
 """

@@ -88,7 +88,7 @@ class TaskFailedError(Error):
 
 
 class TaskCanceledError(Error):
-    """The task has no result, because it was canceled."""
+    """The task has no result, because it was canceled. The calls of a canceled job raise this too."""
 
 
 class RejectTask(Error):
@@ -103,8 +103,19 @@ class RetryTask(Error):
         self.delay = None if delay is None else max(0.0, float(delay))
 
 
+class RateLimited(Error):
+    """A handler raises this to pause its whole capability for `duration` seconds. It uses up no attempt."""
+
+    def __init__(self, duration: float, description: str = "rate limited") -> None:
+        super().__init__(duration, description)
+        self.duration = max(0.0, float(duration))
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
 class CodecError(Error, ValueError):
-    """A typed message, an envelope or a transfer breaks its format."""
+    """A typed message, an envelope, a transfer or a task's JSON breaks its format."""
 
 
 class TooLargeError(CodecError):

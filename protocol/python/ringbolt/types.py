@@ -2,10 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Literal, NotRequired, Protocol, Required, TypedDict
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NotRequired, Protocol, Required, TypedDict
 
-from .errors import Error
+from ._values import decode
+from .errors import Error, InvalidError, TaskCanceledError, TaskFailedError
 
 if TYPE_CHECKING:
     from .messages import Codec
@@ -18,6 +20,21 @@ SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-
 Storage = Literal["file", "memory"]
 EntryOperation = Literal["put", "delete", "purge"]
 TaskState = Literal["submitted", "working", "completed", "failed", "canceled"]
+ListedState = TaskState | Literal["delayed", "suspended"]
+Woken = Literal["signal", "children", "time"]
+CutReason = Literal["limit", "full", "expired"]
+
+
+class _Dataclass(Protocol):
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class _Model(Protocol):
+    def model_dump(self, *, mode: str, by_alias: bool) -> Any: ...
+
+
+Value = Payload | Mapping[str, Any] | list[Any] | tuple[Any, ...] | float | _Dataclass | _Model | None
+"""What a task carries. A payload is sent as it is, None is empty, and the others are sent as JSON."""
 
 
 class Readable(Protocol):
@@ -492,6 +509,56 @@ class AgentChange(TypedDict):
     reason: str | None
 
 
+class ScheduleOptions(TypedDict, total=False):
+    """The options of Tasks.submit() that a schedule gives each of its tasks."""
+
+    key: str | None
+    priority: Priority
+    deadline: float | None
+    attempt_timeout: float | None
+    headers: Headers | None
+    tenant: str | None
+
+
+class ChildOptions(ScheduleOptions, total=False):
+    delay: float | None
+    start: datetime | float | None
+
+
+class SubmitOptions(ChildOptions, total=False):
+    id: str | None
+
+
+class TaskFilter(TypedDict, total=False):
+    state: ListedState | None
+    capability: str | None
+    tenant: str | None
+    parent: str | None
+    error: str | None
+    """Text that the task's error contains."""
+    since: datetime | float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """The start of one attempt at a task."""
+
+    step: int
+    attempt: int
+    worker: str | None
+    time: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """What a delayed or suspended task waits for. The first of these to occur wakes it."""
+
+    signal: str | None
+    children: bool
+    until: float | None
+    note: str | None
+
+
 @dataclass(frozen=True, slots=True)
 class FailedAttempt:
     """Why one attempt at a task had no result."""
@@ -505,6 +572,7 @@ class FailedAttempt:
     error: str
     detail: str | None
     """The stack and the chain of causes, if the worker has sent them."""
+    step: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -529,12 +597,134 @@ class TaskStatus:
     """Rises each time that the task is retried under its id."""
     errors: tuple[FailedAttempt, ...] = ()
     """Oldest first."""
+    attempts: tuple[Attempt, ...] = ()
+    step: int = 1
+    """Rises with each suspension."""
+    tenant: str | None = None
+    parent: str | None = None
+    children: int = 0
+    waiting: Waiting | None = None
+    signals: tuple[str, ...] = ()
+    """The names of the signals that no suspension has taken yet."""
+
+    def json(self) -> Any:
+        """Parses the result. Raises TaskFailedError or TaskCanceledError if the task ended without one."""
+        if self.state == "failed":
+            description = f"task {self.id!r} failed: {self.error or self.reason}"
+            raise TaskFailedError(description, self.reason or "", self.error or "")
+        if self.state == "canceled":
+            raise TaskCanceledError(f"task {self.id!r} was canceled")
+        if self.result is None:
+            raise InvalidError(f"this status of task {self.id!r} has no result; use Task.result_json()")
+        return decode("result", self.result)
 
 
 @dataclass(frozen=True, slots=True)
 class TaskUpdate:
-    """A change of a task's state or attempt, or a report from its worker."""
+    """A change of a task's state, step or attempt, or a report from its worker."""
 
     state: TaskState
     attempt: int
     progress: bytes | None
+    step: int = 1
+    waiting: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Signal:
+    """The signal that has woken a task."""
+
+    name: str
+    number: int
+    data: bytes
+
+    def json(self) -> Any:
+        return decode("signal", self.data)
+
+
+@dataclass(frozen=True, slots=True)
+class Suspension:
+    """What Job.suspend() gives a handler to return."""
+
+    state: Payload
+    signal: str | None
+    children: bool
+    timeout: float | None
+    until: float | None
+    note: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class OutputStart:
+    """The next chunks are from another run. If its `step` is that of the last, it is a new attempt at it."""
+
+    generation: int
+    step: int
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class OutputChunk:
+    """The data of one Job.write(). With its `cursor`, Task.output() continues after it."""
+
+    data: bytes
+    cursor: str
+
+    @property
+    def text(self) -> str:
+        return self.data.decode(errors="replace")
+
+    def json(self) -> Any:
+        return decode("chunk", self.data)
+
+
+@dataclass(frozen=True, slots=True)
+class OutputCut:
+    """Output is missing here."""
+
+    reason: CutReason
+
+
+OutputEvent = OutputStart | OutputChunk | OutputCut
+
+
+@dataclass(frozen=True, slots=True)
+class TaskChanges:
+    """The ids of the tasks that Tasks.retry_all() or Tasks.cancel_all() has selected."""
+
+    changed: list[str]
+    unchanged: list[str]
+    refused: dict[str, Error]
+
+
+@dataclass(frozen=True, slots=True)
+class TenantLimits:
+    rate: str | None
+    concurrency: int | None
+    tasks: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class QueueSettings:
+    """The options and limits of a capability."""
+
+    attempts: int
+    backoff: str | None
+    wait: float
+    attempt_timeout: float | None
+    rate: str | None
+    concurrency: int | None
+    paused_until: float | None
+    tenant: TenantLimits
+    """The limits for each tenant that has none of its own in `tenants`."""
+    tenants: dict[str, TenantLimits]
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    name: str
+    capability: str
+    cron: str
+    time_zone: str | None
+    next: float | None
+    """When it submits its next task, on the clock of time.time()."""

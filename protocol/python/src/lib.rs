@@ -37,7 +37,7 @@ mod _native {
         pipeline::{PendingAck, Pipeline},
         source::Source,
         streams::Streams,
-        tasks::{Job, Task, TaskWatch, Tasks, Worker},
+        tasks::{Job, Task, TaskOutput, TaskWatch, Tasks, Worker},
         transfer::{Receiver, Sender, Transfers},
     };
 

@@ -7,8 +7,10 @@ from ._pipeline import PendingAck, Pipeline
 from ._registry import Agent, Registry
 from ._sources import Reader, Subscription
 from ._streams import Consumer, Streams
-from ._tasks import Job, Task, Tasks, Worker
+from ._task import Task
+from ._tasks import Tasks
 from ._transfers import Receiver, Sender, Transfers
+from ._worker import Job, Worker
 
 __all__ = [
     "Agent",

@@ -4,17 +4,18 @@ import asyncio
 import threading
 import time
 import weakref
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import ClassVar, TypeVar
 
 from .. import _native
 from .._lifetime import Connection, log_loss, warn_of_loss
-from ..errors import Error, InvalidError, TimedOutError
-from ..types import Payload
+from ..errors import Error, InvalidError, TaskCanceledError, TimedOutError
+from ..types import Suspension, Value
 
 T = TypeVar("T")
-Handler = Callable[[T], Awaitable[Payload | None]]
+Handler = Callable[[T], Awaitable[Value | Suspension]]
+Lock = asyncio.Lock
 
 # Up to this many operations per period do I/O without having to wait. Faster callers get batching instead.
 EAGER_CALLS_MAX = 16
@@ -45,6 +46,27 @@ class Runner:
     def time_limit(self, seconds: float | None) -> AbstractAsyncContextManager[object]:
         """Cancels the block after this time, which then raises TimeoutError."""
         return asyncio.timeout(seconds)
+
+    @asynccontextmanager
+    async def interrupt_on(self, canceled: _native.Operation[object]) -> AsyncIterator[None]:
+        """Cancels the block when the operation ends. The block then raises TaskCanceledError."""
+
+        async def watch() -> None:
+            await self.run(canceled)
+            limit.reschedule(0)
+
+        # A timeout tells its own cancellation from others, such as that of Ctrl-C.
+        limit = asyncio.timeout(None)
+        watcher = asyncio.create_task(watch())
+        try:
+            async with limit:
+                yield
+        except TimeoutError as error:
+            if limit.expired():
+                raise TaskCanceledError("the job was canceled") from error.__cause__
+            raise
+        finally:
+            watcher.cancel()
 
 
 class _LoopDriver:

@@ -9,10 +9,11 @@ from typing import ClassVar, TypeVar
 from .. import _native
 from .._lifetime import Connection, log_loss
 from ..errors import Error
-from ..types import Payload
+from ..types import Suspension, Value
 
 T = TypeVar("T")
-Handler = Callable[[T], Payload | None]
+Handler = Callable[[T], Value | Suspension]
+Lock = threading.Lock
 
 
 class Runner:
@@ -33,6 +34,10 @@ class Runner:
 
     def time_limit(self, _seconds: float | None) -> AbstractContextManager[object]:
         """Does nothing, because a thread cannot be interrupted."""
+        return nullcontext()
+
+    def interrupt_on(self, _canceled: _native.Operation[object]) -> AbstractContextManager[object]:
+        """Does nothing. Tasks.work() refuses the option that needs it."""
         return nullcontext()
 
     def start_closing(self) -> None:

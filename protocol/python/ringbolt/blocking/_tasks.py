@@ -1,180 +1,29 @@
 # Generated from aio/_tasks.py by unasync.py. Do not edit.
-"""Tasks, and the workers that run them."""
+"""Submits, lists, limits and schedules tasks, and starts workers."""
 
-import logging
-from collections.abc import Iterator
-from contextlib import suppress
+from datetime import datetime
 from functools import partial
-from typing import Self
+from typing import Any, Literal, Unpack
 
 from .. import _native
-from .._convert import describe, printable, stack
-from .._lifetime import is_interrupt
-from ..errors import Error, RejectTask, RetryTask, TimedOutError
-from ..types import Headers, Payload, Priority, TaskState, TaskStatus, TaskUpdate
-from ._runner import Activity, Handler, Runner
-
-LOG = logging.getLogger("ringbolt")
-
-# How often an interrupted worker checks that it is still connected.
-CHECK_SECONDS = 0.1
-# How long after its timeout a handler may still return by itself.
-GRACE_SECONDS = 1
-
-
-class Task:
-    """A stored task. It reaches exactly one final state, but may run more than once.
-
-    `existed` is true if `submit` found the id in use, in the `existing_state`, and so ignored the input.
-    """
-
-    def __init__(self, runner: Runner, task: _native.Task) -> None:
-        self._runner = runner
-        self._task = task
-        self.id = task.id()
-        self.existing_state = task.existing_state()
-        self.existed = self.existing_state is not None
-
-    def status(self) -> TaskStatus:
-        return self._runner.run(self._task.status())
-
-    def result(self, timeout: float | None = None) -> bytes:
-        """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
-        return self._runner.run(self._task.result(timeout))
-
-    def progress(self) -> Iterator[TaskUpdate]:
-        """Yields the current state, and then each change and report until the task has ended."""
-        watch = self._runner.run(self._task.watch())
-        while update := self._runner.run(watch.next()):
-            yield TaskUpdate(*update)
-
-    def cancel(self) -> TaskStatus:
-        """Cancels the task unless it has ended, and returns its final status."""
-        return self._runner.run(self._task.cancel())
-
-    def retry(self, *, deadline: float | None = None) -> TaskStatus:
-        """Starts a failed or canceled task again, with its id and its input.
-
-        An unfinished task is unchanged, and a completed one raises ApiError.
-        """
-        return self._runner.run(self._task.retry(deadline))
-
-
-class Job:
-    """One attempt at a task. `attempt` counts from 1, and `deadline` is on the clock of time.time().
-
-    `timeout` is how many seconds the attempt may run. `headers` has the first value of each submitted header.
-    """
-
-    def __init__(self, runner: Runner, job: _native.Job) -> None:
-        self._runner = runner
-        self._job = job
-        self.id = job.id()
-        self.key = job.key()
-        self.data = job.data()
-        self.attempt = job.attempt()
-        self.deadline = job.deadline()
-        self.timeout = job.timeout()
-        self.headers: dict[str, str] = {}
-        for name, value in job.headers():
-            self.headers.setdefault(name, value)
-
-    @property
-    def canceled(self) -> bool:
-        """Whether the handler should return, because its outcome no longer counts."""
-        return self._job.is_canceled()
-
-    def wait_canceled(self, timeout: float | None = None) -> bool:
-        """Waits until the job is canceled or the time has passed, and returns `canceled`."""
-        with suppress(TimedOutError):
-            self._runner.run(self._job.canceled(), timeout)
-        return self.canceled
-
-    def progress(self, report: Payload) -> None:
-        """Sends a report to those who are watching the task now. It never waits."""
-        self._job.progress(report)
-
-
-class Worker:
-    """Runs a handler for each job, in the background. Close it before its client."""
-
-    def __init__(self, runner: Runner, worker: _native.Worker, handler: Handler[Job]) -> None:
-        self._runner = runner
-        self._worker = worker
-        self._handler = handler
-        self._failure: Error | None = None
-        self._activity = Activity(self._serve)
-
-    def wait(self) -> None:
-        """Waits until the worker has ended. Raises the error that ended it, if any."""
-        self._activity.join()
-        if self._failure is not None:
-            raise self._failure
-
-    def close(self) -> None:
-        """Takes no more jobs, and waits for the running ones."""
-        self._worker.stop()
-        self.wait()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        if not any(map(is_interrupt, exception)):
-            self.close()
-            return
-        self._worker.stop()
-        # Without a connection, the server gives the running jobs to other workers.
-        while not self._activity.is_done and self._runner.connection.client.is_connected():
-            self._activity.join(CHECK_SECONDS)
-
-    def _serve(self) -> None:
-        running: list[Activity] = []
-        kept = 0
-        try:
-            while job := self._runner.run(self._worker.next()):
-                # Pruning only a list that has doubled keeps the cost per job constant.
-                if len(running) > 2 * kept:
-                    running = [activity for activity in running if not activity.is_done]
-                    kept = len(running)
-                running.append(Activity(partial(self._handle, job)))
-        except Error as error:
-            LOG.warning("a worker has ended: %s", error)
-            self._failure = error
-        finally:
-            self._worker.stop()
-        for activity in running:
-            activity.join()
-
-    def _handle(self, job: _native.Job) -> None:
-        timeout = None
-        try:
-            attempt = Job(self._runner, job)
-            with self._runner.time_limit(attempt.timeout and attempt.timeout + GRACE_SECONDS):
-                result = self._handler(attempt)
-            outcome = _complete(job, result)
-        except RejectTask as rejection:
-            outcome = job.reject(printable(str(rejection)), stack(rejection))
-        except RetryTask as retry:
-            outcome = job.fail(printable(str(retry)), stack(retry), retry.delay)
-        except BaseException as error:
-            LOG.warning("attempt %d of task %r failed", job.attempt(), job.id(), exc_info=True)
-            outcome = job.fail(describe(error), stack(error), None)
-            if is_interrupt(error):
-                timeout = self._runner.connection.grace
-        try:
-            self._runner.run(outcome, timeout)
-        except Error as error:
-            LOG.warning("the outcome of task %r was not stored: %s", job.id(), error)
-
-
-def _complete(job: _native.Job, result: Payload | None) -> _native.Operation[object]:
-    """Rejects the task if the result is no payload, because another run would only return the same."""
-    try:
-        return job.complete(b"" if result is None else result)
-    except (TypeError, ValueError) as error:
-        LOG.warning("cannot send the result of task %r: %s", job.id(), error)
-        return job.reject(describe(error), "")
+from .._requests import Filter, Limits, Submission
+from .._values import decode, encode
+from ..errors import InvalidError
+from ..types import (
+    Headers,
+    Priority,
+    QueueSettings,
+    Schedule,
+    ScheduleOptions,
+    SubmitOptions,
+    TaskChanges,
+    TaskFilter,
+    TaskStatus,
+    Value,
+)
+from ._runner import Handler, Runner
+from ._task import Task, submit_traced
+from ._worker import Job, Worker
 
 
 class Tasks:
@@ -187,7 +36,7 @@ class Tasks:
     def submit(
         self,
         capability: str,
-        data: Payload = b"",
+        data: Value = b"",
         *,
         id: str | None = None,
         key: str | None = None,
@@ -195,31 +44,42 @@ class Tasks:
         deadline: float | None = None,
         attempt_timeout: float | None = None,
         headers: Headers | None = None,
+        tenant: str | None = None,
+        delay: float | None = None,
+        start: datetime | float | None = None,
     ) -> Task:
         """Returns once the task is stored. Submitting an `id` again returns the same task.
 
         Tasks with the same `key` run one at a time, in order. `deadline` is in seconds from now.
         An attempt fails after `attempt_timeout` seconds. The handler gets the `headers`, such as traceparent.
+        Each `tenant` gets a fair share of the workers. The task waits for `delay` seconds, or until `start`.
         """
-        options = (id, key, priority, deadline, attempt_timeout, headers)
-        return Task(self._runner, self._runner.run(self._tasks.submit(capability, data, options)))
+        submission = Submission(id, key, priority, deadline, attempt_timeout, headers, tenant, delay, start)
+        send = partial(self._tasks.submit, capability, encode(data))
+        return Task(self._runner, submit_traced(self._runner, capability, submission, send))
 
     def call(
         self,
         capability: str,
-        data: Payload = b"",
+        data: Value = b"",
         *,
-        id: str | None = None,
-        key: str | None = None,
-        priority: Priority = "normal",
-        deadline: float | None = None,
-        attempt_timeout: float | None = None,
-        headers: Headers | None = None,
         timeout: float | None = None,
+        **options: Unpack[SubmitOptions],
     ) -> bytes:
         """Submits a task and waits for its result, with one request. `timeout` ends only the waiting."""
-        options = (id, key, priority, deadline, attempt_timeout, headers)
-        return self._runner.run(self._tasks.call(capability, data, options), timeout)
+        send = partial(self._tasks.call, capability, encode(data))
+        return submit_traced(self._runner, capability, Submission(**options), send, timeout=timeout)
+
+    def call_json(
+        self,
+        capability: str,
+        data: Value = b"",
+        *,
+        timeout: float | None = None,
+        **options: Unpack[SubmitOptions],
+    ) -> Any:
+        """Like call(), but parses the result. An empty one is None."""
+        return decode("result", self.call(capability, data, timeout=timeout, **options))
 
     def get(self, id: str, *, capability: str | None = None) -> Task:
         """Raises NotFoundError if there is no such task, or if its records have aged out.
@@ -228,11 +88,62 @@ class Tasks:
         """
         return Task(self._runner, self._runner.run(self._tasks.get(id, capability)))
 
-    def list_tasks(
-        self, limit: int = 20, *, state: TaskState | None = None, capability: str | None = None
-    ) -> list[TaskStatus]:
+    def list_tasks(self, limit: int = 20, **selection: Unpack[TaskFilter]) -> list[TaskStatus]:
         """Returns the tasks that were submitted last, oldest first, without their `result` and `errors`."""
-        return self._runner.run(self._tasks.list_tasks(limit, state, capability))
+        return self._runner.run(self._tasks.list_tasks(limit, Filter(**selection)))
+
+    def retry_all(self, **selection: Unpack[TaskFilter]) -> TaskChanges:
+        """Retries the selected tasks. The selection must not be empty, and its default state is "failed"."""
+        return self._runner.run(self._tasks.retry_all(Filter(**selection)))
+
+    def cancel_all(self, **selection: Unpack[TaskFilter]) -> TaskChanges:
+        """Cancels the selected tasks. The selection must not be empty."""
+        return self._runner.run(self._tasks.cancel_all(Filter(**selection)))
+
+    def configure(
+        self,
+        capability: str,
+        *,
+        rate: str | Literal[0] | None = None,
+        concurrency: int | None = None,
+        pause: float | None = None,
+        tenant: str | None = None,
+        tenant_rate: str | Literal[0] | None = None,
+        tenant_concurrency: int | None = None,
+        tenant_tasks: int | None = None,
+    ) -> QueueSettings:
+        """Changes limits that hold for all workers together. None keeps a limit, and 0 removes it.
+
+        A `rate` such as "100/1m" counts starts, and nothing starts for `pause` seconds. The last three limits
+        apply to each tenant, or only to the named `tenant`. `tenant_tasks` counts unfinished tasks.
+        """
+        rate = None if rate is None else str(rate)
+        tenant_rate = None if tenant_rate is None else str(tenant_rate)
+        limits = Limits(rate, concurrency, pause, tenant, tenant_rate, tenant_concurrency, tenant_tasks)
+        return self._runner.run(self._tasks.configure(capability, limits))
+
+    def schedule(
+        self,
+        capability: str,
+        data: Value = b"",
+        *,
+        name: str,
+        cron: str,
+        time_zone: str | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> Schedule:
+        """Creates or replaces a schedule that submits a task at each time, such as "0 9 * * *"."""
+        operation = self._tasks.schedule(
+            capability, (name, cron, time_zone), encode(data), Submission(**options)
+        )
+        return self._runner.run(operation)
+
+    def unschedule(self, capability: str, name: str) -> bool:
+        """Removes a schedule, and returns whether it existed."""
+        return self._runner.run(self._tasks.unschedule(capability, name))
+
+    def schedules(self, capability: str | None = None) -> list[Schedule]:
+        return self._runner.run(self._tasks.schedules(capability))
 
     def work(
         self,
@@ -241,6 +152,7 @@ class Tasks:
         *,
         concurrency: int = 1,
         name: str | None = None,
+        interrupt: bool = False,
         attempts: int | None = None,
         wait: float | None = None,
         backoff: float | tuple[float, float] | None = None,
@@ -249,18 +161,27 @@ class Tasks:
         """Starts a worker, and returns once it has joined the queue.
 
         The handler returns the result. An exception fails the attempt, and RejectTask fails the task.
+        With `interrupt`, which needs asyncio, a canceled job's handler gets asyncio.CancelledError.
         The last four options apply to the whole queue: the `attempts` per task, the seconds to `wait` for a
         silent worker, the seconds between attempts (fixed, or a range in which they double), and the seconds
         after which an attempt fails (0 for no limit).
         """
         if not callable(handler):
             raise TypeError(f"the handler must be callable, not {type(handler).__name__}")
+        if interrupt and self._runner.has_thread:
+            raise InvalidError("a thread cannot be interrupted; use ringbolt.aio, or check job.canceled")
         if isinstance(backoff, int | float):
             backoff = (backoff, backoff)
         queue = (attempts, wait, backoff, attempt_timeout)
         worker = self._runner.run(self._tasks.worker(capability, name, concurrency, queue))
-        return Worker(self._runner, worker, handler)
+        return Worker(self._runner, worker, handler, interrupt)
 
     def setup(self, *, replicas: int | None = None, max_age: float | None = None) -> None:
         """Chooses on how many nodes the account's tasks are stored, and how long results are kept."""
         self._runner.run(self._tasks.setup(replicas, max_age))
+
+    def setup_output(
+        self, *, replicas: int | None = None, max_age: float | None = None, max_bytes: int | None = None
+    ) -> None:
+        """Like setup(), for the output of the account's tasks."""
+        self._runner.run(self._tasks.setup_output(replicas, max_age, max_bytes))

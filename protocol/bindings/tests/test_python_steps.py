@@ -1,0 +1,332 @@
+"""JSON, output, suspending, children, interrupts, limits and schedules of tasks."""
+
+import asyncio
+import signal
+import threading
+import time
+from array import array
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+import pydantic
+import pytest
+import ringbolt
+from conftest import Server, wait_until
+from ringbolt import Client, Job, OutputChunk, OutputStart, aio
+from ringbolt.types import TenantLimits
+
+
+@dataclass
+class Point:
+    x: int
+
+
+class Visit(pydantic.BaseModel):
+    time: datetime
+
+
+def test_values_are_json_and_payloads_are_unchanged(client: Client) -> None:
+    with client.tasks.work("echo", lambda job: job.data), client.tasks.work("parse", Job.json):
+        for value, data in [
+            ({"é": [Point(1), None]}, '{"é":[{"x":1},null]}'.encode()),
+            (Visit(time=datetime(2030, 1, 2, tzinfo=UTC)), b'{"time":"2030-01-02T00:00:00Z"}'),
+            (False, b"false"),
+            (0, b"0"),
+            (None, b""),
+        ]:
+            assert client.tasks.call("echo", value) == client.tasks.call("parse", value) == data
+        assert client.tasks.call("echo", array("B", b"ab")) == b"ab"
+        assert client.tasks.call_json("parse", [1.5]) == [1.5]
+        with pytest.raises(ringbolt.CodecError, match="result is not JSON"):
+            client.tasks.call_json("echo", "text")
+        with pytest.raises(ringbolt.TaskFailedError, match="input is not JSON") as failure:
+            client.tasks.call("parse", b"\xff")
+        assert failure.value.reason == "rejected"
+
+
+def test_viewer_gets_each_chunk_once_across_attempts_and_a_restart(server: Server, client: Client) -> None:
+    def handle(job: Job) -> object:
+        if job.step == 2:
+            return job.write({"last": True})
+        for number in range(3):
+            job.write(f"{job.attempt}.{number}")
+        if job.attempt == 1:
+            raise ringbolt.RetryTask(delay=0.01)
+        return job.suspend(signal="signal")
+
+    with client.tasks.work("work", handle):
+        task = client.tasks.submit("work")
+        task.wait_for_signal()
+        output = task.output()
+        events = [next(output) for _ in range(8)]
+        with pytest.raises(TimeoutError):
+            next(task.output(events[-1].cursor, timeout=0))
+        server.kill()
+        server.start()
+        task.signal()
+        events += output
+
+    def plain(events: list[object]) -> list[object]:
+        return [event.text if isinstance(event, OutputChunk) else event for event in events]
+
+    assert plain(events[:4]) == [OutputStart(1, 1, 1), "1.0", "1.1", "1.2"]
+    assert plain(events[4:9]) == [OutputStart(1, 1, 2), "2.0", "2.1", "2.2", OutputStart(1, 2, 1)]
+    assert [event.json() for event in events[9:]] == [{"last": True}]
+    assert plain(list(task.output(events[1].cursor))) == plain(events[2:])
+
+
+def test_asyncio_output_is_live_and_keeps_its_order_under_backpressure(server: Server) -> None:
+    chunks = [b"%100d" % number for number in range(20_000)]
+
+    async def main() -> None:
+        seen = asyncio.Event()
+
+        async def handle(job: aio.Job) -> None:
+            for chunk in chunks:
+                await job.write(chunk)
+                await seen.wait()
+
+        async with await aio.connect(server.unix) as bus, await bus.tasks.work("work", handle):
+            received = []
+            async for event in (await bus.tasks.submit("work")).output():
+                seen.set()
+                received.append(event)
+            assert [event.data for event in received[1:]] == chunks
+
+    asyncio.run(main())
+
+
+def test_handler_and_viewer_see_that_output_is_cut(client: Client) -> None:
+    def handle(job: Job) -> str:
+        while not job.output_cut:
+            job.write(bytes(100_000))
+            job.flush()
+        return job.output_cut
+
+    client.tasks.setup_output(max_age=600)
+    assert client.streams.info("TASK_OUTPUT")["config"]["max_age"] == 600
+    with client.tasks.work("work", handle):
+        task = client.tasks.submit("work")
+        assert task.result() == b"limit"
+    assert list(task.output())[-1] == ringbolt.OutputCut("limit")
+
+
+def test_checkpoint_and_signal_reach_later_attempts_and_a_retry(client: Client) -> None:
+    runs = []
+
+    def handle(job: Job) -> object:
+        answer = job.received and (job.received.name, job.received.json())
+        runs.append((job.generation, job.step, job.attempt, job.woken, job.state_json(), answer))
+        if job.step == 1:
+            return job.suspend([1], signal="go on", timeout=30 * 86400, note="Größe?\n")
+        if job.generation == 1:
+            job.checkpoint([2, job.attempt])
+            raise ringbolt.RetryTask(delay=0.01)
+        return job.suspend([3], timeout=0.01) if job.step == 2 else job.state
+
+    with client.tasks.work("work", handle, attempts=2):
+        task = client.tasks.submit("work")
+        waiting = task.wait_for_signal().waiting
+        assert (waiting.signal, waiting.note) == ("go on", "Größe?\n")
+        assert waiting.until > time.time() + 29 * 86400
+        assert [status.id for status in client.tasks.list_tasks(state="suspended")] == [task.id]
+        assert next(task.progress()).waiting
+        assert [task.signal("other", id="once").signals for _ in range(2)] == [("other",)] * 2
+        task.signal("go on", True)
+        with pytest.raises(ringbolt.TaskFailedError):
+            task.result()
+        assert [(run.step, run.attempt) for run in task.status().attempts] == [(1, 1), (2, 1), (2, 2)]
+        task.retry()
+        assert task.result_json() == [3]
+    assert runs == [
+        (1, 1, 1, None, None, None),
+        (1, 2, 1, "signal", [1], ("go on", True)),
+        (1, 2, 2, "signal", [2, 1], ("go on", True)),
+        (2, 2, 1, "signal", [2, 2], ("go on", True)),
+        (2, 3, 1, "time", [3], None),
+    ]
+    with pytest.raises(ringbolt.ApiError) as refusal:
+        task.signal()
+    assert refusal.value.code == 412
+
+
+def test_parents_and_children_share_one_slot(client: Client) -> None:
+    def handle(job: Job) -> object:
+        if job.parent:
+            return [job.json(), job.parent, job.tenant, job.headers["traceparent"]]
+        if job.woken == "children":
+            *good, bad = job.children()
+            with pytest.raises(ringbolt.TaskFailedError):
+                bad.json()
+            return [child.json() for child in good]
+        for number in 7, 7, 8:
+            assert job.spawn("work", number).existed == (job.attempt == 2)
+        assert job.spawn("work", "no JSON", name="bad").id == f"{job.id}-1-bad"
+        if job.attempt == 1:
+            raise ringbolt.RetryTask(delay=0.01)
+        return job.suspend(children=True)
+
+    with client.tasks.work("work", handle, attempts=2):
+        tasks = [
+            client.tasks.submit("work", id=id, tenant="a b", headers={"traceparent": "t"}) for id in "pq"
+        ]
+        for task in tasks:
+            assert task.result_json() == [[number, task.id, "a b", "t"] for number in (7, 7, 8)]
+            assert task.status().children == len(client.tasks.list_tasks(parent=task.id)) == 4
+
+
+def test_concurrent_spawns_keep_their_order_through_a_restart(server: Server) -> None:
+    async def handle(job: aio.Job) -> object:
+        if job.parent:
+            return job.data
+        if job.woken:
+            return [child.json() for child in await job.children()]
+        server.process.send_signal(signal.SIGSTOP)
+        spawns = []
+        for number in range(20):
+            spawns.append(asyncio.create_task(job.spawn("work", number)))
+            await asyncio.sleep(0.01)
+            if number == 10:
+                server.kill()
+                server.start()
+        await asyncio.gather(*spawns)
+        return job.suspend(children=True)
+
+    async def main() -> None:
+        async with (
+            await aio.connect(server.unix, reconnect_delay_max=0.01, request_timeout=30) as bus,
+            await bus.tasks.work("work", handle),
+        ):
+            assert await bus.tasks.call_json("work") == list(range(20))
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("handler", "error"),
+    [
+        (lambda job: job.suspend(), "signal"),
+        (lambda job: job.suspend(timeout=-1), "timeout"),
+        (lambda job: job.suspend(signal=7), "signal"),
+        (lambda job: job.suspend(signal="a", note="?" * 3000), "note"),
+        (lambda job: job.suspend(bytes(20_000_000), signal="a"), "bytes"),
+        (lambda job: job.suspend(signal="a") and None, "must return"),
+    ],
+)
+def test_invalid_suspension_rejects_the_task(client: Client, handler: object, error: str) -> None:
+    with client.tasks.work("work", handler), pytest.raises(ringbolt.TaskFailedError, match=error) as failure:
+        client.tasks.call("work")
+    assert failure.value.reason == "rejected"
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+def test_cancelling_a_parent_interrupts_only_children_that_opted_in(
+    server: Server, caplog: pytest.LogCaptureFixture, interrupt: bool
+) -> None:
+    ends = []
+
+    async def main() -> None:
+        started = asyncio.Event()
+
+        async def handle(job: aio.Job) -> object:
+            if job.data == b"next":
+                return ends
+            if not job.parent:
+                await job.spawn("work")
+                return job.suspend(children=True)
+            try:
+                started.set()
+                await job.wait_canceled()
+                await asyncio.sleep(3600 if interrupt else 0.1)
+            except asyncio.CancelledError:
+                await asyncio.sleep(0.01)
+                ends.append("interrupted")
+                raise
+            ends.append("finished")
+            await job.write("too late")
+            return ends.append("written")
+
+        async with await aio.connect(server.unix) as bus:
+            async with await bus.tasks.work("work", handle, interrupt=interrupt):
+                parent = await bus.tasks.submit("work")
+                await started.wait()
+                await parent.cancel()
+                assert await bus.tasks.call_json("work", "next") == [
+                    "interrupted" if interrupt else "finished"
+                ]
+            assert len(asyncio.all_tasks()) == 1
+
+    asyncio.run(main())
+    assert not caplog.records
+
+
+def test_rate_limited_pauses_the_capability_and_uses_no_attempt(client: Client) -> None:
+    limited = threading.Event()
+
+    def handle(job: Job) -> int:
+        if not limited.is_set():
+            limited.set()
+            raise ringbolt.RateLimited(3600)
+        return job.attempt
+
+    with client.tasks.work("work", handle, attempts=1):
+        task = client.tasks.submit("work")
+        wait_until(lambda: client.tasks.configure("work").paused_until)
+        with pytest.raises(TimeoutError):
+            task.result(0.1)
+        assert client.tasks.configure("work", pause=0).paused_until is None
+        assert task.result_json() == 1
+
+
+def test_limits_are_set_kept_and_removed(client: Client) -> None:
+    client.tasks.configure("work", rate="100/1m", concurrency=4, tenant_rate="5/1s", tenant_concurrency=2)
+    settings = client.tasks.configure("work", tenant="small", tenant_tasks=1)
+    assert (settings.rate, settings.concurrency, settings.wait) == ("100/1m", 4, 30)
+    assert (settings.tenant, settings.tenants["small"].tasks) == (TenantLimits("5/1s", 2, None), 1)
+    client.tasks.submit("work", tenant="small")
+    with pytest.raises(ringbolt.ApiError, match="tenant"):
+        client.tasks.submit("work", tenant="small")
+    assert client.tasks.configure("work", rate=0).rate is None
+
+
+def test_selected_tasks_are_canceled_and_retried(client: Client) -> None:
+    start = datetime.now(UTC) + timedelta(days=30)
+    late = client.tasks.submit("work", id="a", tenant="x", start=start)
+    client.tasks.submit("work", id="b", tenant="y", delay=3600)
+    client.tasks.submit("work", id="c", tenant="y")
+    assert late.status().waiting.until == pytest.approx(start.timestamp(), abs=1)
+    assert client.tasks.cancel_all(state="delayed", tenant="y").changed == ["b"]
+    assert client.tasks.retry_all(state="canceled", since=start).changed == []
+    assert client.tasks.retry_all(state="canceled", capability="work").changed == ["b"]
+
+
+def test_schedule_submits_tasks_until_it_is_removed(client: Client) -> None:
+    jobs = []
+    daily = client.tasks.schedule("idle", name="daily", cron="0 9 * * *", time_zone="Europe/Oslo")
+    assert daily.time_zone == "Europe/Oslo" and daily.next > time.time()
+    with client.tasks.work("work", lambda job: jobs.append((job.json(), job.tenant))):
+        client.tasks.schedule("work", [1], name="tick", cron="@every 1s", tenant="x")
+        wait_until(lambda: jobs)
+    assert jobs[0] == ([1], "x")
+    assert [client.tasks.unschedule("work", "tick") for _ in range(2)] == [True, False]
+    assert client.tasks.schedules() == [daily]
+
+
+def test_bad_arguments_are_named(client: Client) -> None:
+    tasks = client.tasks
+    for call, error in [
+        (lambda: tasks.submit("work", float("nan")), "JSON"),
+        (lambda: tasks.submit("work", {1}), "set"),
+        (lambda: tasks.submit("work", start=60), "start"),
+        (lambda: tasks.submit("work", delay="1m"), "delay"),
+        (lambda: tasks.call("work", tenat="a"), "tenat"),
+        (lambda: tasks.configure("work", rate=100), "rate"),
+        (lambda: tasks.configure("work", concurrency=-1), "concurrency"),
+        (lambda: tasks.schedule("work", name="a", cron="@daily", delay=1), "delay"),
+        (lambda: tasks.list_tasks(state="asleep"), "asleep"),
+        (lambda: tasks.cancel_all(), "capability"),
+        (lambda: tasks.work("work", print, interrupt=True), "thread"),
+    ]:
+        with pytest.raises((TypeError, ringbolt.InvalidError), match=error):
+            call()
+    assert tasks.list_tasks() == []

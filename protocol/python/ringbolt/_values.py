@@ -1,0 +1,56 @@
+"""Converts the inputs, results, states, signals and times of tasks. It does not need the extension module."""
+
+import dataclasses
+import json
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, cast
+
+from .errors import CodecError, InvalidError
+
+
+def encode(value: object) -> bytes | str | memoryview:
+    """Leaves a payload as it is, makes None empty, and encodes everything else as JSON."""
+    if isinstance(value, bytes | str):
+        return value
+    if value is None:
+        return b""
+    try:
+        return memoryview(cast(bytes, value))
+    except TypeError:
+        pass
+    try:
+        return _ENCODER.encode(value)
+    except (ValueError, RecursionError) as error:
+        raise InvalidError(f"the value has no form in JSON: {error}") from error
+
+
+def decode(name: str, data: bytes | None) -> Any:
+    """Parses JSON. No data is None."""
+    try:
+        return json.loads(data) if data else None
+    except (ValueError, RecursionError) as error:
+        raise CodecError(f"the {name} is not JSON: {error}") from error
+
+
+def unix_time(name: str, time: datetime | float | None) -> float | None:
+    """Rejects a duration given by mistake, which would be a time long past."""
+    if isinstance(time, datetime):
+        time = time.timestamp()
+    if time is not None and not 1e9 <= time < 1e10:
+        raise InvalidError(f"{name} must be a datetime or a time like those of time.time(), not {time}")
+    return time
+
+
+def _members(value: Any) -> object:
+    if isinstance(value, Mapping):
+        return dict(value)
+    if not isinstance(value, type):
+        if hasattr(value, "model_dump"):
+            return value.model_dump(mode="json", by_alias=True)
+        if dataclasses.is_dataclass(value):
+            return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    raise TypeError(f"a value of type {type(value).__name__} has no form in JSON")
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_members)

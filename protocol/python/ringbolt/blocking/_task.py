@@ -1,0 +1,104 @@
+# Generated from aio/_task.py by unasync.py. Do not edit.
+"""A stored task, as its submitter and its viewers see it."""
+
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+from .. import _native, _tracing
+from .._requests import Submission
+from .._values import decode, encode
+from ..errors import ApiError
+from ..types import Headers, OutputEvent, TaskStatus, TaskUpdate, Value
+from ._runner import Runner
+
+T = TypeVar("T")
+
+# The code of an ApiError while a node is too old for the request.
+UNSUPPORTED = 501
+
+
+class Task:
+    """A stored task. It reaches exactly one final state, but may run more than once.
+
+    `existed` is true if `submit` found the id in use, in the `existing_state`, and so ignored the input.
+    """
+
+    def __init__(self, runner: Runner, task: _native.Task) -> None:
+        self._runner = runner
+        self._task = task
+        self.id = task.id()
+        self.existing_state = task.existing_state()
+        self.existed = self.existing_state is not None
+
+    def status(self) -> TaskStatus:
+        return self._runner.run(self._task.status())
+
+    def result(self, timeout: float | None = None) -> bytes:
+        """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
+        return self._runner.run(self._task.result(timeout))
+
+    def result_json(self, timeout: float | None = None) -> Any:
+        """Like result(), but parses the result. An empty one is None."""
+        return decode("result", self.result(timeout))
+
+    def wait_for_signal(self, timeout: float | None = None) -> TaskStatus:
+        """Waits until the task is suspended for a signal, which `waiting` then names, or has ended."""
+        return self._runner.run(self._task.wait_for_signal(), timeout)
+
+    def signal(self, name: str = "signal", data: Value = None, *, id: str | None = None) -> TaskStatus:
+        """Stores a signal, which wakes the task now or when a suspension asks for it.
+
+        Sending an `id` again changes nothing. Raises ApiError if the task has ended.
+        """
+        return self._runner.run(self._task.signal(name, encode(data), id))
+
+    def output(self, cursor: str | None = None, *, timeout: float | None = None) -> Iterator[OutputEvent]:
+        """Yields the output from its start or after a chunk's `cursor`, until the task has ended.
+
+        Raises TimedOutError if no more has been stored for `timeout` seconds.
+        """
+        output = self._task.output(cursor)
+        while event := output.try_next() or self._runner.run(output.next(timeout)):
+            yield event
+
+    def progress(self) -> Iterator[TaskUpdate]:
+        """Yields the current state, and then each change and report until the task has ended."""
+        watch = self._runner.run(self._task.watch())
+        while update := self._runner.run(watch.next()):
+            yield TaskUpdate(*update)
+
+    def cancel(self) -> TaskStatus:
+        """Cancels the task and its children unless it has ended, and returns its final status."""
+        return self._runner.run(self._task.cancel())
+
+    def retry(self, *, deadline: float | None = None) -> TaskStatus:
+        """Starts a failed or canceled task again, with its id, its input and its checkpoint.
+
+        An unfinished task is unchanged, and a completed one raises ApiError.
+        """
+        return self._runner.run(self._task.retry(deadline))
+
+
+def submit_traced(
+    runner: Runner,
+    capability: str,
+    submission: Submission,
+    send: Callable[[Submission], _native.Operation[T]],
+    *,
+    timeout: float | None = None,
+    inherited: Headers | None = None,
+) -> T:
+    """Sends a submission, within a span if the program uses OpenTelemetry."""
+    if not _tracing.is_enabled():
+        return runner.run(send(submission), timeout)
+    with _tracing.submit_span(capability, submission.headers, inherited) as (span, headers):
+        try:
+            answer = runner.run(send(submission._replace(headers=headers)), timeout)
+        except ApiError as error:
+            if error.code != UNSUPPORTED:
+                raise
+            # An older node takes no headers. That must not fail a caller that has given none.
+            answer = runner.run(send(submission), timeout)
+        if id := answer.id() if isinstance(answer, _native.Task) else submission.id:
+            span.set_attribute(_tracing.TASK_ID, id)
+        return answer
