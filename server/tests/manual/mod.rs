@@ -13,6 +13,7 @@
 
 mod packages;
 mod page;
+mod recipes;
 
 use page::{blocks, read, run};
 
@@ -34,6 +35,7 @@ pages! {
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
     work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
     tasks_guide_runs_a_script_and_a_nats_worker: "docs/guides/tasks.md",
+    long_tasks_guide_streams_suspends_and_limits: "docs/guides/long-tasks.md",
     durable_group_guide_returns_a_result: "docs/guides/durable-groups.md",
     consumers_guide_makes_a_dead_letter: "docs/guides/consumers.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
