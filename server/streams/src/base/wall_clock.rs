@@ -40,6 +40,8 @@ pub struct WallClock {
     step_back: Option<StepBack>,
     /// The monotonic time of the last forward step.
     stepped_forward_at: Option<u64>,
+    /// The epoch before that step, if the time was known.
+    epoch_before_step: Option<i64>,
 }
 
 /// A backward step of the clock that may still be reversed.
@@ -108,6 +110,7 @@ impl WallClock {
         }
         if is_behind(old, new) {
             self.stepped_forward_at = Some(system.now);
+            self.epoch_before_step = (!before.is_unknown).then_some(old);
         }
         let has_stepped = new.abs_diff(old) > CLOCK_TOLERANCE;
         has_stepped || self.is_unknown != before.is_unknown || self.is_unconfirmed != before.is_unconfirmed
@@ -119,6 +122,12 @@ impl WallClock {
 
     pub fn stepped_forward_at(&self) -> Option<u64> {
         self.stepped_forward_at
+    }
+
+    /// The epoch before the last forward step, if a node may have read this Unix time before that step.
+    pub fn earlier_epoch_of(&self, unix: u64) -> Option<i64> {
+        let latest = self.stepped_forward_at? + 2 * CLOCK_TOLERANCE;
+        self.epoch_before_step.filter(|&epoch| unix <= latest.saturating_add_signed(epoch))
     }
 
     pub fn has_started(&self) -> bool {

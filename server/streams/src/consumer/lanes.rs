@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::headers::ServerHeaders;
 
-use super::job_headers::JobHeaders;
+use super::job_headers::{JobHeaders, NO_TENANT, Tenant};
 use super::key_order::KeyOrder;
 use super::progress::{DEFERRED, Next, Progress};
 use super::rotation::Rotation;
@@ -373,5 +373,47 @@ impl Lanes {
         }
         self.indexed = u64::MAX;
         Poll::Ready(())
+    }
+
+    /// Returns to the rotations the jobs and the tenants that may no longer have to wait.
+    pub fn readmit(&mut self, progress: &Progress, budget: &mut Budget) -> Poll<()> {
+        while let Some(TaskLanes { aside, .. }) = self.tasks.as_deref_mut() {
+            let job = if let Some(key) = aside.freed_keys.pop() {
+                aside.for_key.remove(&key)
+            } else if aside.frees_all_keys {
+                aside.frees_all_keys = aside.for_key.len() > 1;
+                aside.for_key.pop_first().map(|(_, job)| job)
+            } else if aside.unblocks_all {
+                let tenant =
+                    self.parked.iter().find_map(|lane| lane.rotation.as_ref()?.blocked.first().copied());
+                aside.unblocks_all = tenant.is_some();
+                self.unblock(tenant.unwrap_or(NO_TENANT));
+                None
+            } else {
+                break;
+            };
+            if let Some((sequence, lane, deadline)) =
+                job.filter(|&(sequence, ..)| progress.is_in_lanes(sequence))
+            {
+                self.enter(sequence, Urgency { lane, deadline }, progress.is_deferred(sequence));
+            }
+            ready!(budget.take(4));
+        }
+        Poll::Ready(())
+    }
+
+    pub fn unblock(&mut self, tenant: Tenant) {
+        for rotation in self.parked.iter_mut().flat_map(|lane| &mut lane.rotation) {
+            rotation.unblock(tenant);
+        }
+    }
+
+    pub fn has_blocked_tenants(&self) -> bool {
+        self.parked.iter().flat_map(|lane| &lane.rotation).any(|rotation| !rotation.blocked.is_empty())
+    }
+
+    /// The retries that wait for their turn.
+    pub fn deferred(&self) -> usize {
+        self.parked.iter().flat_map(|lane| &lane.rotation).map(|rotation| rotation.retries).sum()
     }
 }

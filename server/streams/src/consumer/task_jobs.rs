@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use compact_str::CompactString;
 
 use super::task_limits::Limiter;
-use super::task_pauses::RequestedPause;
 use crate::base::task_relay::AttemptError;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::group_options::TaskOptions;
@@ -45,6 +44,15 @@ impl Note {
         let Note::AttemptFailed(failure) = self else { return NOTE_BYTES };
         2 * NOTE_BYTES + failure.error.len() + failure.detail.len()
     }
+}
+
+/// A pause that the consumer's configuration does not have yet.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedPause {
+    /// Unix time in nanoseconds.
+    pub until: u64,
+    /// The monotonic time of the next attempt to log it.
+    pub log_at: u64,
 }
 
 #[derive(Debug, Default)]

@@ -2,13 +2,9 @@
 //! the keys of suspended tasks, and the jobs that are *set aside* so that they block no others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::task::{Poll, ready};
 
 use super::job_headers::{JobHeaders, NO_TENANT, Tenant};
 use super::key_order::Key;
-use super::lanes::{Lanes, Urgency};
-use super::progress::Progress;
-use crate::base::budget::Budget;
 
 const JOB_BYTES: usize = 80;
 const PAIR_BYTES: usize = 32;
@@ -25,10 +21,10 @@ pub struct Traits {
 /// What waits outside the rotations. It is dropped when the lanes are rebuilt.
 #[derive(Debug, Default)]
 pub struct Aside {
-    /// The first job of each key that is held.
-    pub for_key: BTreeMap<Key, (u64, Urgency)>,
+    /// The sequence, lane and deadline of the first job of each key that is held.
+    pub for_key: BTreeMap<Key, (u64, usize, Option<u64>)>,
     /// The keys that may have become free. All may have, with `frees_all_keys`.
-    freed_keys: Vec<Key>,
+    pub freed_keys: Vec<Key>,
     pub frees_all_keys: bool,
     /// The deadlines of the steps that only a busy or absent worker can run, by lane and sequence.
     pub for_worker: BTreeMap<(usize, u64), Option<u64>>,
@@ -111,47 +107,5 @@ impl TaskLanes {
 
     pub fn forget_holding_tasks(&mut self) {
         self.holding_tasks.clear();
-    }
-}
-
-impl Lanes {
-    /// Returns to the rotations the jobs and the tenants that may no longer have to wait.
-    pub fn readmit(&mut self, progress: &Progress, budget: &mut Budget) -> Poll<()> {
-        while let Some(TaskLanes { aside, .. }) = self.tasks.as_deref_mut() {
-            let job = if let Some(key) = aside.freed_keys.pop() {
-                aside.for_key.remove(&key)
-            } else if aside.frees_all_keys {
-                aside.frees_all_keys = aside.for_key.len() > 1;
-                aside.for_key.pop_first().map(|(_, job)| job)
-            } else if aside.unblocks_all {
-                let tenant =
-                    self.parked.iter().find_map(|lane| lane.rotation.as_ref()?.blocked.first().copied());
-                aside.unblocks_all = tenant.is_some();
-                self.unblock(tenant.unwrap_or(NO_TENANT));
-                None
-            } else {
-                break;
-            };
-            if let Some((sequence, urgency)) = job.filter(|&(sequence, _)| progress.is_in_lanes(sequence)) {
-                self.enter(sequence, urgency, progress.is_deferred(sequence));
-            }
-            ready!(budget.take(4));
-        }
-        Poll::Ready(())
-    }
-
-    pub fn unblock(&mut self, tenant: Tenant) {
-        for rotation in self.parked.iter_mut().flat_map(|lane| &mut lane.rotation) {
-            rotation.unblock(tenant);
-        }
-    }
-
-    pub fn has_blocked_tenants(&self) -> bool {
-        self.parked.iter().flat_map(|lane| &lane.rotation).any(|rotation| !rotation.blocked.is_empty())
-    }
-
-    /// The retries that wait for their turn.
-    pub fn deferred(&self) -> usize {
-        self.parked.iter().flat_map(|lane| &lane.rotation).map(|rotation| rotation.retries).sum()
     }
 }

@@ -4,21 +4,13 @@
 use ringbolt_protocol::headers;
 
 use super::state::Consumer;
+use super::task_jobs::RequestedPause;
 use crate::base::group_protocol::PAUSE;
 use crate::base::time::{Clock, DAY, MILLISECOND, SECOND, parse_duration};
 
 /// A pause costs no attempt, so without a minimum a job could come back without end or delay.
 const PAUSE_NANOS_MIN: u64 = 100 * MILLISECOND;
 pub(super) const INVALID_PAUSE: &str = "the header Task-Pause must be a duration up to 24h";
-
-/// A pause that the consumer's configuration does not have yet.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestedPause {
-    /// Unix time in nanoseconds.
-    pub until: u64,
-    /// The monotonic time of the next attempt to log it.
-    log_at: u64,
-}
 
 impl Consumer {
     /// Handles the headers of a `-NAK`. Returns whether their pause is valid, if they have one.

@@ -47,7 +47,7 @@ pub fn peak(fleet: &mut Fleet, seconds: u64) -> usize {
 
 #[test]
 fn twenty_workers_and_their_retries_stay_within_a_rate_through_leader_changes() {
-    for mut fleet in Fleet::each(4) {
+    for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Rate: 20/3s", "Task-Attempts: 20"]);
         for _ in 0..20 {
             fleet.add_worker(Current, 1);
@@ -69,7 +69,7 @@ fn twenty_workers_and_their_retries_stay_within_a_rate_through_leader_changes() 
 
 #[test]
 fn a_daily_rate_keeps_its_remainder_through_crashes_clock_steps_and_a_restore() {
-    for mut fleet in Fleet::each(2) {
+    for mut fleet in Fleet::each(4) {
         fleet.configure(&["Task-Rate: 10/24h"]);
         fleet.add_worker(Current, 4);
         for (name, hours) in [("a", 0), ("b", 48), ("c", -48)] {

@@ -112,7 +112,18 @@ impl StartLog {
                 return Poll::Ready(());
             }
             self.loaded = Some(name.clone());
-            let last = (position.time as i64).saturating_sub(epoch).saturating_add_unsigned(skew);
+            // A step of all clocks moves the leadership, so the last leader may not have saved the new times.
+            let earlier = site
+                .turn
+                .common
+                .wall_clock
+                .earlier_epoch_of(position.time)
+                .filter(|&earlier| earlier < epoch);
+            if earlier.is_some() || position.time > site.turn.clock.unix + skew {
+                change(site.machine, consumer, StartWindows::review);
+            }
+            let last =
+                (position.time as i64).saturating_sub(earlier.unwrap_or(epoch)).saturating_add_unsigned(skew);
             let starts = Starts { count: position.created.min(u32::MAX.into()), last: last.min(now as i64) };
             change(site.machine, consumer, |windows| windows.load(id, starts, now));
             ready!(site.turn.budget.take(8));
