@@ -4,7 +4,7 @@ use super::run::{cores, resolve, words};
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::streams::{Program, Site};
-use crate::tasks::{Arrivals, Plan, Queue};
+use crate::tasks::{AgentLoad, Arrivals, Plan, Queue};
 use clap::{Parser, ValueEnum, value_parser};
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
@@ -12,6 +12,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const WORKERS_MAX: usize = 1000;
+/// The slots of one worker.
+const WRITERS_MAX: u32 = 4096;
+const WRITE_BYTES_MAX: usize = 64 << 10;
 /// A worker that holds a job for longer would come close to the queue's time for an acknowledgement.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(20);
 
@@ -25,6 +28,12 @@ enum Workload {
     Results,
     /// Whole tasks: one request submits a task and waits for its result
     Calls,
+    /// Running tasks store output, beside plain publishes to a stream
+    Output,
+    /// The time from a task's write to a live viewer, beside that of one stored publish
+    Viewing,
+    /// The memory and idle CPU time of suspended tasks
+    Suspended,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -64,10 +73,16 @@ pub struct TasksArgs {
     /// More options of the group, such as 'balance=latency;breaker=off'
     #[arg(long, value_name = "OPTIONS")]
     group_options: Option<String>,
-    /// Payload size of a job
-    #[arg(long, value_name = "BYTES", default_value_t = 128)]
+    /// Number of tasks [default: 1000 for output, 1000000 for suspended]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000_000))]
+    tasks: Option<u32>,
+    /// Chunks in each write, for output [default: 1]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=4096))]
+    gather: Option<u16>,
+    /// Payload size of a job, or of a chunk of output [default: 128; 20 for a chunk]
+    #[arg(long, value_name = "BYTES")]
     #[arg(value_parser = value_parser!(u32).range(16..=1 << 16))]
-    payload: u32,
+    payload: Option<u32>,
     /// Warm-up time before the measurement
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "1s")]
     warm_up: Duration,
@@ -124,7 +139,10 @@ impl TasksArgs {
         let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
         let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
         let addresses = self.address.iter().map(|text| tcp(text)).collect::<Result<Vec<_>, _>>()?;
+        let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
+        let agent_load = self.agent_load()?;
         let plan = Plan {
+            agent_load,
             arrivals: match is_open {
                 true => Arrivals::Poisson { load: self.load.unwrap_or(0.8), seed: self.seed.unwrap_or(0) },
                 false => Arrivals::Window(self.window.unwrap_or(4096)),
@@ -133,7 +151,7 @@ impl TasksArgs {
                 Some(QueueName::Memory) => Queue::Memory,
                 Some(QueueName::Durable) => Queue::Durable,
                 Some(QueueName::Pull) => Queue::Pull,
-                None if self.workload == Workload::Calls => Queue::Tasks,
+                None if self.workload == Workload::Calls || agent_load.is_some() => Queue::Tasks,
                 None if self.nats_server.is_some() => Queue::Pull,
                 None if has_results => Queue::Durable,
                 None => Queue::Memory,
@@ -149,7 +167,7 @@ impl TasksArgs {
             pids: self.server_pid.clone(),
             shards: self.shards.into(),
             replicas: self.replicas,
-            payload_bytes: self.payload as usize,
+            payload_bytes: self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize,
             warm_up: self.warm_up,
             duration: self.duration,
             out: self.out.clone(),
@@ -157,12 +175,48 @@ impl TasksArgs {
         self.mistake(&plan).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
     }
 
+    fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
+        let tasks = |default| self.tasks.unwrap_or(default) as usize;
+        let load = match self.workload {
+            Workload::Output => {
+                AgentLoad::Output { tasks: tasks(1000), gather: self.gather.unwrap_or(1).into() }
+            }
+            Workload::Viewing => AgentLoad::Viewing,
+            Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000) },
+            _ => return Ok(None),
+        };
+        let others = [
+            ("queue", self.queue.is_some()),
+            ("workers", self.workers.is_some()),
+            ("window", self.window.is_some()),
+            ("prefetch", self.prefetch.is_some()),
+            ("group-options", self.group_options.is_some()),
+            ("nodes", self.nodes > 1),
+            ("address", !self.address.is_empty()),
+        ];
+        match others.into_iter().find(|&(_, is_given)| is_given) {
+            Some((flag, _)) => Err(format!("--{flag} does not apply to output, viewing and suspended")),
+            None => Ok(Some(load)),
+        }
+    }
+
     fn mistake(&self, plan: &Plan) -> Option<&'static str> {
         let (is_open, queue) = (self.workload == Workload::Waiting, plan.queue);
         let is_calls = self.workload == Workload::Calls;
         let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let worker_places = plan.worker_places();
+        let is_output = self.workload == Workload::Output;
         let mistakes = [
+            (
+                !is_output && self.workload != Workload::Suspended && self.tasks.is_some(),
+                "--tasks requires the workload output or suspended",
+            ),
+            (is_output && self.tasks > Some(WRITERS_MAX), "--tasks must not exceed 4096 for output"),
+            (!is_output && self.gather.is_some(), "--gather requires the workload output"),
+            (
+                usize::from(self.gather.unwrap_or(1)) * plan.payload_bytes > WRITE_BYTES_MAX,
+                "--gather, multiplied by --payload, must not exceed 64 KiB",
+            ),
             (!is_open && self.load.is_some(), "--load requires the workload waiting"),
             (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
             (is_open && self.window.is_some(), "--window requires the workload saturated, results or calls"),
@@ -177,7 +231,7 @@ impl TasksArgs {
                 "--workers: a worker's time, multiplied by --prefetch, must not exceed 20s",
             ),
             (
-                plan.places().iter().any(|place| !worker_places.contains(place)),
+                plan.agent_load.is_none() && plan.places().iter().any(|place| !worker_places.contains(place)),
                 "--workers leaves a shard or node without a worker: add workers, or use fewer of those",
             ),
             (
@@ -294,6 +348,11 @@ mod tests {
             "results --inflight 1",
             "results --nats-server x",
             "results --replicas 3",
+            "viewing --tasks 2",
+            "viewing --nodes 3",
+            "output --tasks 5000",
+            "output --gather 4096",
+            "suspended --gather 2",
             "calls --queue durable",
             "calls --nats-server x",
             "calls --replicas 3 --address 127.0.0.1:1",

@@ -1,5 +1,6 @@
 //! `ringbolt-loadgen tasks`: jobs for workers on chosen shards and nodes, every job accounted for.
 
+mod agents;
 mod connections;
 mod ledger;
 mod load;
@@ -9,7 +10,7 @@ mod report;
 mod servers;
 
 pub use connections::shard_of;
-pub use plan::{Arrivals, Plan, Queue};
+pub use plan::{AgentLoad, Arrivals, Plan, Queue};
 
 use crate::dialect::Dialect;
 use crate::engine::await_interest;
@@ -32,6 +33,9 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
     }
     let servers = Servers::of(plan)?;
+    if let Some(load) = plan.agent_load {
+        return agents::run(plan, load, &servers);
+    }
     let report = plan.site.drive(|| measure(plan, &servers))?;
     interrupts::check()?;
     say(&report);

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
+    /// Replaces the arrivals and the workers.
+    pub agent_load: Option<AgentLoad>,
     pub arrivals: Arrivals,
     pub queue: Queue,
     /// Jobs that a worker may hold, including the one it works on.
@@ -31,6 +33,16 @@ pub struct Plan {
     pub warm_up: Duration,
     pub duration: Duration,
     pub out: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum AgentLoad {
+    /// So many tasks write output, with `gather` chunks in each write.
+    Output { tasks: usize, gather: usize },
+    /// One task writes to a viewer that waits.
+    Viewing,
+    /// So many tasks wait for a signal.
+    Suspended { tasks: usize },
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -57,6 +57,20 @@ fn start(cores: &str, flags: &str) -> (ServerProcess, SocketAddr) {
 }
 
 #[test]
+fn output_is_read_back_and_suspended_tasks_wake() {
+    for (flags, figure, least) in [
+        ("output --tasks 20", "chunks_read_back", 40.0),
+        ("output --tasks 20 --gather 8", "chunks_read_back", 320.0),
+        ("viewing", "samples", 1.0),
+        ("suspended --tasks 1200", "tasks_woken", 400.0),
+    ] {
+        let (Finished { code, stdout, stderr }, folder) = run(flags);
+        assert_eq!(code, Some(0), "{flags}\n{stdout}{stderr}");
+        assert!(figures(&folder)[figure].as_f64() >= Some(least), "{flags}\n{stdout}");
+    }
+}
+
+#[test]
 fn every_kind_of_queue_gets_the_same_arrivals() {
     let jobs = ["memory", "durable", "pull"].map(|queue| {
         let figures = passes(&format!("{WAITING} --queue {queue} --seed 5"));

@@ -1,0 +1,161 @@
+//! Requests of the task protocol, on a worker's and a caller's connection to each shard.
+
+use crate::dialect::Dialect;
+use crate::dialect::nats::Delivery;
+use crate::host::ProcessUsage;
+use crate::streams::{PATIENCE, token, unexpected};
+use crate::tasks::connections::{Connections, Listener};
+use crate::tasks::plan::Plan;
+use crate::tasks::servers::Servers;
+use ringbolt_protocol::headers;
+use ringbolt_protocol::nats::client::encode;
+use std::time::{Duration, Instant};
+
+const ANSWERS: u32 = 1;
+pub const JOBS: u32 = 2;
+
+/// What a workload has measured, with the names in `tasks.json`.
+pub type Figures = Vec<(String, f64)>;
+
+/// The workers' connections come first. The capability is `agent`, and a task's id is its number.
+pub struct Rig<'p> {
+    pub plan: &'p Plan,
+    pub servers: &'p Servers,
+    connections: Connections,
+    requests: u64,
+}
+
+pub struct Sender<'a> {
+    pub connection: usize,
+    out: &'a mut Vec<u8>,
+    requests: &'a mut u64,
+}
+
+struct Receiver<'a, F> {
+    handle: F,
+    requests: &'a mut u64,
+    finished: usize,
+    is_active: bool,
+}
+
+impl<'p> Rig<'p> {
+    pub fn open(plan: &'p Plan, servers: &'p Servers) -> Result<Rig<'p>, String> {
+        let places = plan.places().repeat(2);
+        let mut connections = Connections::open(&servers.addresses, plan.shards, &places)?;
+        for index in 0..places.len() {
+            Dialect::Nats.subscribe(ANSWERS, &format!("_INBOX.{index}.>"), None, connections.out(index));
+        }
+        let mut rig = Rig { plan, servers, connections, requests: 0 };
+        // With this lease, a worker needs no heartbeats.
+        rig.sender(0).request("$TASKAPI.configure.agent", 0, &[("Task-Ack-Wait", "24h")], b"");
+        rig.receive(1, |_, _| Ok(true))?;
+        Ok(rig)
+    }
+
+    /// Starts the workers, which share so many slots.
+    pub fn join(&mut self, slots: usize) {
+        let group = format!("task-agent;ack;durable;task;slots={}", slots.div_ceil(self.plan.shards));
+        for index in 0..self.plan.shards {
+            Dialect::Nats.subscribe(JOBS, "$TASK.job.agent", Some(&group), self.connections.out(index));
+        }
+    }
+
+    pub fn sender(&mut self, connection: usize) -> Sender<'_> {
+        Sender { connection, out: self.connections.out(connection), requests: &mut self.requests }
+    }
+
+    /// Successive numbers take the shards in turn.
+    pub fn caller(&mut self, number: usize) -> Sender<'_> {
+        self.sender(self.plan.shards + number % self.plan.shards)
+    }
+
+    /// Passes on messages until `handle` has returned true `count` times. An error status is a fault.
+    pub fn receive(
+        &mut self,
+        count: usize,
+        handle: impl FnMut(&Delivery<'_>, Sender<'_>) -> Result<bool, String>,
+    ) -> Result<(), String> {
+        let mut receiver = Receiver { handle, requests: &mut self.requests, finished: 0, is_active: false };
+        let mut active_at = Instant::now();
+        while receiver.finished < count {
+            self.connections.turn(PATIENCE, &mut receiver)?;
+            if std::mem::take(&mut receiver.is_active) {
+                active_at = Instant::now();
+            } else if active_at.elapsed() > PATIENCE {
+                return Err(format!("no response for {PATIENCE:?}, after {} of {count}", receiver.finished));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the queued requests, and requires that no message arrives for so long.
+    pub fn idle(&mut self, time: Duration) -> Result<(), String> {
+        let handle = |message: &Delivery<'_>, _: Sender<'_>| Err(unexpected("no message", message));
+        let mut receiver = Receiver { handle, requests: &mut self.requests, finished: 0, is_active: false };
+        let began = Instant::now();
+        while let Some(left) = time.checked_sub(began.elapsed()) {
+            self.connections.turn(left, &mut receiver)?;
+        }
+        Ok(())
+    }
+
+    pub fn usage(&self) -> Result<ProcessUsage, String> {
+        self.servers.usage().ok_or_else(|| "cannot read the server's CPU time".to_owned())
+    }
+}
+
+impl Sender<'_> {
+    /// [`task_of`] finds `task` in the answer.
+    pub fn request(&mut self, subject: &str, task: usize, fields: &[(&str, &str)], payload: &[u8]) {
+        *self.requests += 1;
+        let reply = format!("_INBOX.{}.{}.{task}", self.connection, self.requests);
+        let mut block = Vec::new();
+        if !fields.is_empty() {
+            block.reserve(256);
+            block.extend_from_slice(b"NATS/1.0\r\n");
+            for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+                headers::put(name, value.as_bytes(), &mut block);
+            }
+            block.extend_from_slice(encode::CRLF);
+        }
+        encode::publish_head_unchecked(
+            self.out,
+            subject.as_bytes(),
+            Some(reply.as_bytes()),
+            &block,
+            payload.len(),
+        );
+        self.out.extend_from_slice(payload);
+        self.out.extend_from_slice(encode::CRLF);
+    }
+
+    pub fn submit(&mut self, task: usize, input: &[u8]) {
+        self.request("$TASKAPI.submit.agent", task, &[("Task-Id", &id_of(task))], input);
+    }
+}
+
+impl<F: FnMut(&Delivery<'_>, Sender<'_>) -> Result<bool, String>> Listener for Receiver<'_, F> {
+    fn hear(&mut self, connection: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        if message.headers.starts_with(b"NATS/1.0 ") || message.payload.starts_with(b"{\"error\"") {
+            return Err(unexpected("a successful response", message));
+        }
+        self.is_active = true;
+        self.finished +=
+            usize::from((self.handle)(message, Sender { connection, out, requests: self.requests })?);
+        Ok(())
+    }
+}
+
+/// It is as long as the random ids of the clients.
+pub fn id_of(task: usize) -> String {
+    format!("{task:022}")
+}
+
+pub fn task_of(answer: &Delivery<'_>) -> Result<usize, String> {
+    token(answer.subject).map(|task| task as usize).ok_or_else(|| unexpected("a response", answer))
+}
+
+pub fn header<'a>(message: &Delivery<'a>, name: &str) -> Result<&'a str, String> {
+    let value = headers::find(message.headers, name).and_then(|value| str::from_utf8(value).ok());
+    value.ok_or_else(|| unexpected(&format!("the header {name}"), message))
+}
