@@ -6,7 +6,7 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::{OptionalPayload, Payload, duration, timestamp};
 use crate::output::{self, Output};
-use crate::task::{Delay, Options};
+use crate::task_options::{Delay, Options};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -21,6 +21,7 @@ mod stream;
 mod stream_edit;
 mod stream_pub;
 mod task;
+mod task_options;
 mod task_output;
 mod task_selection;
 mod task_settings;

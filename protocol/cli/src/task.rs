@@ -1,8 +1,9 @@
 //! `ringbolt task`.
 
 use crate::failure::{Result, Status};
-use crate::input::{Lane, OptionalPayload, Payload, duration, headers, timestamp};
+use crate::input::{OptionalPayload, Payload, duration};
 use crate::output::{Output, result_json, task_json, time, with_bytes};
+use crate::task_options::{Delay, Options};
 use crate::task_output::Reading;
 use crate::task_selection::{List, Targets, print_table};
 use crate::task_settings;
@@ -10,9 +11,8 @@ use crate::task_worker::Work;
 use clap::{Args, Subcommand};
 use ringbolt_client::tasks::{Attempt, AttemptError, Filter, State, Task, TaskOptions, Tasks};
 use ringbolt_client::{Client, Error};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 const CHILDREN_SHOWN_MAX: usize = 20;
 
@@ -99,39 +99,6 @@ pub struct NewTask {
     parent_capability: Option<String>,
 }
 
-#[derive(Args, Serialize, Deserialize)]
-#[group(multiple = false)]
-pub struct Delay {
-    /// Start no earlier than after this long
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    delay: Option<Duration>,
-    /// Start no earlier than at this time, such as 2027-01-31T09:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = timestamp)]
-    start: Option<SystemTime>,
-}
-
-#[derive(Args, Serialize, Deserialize)]
-pub struct Options {
-    /// The tenants of a capability take turns, and can have limits
-    #[arg(long)]
-    tenant: Option<String>,
-    /// Tasks with the same key run one at a time, in order
-    #[arg(long, value_name = "KEY")]
-    order_key: Option<String>,
-    /// More urgent tasks start first [default: normal, or in a job its own]
-    #[arg(long)]
-    priority: Option<Lane>,
-    /// Fail the task unless it ends within this time [default: half of setup's --max-age per step]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    deadline: Option<Duration>,
-    /// Fail each attempt that runs for longer [default: that of the workers]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    attempt_timeout: Option<Duration>,
-    /// Add a header for the worker, such as traceparent; may be repeated
-    #[arg(short = 'H', long, value_name = "NAME:VALUE")]
-    header: Vec<String>,
-}
-
 #[derive(Args)]
 pub struct Id {
     /// The task's id
@@ -139,28 +106,6 @@ pub struct Id {
     /// The task's capability, for a user whose permissions name it
     #[arg(long)]
     capability: Option<String>,
-}
-
-impl Options {
-    pub fn build(&self) -> Result<TaskOptions> {
-        let mut options = TaskOptions::new().headers(headers(&self.header)?);
-        if let Some(priority) = self.priority {
-            options = options.priority(priority.into());
-        }
-        options.key.clone_from(&self.order_key);
-        options.tenant.clone_from(&self.tenant);
-        options.deadline = self.deadline;
-        options.timeout = self.attempt_timeout;
-        Ok(options)
-    }
-}
-
-impl Delay {
-    pub fn add_to(&self, mut options: TaskOptions) -> TaskOptions {
-        options.delay = self.delay;
-        options.start = self.start;
-        options
-    }
 }
 
 impl NewTask {

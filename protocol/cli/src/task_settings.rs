@@ -3,7 +3,7 @@
 use crate::failure::{Result, Status};
 use crate::input::{Payload, duration, size};
 use crate::output::{Output, time};
-use crate::task::Options;
+use crate::task_options::Options;
 use clap::{Args, Subcommand};
 use ringbolt_client::Client;
 use ringbolt_client::tasks::{Config, Limits, OutputConfig, Rate, Recurrence, Schedule, Tasks, TenantLimits};
@@ -18,7 +18,7 @@ pub enum Action {
     Pause {
         /// The capability, such as summarize
         capability: String,
-        /// The length of the pause, up to 24h
+        /// The length of the pause, such as 10m
         #[arg(value_parser = duration)]
         time: Duration,
     },

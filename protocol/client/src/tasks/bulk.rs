@@ -80,7 +80,9 @@ impl Tasks {
 
     async fn cancel_listed(&self, listed: &Status) -> Result<bool> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
-        Ok(task.cancel().await?.state == State::Canceled)
+        let request = task.write("cancel")?.with(names::GENERATION, &listed.generation.to_string())?;
+        let answer = self.ask_for("cancelling many tasks", &request).await?;
+        Ok(Status::from_answer(&answer)?.state == State::Canceled)
     }
 }
 

@@ -19,7 +19,7 @@ const ID_DIGITS: usize = 32;
 impl Job {
     /// Submits a child, which is canceled if this task is canceled or fails. It inherits the tenant, the
     /// priority and the trace context. Another attempt at this step gets the same child for the same
-    /// capability, input and key.
+    /// capability, input and key. Concurrent calls submit one at a time, in the order in which they began.
     pub async fn spawn(
         &self,
         capability: &str,
@@ -41,6 +41,7 @@ impl Job {
         let (crew, delivery) = self.running("spawning a child")?;
         let options = self.child_options(name, options)?;
         let (mut task, request, span) = crew.tasks.prepare("submit", capability, data.as_ref(), &options)?;
+        let _turn = self.0.turns.take(&crew.tasks.client).await?;
         let answer = span.record(delivery.ask(crew, |_| Ok(request.clone())).await)?;
         task.existing_state = existing_state(&answer)?;
         Ok(task)

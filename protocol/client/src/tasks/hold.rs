@@ -2,8 +2,8 @@
 
 use super::failure::Failure;
 use super::names::{self, Name};
-use super::steps::Resumed;
-use super::writer::Writer;
+use super::wake::Resumed;
+use super::write_buffer::Writer;
 use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::Message;

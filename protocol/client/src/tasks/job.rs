@@ -5,6 +5,7 @@ use super::failure::Failure;
 use super::hold::{Delivery, Outcome};
 use super::names::{self, headers};
 use super::trace::Span;
+use super::turns::Turns;
 use crate::client::race;
 use crate::error::Result;
 use crate::headers::Headers;
@@ -24,6 +25,7 @@ pub(super) struct Handle {
     pub crew: Arc<Crew>,
     pub delivery: Arc<Delivery>,
     pub span: Span,
+    pub turns: Turns,
     /// How many children have been spawned with each hash.
     pub spawned: Mutex<BTreeMap<String, u64>>,
     headers: OnceLock<Headers>,
@@ -38,6 +40,7 @@ impl Job {
             crew,
             delivery,
             span,
+            turns: Turns::default(),
             spawned: Mutex::default(),
             headers: OnceLock::new(),
             tenant: OnceLock::new(),

@@ -2,12 +2,10 @@
 
 use super::names;
 use super::released::cache::Cache;
-use super::released::needs_upgrade;
-use crate::api::parse_body;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::streams::{Discard, StreamConfig};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,15 +15,11 @@ const MAX_AGE: Duration = Duration::from_secs(14 * 86_400);
 const MAX_AGE_MIN: Duration = Duration::from_secs(10);
 const CLUSTER_REPLICAS: usize = 3;
 const REPLICAS_MAX: usize = 5;
-/// The defaults with which the server creates the stream of output.
-const OUTPUT_MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
-const OUTPUT_MAX_BYTES: i64 = 1 << 30;
-const OUTPUT_QUOTA_PARTS: i64 = 8;
 
 /// JetStream error codes.
 const NO_PEERS: u32 = 10005;
-const NO_STORAGE: u32 = 10047;
-const NAME_IN_USE: u32 = 10058;
+pub(super) const NO_STORAGE: u32 = 10047;
+pub(super) const NAME_IN_USE: u32 = 10058;
 pub(super) const NO_STREAM: u32 = 10059;
 const NOT_CLUSTERED: u32 = 10074;
 pub(super) const NOT_ENABLED: u32 = 10076;
@@ -39,48 +33,8 @@ pub struct Config {
     pub max_age: Option<Duration>,
 }
 
-/// How the output of an account's tasks is stored. `None` keeps the current value.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-#[must_use]
-pub struct OutputConfig {
-    pub replicas: Option<usize>,
-    pub max_age: Option<Duration>,
-    /// The size of all output together.
-    pub max_bytes: Option<u64>,
-}
-
-impl OutputConfig {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    pub fn replicas(self, replicas: usize) -> Self {
-        Self { replicas: Some(replicas), ..self }
-    }
-
-    pub fn max_age(self, max_age: Duration) -> Self {
-        Self { max_age: Some(max_age), ..self }
-    }
-
-    pub fn max_bytes(self, max_bytes: u64) -> Self {
-        Self { max_bytes: Some(max_bytes), ..self }
-    }
-
-    fn apply(&self, stream: StreamConfig) -> StreamConfig {
-        let max_age = self.max_age.unwrap_or(stream.max_age);
-        StreamConfig {
-            num_replicas: self.replicas.unwrap_or(stream.num_replicas),
-            max_age,
-            duplicate_window: stream.duplicate_window.min(max_age),
-            max_bytes: self.max_bytes.map_or(stream.max_bytes, |bytes| bytes.try_into().unwrap_or(i64::MAX)),
-            ..stream
-        }
-    }
-}
-
 impl Config {
-    fn check(&self) -> Result<()> {
+    pub(super) fn check(&self) -> Result<()> {
         if let Some(replicas) = self.replicas.filter(|count| !(1..=REPLICAS_MAX).contains(count)) {
             return Err(Error::Invalid(format!("replicas must be from 1 to {REPLICAS_MAX}, not {replicas}")));
         }
@@ -134,56 +88,6 @@ impl Tasks {
             streams.update_stream(&StreamConfig { num_replicas, max_age, duplicate_window, ..found }).await?;
         }
         Ok(Config { replicas: Some(num_replicas), max_age: Some(max_age) })
-    }
-
-    /// Like `setup`, for the stored output.
-    pub async fn setup_output(&self, config: &OutputConfig) -> Result<OutputConfig> {
-        Config { replicas: config.replicas, max_age: config.max_age }.check()?;
-        self.check_streams()?;
-        if self.has_older_server() {
-            return Err(needs_upgrade("stored output"));
-        }
-        let streams = self.client.streams();
-        let found = match streams.stream_info(names::OUTPUT_STREAM).await {
-            Err(Error::Api { error_code: NO_STREAM, .. }) => self.create_output(config).await?,
-            found => found?.config,
-        };
-        if found.subjects != [names::OUTPUT] {
-            let description = format!("stream {} exists, but does not store {}", found.name, names::OUTPUT);
-            return Err(Error::Api { code: 400, error_code: NAME_IN_USE, description });
-        }
-        let wanted = config.apply(found.clone());
-        let stored = if wanted == found { found } else { streams.update_stream(&wanted).await?.config };
-        Ok(OutputConfig {
-            replicas: Some(stored.num_replicas),
-            max_age: Some(stored.max_age),
-            max_bytes: u64::try_from(stored.max_bytes).ok().filter(|&bytes| bytes > 0),
-        })
-    }
-
-    async fn create_output(&self, wanted: &OutputConfig) -> Result<StreamConfig> {
-        let account: Value = parse_body(&self.client.request("$JS.API.INFO", "").await?.payload)?;
-        let quota = account["limits"]["max_storage"].as_i64().filter(|&bytes| bytes > 0);
-        let config = wanted.apply(StreamConfig {
-            name: names::OUTPUT_STREAM.into(),
-            subjects: vec![names::OUTPUT.into()],
-            max_age: OUTPUT_MAX_AGE,
-            max_bytes: OUTPUT_MAX_BYTES.min(quota.unwrap_or(i64::MAX) / OUTPUT_QUOTA_PARTS),
-            num_replicas: self.find_or_create(&Config::default()).await?.num_replicas,
-            ..StreamConfig::default()
-        });
-        let streams = self.client.streams();
-        match streams.create_stream(&config).await {
-            Err(Error::Api { error_code: NAME_IN_USE, .. }) => {
-                Ok(streams.stream_info(&config.name).await?.config)
-            }
-            Err(Error::Api { code, error_code: NO_STORAGE, description }) => {
-                let description =
-                    format!("{description}; choose less than {} bytes of output", config.max_bytes);
-                Err(Error::Api { code, error_code: NO_STORAGE, description })
-            }
-            created => Ok(created?.config),
-        }
     }
 
     pub(super) fn check_streams(&self) -> Result<()> {

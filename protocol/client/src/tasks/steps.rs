@@ -4,134 +4,12 @@
 use super::failure::Failure;
 use super::hold::Outcome;
 use super::job::Job;
-use super::names::{self, Name, headers};
+use super::names;
 use super::released::needs_upgrade;
-use super::status::from_base64;
-use crate::error::{Error, Result};
-use crate::headers::Headers;
-use crate::message::{Message, format_time};
+use super::wake::{Signal, Wake, Woken};
+use crate::error::Result;
+use crate::message::Message;
 use bytes::Bytes;
-use serde::Deserialize;
-use std::fmt;
-use std::time::{Duration, SystemTime};
-
-const NOTE_BYTES_MAX: usize = 2048;
-const ANY_SIGNAL: &str = "*";
-
-/// What ends a suspension. The first of these that occurs starts the next step.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-#[must_use]
-pub struct Wake {
-    /// The name of a signal, or `*` for any. The signal may have arrived already.
-    pub signal: Option<String>,
-    /// No child of the task is unfinished.
-    pub children: bool,
-    pub timeout: Option<Duration>,
-    pub until: Option<SystemTime>,
-    /// A text for the task's status, such as the question that a person should answer.
-    pub note: Option<String>,
-}
-
-/// What has started a step.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Woken {
-    Signal,
-    Children,
-    Time,
-}
-
-/// A signal that has woken a task.
-#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
-#[non_exhaustive]
-pub struct Signal {
-    pub name: String,
-    /// Rises with each signal of the task.
-    pub number: u64,
-    #[serde(default, deserialize_with = "from_base64")]
-    pub data: Bytes,
-}
-
-/// The answer to `resume`.
-#[derive(Deserialize)]
-pub struct Resumed {
-    #[serde(default, deserialize_with = "from_base64")]
-    state: Bytes,
-    woken: Option<Woken>,
-    signal: Option<Signal>,
-}
-
-impl Wake {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    pub fn children(self) -> Self {
-        Self { children: true, ..self }
-    }
-
-    pub fn signal(self, signal: impl Into<String>) -> Self {
-        Self { signal: Some(signal.into()), ..self }
-    }
-
-    pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout: Some(timeout), ..self }
-    }
-
-    pub fn until(self, until: SystemTime) -> Self {
-        Self { until: Some(until), ..self }
-    }
-
-    pub fn note(self, note: impl Into<String>) -> Self {
-        Self { note: Some(note.into()), ..self }
-    }
-
-    /// Fails if a job could not be suspended with these options.
-    pub fn check(&self) -> Result<()> {
-        self.headers().map(drop)
-    }
-
-    fn headers(&self) -> Result<Headers> {
-        if self.signal.is_none() && !self.children && self.timeout.is_none() && self.until.is_none() {
-            return Err(Error::Invalid("a suspension must wait for a signal, children or a time".into()));
-        }
-        if self.timeout.is_some() && self.until.is_some() {
-            return Err(Error::Invalid("a suspension takes either a timeout or a time to wait until".into()));
-        }
-        let mut headers = headers(&[(names::SUSPEND, "true")])?;
-        match self.signal.as_deref() {
-            Some(ANY_SIGNAL) => headers.append(names::SIGNAL, ANY_SIGNAL)?,
-            Some(name) => headers.append(names::SIGNAL, &Name::new("signal", name)?.token)?,
-            None => {}
-        }
-        if self.children {
-            headers.append(names::CHILDREN, "true")?;
-        }
-        if let Some(timeout) = self.timeout {
-            headers.append(names::DELAY, &names::positive_duration(timeout))?;
-        }
-        if let Some(until) = self.until {
-            headers.append(names::START, &format_time(until)?)?;
-        }
-        if let Some(note) = self.note.as_deref().filter(|note| !note.is_empty()).map(names::encode) {
-            names::check_length("note", &note, NOTE_BYTES_MAX)?;
-            headers.append(names::NOTE, &note)?;
-        }
-        Ok(headers)
-    }
-}
-
-impl fmt::Display for Woken {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Woken::Signal => "signal",
-            Woken::Children => "children",
-            Woken::Time => "time",
-        })
-    }
-}
 
 impl Job {
     /// Counts from 1, and rises with each suspension.
@@ -157,6 +35,7 @@ impl Job {
     /// Stores the output so far, and then the [state](Self::state) that later attempts start with.
     pub async fn checkpoint(&self, state: impl AsRef<[u8]>) -> Result<()> {
         let (crew, delivery) = self.running("a checkpoint")?;
+        let _turn = self.0.turns.take(&crew.tasks.client).await?;
         self.flush().await?;
         let state = state.as_ref();
         let request = |latest: &Message| Ok(delivery.request(crew, "checkpoint", latest)?.payload(state));

@@ -185,7 +185,7 @@ impl Task {
         Request::read(verb, self.scope.as_deref()).with(names::ID, &self.id.token)
     }
 
-    fn write<'a>(&self, verb: &str) -> Result<Request<'a>> {
+    pub(super) fn write<'a>(&self, verb: &str) -> Result<Request<'a>> {
         let capability = self.known_capability().ok_or_else(|| Error::Api {
             code: 412,
             error_code: 0,

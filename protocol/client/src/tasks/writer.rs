@@ -6,58 +6,16 @@ use super::hold::Delivery;
 use super::job::Job;
 use super::names;
 use super::output::Cut;
+use super::write_buffer::Writer;
 use crate::client::lock;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use ringbolt_protocol::limits::PAYLOAD_BYTES_MAX_DEFAULT;
-use std::fmt::Write;
 use std::sync::Arc;
 
-const BATCH_CHUNKS_MAX: u64 = 4096;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The part of a message that is left for the headers of a write, and of the answer to a viewer.
 const HEADERS_BYTES: usize = 512;
-
-#[derive(Default)]
-pub struct Writer {
-    next: Batch,
-    /// How many chunks have been accepted, and how many of them are stored.
-    accepted: u64,
-    stored: u64,
-    is_sending: bool,
-    cut: Option<Cut>,
-    /// Why no more can be written, and whether the handler has seen that.
-    error: Option<Error>,
-    is_reported: bool,
-}
-
-#[derive(Default)]
-struct Batch {
-    payload: Vec<u8>,
-    /// The length of each chunk, followed by a comma.
-    lengths: String,
-    count: u64,
-}
-
-impl Writer {
-    fn check(&mut self) -> Result<()> {
-        self.is_reported = self.error.is_some();
-        self.error.clone().map_or(Ok(()), Err)
-    }
-}
-
-impl Batch {
-    fn add(&mut self, chunk: &[u8], bytes_max: usize) -> bool {
-        let bytes = self.payload.len() + self.lengths.len() + chunk.len();
-        if self.count == BATCH_CHUNKS_MAX || (self.count > 0 && bytes > bytes_max) {
-            return false;
-        }
-        self.payload.extend_from_slice(chunk);
-        write!(self.lengths, "{},", chunk.len()).expect("a string accepts any text");
-        self.count += 1;
-        true
-    }
-}
 
 impl Job {
     /// Adds a chunk to the task's [output](super::Task::output), unless it is empty. This waits only while

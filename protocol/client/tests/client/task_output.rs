@@ -84,6 +84,35 @@ fn handler_and_viewer_learn_that_the_output_was_cut() {
 }
 
 #[test]
+fn refused_output_fails_the_attempt_unless_the_handler_has_seen_the_error() {
+    let users = r#"authorization { users: [
+        { user: mute, password: p, permissions: { publish: { deny: "$TASKAPI.write.work" } } }
+    ] }"#;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, users).unwrap();
+    let server = start(&["--access-file", file.path().to_str().unwrap()]);
+    let tasks = client_of(&format!("ringbolt://mute:p@{}", server.native)).tasks();
+    let worker = tasks.worker_with("work", &slots(1), &quick_retries()).done();
+    let task = submit(&tasks, "a");
+    let job = take(&worker);
+    job.write("x").done();
+    let error = job.flush().error();
+    job.complete("done").done();
+    assert_eq!(task.result().done(), "done");
+    let task = submit(&tasks, "b");
+    let job = take(&worker);
+    job.write("x").done();
+    assert_eq!(job.complete("").error(), error);
+    // As for any missing permission, the worker stops before it has used up the attempts of every task.
+    let stopped = std::iter::repeat_with(|| worker.next().wait_timeout(PATIENCE).unwrap())
+        .take(6)
+        .find_map(Result::err);
+    assert_eq!(stopped, Some(error));
+    eventually(|| !task.status().done().errors.is_empty());
+    assert!(task.status().done().errors[0].error.starts_with("cannot store the output"));
+}
+
+#[test]
 fn storage_of_output_can_be_set_up_before_its_first_use() {
     let (server, _client, tasks) = bus();
     let wanted = OutputConfig::new().replicas(1).max_age(60 * SECOND).max_bytes(1 << 20);

@@ -105,6 +105,25 @@ fn invalid_suspension_is_refused() {
 }
 
 #[test]
+fn concurrent_spawns_keep_their_order_through_a_restart() {
+    let (mut server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    let job = take(&worker);
+    let options = TaskOptions::new();
+    server.kill();
+    let [first, abandoned, last] = ["x", "y", "z"].map(|name| {
+        let mut spawn = Box::pin(job.spawn_named(name, "part", "", &options));
+        assert!(spawn.as_mut().wait_timeout(SECOND / 100).is_none());
+        spawn
+    });
+    drop(abandoned);
+    server.restart();
+    async { tokio::try_join!(last, first) }.done();
+    assert_eq!(Vec::from_iter(job.children().done().into_iter().map(|child| child.id)), ["a-1-x", "a-1-z"]);
+}
+
+#[test]
 fn watch_shows_a_suspension_and_the_next_step() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));
