@@ -9,9 +9,10 @@ use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, RESULT};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+use twox_hash::XxHash3_64;
 
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{ID, TICKET, is_token, split_record};
+use crate::base::task_protocol::{ID, KEY, TICKET, is_token, split_record};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Relay {
@@ -168,6 +169,8 @@ pub struct JobName {
     pub id: CompactString,
     /// 0 if a client has stored the job.
     pub ticket: u64,
+    /// The hash of such a job's key, which the client's records lack.
+    pub key: Option<u64>,
 }
 
 impl JobName {
@@ -176,12 +179,19 @@ impl JobName {
     pub fn read(sequence: u64, block: &[u8]) -> Option<JobName> {
         let (id, kind) = split_record(str::from_utf8(headers::find(block, RESULT)?).ok()?)?;
         let is_task = kind == "final" && headers::find(block, ID)? == id.as_bytes() && is_token(id);
+        let ticket = header_number(block, TICKET).unwrap_or(0);
         is_task.then(|| JobName {
             sequence,
             id: id.into(),
-            ticket: header_number(block, TICKET).unwrap_or(0),
+            ticket,
+            key: if ticket == 0 { key_of(block) } else { None },
         })
     }
+}
+
+/// The hash of a job's key, by which its queue orders it.
+pub fn key_of(block: &[u8]) -> Option<u64> {
+    headers::find(block, KEY).map(XxHash3_64::oneshot)
 }
 
 pub fn header_number(block: &[u8], name: &str) -> Option<u64> {

@@ -3,7 +3,6 @@
 use compact_str::CompactString;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LINE};
-use twox_hash::XxHash3_64;
 
 use crate::base::task_protocol::{
     CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, GENERATION, ID, KEY, PARENT, RETRY_INPUT, STATE, TENANT,
@@ -175,11 +174,6 @@ pub struct Submission {
     pub child: u64,
     /// The Unix time at which the first generation was stored, or 0 before that.
     pub origin: u64,
-}
-
-/// The hash of a job's key, by which its queue orders it.
-pub fn key_of(block: &[u8]) -> Option<u64> {
-    headers::find(block, KEY).map(XxHash3_64::oneshot)
 }
 
 impl Submission {

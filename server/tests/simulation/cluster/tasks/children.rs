@@ -142,8 +142,11 @@ fn a_child_cannot_wait_for_the_key_of_an_ancestor() {
     for mut fleet in Fleet::each_with_worker(4) {
         fleet.submit("t", &["Task-Key: k"], "hold");
         assert_eq!(status_of_child(&mut fleet, "t", "a", "Task-Key: other"), 200);
-        for parent in ["t", "a"] {
-            assert_eq!(status_of_child(&mut fleet, parent, "b", "Task-Key: k"), 400);
+        let ticket = fleet.send_task(Released, "old", &["Task-Key: own"], "hold");
+        fleet.succeed(ticket);
+        fleet.running_job("old");
+        for (parent, key) in [("t", "Task-Key: k"), ("a", "Task-Key: k"), ("old", "Task-Key: own")] {
+            assert_eq!(status_of_child(&mut fleet, parent, "b", key), 400, "{parent}");
         }
         let headers = ["Task-Parent: t", "Task-Parent-Capability: c", "Task-Key: k"];
         assert_eq!(fleet.request("$TASKAPI.submit.other", &headers, "").task_status(), 200);

@@ -5,8 +5,9 @@ use std::task::{Poll, ready};
 use super::state::{Ledger, Place};
 use super::task::Task;
 use crate::base::task_protocol::{FINAL, SUBMITTED, decode};
+use crate::base::task_relay::key_of;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{State, key_of};
+use crate::stream::tasks::records::State;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
@@ -104,8 +105,16 @@ impl Ledger {
                 let text = format!("a task may have {ANCESTORS_MAX} unfinished ancestors");
                 return Poll::Ready(Err(Refusal::invalid(text)));
             }
-            let has_same_key = key.is_some() && self.task(ancestor).key() == key;
-            if has_same_key && self.queues[ancestor.queue].capability == request.capability {
+            let queue = &self.queues[ancestor.queue];
+            let task = self.task(ancestor);
+            if key.is_none() || queue.capability != request.capability {
+                continue;
+            }
+            if task.ticket == 0 && task.needs_job(queue.epoch) {
+                let text = "the queue has not reported the key of an ancestor yet";
+                return Poll::Ready(Err(Refusal::new(503, text)));
+            }
+            if task.key() == key {
                 let text =
                     "a child cannot have the capability and the key of an ancestor, which holds that key";
                 return Poll::Ready(Err(Refusal::invalid(text)));

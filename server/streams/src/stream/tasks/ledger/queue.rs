@@ -117,6 +117,7 @@ impl Queue {
             && (task.needs_job(self.epoch) || task.job(self.epoch) == Some(job.sequence));
         if is_own {
             task.phase = Phase::Queued { epoch: self.epoch, job: job.sequence };
+            task.learn_key(job.key);
         }
         is_own
     }
@@ -132,6 +133,7 @@ impl Queue {
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         let earlier_step = std::mem::replace(&mut task.step, step.number);
         task.has_step_record = true;
+        task.learn_key(step.key);
         if task.ticket == step.ticket && !task.is_waiting() && step.waiting.is_none() {
             return;
         }

@@ -12,11 +12,11 @@ use crate::base::error::Error;
 use crate::base::task_protocol::{
     ATTEMPT, CHECKPOINT, CHILD_LINKS, CURRENT_STEP, INPUT, RUNS, SIGNALS, STEP, STREAM,
 };
-use crate::base::task_relay::{Parts, header_number};
+use crate::base::task_relay::{Parts, header_number, key_of};
 use crate::base::task_run::Run;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers, key_of};
+use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::step::{Condition, SIGNALS_MAX, Step};

@@ -7,11 +7,11 @@ use crate::base::error::{Error, SEALED, refuse};
 use crate::base::task_protocol::{
     CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token, queue_stream,
 };
-use crate::base::task_relay::{Parts, QueueLimits, header_text};
+use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
 use crate::base::time::SECOND;
 use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{Submission, input_headers, key_of, link_headers};
+use crate::stream::tasks::records::{Submission, input_headers, link_headers};
 use crate::stream::tasks::request::{CENTURY, Request};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::{Condition, Step};

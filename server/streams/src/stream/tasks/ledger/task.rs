@@ -70,7 +70,7 @@ impl Task {
             step: 1,
             tenant,
             phase: Phase::Ready,
-            ties: (child > 0 || key.is_some()).then(|| Box::new(Ties { parent, child, key })),
+            ties: (child > 0 || key.is_some() || ticket == 0).then(|| Box::new(Ties { parent, child, key })),
             has_step_record: false,
             has_outcome: false,
             is_watched: false,
@@ -90,6 +90,13 @@ impl Task {
 
     pub fn key(&self) -> Option<u64> {
         self.ties.as_ref()?.key
+    }
+
+    /// A client of version 0.3.0 names the key only in the job, so its task always has room for one.
+    pub fn learn_key(&mut self, key: Option<u64>) {
+        if let Some(ties) = &mut self.ties {
+            ties.key = ties.key.or(key);
+        }
     }
 
     pub fn is_waiting(&self) -> bool {
