@@ -4,7 +4,8 @@ use super::released_fleet::{MQTT_FLAGS, assert_fleet_resumes};
 use super::snapshots::restore;
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
-use serde_json::Value;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
@@ -138,6 +139,39 @@ fn store_with_batches_counters_schedules_pauses_and_resets_opens_whole() {
     assert_store_opens("commands-1/store-killed", &["A", "B"], assert_features_resume);
 }
 
+fn assert_task_steps_resume(client: &mut Nats, tag: &str) {
+    let name = format!("steps{tag}");
+    let id = &*format!("Task-Id: {name}");
+    let ask = |client: &mut Nats, verb: &str, headers: &[&str]| {
+        client.publish(&format!("$TASKAPI.{verb}.{name}"), INBOX, headers, "");
+        client.message(INBOX)
+    };
+    let waiting = json!({ "step": 3, "signals": ["early"], "waiting": { "signal": "go", "note": "Pay?" } });
+    let delayed = json!({ "tenant": "blue", "waiting": { "until": "2120-01-01T00:00:00Z" } });
+    let limits =
+        json!({ "concurrency": 4, "tenant": { "concurrency": 3 }, "tenants": { "blue": { "tasks": 2 } } });
+    for (verb, headers, expected) in [
+        ("get", &[id][..], waiting),
+        ("signal", &[id, "Task-Signal-Id: 1"], json!({ "signals": ["early"] })),
+        ("list", &["Task-State: delayed"], json!({ "tasks": [delayed] })),
+        ("schedules", &[], json!({ "schedules": [{ "name": "rare", "cron": "@every 800000h" }] })),
+        ("configure", &["Task-Pause: 0s"], limits),
+        ("signal", &[id, "Task-Signal: go"], json!({ "waiting": null })),
+    ] {
+        assert_contains(&ask(client, verb, headers).json(), &expected, verb);
+    }
+    let output = ask(client, "output", &[id]);
+    assert!(output.headers.contains("Task-Lengths: 3,3") && output.payload == b"onetwo", "{output:?}");
+    client.subscribe(&format!("$TASK.job.{name} task-{name};ack;durable;task;slots=1"));
+    let job = client.message(&format!("$TASK.job.{name}"));
+    let run = job.headers.lines().find(|line| line.starts_with("Task-Run:")).expect("a run");
+    assert_eq!(ask(client, "resume", &[id, run]).json()["state"], BASE64_STANDARD.encode("state"));
+    assert_eq!(
+        ask(client, "children", &[id, run]).json()["tasks"][0]["result"],
+        BASE64_STANDARD.encode("found")
+    );
+}
+
 #[test]
 fn store_with_named_rows_and_task_commands_opens_whole() {
     assert_store_opens("tasks-1/store-killed", &["A", "B"], |client, tag| {
@@ -145,6 +179,7 @@ fn store_with_named_rows_and_task_commands_opens_whole() {
         assert_eq!(client.message(INBOX).payload, b"7");
         client.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;task;slots=1"));
         assert_eq!(client.message(&format!("$TASK.job.{tag}")).payload, b"retried");
+        assert_task_steps_resume(client, tag);
     });
 }
 
