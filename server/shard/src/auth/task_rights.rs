@@ -2,7 +2,8 @@
 //!
 //! An allow rule under `$TASKAPI.` grants a verb by itself. Without one, a user has a verb if it may publish
 //! to the subjects with which a client could do the same step by step. So rules that were written for those
-//! subjects keep their meaning, whether they allow or deny. The verbs of workers follow from the right to work.
+//! subjects keep their meaning, whether they allow or deny. The verbs of workers follow from the right to
+//! work.
 
 use super::permissions::{GroupName, Permissions, Rule, Rules};
 use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, is_worker_verb, split_request};

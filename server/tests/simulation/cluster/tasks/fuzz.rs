@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 const VERBS: &str = "submit submit submit call wait get cancel retry retry list configure signal signal \
     resume checkpoint children write write output schedule unschedule schedules";
 const IDS: &str = "a b c d e f g h %C3%A9";
-const RECORDS: &str = "claimed submitted input final working.1 working.0 working.x error.1 error.4294967295 x \
-    step checkpoint signal.1 signal.0 child output";
+const RECORDS: &str = "claimed submitted input final working.1 working.0 working.x error.1 error.4294967295 \
+    x step checkpoint signal.1 signal.0 child output";
 const NAMES: &str = "Task-Id Task-Key Task-Deadline Task-Timeout Task-Wait Task-Generation Task-State \
     Task-Limit Task-Cursor Task-Attempts Task-Ack-Wait Task-Backoff Task-Ticket Task-Capability Task-Attempt \
     Task-Canceled Task-Error-Detail Task-Input-Headers task-id Ringbolt-Priority Ringbolt-Deadline \

@@ -181,9 +181,8 @@ impl Ledger {
 fn error_record(failure: &AttemptError, task: &Task) -> String {
     let AttemptError { attempt, worker, time, cause, error, detail } = failure;
     let fields = json!({
-        "generation": task.generation,
-        "step": (task.step > 1).then_some(task.step), "attempt": attempt, "worker": worker, "time": Time(*time), "cause": cause,
-        "error": error, "detail": detail,
+        "generation": task.generation, "step": (task.step > 1).then_some(task.step), "attempt": attempt,
+        "worker": worker, "time": Time(*time), "cause": cause, "error": error, "detail": detail,
     });
     without_empty(fields, "attempt").to_string()
 }
