@@ -80,8 +80,13 @@ impl ConsumerConfig {
     /// update may be built on a configuration that is out of date.
     pub fn complete_queue_update(&mut self, old: &ConsumerConfig, unix: u64) -> Result<()> {
         let Some(text) = self.metadata.remove(QueuePatch::KEY) else {
+            let is_edited = |(key, text): (&String, &String)| {
+                key.starts_with(LIMIT_KEYS) && old.metadata.get(key) != Some(text)
+            };
+            let text = "only the task request configure changes the limits of a queue";
+            Error::new(codes::CONSUMER_INVALID, text).when(self.metadata.iter().any(is_edited))?;
             let limits = old.metadata.iter().filter(|(key, _)| key.starts_with(LIMIT_KEYS));
-            self.metadata.retain(|key, _| !key.starts_with(LIMIT_KEYS));
+
             self.metadata.extend(limits.map(|(key, text)| (key.clone(), text.clone())));
             return Ok(());
         };

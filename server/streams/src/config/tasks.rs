@@ -63,14 +63,16 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Refuses an update with which a queue would discard the jobs of accepted tasks.
-    pub fn check_queue_update(&self, old: &StreamConfig) -> Result<()> {
+    /// Refuses an update with which a stream of so many `bytes` would discard schedules or accepted jobs.
+    pub fn check_task_update(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
         let discards = self.discard == Discard::Old && old.discard != Discard::Old
             || self.max_age > 0 && self.max_age != old.max_age
             || self.max_msgs_per_subject > 0 && self.max_msgs_per_subject != old.max_msgs_per_subject;
         refuse! {
             discards && self.task_capability().is_some() && !old.is_restoring() => codes::STREAM_INVALID,
                 "a queue of tasks takes no max_age, max_msgs_per_subject or discard old: use deadlines";
+            self.holds_task_schedules() && bytes > self.max_bytes as u64 => codes::STREAM_INVALID,
+                "max_bytes must be at least the {bytes} bytes of the stored schedules";
         }
         Ok(())
     }

@@ -247,7 +247,7 @@ impl Consumer {
         let aside = &mut self.task_lanes_mut().aside;
         match obstacle {
             Obstacle::HeldKey(key) => {
-                _ = aside.for_key.insert(key, (sequence, urgency.lane, urgency.deadline))
+                _ = aside.for_key.insert(key, (sequence, urgency.lane, urgency.deadline));
             }
             Obstacle::NoWorker => _ = aside.for_worker.insert((urgency.lane, sequence), urgency.deadline),
             Obstacle::NoRoom(needed, tenant) => _ = aside.for_room.insert((needed, tenant)),

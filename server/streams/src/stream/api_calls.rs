@@ -179,7 +179,7 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         config.check_update(&self.machine.config)?;
-        config.check_queue_update(&self.machine.config)?;
+        config.check_task_update(&self.machine.config, self.machine.messages.bytes)?;
         let limits = config.consumer_limits;
         let consumers = &self.machine.consumers;
         let text = config.to_json().to_string();

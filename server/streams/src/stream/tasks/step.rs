@@ -60,6 +60,15 @@ pub struct Signal {
     pub slot: u64,
 }
 
+/// The children that a retried parent has yet to retry.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Revival {
+    /// The sequence of the parent's final record. The children that were canceled after it are retried.
+    pub end: u64,
+    /// So are those that have failed among these links, which the parent waits for.
+    pub awaited: Range<u64>,
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Step {
@@ -87,6 +96,9 @@ pub struct Step {
     pub children: Option<Range<u64>>,
     /// That wait has ended with the children, so the next one covers only later links.
     has_joined: bool,
+    /// The wait that the received signal has ended, until a checkpoint replaces the state of that time.
+    answered: Option<Condition>,
+    pub revival: Option<Revival>,
 }
 
 impl Condition {
@@ -157,11 +169,29 @@ impl Step {
         Poll::Ready(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline)))
     }
 
-    /// The step with which a generation begins. A parent waits again for children that are retried with it.
-    pub fn continued_by(mut self, submission: &Submission, deadline: Option<u64>) -> Step {
-        if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
+    /// Prepares the retry of a task whose final record has the sequence `end`. A task that has rejected its
+    /// signal waits for another, and a parent waits again for the children that are retried with it.
+    pub fn reopen(&mut self, end: u64, is_rejected: bool, has_children: bool) {
+        if let Some(condition) = self.answered.take_if(|_| is_rejected) {
+            self.waiting = Some(Condition { until: None, ..condition });
+            self.woken = None;
+            self.received = None;
+        } else if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
             self.waiting = Some(Condition { children: true, ..Condition::default() });
         }
+        let awaits_children = self.waiting.as_ref().is_some_and(|condition| condition.children);
+        let awaited = self.children.clone().filter(|_| awaits_children).unwrap_or_default();
+        let end = self.revival.take().map_or(end, |unfinished| unfinished.end);
+        self.revival = has_children.then_some(Revival { end, awaited });
+    }
+
+    pub fn on_checkpoint(&mut self) {
+        self.has_checkpoint = true;
+        self.answered = None;
+    }
+
+    /// The step with which a generation begins.
+    pub fn continued_by(self, submission: &Submission, deadline: Option<u64>) -> Step {
         Step {
             submission: submission.ticket,
             number: self.number.max(1),
@@ -213,7 +243,7 @@ impl Step {
         }
         self.number = self.number.saturating_add(1);
         self.ticket = ticket;
-        self.has_checkpoint = true;
+        self.on_checkpoint();
         self.run = None;
         self.waiting = Some(condition);
         self.woken = None;
@@ -236,7 +266,7 @@ impl Step {
         self.has_joined |= cause == Cause::Children;
         // The end of a delay begins the first step, which no suspension precedes.
         self.woken = (self.number > 1).then_some(cause);
-        self.waiting = None;
+        self.answered = self.waiting.take().filter(|_| cause == Cause::Signal);
         if !self.has_fixed_deadline {
             self.deadline = Some(unix.saturating_add(lifetime));
         }

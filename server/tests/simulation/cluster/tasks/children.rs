@@ -106,9 +106,9 @@ fn a_retried_parent_starts_only_its_unsuccessful_children_again() {
         fleet.verb("cancel", "t", &[], "");
         fleet.ends("b", "canceled");
         fleet.verb("retry", "t", &[], "");
-        let existed =
-            ["a", "b", "b"].map(|id| fleet.add_child("t", id, "hold").header("Task-Existed").is_some());
-        assert_eq!(existed, [true, false, true]);
+        assert!(fleet.add_child("t", "a", "hold").header("Task-Existed").is_some());
+        fleet.add_child("t", "b", "hold");
+        assert_eq!(fleet.get("b")["generation"], 2);
         fleet.end_step("t", &[CHILDREN], "");
         assert!(fleet.end_run("b", &[], "second"));
         assert_eq!(fleet.joined("t"), ["a completed first", "b completed second"]);

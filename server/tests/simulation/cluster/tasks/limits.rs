@@ -205,8 +205,13 @@ fn limits_are_validated_shown_and_kept_by_an_outdated_update() {
             json!([answer["rate"], answer["concurrency"], answer["tenant"], answer["tenants"]]),
             json!(["100/1m", null, { "tasks": 7 }, { "a.b": { "rate": "1/1s" } }])
         );
-        let update = json!({ "stream_name": QUEUE, "config": outdated, "action": "update" });
-        fleet.api(&format!("CONSUMER.CREATE.{QUEUE}.members"), &update);
+        let mut update = json!({ "stream_name": QUEUE, "config": outdated, "action": "update" });
+        let call = format!("CONSUMER.CREATE.{QUEUE}.members");
+        let refusal = fleet.request(&format!("$JS.API.{call}"), &[], &update.to_string());
+        assert_eq!(refusal.task_json()["error"]["err_code"], 10012);
+        let metadata = update["config"]["metadata"].as_object_mut().expect("metadata");
+        metadata.remove("ringbolt.task_limit.concurrency");
+        fleet.api(&call, &update);
         for header in [
             "Task-Rate: 100",
             "Task-Rate: 0/1s",

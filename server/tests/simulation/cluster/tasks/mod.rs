@@ -17,6 +17,7 @@ mod output_faults;
 mod queues;
 mod random;
 mod records;
+mod repairs;
 mod schedules;
 mod steps;
 mod sweep;

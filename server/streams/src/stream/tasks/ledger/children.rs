@@ -24,8 +24,10 @@ impl Ledger {
     pub(super) fn add_child(&mut self, place: Place, task: &Task) {
         let Some((parent, _)) = task.parent() else { return };
         self.children.insert((self.places.hash(parent), place.position), place.queue);
-        if !self.places.contains_key(parent) {
-            self.queues[place.queue].reviews.insert(place.position);
+        match self.places.get(parent) {
+            None => self.queue_review(place),
+            Some(&parent) if self.is_reviving(parent) => self.queue_review(parent),
+            Some(_) => {}
         }
     }
 
@@ -49,8 +51,8 @@ impl Ledger {
 
     pub(super) fn has_open_children(&self, place: Place) -> bool {
         let task = self.task(place);
-        self.next_child((self.places.hash(&task.id), first_child(task.generation.into(), place.position)))
-            .is_some()
+        let first = (self.places.hash(&task.id), first_child(task.generation.into(), place.position));
+        self.is_reviving(place) || self.next_child(first).is_some()
     }
 
     /// Queues a review for each child of the parents that have failed or were canceled.
@@ -71,6 +73,10 @@ impl Ledger {
         else {
             return Poll::Ready(false);
         };
+        // The parent's retry is in the log, and would not know of a cancellation that follows it.
+        if self.locked.contains_key(parent) {
+            return Poll::Pending;
+        }
         let machine = &mut *site.machine;
         site.turn.budget.charge(16);
         let position = ready!(machine.task_record(parent, SUBMITTED)).unwrap_or(0);

@@ -12,6 +12,7 @@ pub mod queue;
 mod relay;
 mod reports;
 mod requests;
+mod revivals;
 pub mod state;
 mod steps;
 mod submissions;

@@ -44,6 +44,15 @@ pub struct Deferred {
     pub needs_second_batch: bool,
 }
 
+/// How far a retried parent is with retrying its children.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reviving {
+    /// The number of links that are done.
+    pub links: u64,
+    /// When the retry of the next is repeated.
+    pub repeat_at: u64,
+}
+
 /// A queue's request for a session, with the detour that it has taken.
 #[derive(Debug)]
 pub struct Knock {
@@ -81,6 +90,7 @@ pub struct Queue {
     /// The tasks that may have to wake or to end. After a refused write, none does until `review_at`.
     pub reviews: BTreeSet<u64>,
     pub review_at: u64,
+    pub reviving: BTreeMap<u64, Reviving>,
     /// The key that each task has kept through a suspension.
     pub held_keys: BTreeMap<u64, u64>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
@@ -124,6 +134,12 @@ impl Queue {
 
     /// Takes over a task's record `step`. A task that waits or begins another step loses its job.
     pub fn on_step(&mut self, position: u64, step: &Step) {
+        if step.revival.is_some() {
+            self.reviving.entry(position).or_default();
+            self.reviews.insert(position);
+        } else {
+            self.reviving.remove(&position);
+        }
         if let Some(key) = step.key
             && !self.held_keys.contains_key(&position)
         {
@@ -165,6 +181,7 @@ impl Queue {
         let task = self.tasks.remove(&position)?;
         self.leave(position, task.phase, task.step);
         self.reviews.remove(&position);
+        self.reviving.remove(&position);
         if let Some(key) = self.held_keys.remove(&position) {
             self.order(Order::ReleaseKey { key, task: position });
         }

@@ -2,12 +2,14 @@
 
 use std::task::{Poll, ready};
 
+use ringbolt_protocol::headers::{self, REASON};
+
 use super::queue::Deferred;
 use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
 use crate::base::error::{LOST, TOO_MANY_REQUESTS};
-use crate::base::task_protocol::{FINAL, INPUT, SUBMITTED, decode};
+use crate::base::task_protocol::{CHILD_LINKS, FINAL, INPUT, SUBMITTED, decode};
 use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
@@ -132,8 +134,14 @@ impl Ledger {
                 return Poll::Ready(Ok(Decision::Read));
             }
             verb if verb == Verb::Retry || is_needed_again => {
+                let is_rejected = headers::find(record.parts().0, REASON) == Some(b"rejected");
                 let parent = ready!(self.parent_for(request, site))?;
-                let step = ready!(Step::find(id, submission.ticket, site));
+                let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
+                let mut step =
+                    ready!(Step::find(id, submission.ticket, site)).or(has_children.then(Step::default));
+                if let Some(step) = &mut step {
+                    step.reopen(end, is_rejected, has_children);
+                }
                 let job =
                     if is_needed_again { None } else { ready!(job_for_retry(request, state, site.machine))? };
                 let earlier = Some(Box::new(Earlier { end, submission, step, job }));

@@ -197,8 +197,8 @@ impl Ledger {
     pub(super) fn remove(&mut self, place: Place) -> Option<Task> {
         let task = self.queues[place.queue].remove(place.position)?;
         self.queues[place.queue].tenants.remove(task.tenant, &mut self.task_bytes);
-        self.remove_child(place, &task);
         self.places.remove(&task.id);
+        self.remove_child(place, &task);
         self.task_bytes -= task.bytes();
         self.scheduler.wake(place.queue);
         Some(task)

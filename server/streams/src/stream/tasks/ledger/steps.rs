@@ -65,7 +65,9 @@ impl Ledger {
         }
         let content = (request.verb == Verb::Checkpoint).then(|| CHECKPOINT.into());
         step.run = Some(run);
-        step.has_checkpoint |= content.is_some();
+        if content.is_some() {
+            step.on_checkpoint();
+        }
         Poll::Ready(Ok(StepChange { place, step, content }))
     }
 

@@ -18,6 +18,8 @@ use crate::stream::tasks::step::{Condition, Step};
 
 /// How long a submission waits for the first word from its queue.
 const HELD_NANOS: u64 = 4 * SECOND;
+/// With its children, one tenant may fill nine tenths of a queue.
+const CHILDREN_PER_FREE_PLACE: u64 = 9;
 
 /// The generation that a retry replaces.
 pub(super) struct Earlier {
@@ -158,16 +160,17 @@ fn delay_of(request: &Request, site: &Site<'_, '_>) -> Option<Step> {
 }
 
 /// Checks the limit of a task's tenant. Without one, a tenant may have as many tasks as the queue has free
-/// places. Children are exempt, because their parents could fill the limit and then never end.
+/// places. Children have a wider limit, because their parents could fill that one and then never end.
 fn check_share(queue: &Queue, limits: &QueueLimits, submission: &Submission) -> Result<(), Error> {
     let Submission { tenant, parent, capability, .. } = submission;
-    if tenant.is_empty() || !parent.is_empty() {
+    if tenant.is_empty() {
         return Ok(());
     }
     let free = limits.jobs_max.saturating_sub((queue.tasks.len() + queue.reserved) as u64);
-    let most = limits.tenant_tasks.get(tenant).or(limits.tenant_tasks.get("")).unwrap_or(&free);
+    let own = *limits.tenant_tasks.get(tenant).or(limits.tenant_tasks.get("")).unwrap_or(&free);
+    let most = if parent.is_empty() { own } else { own.max(free.saturating_mul(CHILDREN_PER_FREE_PLACE)) };
     let count = queue.tenants.count(tenant);
-    if count < *most {
+    if count < most {
         return Ok(());
     }
     let tenant = decode(tenant.as_bytes());

@@ -64,9 +64,16 @@ impl Ledger {
     }
 
     fn review(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        // The timer of a revival may outlast its task.
+        if !self.queues[place.queue].tasks.contains_key(&place.position) {
+            return Poll::Ready(());
+        }
         if ready!(self.is_orphan(place, site)) {
             self.end(place, &cancellation(), Purpose::Record, site);
             return Poll::Ready(());
+        }
+        if self.is_reviving(place) {
+            ready!(self.revive_children(place, unix, site));
         }
         let task = self.task(place);
         let Phase::Waiting { due, for_children } = task.phase else { return Poll::Ready(()) };
