@@ -1,12 +1,14 @@
 """JSON, output, suspending, children, interrupts, limits and schedules of tasks."""
 
 import asyncio
+import ctypes
 import signal
 import threading
 import time
 from array import array
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pydantic
 import pytest
@@ -42,6 +44,27 @@ def test_values_are_json_and_payloads_are_unchanged(client: Client) -> None:
         with pytest.raises(ringbolt.TaskFailedError, match="input is not JSON") as failure:
             client.tasks.call("parse", b"\xff")
         assert failure.value.reason == "rejected"
+
+
+class Float32(ctypes.c_float):
+    """Like NumPy's: a buffer, and no subclass of float."""
+
+    dtype = SimpleNamespace(kind="f")
+    ndim = 0
+
+    def __float__(self) -> float:
+        return self.value
+
+
+def test_numpy_numbers_are_json_and_other_buffers_are_bytes(client: Client) -> None:
+    vector = Float32(1.5)
+    vector.ndim = 1
+    buffers = [vector, ctypes.c_float(1.5), bytearray(b"ab"), memoryview(b"abc")[::2], array("d", [1.5])]
+    cases = [(Float32(1.5), b"1.5"), ({"mean": Float32(1.5)}, b'{"mean":1.5}'), ("text", b"text")]
+    cases += [(buffer, bytes(buffer)) for buffer in buffers]
+    with client.tasks.work("work", lambda job: cases[job.json()][0]):
+        for index, (_, result) in enumerate(cases):
+            assert client.tasks.call("work", index) == result
 
 
 def test_viewer_gets_each_chunk_once_across_attempts_and_a_restart(server: Server, client: Client) -> None:
@@ -173,6 +196,16 @@ def test_parents_and_children_share_one_slot(client: Client) -> None:
         for task in tasks:
             assert task.result_json() == [[number, task.id, "a b", "t"] for number in (7, 7, 8)]
             assert task.status().children == len(client.tasks.list_tasks(parent=task.id)) == 4
+
+
+def test_equal_children_around_a_checkpoint_need_names(client: Client) -> None:
+    def handle(job: Job) -> None:
+        for done in range(job.state_json() or 0, 2):
+            job.spawn("part", "same")
+            job.checkpoint(done + 1)
+
+    with client.tasks.work("work", handle), pytest.raises(ringbolt.TaskFailedError, match="child a name"):
+        client.tasks.call("work")
 
 
 def test_concurrent_spawns_keep_their_order_through_a_restart(server: Server) -> None:

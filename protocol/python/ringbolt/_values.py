@@ -3,10 +3,13 @@
 import dataclasses
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, cast
 
 from .errors import CodecError, InvalidError
+
+_NUMPY_KINDS: dict[str, type] = {"b": bool, "i": int, "u": int, "f": float}
 
 
 def encode(value: object) -> bytes | str | memoryview:
@@ -15,10 +18,9 @@ def encode(value: object) -> bytes | str | memoryview:
         return value
     if value is None:
         return b""
-    try:
-        return memoryview(cast(bytes, value))
-    except TypeError:
-        pass
+    if _scalar_type(value) is None:
+        with suppress(TypeError):
+            return memoryview(cast(bytes, value))
     try:
         return _ENCODER.encode(value)
     except (ValueError, RecursionError) as error:
@@ -42,7 +44,16 @@ def unix_time(name: str, time: datetime | float | None) -> float | None:
     return time
 
 
+def _scalar_type(value: Any) -> type | None:
+    """The Python type for a number or boolean of NumPy. These are also buffers, like its arrays."""
+    if hasattr(type(value), "dtype") and getattr(value, "ndim", None) == 0:
+        return _NUMPY_KINDS.get(getattr(value.dtype, "kind", ""))
+    return None
+
+
 def _members(value: Any) -> object:
+    if convert := _scalar_type(value):
+        return convert(value)
     if isinstance(value, Mapping):
         return dict(value)
     if not isinstance(value, type):

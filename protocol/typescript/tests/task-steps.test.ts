@@ -177,3 +177,32 @@ test("with an older server, each new call says what it needs", async (t) => {
   ];
   await Promise.all(calls.map((call) => assert.rejects(call, unsupported)));
 });
+
+test("canceling a family wakes no parent, and retrying it counts every member", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  let wakes = 0;
+  await tasks.work("parent", async (job) => {
+    if (job.woken) return String(++wakes);
+    if (job.parent) await Promise.all(Array.from({ length: 130 }, () => job.spawn("leaf")));
+    else await job.spawn("parent");
+    return job.suspend("", { children: true });
+  });
+  await tasks.submit("parent", "", { id: "root", tenant: "t" });
+  await eventually(async () => (await tasks.list({ state: "suspended" })).length === 2);
+  const { changed } = await tasks.cancelAll({ tenant: "t" });
+  assert.deepEqual([changed.length, changed[0], wakes], [132, "root", 0]);
+  assert.equal((await tasks.retryAll({ state: "canceled" })).changed.length, 132);
+});
+
+test("equal children around a checkpoint need names", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  await tasks.work("parent", async (job) => {
+    for (const input of ["same", "other"]) {
+      await Promise.all([job.spawn("part", input), job.spawn("part", input), job.checkpoint(input)]);
+    }
+    await job.spawn("part", "same", { name: "third" });
+    await job.spawn("part", "same");
+  });
+  await assert.rejects(tasks.call("parent"), { reason: "rejected", error: /give this child a name/ });
+  assert.equal((await tasks.list({ capability: "part" })).length, 5);
+});

@@ -101,6 +101,21 @@ async function repairFailures() {
   await see("pre", `summary ${MARKUP}`);
 }
 
+async function cancelFamily() {
+  await ask("submit.plan", { Id: "root", Tenant: "family" });
+  await ask("submit.plan", { Id: "branch", Parent: "root", "Parent-Capability": "plan" });
+  await ask("submit.plan", { Id: "leaf", Parent: "branch", "Parent-Capability": "plan" });
+  const rounds = [];
+  page.on("request", (request) => {
+    if (request.method() === "POST") rounds.push(new URL(request.url()).searchParams.getAll("key"));
+  });
+  await page.goto(`${ADMIN}/live#/tasks?tenant=family`);
+  await confirm("Cancel 3 tasks", "Canceled 3 of 3");
+  assert.deepEqual(rounds, [["1:plan:root"], ["1:plan:branch"], ["1:plan:leaf"]]);
+  await page.selectOption("#state", "canceled");
+  await confirm("Retry 3 tasks", "Retried 3 of 3");
+}
+
 async function followParent() {
   await ask("submit.report", { Id: PARENT }, "Write the weekly report");
   const { value: job } = await work("report")[Symbol.asyncIterator]().next();
@@ -168,6 +183,7 @@ async function main() {
   await see("#empty", "No task was found");
   bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
   await repairFailures();
+  await cancelFamily();
   await followParent();
   await visitOtherSite(browser);
   await bus.close();

@@ -213,5 +213,11 @@ fn every_node_shows_output_and_a_repeated_retry_changes_nothing() {
     let job =
         await_some("the job", || Some(client.message("$TASK.job.ocr")).filter(|job| !job.reply.is_empty()));
     reject(&mut client, &job);
+    assert_eq!(retry(2), json!({ "changed": 1, "unchanged": 0, "refused": refused }));
+    assert_eq!(get(0, "/show?id=a")["key"], "2:ocr:a");
+    let changed = |rest| ask(cluster.node(0), "POST", rest).json()["changed"].take();
+    assert_eq!(changed("/retry?key=2:ocr:a"), 1);
     assert_eq!(retry(2), json!({ "changed": 0, "unchanged": 1, "refused": refused }));
+    assert_eq!(changed("/cancel?key=2:ocr:a"), 0);
+    assert_eq!(changed("/cancel?key=3:ocr:a"), 1);
 }

@@ -6,20 +6,23 @@ use super::setup::Tasks;
 use super::status::{State, Status};
 use crate::client::{FutureSet, lock};
 use crate::error::{Error, Result};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Mutex;
 use std::task::Poll;
 use std::time::Duration;
 
 const REQUESTS_IN_FLIGHT: usize = 64;
+/// An id that is used again can make a task its own ancestor.
+const ANCESTORS_MAX: usize = 256;
 
 /// The ids of the selected tasks, by what became of them.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Changes {
+    /// Includes those that the same change has reached in another way, such as through their parent.
     pub changed: Vec<String>,
-    /// These were retried or ended by others after they were listed.
+    /// Something else has become of these since they were listed.
     pub unchanged: Vec<String>,
     pub refused: Vec<(String, Error)>,
 }
@@ -64,18 +67,20 @@ impl Tasks {
 
     /// Retries listed tasks in their order, unless they have been retried since.
     pub async fn retry_each(&self, tasks: &[Status], deadline: Option<Duration>) -> Changes {
-        change_each(Vec::from_iter(tasks), |listed| self.retry_listed(listed, deadline)).await
+        change_each(&[Vec::from_iter(tasks)], |listed| self.retry_listed(listed, deadline)).await
     }
 
-    /// Cancels listed tasks. The last goes first, so that no freed slot starts another of them.
+    /// Cancels listed tasks: parents before their children, whose end would wake them. Otherwise the last
+    /// goes first, so that no freed slot starts another of them.
     pub async fn cancel_each(&self, tasks: &[Status]) -> Changes {
-        change_each(tasks.iter().rev().collect(), |listed| self.cancel_listed(listed)).await
+        change_each(&cancellation_rounds(tasks), |listed| self.cancel_listed(listed)).await
     }
 
     async fn retry_listed(&self, listed: &Status, deadline: Option<Duration>) -> Result<bool> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
         let answer = task.restart_generation(listed.generation, deadline).await?;
-        Ok(answer.headers.get(names::EXISTED).is_none())
+        let is_next = Status::from_answer(&answer)?.generation == listed.generation + 1;
+        Ok(is_next || answer.headers.get(names::EXISTED).is_none())
     }
 
     async fn cancel_listed(&self, listed: &Status) -> Result<bool> {
@@ -95,13 +100,26 @@ fn check_selects(filter: &Filter) -> Result<()> {
     Ok(())
 }
 
-async fn change_each<'a, F>(tasks: Vec<&'a Status>, change: impl Fn(&'a Status) -> F) -> Changes
+/// Groups tasks by the number of their known ancestors, each group in reverse order.
+fn cancellation_rounds(tasks: &[Status]) -> Vec<Vec<&Status>> {
+    let parents =
+        BTreeMap::from_iter(tasks.iter().filter_map(|task| Some((&task.id, task.parent.as_ref()?))));
+    let mut rounds: BTreeMap<usize, Vec<&Status>> = BTreeMap::new();
+    for task in tasks.iter().rev() {
+        let ancestors = std::iter::successors(task.parent.as_ref(), |id| parents.get(id).copied());
+        rounds.entry(ancestors.take(ANCESTORS_MAX).count()).or_default().push(task);
+    }
+    rounds.into_values().collect()
+}
+
+/// A round starts when the one before it has all its answers, because requests can overtake each other.
+async fn change_each<'a, F>(rounds: &[Vec<&'a Status>], change: impl Fn(&'a Status) -> F) -> Changes
 where
     F: Future<Output = Result<bool>>,
 {
     let mut changes = Changes::default();
     let mut outage: Option<Error> = None;
-    for group in tasks.chunks(REQUESTS_IN_FLIGHT) {
+    for group in rounds.iter().flat_map(|round| round.chunks(REQUESTS_IN_FLIGHT)) {
         let answers = match &outage {
             // Each further group would wait for the same timeout.
             Some(error) => vec![Err(error.clone()); group.len()],

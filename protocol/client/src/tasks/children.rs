@@ -1,5 +1,7 @@
 //! The tasks that a job starts. Their ids follow from the job, so a repeated attempt finds them again.
 
+use super::failure::Failure;
+use super::hold::Outcome;
 use super::job::Job;
 use super::list::Page;
 use super::names::{self, Name};
@@ -15,18 +17,21 @@ use sha2::{Digest, Sha256};
 
 const NAME_DIGITS: usize = 16;
 const ID_DIGITS: usize = 32;
+const NEEDS_NAME: &str = "give this child a name: an equal one was spawned before the last checkpoint";
 
 impl Job {
     /// Submits a child, which is canceled if this task is canceled or fails. It inherits the tenant, the
     /// priority and the trace context. Another attempt at this step gets the same child for the same
     /// capability, input and key. Concurrent calls submit one at a time, in the order in which they began.
+    ///
+    /// Equal children on both sides of a checkpoint need [names](Self::spawn_named), or the task fails.
     pub async fn spawn(
         &self,
         capability: &str,
         data: impl AsRef<[u8]>,
         options: &TaskOptions,
     ) -> Result<Task> {
-        let name = self.child_name(capability, data.as_ref(), options);
+        let name = self.child_name(capability, data.as_ref(), options)?;
         self.spawn_named(&name, capability, data, options).await
     }
 
@@ -69,13 +74,15 @@ impl Job {
     }
 
     /// A mere counter would give a later attempt the child of another input.
-    pub(super) fn child_name(&self, capability: &str, data: &[u8], options: &TaskOptions) -> String {
+    pub(super) fn child_name(&self, capability: &str, data: &[u8], options: &TaskOptions) -> Result<String> {
         let key = options.key.as_deref().unwrap_or_default();
         let hash = hash(&[capability.as_bytes(), key.as_bytes(), data], NAME_DIGITS);
-        let mut spawned = lock(&self.0.spawned);
-        let count = spawned.entry(hash.clone()).or_default();
-        *count += 1;
-        format!("{hash}-{count}")
+        let Some(number) = lock(&self.0.spawned).next_number(&hash) else {
+            // Another attempt would start at the checkpoint, and take the earlier child for this one.
+            self.end(Outcome::Failure(Failure::reject(NEEDS_NAME)));
+            return Err(Error::Invalid(NEEDS_NAME.into()));
+        };
+        Ok(format!("{hash}-{number}"))
     }
 
     fn child_options(&self, name: &str, options: &TaskOptions) -> Result<TaskOptions> {

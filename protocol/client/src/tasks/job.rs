@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::Publish;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -26,11 +26,33 @@ pub(super) struct Handle {
     pub delivery: Arc<Delivery>,
     pub span: Span,
     pub turns: Turns,
-    /// How many children have been spawned with each hash.
-    pub spawned: Mutex<BTreeMap<String, u64>>,
+    pub spawned: Mutex<Spawned>,
     headers: OnceLock<Headers>,
     tenant: OnceLock<Option<String>>,
     parent: OnceLock<Option<String>>,
+}
+
+/// The hashes of this run's unnamed children.
+#[derive(Default)]
+pub(super) struct Spawned {
+    before_checkpoint: BTreeSet<String>,
+    counts: BTreeMap<String, u64>,
+}
+
+impl Spawned {
+    /// Numbers equal children from 1. `None` if an attempt from the checkpoint would get another number.
+    pub fn next_number(&mut self, hash: &str) -> Option<u64> {
+        if self.before_checkpoint.contains(hash) {
+            return None;
+        }
+        let count = self.counts.entry(hash.to_owned()).or_default();
+        *count += 1;
+        Some(*count)
+    }
+
+    pub fn on_checkpoint(&mut self) {
+        self.before_checkpoint.extend(std::mem::take(&mut self.counts).into_keys());
+    }
 }
 
 impl Job {

@@ -88,7 +88,7 @@ impl Job {
         let data = encode("input", input)?;
         let mut sorted: serde_json::Value = decode("input", &data)?;
         sorted.sort_all_objects();
-        let name = self.child_name(capability, &encode("input", sorted)?, options);
+        let name = self.child_name(capability, &encode("input", sorted)?, options)?;
         self.spawn_named(&name, capability, data, options).await
     }
 

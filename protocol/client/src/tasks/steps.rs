@@ -7,6 +7,7 @@ use super::job::Job;
 use super::names;
 use super::released::needs_upgrade;
 use super::wake::{Signal, Wake, Woken};
+use crate::client::lock;
 use crate::error::Result;
 use crate::message::Message;
 use bytes::Bytes;
@@ -35,6 +36,7 @@ impl Job {
     /// Stores the output so far, and then the [state](Self::state) that later attempts start with.
     pub async fn checkpoint(&self, state: impl AsRef<[u8]>) -> Result<()> {
         let (crew, delivery) = self.running("a checkpoint")?;
+        lock(&self.0.spawned).on_checkpoint();
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
         self.flush().await?;
         let state = state.as_ref();

@@ -79,7 +79,10 @@ fn only_the_selected_tasks_are_retried_or_canceled() {
         assert_eq!(job.id(), number.to_string());
         job.fail(Failure::reject("again")).done();
     }
-    assert_eq!(tasks.retry_each(&listed, None).wait().unchanged.len(), 70);
+    assert_eq!(tasks.retry_each(&listed, None).wait().changed.len(), 70);
+    assert_eq!(tasks.cancel_each(&listed).wait().unchanged.len(), 70);
     assert_eq!(tasks.cancel_all(&Filter::new().tenant("t")).done().changed, ["later"]);
     assert_eq!(tasks.cancel_all(&Filter::new().capability("work")).done().changed.len(), 65);
+    assert_eq!(tasks.retry_all(&Filter::new().error("again")).done().changed.len(), 5);
+    assert_eq!(tasks.retry_each(&listed, None).wait().unchanged, ["0", "1", "2", "3", "4"]);
 }

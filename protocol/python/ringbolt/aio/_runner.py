@@ -15,7 +15,6 @@ from ..types import Suspension, Value
 
 T = TypeVar("T")
 Handler = Callable[[T], Awaitable[Value | Suspension]]
-Lock = asyncio.Lock
 
 # Up to this many operations per period do I/O without having to wait. Faster callers get batching instead.
 EAGER_CALLS_MAX = 16

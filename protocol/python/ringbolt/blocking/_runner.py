@@ -13,7 +13,6 @@ from ..types import Suspension, Value
 
 T = TypeVar("T")
 Handler = Callable[[T], Value | Suspension]
-Lock = threading.Lock
 
 
 class Runner:

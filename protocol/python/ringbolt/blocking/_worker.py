@@ -14,7 +14,7 @@ from .._requests import Submission
 from .._values import decode, encode, unix_time
 from ..errors import CodecError, Error, RateLimited, RejectTask, RetryTask, TaskCanceledError, TimedOutError
 from ..types import ChildOptions, CutReason, Payload, Signal, Suspension, TaskStatus, Value, Woken
-from ._runner import Activity, Handler, Lock, Runner
+from ._runner import Activity, Handler, Runner
 from ._task import Task, submit_traced
 
 LOG = logging.getLogger("ringbolt")
@@ -35,8 +35,6 @@ class Job:
         self._runner = runner
         self._job = job
         self._is_suspending = False
-        # Overlapping spawns or checkpoints could be repeated in another order after a reconnect.
-        self._in_order = Lock()
         self.id = job.id()
         self.key = job.key()
         self.data = job.data()
@@ -124,9 +122,7 @@ class Job:
 
     def checkpoint(self, state: Value) -> None:
         """Stores the `state` of later attempts, in place of the last."""
-        operation = self._job.checkpoint(encode(state))
-        with self._in_order:
-            self._runner.run(operation)
+        self._runner.run(self._job.checkpoint(encode(state)))
 
     def suspend(
         self,
@@ -153,12 +149,12 @@ class Job:
         """Submits a child, which is canceled if this task is canceled or fails.
 
         Another attempt at this step finds the child again by its `name`, or else by its capability, input
-        and key. The child inherits the tenant, the priority and the trace.
+        and key. Equal children on both sides of a checkpoint need names, or the task fails. The child
+        inherits the tenant, the priority and the trace.
         """
         send = partial(self._job.spawn, name, capability, encode(data))
         submission = Submission(**options)
-        with self._in_order:
-            child = submit_traced(self._runner, capability, submission, send, inherited=self.headers)
+        child = submit_traced(self._runner, capability, submission, send, inherited=self.headers)
         return Task(self._runner, child)
 
     def children(self) -> list[TaskStatus]:

@@ -1,7 +1,7 @@
 // The children of a task, and the ids by which a repeated attempt finds them.
 
 import { checkText } from "../core/checks.js";
-import { RingboltError } from "../core/errors.js";
+import { Reject, RingboltError } from "../core/errors.js";
 import { concat, type Content, toBytes } from "../core/payload.js";
 import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
@@ -13,7 +13,8 @@ const ID_HASH_BYTES = 16;
 export interface SpawnOptions extends Omit<SubmitOptions, "id" | "timeout" | "signal"> {
   /**
    * The child's id is `PARENT-STEP-NAME`. The default name derives from the capability, the input and the
-   * key, so give one if the input can differ between attempts.
+   * key, so give one if the input can differ between attempts. Equal children on both sides of a checkpoint
+   * need names too, or `spawn` throws `Reject`.
    */
   name?: string | undefined;
 }
@@ -36,6 +37,7 @@ export function parseChild(json: StatusJson): Child {
 /** The clients of all languages derive the same ids, because any of them may run the next attempt. */
 export class ChildIds {
   readonly #counts = new Map<string, number>();
+  readonly #beforeCheckpoint = new Set<string>();
 
   constructor(
     readonly parent: Name,
@@ -48,9 +50,18 @@ export class ChildIds {
     return percentEncode(id).length > TOKEN_BYTES_MAX ? hash([toBytes(id)], ID_HASH_BYTES) : id;
   }
 
+  onCheckpoint(): void {
+    for (const digits of this.#counts.keys()) this.#beforeCheckpoint.add(digits);
+    this.#counts.clear();
+  }
+
   /** A mere counter would give a later attempt the child of another input. */
   async #name(capability: string, input: Uint8Array, key: string): Promise<string> {
     const digits = await hash([toBytes(`${capability}\0${key}\0`), input], NAME_HASH_BYTES);
+    if (this.#beforeCheckpoint.has(digits)) {
+      // Another attempt would start at the checkpoint, and take the earlier child for this one.
+      throw new Reject("give this child a name: an equal one was spawned before the last checkpoint");
+    }
     const count = (this.#counts.get(digits) ?? 0) + 1;
     this.#counts.set(digits, count);
     return `${digits}-${count}`;

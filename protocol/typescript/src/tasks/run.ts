@@ -95,6 +95,7 @@ export class Run {
   /** Waits for the earlier requests, so that the state never claims more than is stored. */
   checkpoint(state: Uint8Array): Promise<Reply> {
     return this.#inOrder(async () => {
+      this.#childIds?.onCheckpoint();
       await this.writer?.stored;
       return this.#ask("checkpoint", new OutgoingHeaders(), state);
     });

@@ -13,6 +13,8 @@ const PAGE_TASKS_MAX = 1000;
 /** How many tasks are changed at a time. */
 const WINDOW = 128;
 const NOT_RETRYABLE = 412;
+/** An id that is used again can make a task its own ancestor. */
+const ANCESTORS_MAX = 256;
 
 /** A task must match all that is given. */
 export interface Filter {
@@ -28,6 +30,7 @@ export const FILTERS = ["state", "capability", "tenant", "parent"] as const;
 
 /** The ids of the tasks that matched. */
 export interface BulkOutcome {
+  /** Includes those that the same change has reached in another way, such as through their parent. */
   changed: string[];
   /** These had changed or aged out in the meantime, or cannot be retried. */
   skipped: string[];
@@ -59,20 +62,30 @@ export class Selection {
     return found.reverse();
   }
 
-  retry(): Promise<BulkOutcome> {
+  async retry(): Promise<BulkOutcome> {
     const { state = "failed" } = this.filter;
     checkChoice("the state of tasks to retry", state, ["failed", "canceled"]);
-    return this.#change([state], async (target, { generation }) => {
-      return (await this.operations.retry(target, { generation }, this.limit)).restarted;
+    // Oldest first, which keeps the order within a key.
+    const listed = (await this.#select([state])).reverse();
+    return this.#change([listed], async (target, { generation }) => {
+      const status = await this.operations.retry(target, { generation }, this.limit);
+      return status.restarted || status.generation === generation + 1;
     });
   }
 
-  cancel(): Promise<BulkOutcome> {
+  async cancel(): Promise<BulkOutcome> {
     const { state } = this.filter;
     checkChoice("the state of tasks to cancel", state, ["submitted", "working", "delayed", "suspended"]);
     // In this order, a freed slot starts no task that is about to be canceled.
-    return this.#change(state ? [state] : ["submitted", "working"], async (target) => {
-      return (await this.operations.cancel(target, this.limit)).state === "canceled";
+    const listed = await this.#select(state ? [state] : ["submitted", "working"]);
+    // Parents go before their children, whose end would wake them.
+    return this.#change(byDepth(listed), async ({ id, capability }, { generation }) => {
+      const headers = new OutgoingHeaders()
+        .put("Task-Id", id.token)
+        .put("Task-Generation", String(generation));
+      const request: Request = { verb: "cancel", capability, headers: () => headers, retry: "always" };
+      const reply = await this.operations.requester.require("canceling many tasks", request, this.limit);
+      return reply.message.json<StatusJson>().state === "canceled";
     });
   }
 
@@ -80,8 +93,20 @@ export class Selection {
     return FILTERS.some((name) => this.filter[name] !== undefined);
   }
 
-  async #change(states: Filter["state"][], change: Change): Promise<BulkOutcome> {
+  /** Each task once, and newest first within a state. */
+  async #select(states: Filter["state"][]): Promise<TaskStatus[]> {
     if (!this.#isFiltered) throw invalid(`select the tasks with at least one of ${FILTERS.join(", ")}`);
+    const found = new Map<string, TaskStatus>();
+    for (const state of states) {
+      for await (const page of this.#pages(state, Infinity)) {
+        for (const task of page) found.set(task.id, task);
+      }
+    }
+    return [...found.values()];
+  }
+
+  /** A round starts when the one before it has all its replies, because requests can overtake each other. */
+  async #change(rounds: TaskStatus[][], change: Change): Promise<BulkOutcome> {
     const outcome: BulkOutcome = { changed: [], skipped: [] };
     const apply = async (listed: TaskStatus): Promise<void> => {
       const { id, capability } = listed;
@@ -94,11 +119,10 @@ export class Selection {
       }
       (isChanged ? outcome.changed : outcome.skipped).push(id);
     };
-    for (const state of states) {
-      const listed: TaskStatus[] = [];
-      for await (const page of this.#pages(state, Infinity)) listed.push(...page);
-      // Oldest first, which keeps the order within a key, and takes a parent before its children.
-      while (listed.length > 0) await Promise.all(listed.splice(-WINDOW).reverse().map(apply));
+    for (const round of rounds) {
+      for (let start = 0; start < round.length; start += WINDOW) {
+        await Promise.all(round.slice(start, start + WINDOW).map(apply));
+      }
     }
     return outcome;
   }
@@ -121,4 +145,16 @@ export class Selection {
       left -= tasks.length;
     }
   }
+}
+
+/** Groups tasks by the number of their known ancestors. */
+function byDepth(tasks: TaskStatus[]): TaskStatus[][] {
+  const parents = new Map(tasks.map(({ id, parent }) => [id, parent]));
+  const levels: TaskStatus[][] = [];
+  for (const task of tasks) {
+    let depth = 0;
+    for (let id = task.parent; id && depth < ANCESTORS_MAX; id = parents.get(id)) depth++;
+    (levels[depth] ??= []).push(task);
+  }
+  return levels.filter(Boolean);
 }

@@ -10,6 +10,8 @@ const OUTPUT_MS = 250;
 const OUTPUT_CHARACTERS_MAX = 500e3;
 // The server limits the size of a request.
 const QUERY_BYTES_MAX = 4000;
+// An id that is used again can make a task its own ancestor.
+const ANCESTORS_MAX = 256;
 const ACTIONS = {
   retry: { title: "Retry", done: "Retried", states: ["failed", "canceled"] },
   cancel: { title: "Cancel", done: "Canceled", states: ["submitted", "delayed", "working", "suspended"] },
@@ -69,7 +71,7 @@ function drawTaskList(page) {
   Object.assign($("older"), { hidden: !cursor, href: taskLink({ ...selection, table: "", cursor }) });
   // Someone has stopped a canceled task on purpose, so a list retries those only if it selects them.
   const isMeant = ({ state }) => state !== "canceled" || selection.state === state;
-  drawActions(rows.map(({ key, values }) => ({ key, state: values.state })).filter(isMeant));
+  drawActions(rows.map(({ key, values }) => ({ ...values, key })).filter(isMeant));
 }
 
 function drawTask(task) {
@@ -121,28 +123,49 @@ function drawOutputError(problem) {
 // In a frame, another site could trick the user into a click.
 function drawActions(tasks) {
   for (const [verb, { title, states }] of Object.entries(ACTIONS)) {
-    const keys = tasks.filter(({ state }) => states.includes(state)).map(({ key }) => key);
-    $(verb).hidden = !keys.length || window.top !== window;
-    setText($(verb), selection.id ? title : `${title} ${counted(keys.length)}`);
+    const chosen = tasks.filter(({ state }) => states.includes(state));
+    $(verb).hidden = !chosen.length || window.top !== window;
+    setText($(verb), selection.id ? title : `${title} ${counted(chosen.length)}`);
     $(verb).onclick = () => {
       const effect = verb === "cancel" ? " Any children are canceled too." : "";
-      setText($("question"), `${title} ${counted(keys.length)}?${effect}`);
-      $("yes").onclick = () => change(verb, selection.account, [...keys]);
+      setText($("question"), `${title} ${counted(chosen.length)}?${effect}`);
+      $("yes").onclick = () => change(verb, selection.account, chosen);
       $("confirm").showModal();
     };
   }
 }
 
-// Goes from the last row to the first, which by default is the order of submission.
-async function change(verb, account, keys) {
-  const total = keys.length;
+// Groups tasks by the number of their known ancestors.
+function byDepth(tasks) {
+  const parents = new Map(tasks.map(({ id, parent }) => [id, parent]));
+  const levels = [];
+  for (const task of tasks) {
+    let depth = 0;
+    for (let id = task.parent; id && depth < ANCESTORS_MAX; id = parents.get(id)) depth++;
+    (levels[depth] ??= []).push(task);
+  }
+  return levels.filter(Boolean);
+}
+
+// Parents are canceled before their children, whose end would wake them. Retries go from the last row to the
+// first, which by default is the order of submission.
+function* changeQueries(verb, account, tasks) {
+  for (const round of verb === "cancel" ? byDepth(tasks) : [[...tasks].reverse()]) {
+    while (round.length) {
+      const query = new URLSearchParams({ account });
+      while (round.length && `${query}`.length < QUERY_BYTES_MAX) query.append("key", round.shift().key);
+      yield query;
+    }
+  }
+}
+
+async function change(verb, account, tasks) {
+  const total = tasks.length;
   const errors = [];
   let changed = 0;
   $("confirm").close();
   setText($("outcome"), "Working…");
-  while (keys.length) {
-    const query = new URLSearchParams({ account });
-    while (keys.length && `${query}`.length < QUERY_BYTES_MAX) query.append("key", keys.pop());
+  for (const query of changeQueries(verb, account, tasks)) {
     const { data, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
     if (!data) {
       errors.unshift(`Stopped: ${problem}`);

@@ -22,15 +22,14 @@ pub async fn apply(account: &Account<'_>, verb: &str, query: &Query<'_>) -> Resu
     let tasks = tasks.filter(|tasks| !tasks.is_empty());
     let tasks = tasks.ok_or_else(|| problem(400, "select each task with key=GENERATION:CAPABILITY:ID"))?;
     let send = |&[generation, capability, id]: &[&str; 3]| {
-        let generation = if verb == "retry" { generation } else { "" };
         account.send(verb, capability, &[(ID, id), (GENERATION, generation)])
     };
     let requests: Vec<_> = tasks.iter().map(send).collect();
     let deadline = Instant::now() + REQUEST_TIME_MAX;
     let mut changed = 0;
     let mut refused = Vec::new();
-    for ([.., id], request) in tasks.iter().zip(requests) {
-        let outcome = timeout_at(deadline, has_changed(verb, request)).await;
+    for ([generation, _, id], request) in tasks.iter().zip(requests) {
+        let outcome = timeout_at(deadline, has_changed(verb, generation, request)).await;
         match outcome.unwrap_or_else(|_| Err(problem(503, "no response in time, so the outcome is unknown")))
         {
             Ok(has_changed) => changed += usize::from(has_changed),
@@ -40,7 +39,13 @@ pub async fn apply(account: &Account<'_>, verb: &str, query: &Query<'_>) -> Resu
     Ok(json!({ "changed": changed, "unchanged": tasks.len() - changed - refused.len(), "refused": refused }))
 }
 
-async fn has_changed(verb: &str, request: Result<Pending, Response>) -> Result<bool, Response> {
+/// A task also counts if the retry or the cancellation of its parent has reached it first.
+async fn has_changed(verb: &str, shown: &str, request: Result<Pending, Response>) -> Result<bool, Response> {
     let answer = request?.answer().await?;
-    Ok(answer.header(EXISTED).is_none() && (verb == "retry" || answer.json()["state"] == "canceled"))
+    let status = answer.json();
+    if verb == "cancel" {
+        return Ok(status["state"] == "canceled");
+    }
+    let is_next = shown.parse().is_ok_and(|shown: u64| status["generation"] == shown.saturating_add(1));
+    Ok(is_next || answer.header(EXISTED).is_none())
 }
