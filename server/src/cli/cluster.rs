@@ -22,6 +22,8 @@ const ADMIN_PORT: u16 = 9090;
 const NODES_MAX: u16 = 64;
 /// A copy of the ports file that outlasts the node.
 const LAST_PORTS: &str = "last-ports";
+/// The file with the arguments of the last start.
+const PLAN: &str = "plan";
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub fn command() -> Command {
@@ -74,7 +76,7 @@ pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let nodes: Vec<Node> = Node::all(directory).filter(|node| node.folder.exists()).collect();
     match name {
         _ if nodes.is_empty() => Err(format!("{} has no cluster: run `cluster start`", directory.display())),
-        "stop" => stop(&nodes),
+        "stop" => stop(directory, &nodes),
         _ => Ok(status(&nodes)),
     }
 }
@@ -99,32 +101,34 @@ impl Plan {
     }
 }
 
-/// While any node runs, omitted arguments keep their earlier values, so a revived node is like the others.
+/// Until `cluster stop`, omitted arguments keep their earlier values, so a revived node is as it was.
 fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     let number = |key| *matches.get_one::<u16>(key).expect("it has a default");
     let (nodes, port, clusters) =
         (number("nodes"), number("port"), Some(number("clusters")).filter(|&count| count > 1));
     let flags = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
     let streams = matches.get_flag("streams");
-    if !Node::all(directory).any(|node| node.is_running()) {
+    let is_running = Node::all(directory).any(|node| node.is_running());
+    let earlier =
+        std::fs::read(directory.join(PLAN)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    if earlier.is_none() && !is_running {
         return Ok(Plan { nodes, port, streams, flags, clusters });
     }
-    let earlier =
-        std::fs::read(directory.join("plan")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let earlier: Plan = earlier.ok_or("an earlier start did not finish: run `cluster stop` first")?;
-    if streams && !earlier.streams {
+    if is_running && streams && !earlier.streams {
         return Err("the running nodes have no streams: run `cluster stop` first".to_owned());
     }
     let is_given = |key| matches.value_source(key) == Some(ValueSource::CommandLine);
     let has_other_size = earlier.clusters.is_some() && is_given("nodes") && nodes != earlier.nodes;
-    if has_other_size || is_given("clusters") && clusters.is_some() != earlier.clusters.is_some() {
+    let has_other_links = is_given("clusters") && clusters.is_some() != earlier.clusters.is_some();
+    if is_running && (has_other_size || has_other_links) {
         return Err("the running nodes are grouped differently: run `cluster stop` first".to_owned());
     }
     Ok(Plan {
         clusters: if is_given("clusters") { clusters } else { earlier.clusters },
         nodes: if is_given("nodes") { nodes } else { earlier.nodes },
         port: if is_given("port") { port } else { earlier.port },
-        streams: earlier.streams,
+        streams: streams || earlier.streams,
         flags: if is_given("flags") { flags } else { earlier.flags },
     })
 }
@@ -180,7 +184,7 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
         std::fs::copy(node.folder.join("ports"), node.folder.join(LAST_PORTS))
             .map_err(named(&node.folder))?;
     }
-    let (all, file) = (running(), directory.join("plan"));
+    let (all, file) = (running(), directory.join(PLAN));
     replace(&file, &serde_json::json!(plan).to_string()).map_err(named(&file))?;
     wait_until(|| all.iter().all(|node| is_connected(node, &all, &plan)))
         .then_some(())
@@ -203,7 +207,7 @@ fn can_place_replicas(ports: &Value, count: usize) -> bool {
     status["nodes"].as_array().is_some_and(|nodes| nodes.iter().filter(is_ready).count() >= count)
 }
 
-fn stop(nodes: &[Node]) -> Result<String, String> {
+fn stop(directory: &Path, nodes: &[Node]) -> Result<String, String> {
     let pids: Vec<Pid> = nodes
         .iter()
         .filter_map(|node| Pid::from_raw(node.ports()?["pid"].as_u64()?.try_into().ok()?))
@@ -213,6 +217,10 @@ fn stop(nodes: &[Node]) -> Result<String, String> {
         let _ = kill_process(pid, Signal::INT);
     }
     if wait_until(|| !nodes.iter().any(Node::is_running)) {
+        let plan = directory.join(PLAN);
+        if plan.exists() {
+            std::fs::remove_file(&plan).map_err(named(&plan))?;
+        }
         Ok(format!("stopped {} nodes\n", pids.len()))
     } else {
         Err(format!("some nodes did not stop:\n{}", status(nodes).trim_end()))
@@ -279,7 +287,7 @@ impl Node {
                 serde_json::from_slice(&std::fs::read(self.folder.join(LAST_PORTS)).ok()?).ok()?;
             Some(ports[listener].as_str()?.parse::<SocketAddr>().ok()?.port())
         };
-        let last_port = last_port().filter(|port| ![NATIVE_PORT, ADMIN_PORT].contains(port));
+        let last_port = last_port().filter(|port| ![NATS_PORT, NATIVE_PORT, ADMIN_PORT].contains(port));
         let is_free = |&port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         format!("127.0.0.1:{}", preferred.into_iter().chain(last_port).find(is_free).unwrap_or(0))
     }
@@ -292,7 +300,8 @@ impl Node {
         let log = File::create(self.folder.join("log"))?;
         let mut command = process::Command::new(std::env::current_exe()?);
         command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
-        command.args(["--name", &self.name, "--nats", &format!("127.0.0.1:{port}")]);
+        let nats = if port == 0 { self.address("nats", None) } else { format!("127.0.0.1:{port}") };
+        command.args(["--name", &self.name, "--nats", &nats]);
         let admin = self.address("admin", (port == NATS_PORT).then_some(ADMIN_PORT));
         command.args(["--admin", &admin, "--ports-file"]).arg(self.folder.join("ports"));
         // These are variables so that flags can override them.

@@ -71,3 +71,16 @@ fn several_local_clusters_share_their_streams() {
         });
     }
 }
+
+#[test]
+fn flags_outlast_the_death_of_all_nodes_but_not_a_stop() {
+    let Local(place) = &Local(Place::with(""));
+    let table = place.must("cluster start 1 --port 0 -- --native off");
+    send_signal(column(&table, 1)[0].parse().expect("a process id"), "KILL");
+    await_some("the node to stop", || {
+        (column(&place.must("cluster status"), 1) == ["stopped"]).then_some(())
+    });
+    assert_eq!(column(&place.must("cluster start --port 0"), 3), ["-"]);
+    place.must("cluster stop");
+    assert_ne!(column(&place.must("cluster start 1 --port 0"), 3), ["-"]);
+}
