@@ -26,7 +26,7 @@ pub fn split_request(subject: &str) -> Option<(&str, &str)> {
 
 /// Whether a worker sends this verb for one of its runs.
 pub fn is_worker_verb(verb: &str) -> bool {
-    matches!(verb, "resume" | "checkpoint" | "children" | "write")
+    matches!(verb, "resume" | "checkpoint" | "children" | "write" | "cut")
 }
 
 /// The capability of the parent that a submission names. It is empty if there are several. The name counts

@@ -11,7 +11,7 @@ use crate::bus::stream_hooks::DurableJoin;
 use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
-use ringbolt_streams::task_protocol::{CUT, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability};
+use ringbolt_streams::task_protocol::{JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability};
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -336,7 +336,7 @@ impl TaskIntake {
             match outcome {
                 Ok(config) if change.is_some() => answer_configure(&held, config, host),
                 Err(Failure { status: 507, .. }) if (verb, &*key.1) == ("write", OUTPUT_PATTERN) => {
-                    answer_cut(&held, host);
+                    self.actions.push_back(Action::Dispatch(held.into_cut()));
                 }
                 Err(failure) if needs_target(verb, &key.1) => {
                     failure.answer(&held.incoming(), host);
@@ -396,13 +396,6 @@ fn needs_target(verb: &str, target: &str) -> bool {
         SCHEDULE_PATTERN => verb == "schedule",
         _ => matches!(verb, "configure" | "submit" | "call"),
     }
-}
-
-/// Lets a handler go on although the stream of output cannot be created.
-fn answer_cut(held: &HeldRequest, host: &mut ShardHost<'_, '_>) {
-    let block = format!("NATS/1.0\r\n{CUT}: full\r\n\r\n");
-    let message = Outgoing { whole: block.as_bytes(), header_bytes: block.len(), ..Outgoing::default() };
-    answer(&held.incoming(), message, Response::default(), host);
 }
 
 fn answer_configure(held: &HeldRequest, config: &Value, host: &mut ShardHost<'_, '_>) {

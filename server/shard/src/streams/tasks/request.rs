@@ -86,6 +86,12 @@ impl HeldRequest {
         Incoming { account, asker: *asker, subject, reply, headers, payload }
     }
 
+    /// Turns a `write` for which there is no stream into `cut`, with which the task's records note the loss.
+    pub fn into_cut(self) -> HeldRequest {
+        let subject = self.subject.replacen("write", "cut", 1).into();
+        HeldRequest { subject, payload: Box::default(), ..self }
+    }
+
     /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         let texts = self.account.len() + self.subject.len() + self.reply.len();

@@ -2,16 +2,6 @@
 
 use super::answers::Refusal;
 use super::records::{HEADER_BYTES_MAX, fields, has_prefix};
-use super::request::wrong;
-use crate::base::task_protocol::is_capability;
-
-pub fn check_capability(capability: &str, is_optional: bool) -> Result<(), Refusal> {
-    if is_capability(capability) || is_optional && capability.is_empty() {
-        return Ok(());
-    }
-    let expected = "up to 8 words of ASCII letters, digits, - and _, joined by dots, in at most 47 bytes";
-    Err(wrong("the capability", expected, capability))
-}
 
 pub fn check_no_payload(verb: &str, payload: &[u8]) -> Result<(), Refusal> {
     match payload {

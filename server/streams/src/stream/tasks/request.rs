@@ -10,8 +10,9 @@ use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::task_protocol::{
-    CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LIMIT, PARENT, PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL,
-    SIGNAL_ID, START, STATE, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
+    CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LENGTHS, LIMIT, PARENT, PARENT_CAPABILITY,
+    RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT,
+    is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{DAY, MILLISECOND, parse_duration};
@@ -38,6 +39,8 @@ pub enum Verb {
     Resume,
     Checkpoint,
     Children,
+    /// A write whose chunks were dropped, because the stream of output cannot be created.
+    Cut,
 }
 
 impl Verb {
@@ -54,6 +57,7 @@ impl Verb {
             "resume" => Verb::Resume,
             "checkpoint" => Verb::Checkpoint,
             "children" => Verb::Children,
+            "cut" => Verb::Cut,
             _ => return None,
         })
     }
@@ -68,7 +72,7 @@ impl Verb {
 
     /// Whether a worker sends it for one of its runs.
     pub fn is_of_worker(self) -> bool {
-        matches!(self, Verb::Resume | Verb::Checkpoint | Verb::Children)
+        matches!(self, Verb::Resume | Verb::Checkpoint | Verb::Children | Verb::Cut)
     }
 
     fn only_reads(self) -> bool {
@@ -122,6 +126,14 @@ pub fn wrong(name: &str, expected: &str, value: &str) -> Refusal {
     Refusal::invalid(format!("{name} must be {expected}, not {shown:?}"))
 }
 
+pub fn check_capability(capability: &str, is_optional: bool) -> Result<(), Refusal> {
+    if is_capability(capability) || is_optional && capability.is_empty() {
+        return Ok(());
+    }
+    let expected = "up to 8 words of ASCII letters, digits, - and _, joined by dots, in at most 47 bytes";
+    Err(wrong("the capability", expected, capability))
+}
+
 pub fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
     let expected = || {
         format!(
@@ -158,11 +170,7 @@ impl Request {
         let verbs = "submit, call, wait, get, list, cancel, retry, signal, output, configure, \
                      schedule, unschedule, schedules, resume, checkpoint, children or write";
         let verb = Verb::parse(name).ok_or_else(|| wrong("the verb", verbs, name))?;
-        if !(is_capability(capability) || capability.is_empty() && verb.only_reads()) {
-            let expected =
-                "up to 8 words of ASCII letters, digits, - and _, joined by dots, in at most 47 bytes";
-            return Err(wrong("the capability", expected, capability));
-        }
+        check_capability(capability, verb.only_reads())?;
         if input.headers.len() > HEADER_BYTES_MAX {
             return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
         }
@@ -263,6 +271,7 @@ impl Request {
             SIGNAL_ID if verb == Verb::Signal => {
                 self.signal_id = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()));
             }
+            CHUNK | LENGTHS if verb == Verb::Cut => {}
             RUN if verb.is_of_worker() => {
                 self.run = Some(Run::parse(value).ok_or_else(|| wrong(name, "that of the job", value))?);
             }

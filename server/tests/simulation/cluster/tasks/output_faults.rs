@@ -178,6 +178,9 @@ fn a_handler_goes_on_and_a_viewer_gets_the_reason_if_the_stream_cannot_be_create
         assert_eq!(Writer::start(&mut fleet, "t").attempt(&mut fleet, &["a"]), "full");
         let answer = fleet.verb("output", "t", &[], "");
         assert!(answer.task_status() == 507 && answer.body.contains("TASK_OUTPUT exists"), "{answer:?}");
+        fleet.api("STREAM.DELETE.TASK_OUTPUT", &json!({}));
+        fleet.pass(SECOND);
+        assert_eq!(Viewer::of("t").read(&mut fleet), "(expired)");
     }
 }
 

@@ -9,13 +9,13 @@ use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
 use crate::base::error::{LOST, TOO_MANY_REQUESTS};
-use crate::base::task_protocol::{CHILD_LINKS, FINAL, INPUT, SUBMITTED, decode};
+use crate::base::task_protocol::{CHILD_LINKS, CUT, FINAL, INPUT, SUBMITTED, decode};
 use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
-use crate::stream::tasks::answers::{Refusal, send_awaited, send_end, send_state};
+use crate::stream::tasks::answers::{Refusal, send, send_awaited, send_end, send_state};
 use crate::stream::tasks::reading::Reading;
-use crate::stream::tasks::records::{State, cancellation, job_in};
+use crate::stream::tasks::records::{Block, State, cancellation, job_in};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::{submission_of, unfinished_state};
@@ -198,7 +198,7 @@ impl Ledger {
             Verb::Cancel => Decision::Cancel(place),
             Verb::Get => Decision::Flush(place),
             Verb::Retry | Verb::List | Verb::Children => Decision::Read,
-            Verb::Resume | Verb::Checkpoint => {
+            Verb::Resume | Verb::Checkpoint | Verb::Cut => {
                 Decision::Change(Box::new(ready!(self.change_for_run(request, run, place, site))?))
             }
             Verb::Signal => match ready!(Step::of(id, site)) {
@@ -272,8 +272,8 @@ impl Ledger {
         self.scheduler.wake(key);
     }
 
-    /// Confirms a submission or a checkpoint, or starts to read the status that any other request is answered
-    /// with.
+    /// Confirms a submission, a checkpoint or a cut, or starts to read the status that any other request is
+    /// answered with.
     pub(super) fn answer(&mut self, request: Box<Request>, after_command: u64, site: &mut Site<'_, '_>) {
         match request.verb {
             Verb::Submit | Verb::Checkpoint => {
@@ -281,6 +281,11 @@ impl Ledger {
                 self.request_bytes -= request.bytes();
                 let to = request.reply.within(&site.machine.birth.account);
                 send_state(to, &request.id, state, false, site.turn);
+            }
+            Verb::Cut => {
+                self.request_bytes -= request.bytes();
+                let to = request.reply.within(&site.machine.birth.account);
+                send(to, Block::new(0).text(CUT, "full"), false, b"", site.turn);
             }
             Verb::List => self.lists.push_back(Reading::new(request, after_command)),
             _ => self.readings.push_back(Reading::new(request, after_command)),

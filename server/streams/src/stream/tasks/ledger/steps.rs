@@ -10,7 +10,7 @@ use super::submissions::{agreed_time, new_ticket};
 use crate::base::codes;
 use crate::base::error::Error;
 use crate::base::task_protocol::{
-    ATTEMPT, CHECKPOINT, CHILD_LINKS, CURRENT_STEP, INPUT, RUNS, SIGNALS, STEP, STREAM,
+    ATTEMPT, CHECKPOINT, CHILD_LINKS, CURRENT_STEP, INPUT, OUTPUT, RUNS, SIGNALS, STEP, STREAM,
 };
 use crate::base::task_relay::{Parts, header_number, key_of};
 use crate::base::task_run::Run;
@@ -48,7 +48,8 @@ fn has_later_attempt(id: &str, step: &Step, run: Run, site: &mut Site<'_, '_>) -
 }
 
 impl Ledger {
-    /// Decides on `resume` or `checkpoint`. Both make their run the only one that may write a checkpoint.
+    /// Decides on `resume`, `checkpoint` or `cut`. Each makes its run the only one that may write a
+    /// checkpoint.
     pub(super) fn change_for_run(
         &self,
         request: &Request,
@@ -63,9 +64,13 @@ impl Ledger {
         {
             return Poll::Ready(Err(Refusal::superseded()));
         }
-        let content = (request.verb == Verb::Checkpoint).then(|| CHECKPOINT.into());
+        let content = match request.verb {
+            Verb::Checkpoint => Some(CHECKPOINT.into()),
+            Verb::Cut => Some(OUTPUT.into()),
+            _ => None,
+        };
         step.run = Some(run);
-        if content.is_some() {
+        if request.verb == Verb::Checkpoint {
             step.on_checkpoint();
         }
         Poll::Ready(Ok(StepChange { place, step, content }))

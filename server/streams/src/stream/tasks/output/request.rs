@@ -16,8 +16,8 @@ use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::options::{check_capability, check_no_payload, read_options, required};
-use crate::stream::tasks::request::{duration, token, wrong};
+use crate::stream::tasks::options::{check_no_payload, read_options, required};
+use crate::stream::tasks::request::{check_capability, duration, token, wrong};
 
 /// A viewer is answered after this long in any case, so one that has left takes no memory.
 const WAIT_NANOS_MAX: u64 = 60 * SECOND;

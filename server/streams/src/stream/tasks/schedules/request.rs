@@ -16,9 +16,9 @@ use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::machine::schedule_headers::Schedule;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::options::{check_capability, check_no_payload, read_options, required};
+use crate::stream::tasks::options::{check_no_payload, read_options, required};
 use crate::stream::tasks::records::{Block, HEADER_BYTES_MAX};
-use crate::stream::tasks::request::{Request as Submission, number, token, wrong};
+use crate::stream::tasks::request::{Request as Submission, check_capability, number, token, wrong};
 
 /// A name must leave room for the capability and the time in a task's id.
 const NAME_BYTES_MAX: usize = 100;
