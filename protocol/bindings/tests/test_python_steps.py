@@ -56,12 +56,13 @@ class Float32(ctypes.c_float):
         return self.value
 
 
-def test_numpy_numbers_are_json_and_other_buffers_are_bytes(client: Client) -> None:
+def test_text_and_buffers_are_json_only_inside_another_value(client: Client) -> None:
     vector = Float32(1.5)
     vector.ndim = 1
     buffers = [vector, ctypes.c_float(1.5), bytearray(b"ab"), memoryview(b"abc")[::2], array("d", [1.5])]
-    cases = [(Float32(1.5), b"1.5"), ({"mean": Float32(1.5)}, b'{"mean":1.5}'), ("text", b"text")]
-    cases += [(buffer, bytes(buffer)) for buffer in buffers]
+    cases = [(ringbolt.Json(Float32(1.5)), b"1.5"), ({"mean": Float32(1.5)}, b'{"mean":1.5}')]
+    cases += [("123", b"123"), (ringbolt.Json("123"), b'"123"'), (ringbolt.Json(None), b"null")]
+    cases += [(buffer, bytes(buffer)) for buffer in [Float32(1.5), *buffers]]
     with client.tasks.work("work", lambda job: cases[job.json()][0]):
         for index, (_, result) in enumerate(cases):
             assert client.tasks.call("work", index) == result
@@ -363,3 +364,19 @@ def test_bad_arguments_are_named(client: Client) -> None:
         with pytest.raises((TypeError, ringbolt.InvalidError), match=error):
             call()
     assert tasks.list_tasks() == []
+
+
+def test_id_of_a_child_does_not_depend_on_the_spelling_of_its_json(client: Client) -> None:
+    with client.tasks.work("work", lambda job: job.spawn("part", {"b": 1.0, "a": [1e-7, "é"]}).id):
+        # The tests of the TypeScript package expect the same id.
+        assert client.tasks.call("work", id="t") == b"t-1-9255b73377eed63c-1"
+
+
+def test_character_that_is_split_between_chunks_arrives_whole(client: Client) -> None:
+    def handle(job: Job) -> None:
+        for part in [b"a\xf0", b"\x9f", b"\x98\x80b\xff"]:
+            job.write(part)
+
+    with client.tasks.work("work", handle):
+        _, *chunks = client.tasks.submit("work").output()
+    assert [chunk.text for chunk in chunks] == ["a", "", "\U0001f600b\ufffd"]

@@ -2,6 +2,7 @@
 
 from . import _native
 from ._native import Message
+from ._values import Json
 from .blocking import (
     Agent,
     Bucket,
@@ -88,6 +89,7 @@ __all__ = [
     "FailedAttempt",
     "InvalidError",
     "Job",
+    "Json",
     "KeyValue",
     "Message",
     "NoRespondersError",

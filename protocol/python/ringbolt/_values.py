@@ -12,15 +12,21 @@ from .errors import CodecError, InvalidError
 _NUMPY_KINDS: dict[str, type] = {"b": bool, "i": int, "u": int, "f": float}
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class Json:
+    """Sends a value as JSON even if it is a str, None or a number of NumPy."""
+
+    value: object
+
+
 def encode(value: object) -> bytes | str | memoryview:
     """Leaves a payload as it is, makes None empty, and encodes everything else as JSON."""
     if isinstance(value, bytes | str):
         return value
     if value is None:
         return b""
-    if _scalar_type(value) is None:
-        with suppress(TypeError):
-            return memoryview(cast(bytes, value))
+    with suppress(TypeError):
+        return memoryview(cast(bytes, value))
     try:
         return _ENCODER.encode(value)
     except (ValueError, RecursionError) as error:
@@ -45,13 +51,15 @@ def unix_time(name: str, time: datetime | float | None) -> float | None:
 
 
 def _scalar_type(value: Any) -> type | None:
-    """The Python type for a number or boolean of NumPy. These are also buffers, like its arrays."""
+    """The Python type for a number or boolean of NumPy."""
     if hasattr(type(value), "dtype") and getattr(value, "ndim", None) == 0:
         return _NUMPY_KINDS.get(getattr(value.dtype, "kind", ""))
     return None
 
 
 def _members(value: Any) -> object:
+    if isinstance(value, Json):
+        return value.value
     if convert := _scalar_type(value):
         return convert(value)
     if isinstance(value, Mapping):

@@ -669,10 +669,8 @@ class OutputChunk:
 
     data: bytes
     cursor: str
-
-    @property
-    def text(self) -> str:
-        return self.data.decode(errors="replace")
+    # A character that is split between chunks comes with its last byte.
+    text: str
 
     def json(self) -> Any:
         return decode("chunk", self.data)

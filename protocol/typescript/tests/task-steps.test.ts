@@ -16,6 +16,7 @@ test("a typed capability sends plain JSON, and rejects what it cannot decode", a
   assert.equal((await bus.tasks.call("half", '{"n":8}', { id: "raw" })).string(), "4");
   assert.equal(await (await half.get("raw")).result(), 4);
   await assert.rejects(bus.tasks.call("half", "{"), { reason: "rejected", error: /decode the input/ });
+  await assert.rejects(half.submit({ n: NaN }), /NaN has no form/);
   // @ts-expect-error -- The input has a type.
   await half.submit({ n: "2" });
   const strict = bus.tasks.define("strict", {
@@ -205,4 +206,11 @@ test("equal children around a checkpoint need names", async (t) => {
   });
   await assert.rejects(tasks.call("parent"), { reason: "rejected", error: /give this child a name/ });
   assert.equal((await tasks.list({ capability: "part" })).length, 5);
+});
+
+test("a child's id does not depend on the spelling of its JSON", async (t) => {
+  const { bus } = await start(t);
+  await bus.tasks.work("work", async (job) => (await job.spawn("part", '{"a": [1e-7, "é"], "b": 1}')).id);
+  // The tests of the Python package expect the same id.
+  assert.equal((await bus.tasks.call("work", "", { id: "t" })).string(), "t-1-9255b73377eed63c-1");
 });

@@ -1,5 +1,6 @@
 //! The tasks that a job starts. Their ids follow from the job, so a repeated attempt finds them again.
 
+use super::canonical::canonical;
 use super::failure::Failure;
 use super::hold::Outcome;
 use super::job::Job;
@@ -76,6 +77,8 @@ impl Job {
     /// A mere counter would give a later attempt the child of another input.
     pub(super) fn child_name(&self, capability: &str, data: &[u8], options: &TaskOptions) -> Result<String> {
         let key = options.key.as_deref().unwrap_or_default();
+        let json = canonical(data);
+        let data = json.as_ref().map_or(data, String::as_bytes);
         let hash = hash(&[capability.as_bytes(), key.as_bytes(), data], NAME_DIGITS);
         let Some(number) = lock(&self.0.spawned).next_number(&hash) else {
             // Another attempt would start at the checkpoint, and take the earlier child for this one.

@@ -18,6 +18,7 @@
 //! ```
 
 mod bulk;
+mod canonical;
 mod children;
 mod crew;
 mod delivery;

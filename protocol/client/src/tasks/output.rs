@@ -41,6 +41,8 @@ pub struct Chunk {
     pub data: Bytes,
     /// With this, [`Task::output`] continues after the chunk.
     pub cursor: String,
+    /// The data, with a character that is split between chunks moved into the later one.
+    characters: Bytes,
 }
 
 /// Why output is missing.
@@ -71,15 +73,17 @@ struct Reader {
     run: Option<OutputEvent>,
     /// Output has expired since that chunk, perhaps with the start of another run.
     follows_gap: bool,
+    /// The start of a character at the end of the latest chunk.
+    partial: Bytes,
     state: Option<State>,
     /// The request in flight, which outlasts the calls of `next`, and how long the server may keep it.
     pending: Option<(Duration, Answer)>,
 }
 
 impl Chunk {
-    /// The data as text, with U+FFFD for invalid UTF-8.
+    /// The data as text, with U+FFFD for invalid UTF-8. A split character comes with its last byte.
     pub fn text(&self) -> Cow<'_, str> {
-        String::from_utf8_lossy(&self.data)
+        String::from_utf8_lossy(&self.characters)
     }
 }
 
@@ -188,6 +192,15 @@ impl Output {
     }
 }
 
+/// Puts `partial` before the data, and leaves an incomplete last character there.
+fn whole_characters(partial: &mut Bytes, data: &Bytes) -> Bytes {
+    let mut joined = if partial.is_empty() { data.clone() } else { [&partial[..], data].concat().into() };
+    let end = joined.utf8_chunks().last().map_or(&[][..], |last| last.invalid());
+    let is_incomplete = std::str::from_utf8(end).is_err_and(|error| error.error_len().is_none());
+    *partial = joined.split_off(joined.len() - if is_incomplete { end.len() } else { 0 });
+    joined
+}
+
 impl Reader {
     fn accept(&mut self, answer: &Message) -> Result<()> {
         let end = answer.headers.get(names::CURSOR).unwrap_or(&self.received).to_owned();
@@ -203,6 +216,7 @@ impl Reader {
             };
             if first == "0" || (self.follows_gap && self.run.as_ref() != Some(&start)) {
                 self.events.push_back(start.clone());
+                self.partial.clear();
             }
             self.run = Some(start);
             self.follows_gap = false;
@@ -213,9 +227,13 @@ impl Reader {
             let is_last = number == count && cut.is_none();
             let cursor =
                 if is_last { end.clone() } else { format!("{base}+{}", u64::from(skipped) + number) };
-            self.events.push_back(OutputEvent::Chunk(Chunk { data, cursor }));
+            let characters = whole_characters(&mut self.partial, &data);
+            self.events.push_back(OutputEvent::Chunk(Chunk { data, cursor, characters }));
         }
-        self.events.extend(cut.map(OutputEvent::Cut));
+        if let Some(cut) = cut {
+            self.events.push_back(OutputEvent::Cut(cut));
+            self.partial.clear();
+        }
         self.follows_gap |= cut == Some(Cut::Expired);
         self.returned = std::mem::replace(&mut self.received, end);
         Ok(())

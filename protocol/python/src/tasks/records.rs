@@ -100,7 +100,9 @@ impl Record for OutputEvent {
             Self::Start { generation, step, attempt, .. } => {
                 types.call_method1("OutputStart", (generation, step, attempt))
             }
-            Self::Chunk(chunk) => types.call_method1("OutputChunk", (&chunk.data[..], chunk.cursor)),
+            Self::Chunk(chunk) => {
+                types.call_method1("OutputChunk", (&chunk.data[..], &chunk.cursor, chunk.text()))
+            }
             Self::Cut(reason) => types.call_method1("OutputCut", (reason.to_string(),)),
             other => Err(raise(Error::Protocol(format!("unknown output event {other:?}")))),
         }

@@ -3,6 +3,7 @@
 import { checkText } from "../core/checks.js";
 import { Reject, RingboltError } from "../core/errors.js";
 import { concat, type Content, toBytes } from "../core/payload.js";
+import { canonical } from "./canonical.js";
 import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
 import { type SubmitOptions, TASK_OPTIONS } from "./submission.js";
@@ -57,7 +58,7 @@ export class ChildIds {
 
   /** A mere counter would give a later attempt the child of another input. */
   async #name(capability: string, input: Uint8Array, key: string): Promise<string> {
-    const digits = await hash([toBytes(`${capability}\0${key}\0`), input], NAME_HASH_BYTES);
+    const digits = await hash([toBytes(`${capability}\0${key}\0`), canonical(input)], NAME_HASH_BYTES);
     if (this.#beforeCheckpoint.has(digits)) {
       // Another attempt would start at the checkpoint, and take the earlier child for this one.
       throw new Reject("give this child a name: an equal one was spawned before the last checkpoint");
