@@ -97,15 +97,16 @@ fn members_that_fail_get_every_message_at_least_once() {
 
 #[test]
 fn a_key_keeps_its_member() {
-    let keyed = ["--workload", "queue", "-r", "1k", "--group", "workers;ack;key=Key", "--keys", "50"];
+    // At a fixed rate, a stalled machine would cause a burst, and a member that is behind passes keys on.
+    let keyed = ["--workload=queue", "--closed", "--window=1", "--group=workers;ack;key=Key", "--keys=50"];
+    let amount = ["--publishers=2", "--count=500", "--duration", "1m"];
     let cores =
         if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 1) { "0,1" } else { "0" };
     for (dialect, cores) in [("native", "0"), ("nats", cores)] {
         let server = ["--dialect", dialect, "--server-cores", cores];
-        let (run, finished) = short_run(&[&keyed[..], &server, &WHATEVER_RATE].concat());
+        let (run, finished) = short_run(&[&keyed[..], &server, &amount].concat());
         assert_eq!(finished.code, Some(0), "{}\n{}", finished.stdout, finished.stderr);
         let members = run.members.expect("they acknowledge");
-        // One that is behind passes keys on: few, where there is time enough.
         assert!(members.moved < run.counts.delivered / 10, "{members:?} of {}", run.counts.delivered);
         assert!(finished.stdout.contains("50 keys"), "{}", finished.stdout);
     }

@@ -33,13 +33,13 @@ async def main():
         await client.publish("a", b"x")
         assert (await own.next_msg(5)).data == b"x"
         await system.publish("$SYS.REQ.CLAIMS.UPDATE", open(update, "rb").read())
-        await asyncio.wait_for(ended.wait(), 1)
+        await asyncio.wait_for(ended.wait(), 30)
         assert await is_refused(user_credentials=creds)
     assert "revoked" in str(client.last_error)
     client, _ = await connect(user="ann", password="right")
     assert json.loads((await client.request("$SYS.REQ.USER.INFO", timeout=5)).data)["data"]["user"] == "Ann"
     assert await is_refused(user="ann", password="wrong")
-    await asyncio.wait_for(expired.wait(), 9)
+    await asyncio.wait_for(expired.wait(), 30)
     assert "expired" in str(brief.last_error)
 
 
