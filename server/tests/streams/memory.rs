@@ -13,6 +13,7 @@ const STATES: &[State] = &[
     ("small messages", "memory", |client| store(client, 300_000, |_| ("S.a".into(), None, 10))),
     ("large messages", "memory", |client| store(client, 1000, |_| ("S.a".into(), None, 30_000))),
     ("the cache", "file", |client| store(client, 10_000, |_| ("S.a".into(), None, 3000))),
+    ("shared buffers", "file", |client| store(client, 500, |number| ("S.a".into(), Some(number), 66_000))),
     ("subjects", "file", |client| store(client, 100_000, |number| (format!("S.{number:0100}"), None, 0))),
     ("ids", "memory", |client| store(client, 200_000, |number| ("S.a".into(), Some(number), 0))),
     ("consumers", "memory", |client| {

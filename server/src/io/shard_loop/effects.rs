@@ -56,13 +56,13 @@ impl<P: Platform> ShardLoop<P> {
             self.shard.counters_mut().add(Counter::SystemRequestsDropped, is_dropped.into());
         }
         self.links.effects.extend(self.effects.links.drain(..));
-        self.serve_streams()?;
+        self.serve_streams();
         self.queue_verifications(now);
         self.effects.clear();
         Ok(())
     }
 
-    fn serve_streams(&mut self) -> io::Result<()> {
+    fn serve_streams(&mut self) {
         for (incident, text) in self.effects.stream_lines.drain(..) {
             match incident {
                 Incident::Disk => tracing::error!("Streams: {text}"),
@@ -72,11 +72,7 @@ impl<P: Platform> ShardLoop<P> {
         for (ticket, answer) in self.effects.stream_answers.drain(..) {
             self.stream_io.answer(ticket, answer);
         }
-
-        self.effects
-            .disk
-            .drain(..)
-            .try_for_each(|operation| self.stream_io.begin_disk(&mut self.ring, operation))
+        self.stream_io.queue(&mut self.effects.disk);
     }
 }
 

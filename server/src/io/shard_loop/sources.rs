@@ -15,7 +15,7 @@ macro_rules! for_each_source {
             Commands ControlPlane DeferredWork LayerTimeouts LayerInput Completions
             NewConnections MeshInput Credentials Tick TlsHandshakes Closes
             Dials
-            Streams MeshOutput Outboxes Receives
+            Streams MeshOutput Outboxes DiskOperations Receives
         )
     };
     ($source:ident, $body:expr; $($name:ident)*) => {
@@ -300,6 +300,19 @@ impl<P: Platform> Source<P> for Outboxes {
 
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
         state.send_outboxes(now).map(|()| false)
+    }
+}
+
+/// A flush starts within the system call that submits it, so it would delay the sends that follow it.
+struct DiskOperations;
+
+impl<P: Platform> Source<P> for DiskOperations {
+    fn is_ready(&self, state: &ShardLoop<P>) -> bool {
+        state.stream_io.has_queued()
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, _: Nanos, _: bool) -> io::Result<bool> {
+        state.stream_io.begin_queued(&mut state.ring).map(|()| true)
     }
 }
 

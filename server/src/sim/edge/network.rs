@@ -105,6 +105,8 @@ pub struct Kernel {
     receives: u64,
     /// As many had been asked for when the last send was.
     receives_before_send: u64,
+    /// The disk operations that were in flight when the last send was asked for.
+    pub disk_operations_before_send: usize,
     pub(super) completions: VecDeque<Completion<Buffer>>,
     /// Disk operations in flight, and the results for the file completions in `completions`, in order.
     pub(super) disk_operations: Vec<ringbolt_streams::Operation>,
@@ -130,6 +132,7 @@ impl Kernel {
             operations: Vec::new(),
             receives: 0,
             receives_before_send: 0,
+            disk_operations_before_send: 0,
             completions: VecDeque::new(),
             disk_operations: Vec::new(),
             disk_results: VecDeque::new(),
@@ -182,6 +185,7 @@ impl Kernel {
         let before = self.socket(slot).sending.replace(Sending { chunks, sent_bytes: 0 });
         assert!(before.is_none(), "two sends on one slot");
         self.receives_before_send = self.receives;
+        self.disk_operations_before_send = self.disk_operations.len();
     }
 
     /// Receives that were asked for after the last send.

@@ -20,6 +20,7 @@ pub mod mqtt_protocol;
 pub mod node;
 pub mod scheduler;
 pub mod settings;
+pub mod shared_buffer;
 pub mod task_protocol;
 pub mod task_relay;
 pub mod task_run;

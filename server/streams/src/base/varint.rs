@@ -22,6 +22,17 @@ pub fn put(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
+/// The number of bytes that [`put`] appends.
+pub fn length(number: u64) -> usize {
+    number.max(1).ilog2() as usize / 7 + 1
+}
+
+/// Replaces the length of the empty byte string that ends `out`.
+pub fn replace_zero(length: u64, out: &mut Vec<u8>) {
+    assert_eq!(out.pop(), Some(0), "the byte string is empty");
+    put(length, out);
+}
+
 /// Removes a number from the front of `bytes`. Returns `None` if it is incomplete or too large.
 #[inline(always)]
 pub fn take(bytes: &mut &[u8]) -> Option<u64> {

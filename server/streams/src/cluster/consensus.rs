@@ -6,6 +6,7 @@ use super::wire::{Health, RaftMessage};
 use crate::base::members::{Members, Point, ReplicaId};
 use crate::context::network::ELECTION_TICKS;
 use crate::store::flush::HardState;
+use bytes::Bytes;
 use raft::eraftpb::{
     self, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, Message,
     MessageType,
@@ -33,7 +34,7 @@ const TAIL_ENTRIES_MAX: usize = 10_000;
 
 /// The log in which a replica makes Raft's state durable. All indexes are Raft indexes.
 pub trait Journal {
-    fn append(&mut self, point: Point, commands: &[u8]);
+    fn append(&mut self, point: Point, commands: &Bytes);
     fn set_hard_state(&mut self, state: HardState);
     /// The synced term and vote.
     fn synced_vote(&self) -> (u64, u64);
@@ -417,8 +418,8 @@ impl Consensus {
         self.node.tick();
     }
 
-    pub fn propose(&mut self, commands: &[u8]) {
-        self.node.propose(Vec::new(), commands.to_vec()).expect("this leader takes proposals");
+    pub fn propose(&mut self, commands: Vec<u8>) {
+        self.node.propose(Vec::new(), commands).expect("this leader takes proposals");
     }
 
     /// Starts a round of Raft's ReadIndex. `confirmed_round` is set to `round` once a quorum has responded.

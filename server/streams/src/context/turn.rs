@@ -45,6 +45,8 @@ pub struct Common {
     pub calls: BTreeMap<String, [u64; 2]>,
     /// The buffer that [`Turn::compose`] reuses.
     pub scratch: Vec<u8>,
+    /// The host's buffer of the message that is being published, if a stream may keep it.
+    pub input_buffer: Option<bytes::Bytes>,
     /// Clients to confirm once the progress of the consumers that are being served is committed. An entry
     /// without a subject only hastens that commit.
     pub awaiting_progress: Vec<Reply>,

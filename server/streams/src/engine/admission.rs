@@ -9,7 +9,7 @@ use crate::base::error::{DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::members::METADATA;
 use crate::config::metadata_records::Phase;
-use crate::config::stream::Storage;
+use crate::config::stream::{Retention, Storage};
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::tiers::{Tier, TierLimits};
@@ -23,6 +23,8 @@ use ringbolt_protocol::headers;
 /// Publishers pause when a stream's log holds this much. More would add latency and no throughput.
 const LOG_BACKLOG_BYTES_MAX: usize = 16 << 20;
 const PENDING_BYTES_MAX: usize = 512 << 20;
+/// This close to a storage limit, acknowledged messages are removed without delay.
+const RELEASE_MARGIN_BYTES: usize = 8 << 20;
 
 /// The memory that an account may still retain.
 #[derive(Clone, Copy, Debug)]
@@ -60,11 +62,15 @@ impl Engine {
         share_of(self.spare_bytes(common), self.usage.others.pending, common).min(PENDING_BYTES_MAX)
     }
 
+    /// Pending data displaces cached data as it arrives, so the allocator reuses each evicted buffer at once.
+    /// Buffers that were evicted together after a checkpoint would return to the system first.
     pub fn cache_bytes_max(&self, turn: &Turn<'_>) -> usize {
         let spare = self.spare_bytes(turn.common);
         let others = self.usage.others;
-        let pool = spare.saturating_sub(self.usage.all.here.pending() + others.pending).max(spare / 4);
-        share_of(pool, others.cached, turn.common).min(turn.common.settings.sizes.cache_bytes_max)
+        let pending = self.usage.all.here.pending();
+        let displaced = |bytes: usize, pending: usize| bytes.saturating_sub(pending).max(bytes / 4);
+        let share = share_of(displaced(spare, pending + others.pending), others.cached, turn.common);
+        share.min(displaced(turn.common.settings.sizes.cache_bytes_max, pending))
     }
 
     /// Whether a checkpoint must start now, so that it can finish before publishers have to pause.
@@ -153,6 +159,12 @@ impl Engine {
             || stream.copies.has_sessions)
             && self.check_capacity(id, 0, turn).is_ok()
             && !self.is_backlogged(id, turn.common);
+        // A queue of tasks collects its releases by itself.
+        conditions.allows_deferred_releases = stream.machine.config.retention != Retention::Limits
+            && stream.is_on_disk()
+            && !stream.is_for_tasks
+            && (!stream.releases.settled.is_empty() || stream.log.is_deferring())
+            && self.check_capacity(id, RELEASE_MARGIN_BYTES, turn).is_ok();
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
             conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);

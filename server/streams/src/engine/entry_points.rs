@@ -207,6 +207,23 @@ impl Streams {
         })
     }
 
+    /// Like [`Streams::publish`], for a message whose payload ends `buffer`. The stream may keep the buffer
+    /// instead of a copy, and then counts an eighth of the message for the rest of its allocation.
+    #[doc(hidden)]
+    pub fn publish_shared(
+        &mut self,
+        id: StreamId,
+        incoming: Incoming<'_>,
+        buffer: &bytes::Bytes,
+        host: &mut dyn Host,
+        clock: Clock,
+    ) -> usize {
+        self.common.input_buffer = Some(buffer.clone());
+        let steps = self.publish(id, incoming, host, clock);
+        self.common.input_buffer = None;
+        steps
+    }
+
     /// Handles a message to a subject for which [`crate::is_request`] returns true, such as an API call, an
     /// ack or a pull request. Call this on the shard given by [`Streams::shard_of`].
     pub fn request(&mut self, incoming: Incoming<'_>, host: &mut dyn Host, clock: Clock) -> usize {

@@ -8,12 +8,11 @@ use crate::base::settings::SyncPolicy;
 use crate::config::stream::PersistMode;
 use crate::context::host::{Incident, StreamId};
 use crate::context::turn::Turn;
-use crate::store::flush::{self, OVERHEAD_BYTES, Record};
+use crate::store::flush::{self, OVERHEAD_BYTES};
 use crate::stream::log::Need;
 
-/// The length of a flush of `bytes` with one more record.
-fn length_with(bytes: usize, record: Record<'_>) -> u64 {
-    let commands = if let Record::Entry { commands, .. } = record { commands.len() } else { 0 };
+/// The length of a flush of `bytes` with one more record, which has this many bytes of `commands`.
+fn length_with(bytes: usize, commands: usize) -> u64 {
     (bytes + OVERHEAD_BYTES + commands).next_multiple_of(BLOCK_BYTES) as u64
 }
 
@@ -44,7 +43,7 @@ impl Engine {
                 volume.waiting.pop_front();
                 continue;
             };
-            let needed = length_with(OVERHEAD_BYTES, record);
+            let needed = length_with(OVERHEAD_BYTES, record.command_bytes());
             if volume.wal.room(&volume.root, settings.sizes, has_messages) < needed {
                 let sync = volume.wal.switch_file(&volume.root, settings.sizes, needed, now);
                 if sync.is_some() || volume.wal.needed_file_bytes.is_some() {
@@ -73,15 +72,15 @@ impl Engine {
         let settings = &turn.common.settings;
         let capacity = volume.wal.room(&volume.root, settings.sizes, false);
         let message_capacity = volume.wal.room(&volume.root, settings.sizes, true);
-        let mut bytes = volume.wal.begin(&volume.root);
+        let mut draft = volume.wal.begin(&volume.root);
         let mut taken = Vec::new();
         let mut sync = false;
-        while (bytes.len() as u64) < settings.sizes.wal_bytes
+        while (draft.bytes.len() as u64) < settings.sizes.wal_bytes
             && let Some(&next) = volume.waiting.front()
         {
             if let Some((stream, _)) = self.streams.get_mut(&StreamId { volume: number, number: next }) {
                 if let Some((record, need, has_messages)) = stream.log.offered() {
-                    let length = length_with(bytes.len(), record);
+                    let length = length_with(draft.bytes.len(), record.command_bytes());
                     let limit = if has_messages { message_capacity } else { capacity };
                     if length > limit {
                         break;
@@ -89,8 +88,8 @@ impl Engine {
                     let defers_sync = settings.sync != SyncPolicy::Always
                         || stream.machine.config.persist_mode == PersistMode::Async;
                     sync |= need >= if defers_sync { Need::Sync } else { Need::Policy };
-                    flush::reserve(&mut bytes, length as usize + BLOCK_BYTES);
-                    frame::append(&(next, record), &mut bytes);
+                    flush::reserve(&mut draft.bytes, length as usize + BLOCK_BYTES);
+                    record.append_to(next, &mut draft);
                     stream.log.hand_over();
                     taken.push(next);
                 }
@@ -103,13 +102,13 @@ impl Engine {
             volume.waiting.pop_front();
         }
         while let Some(witness) =
-            volume.witnesses.front().filter(|(_, record)| length_with(bytes.len(), *record) <= capacity)
+            volume.witnesses.front().filter(|_| length_with(draft.bytes.len(), 0) <= capacity)
         {
-            frame::append(witness, &mut bytes);
+            frame::append(witness, &mut draft.bytes);
             volume.witnesses.pop_front();
         }
-        turn.budget.charge_bytes(bytes.len());
-        Some(volume.wal.write(&volume.root, bytes, taken, sync, turn.clock.now))
+        turn.budget.charge_bytes(draft.bytes.len());
+        Some(volume.wal.write(&volume.root, draft, taken, sync, turn.clock.now))
     }
 
     /// Handles the result of a write or sync of the write-ahead log.

@@ -2,11 +2,15 @@
 //!
 //! Each message has a row in the page. A row is live until its message is removed.
 
+use super::block_bytes::BlockBytes;
 use super::page::{BODY_HEAD_BYTES, Entry, Page};
 use super::sequences::{bit, first_bit, last_bit};
 use super::subject_filter::SubjectFilter;
+use crate::base::shared_buffer;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::hash::Hasher;
 use std::ops::Range;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
@@ -97,8 +101,7 @@ pub enum Recency {
 pub struct Block {
     /// The byte offset of the block's first body among the chunk's bodies.
     pub offset: usize,
-    /// The bodies, shared with the checkpoint that writes them.
-    pub bytes: Arc<Vec<u8>>,
+    pub bytes: BlockBytes,
     pub recency: Cell<Recency>,
 }
 
@@ -241,21 +244,21 @@ impl Resident {
 
     /// Installs a block or, with `None`, evicts it.
     pub fn set_block(&mut self, number: usize, block: Option<Block>) {
-        let capacity = |block: &Option<Block>| block.as_ref().map_or(0, |block| block.bytes.capacity());
+        let capacity = |block: &Option<Block>| block.as_ref().map_or(0, |block| block.bytes.memory_bytes());
         self.blocks.resize_with(self.blocks.len().max(number + 1), || None);
         self.block_bytes = self.block_bytes + capacity(&block) - capacity(&self.blocks[number]);
         self.blocks[number] = block;
     }
 
-    /// A body with its checksum and header length, if it is in memory.
-    pub fn body(&self, row: usize, block_size: usize) -> Option<&[u8]> {
+    /// A body with its checksum and header length, if it is in memory. See [`BlockBytes::body`].
+    pub fn body(&self, row: usize, block_size: usize) -> Option<(&[u8], Option<&Bytes>)> {
         let span = self.page.span(row);
         let block = self.block(span.start / block_size)?;
-        Some(&block.bytes[span.start - block.offset..span.end - block.offset])
+        Some(block.bytes.body(span.start - block.offset..span.end - block.offset))
     }
 
     fn shrink_last_block(&mut self) {
-        if let Some(Some(Block { bytes, .. })) = self.blocks.last_mut()
+        if let Some(Some(Block { bytes: BlockBytes { copied: bytes, .. }, .. })) = self.blocks.last_mut()
             && bytes.capacity() > bytes.len() / 8 * 9
         {
             self.block_bytes -= bytes.capacity() - bytes.len();
@@ -287,7 +290,7 @@ impl Chunk {
     /// Whether all bodies are in memory.
     pub fn has_all_bodies(&self) -> bool {
         let blocks = self.resident.iter().flat_map(|resident| resident.blocks.iter().flatten());
-        blocks.map(|block| block.bytes.len()).sum::<usize>() == self.summary.bytes as usize
+        blocks.map(|block| block.bytes.length()).sum::<usize>() == self.summary.bytes as usize
     }
 
     /// See [`Page::name_next_row`].
@@ -318,32 +321,49 @@ impl Chunk {
         let Resident { page, blocks, block_bytes, .. } = self.resident.as_deref_mut()?;
         let end = blocks.len() * block_size;
         let block = blocks.last_mut()?.as_mut().filter(|_| (self.summary.bytes as usize) < end)?;
-        *block_bytes -= block.bytes.capacity();
-        let bodies = Arc::make_mut(&mut block.bytes);
+        *block_bytes -= block.bytes.copied.capacity();
+        let bodies = Arc::make_mut(&mut block.bytes.copied);
         let result = append(OpenBlock { summary: &mut self.summary, page, bodies, end });
         *block_bytes += bodies.capacity();
         Some(result)
     }
 
-    /// Appends a message. `write` appends its body to the given buffer.
-    pub fn push(&mut self, entry: Entry, block_size: usize, write: impl FnOnce(&mut Vec<u8>)) {
+    /// Appends a message. `write` appends its body to the given buffer, or only the head if the message is
+    /// `shared`.
+    #[inline]
+    pub fn push(
+        &mut self,
+        entry: Entry,
+        block_size: usize,
+        shared: Option<&Bytes>,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
         let offset = self.summary.bytes as usize;
         let length = BODY_HEAD_BYTES + entry.bytes;
         self.push_row(entry);
         let resident = self.resident.as_mut().expect("a row was pushed");
         if offset >= resident.blocks.len() * block_size {
             resident.shrink_last_block();
-            // The first block grows with its contents, because most streams have little traffic.
-            let capacity = if offset == 0 { length } else { block_size.next_multiple_of(length) };
+            let capacity = match shared {
+                Some(_) => BODY_HEAD_BYTES,
+                // The first block grows with its contents, because most streams have little traffic.
+                None if offset == 0 => length,
+                None => block_size.next_multiple_of(length),
+            };
             let block =
-                Block { offset, bytes: Arc::new(Vec::with_capacity(capacity)), recency: Cell::default() };
+                Block { offset, bytes: Vec::with_capacity(capacity).into(), recency: Cell::default() };
             resident.set_block(offset / block_size, Some(block));
         }
         let block = resident.blocks.last_mut().and_then(Option::as_mut).expect("the last block is open");
-        resident.block_bytes -= block.bytes.capacity();
-        let bytes = Arc::make_mut(&mut block.bytes);
+        resident.block_bytes -= block.bytes.copied.capacity();
+        let bytes = Arc::make_mut(&mut block.bytes.copied);
         write(bytes);
         resident.block_bytes += bytes.capacity();
+        if let Some(message) = shared {
+            assert!(message.len() >= block_size, "a shared message ends its block");
+            block.bytes.shared = Some(Box::new(message.clone()));
+            resident.block_bytes += shared_buffer::counted_bytes(message.len());
+        }
     }
 
     /// Marks a row as removed. Its body remains until the chunk is rewritten.
@@ -410,7 +430,17 @@ pub fn write_body(entry: Entry, headers: &[u8], payload: &[u8], out: &mut Vec<u8
     }
     out.extend_from_slice(payload);
     let (sum, rest) = out[start..].split_at_mut(4);
-    sum.copy_from_slice(&checksum(entry, rest));
+    sum.copy_from_slice(&checksum(entry, XxHash3_64::oneshot(rest)));
+}
+
+/// Appends what [`write_body`] puts before `whole`, which is the headers followed by the payload.
+pub fn write_head(entry: Entry, header_bytes: usize, whole: &[u8], out: &mut Vec<u8>) {
+    let length = (header_bytes as u32).to_le_bytes();
+    let mut hasher = XxHash3_64::new();
+    hasher.write(&length);
+    hasher.write(whole);
+    out.extend_from_slice(&checksum(entry, hasher.finish()));
+    out.extend_from_slice(&length);
 }
 
 /// Returns the length of the headers, and the headers with the payload.
@@ -421,11 +451,12 @@ pub fn split_body(body: &[u8]) -> (usize, &[u8]) {
 
 /// Whether a body matches its checksum.
 pub fn is_intact(entry: Entry, body: &[u8]) -> bool {
-    body[..4] == checksum(entry, &body[4..])
+    body[..4] == checksum(entry, XxHash3_64::oneshot(&body[4..]))
 }
 
 /// The checksum includes the sequence and time, so that another message's body does not match.
-fn checksum(entry: Entry, bytes: &[u8]) -> [u8; 4] {
+#[inline]
+fn checksum(entry: Entry, hash: u64) -> [u8; 4] {
     let identity = XxHash3_64::oneshot([entry.sequence, entry.time].map(u64::to_le_bytes).as_flattened());
-    ((XxHash3_64::oneshot(bytes) ^ identity) as u32).to_le_bytes()
+    ((hash ^ identity) as u32).to_le_bytes()
 }

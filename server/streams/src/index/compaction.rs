@@ -26,8 +26,8 @@ impl Messages {
             None => (summary.first_sequence(), Box::default()),
         };
         for row in summary.live() {
-            let body = match bodies {
-                Some(bodies) => &bodies[resident.page.span(row)],
+            let (body, shared) = match bodies {
+                Some(bodies) => (&bodies[resident.page.span(row)], None),
                 None => resident.body(row, self.block_size).expect("the bodies are in memory"),
             };
             if let Some(tasks) = &mut self.tasks
@@ -42,7 +42,7 @@ impl Messages {
                 }
             }
             // The checksum is copied too, so that damage remains detectable.
-            new.push(resident.page.entry(row), self.block_size, |out| out.extend_from_slice(body));
+            new.push(resident.page.entry(row), self.block_size, shared, |out| out.extend_from_slice(body));
         }
         budget.charge(summary.live_rows as usize);
         budget.charge_bytes(summary.live_bytes as usize);

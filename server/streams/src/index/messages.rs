@@ -9,7 +9,9 @@ use super::sequences::Sequences;
 use super::subjects::{GROUP_LENGTH, Subject, Subjects};
 use super::task_directory::TaskDirectory;
 use crate::base::budget::Budget;
+use crate::base::shared_buffer;
 use crate::config::stream::Storage;
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
@@ -101,6 +103,8 @@ pub struct Messages {
     pub(super) erasing_from: u64,
     /// The read that was requested to rewrite the current chunk of `erasing`.
     pub(super) erasing_load: Option<Load>,
+    /// While a command is applied: a buffer in which its message may stay.
+    pub command_buffer: Option<Bytes>,
 }
 
 /// See [`Messages::size`].
@@ -132,6 +136,13 @@ impl Messages {
         let limit = usize::try_from(limit).unwrap_or(0);
         let is_listed = limit <= LISTED_MAX || self.storage == Storage::Memory;
         self.listed_max = if is_listed { LISTED_MIN.max(limit + 1) } else { LISTED_MIN };
+    }
+
+    /// Whether a payload is kept in a shared buffer. A memory stream copies all, because it would retain the
+    /// unused rest of each buffer.
+    #[inline]
+    pub fn shares(&self, payload: &[u8]) -> bool {
+        payload.len() >= self.block_size && self.storage == Storage::File
     }
 
     /// The bytes of memory that neither eviction nor a checkpoint frees.
@@ -232,8 +243,13 @@ impl Messages {
         let entry = Entry { sequence, time, subject: number, flags, bytes, ttl_seconds };
         self.add_sized(entry, self.size(subject, flags & HAS_HEADERS != 0, bytes));
         self.versions += 1;
+        let buffer = self.command_buffer.as_ref().filter(|_| self.shares(payload));
+        let shared = buffer.and_then(|buffer| shared_buffer::share(buffer, headers, payload));
         self.chunks.change(key, |chunk| {
-            chunk.push(entry, self.block_size, |out| chunk::write_body(entry, headers, payload, out));
+            chunk.push(entry, self.block_size, shared.as_ref(), |out| match &shared {
+                Some(whole) => chunk::write_head(entry, headers.len(), whole, out),
+                None => chunk::write_body(entry, headers, payload, out),
+            });
             chunk.version = self.versions;
             chunk.is_unsaved = true;
         });

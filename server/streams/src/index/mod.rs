@@ -7,6 +7,7 @@
 //! Times are Unix times in nanoseconds. A deadline is a pair of the time at which a message's TTL ends and
 //! that message's sequence.
 
+pub mod block_bytes;
 pub mod chunk;
 pub mod chunks;
 mod compaction;

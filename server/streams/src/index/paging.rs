@@ -8,7 +8,6 @@ use super::subject_filter::SubjectFilter;
 use crate::base::budget::Budget;
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::Arc;
 use std::task::Poll;
 
 const READ_AHEAD_BLOCKS: usize = 8;
@@ -44,19 +43,22 @@ impl Messages {
             self.prefetch(key, number + 1);
         }
         let entry = page.entry(row);
-        let body = &block.bytes[span.start - block.offset..span.end - block.offset];
-        if resident.is_from_disk && !chunk::is_intact(entry, body) {
+        let (body, shared) = block.bytes.body(span.start - block.offset..span.end - block.offset);
+        // A shared message has never been read from disk.
+        if resident.is_from_disk && shared.is_none() && !chunk::is_intact(entry, body) {
             self.unreadable.insert(sequence);
             self.unreadable_bytes += self.size_of(entry);
             self.pager.damaged = Some(sequence);
             return Err(self.damaged_error());
         }
         let (header_bytes, whole) = chunk::split_body(body);
+        let whole = shared.map_or(whole, |message| message);
         let subject = self.subjects.name_of(page, row);
         Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
     }
 
-    /// The messages after this one in its block, if that is in memory. The list ends before a damaged body.
+    /// The messages after this one in its block, if that is in memory. The list ends before a body that is
+    /// damaged or shared.
     pub fn cached_after(&self, sequence: u64) -> Option<impl Iterator<Item = Stored<'_>>> {
         let (_, chunk) = self.chunks.around(sequence).filter(|_| self.unreadable.count() == 0)?;
         let resident @ Resident { page, .. } = chunk.resident.as_deref()?;
@@ -65,7 +67,7 @@ impl Messages {
         Some(std::iter::from_fn(move || {
             row = chunk.summary.live_from(row + 1)?;
             let span = page.span(row);
-            let body = block.bytes.get(span.start - block.offset..span.end - block.offset)?;
+            let body = block.bytes.copied.get(span.start - block.offset..span.end - block.offset)?;
             if resident.is_from_disk && !chunk::is_intact(page.entry(row), body) {
                 return None;
             }
@@ -172,7 +174,7 @@ impl Messages {
         bytes.resize(span.len(), 0);
         self.chunks.change(load.key, |chunk| {
             let resident = chunk.resident.as_mut().expect("a load keeps its page in memory");
-            resident.set_block(number, Some(Block { offset: span.start, bytes: Arc::new(bytes), recency }));
+            resident.set_block(number, Some(Block { offset: span.start, bytes: bytes.into(), recency }));
             resident.is_from_disk = true;
         });
     }
@@ -203,7 +205,7 @@ impl Messages {
         let Chunk { summary, resident, .. } = self.current_chunk(load)?;
         match load.part {
             Part::Page => summary.page_at.and(Some(resident.as_ref()?.page_bytes())),
-            Part::Block(number) => Some(resident.as_ref()?.block(number)?.bytes.capacity()),
+            Part::Block(number) => Some(resident.as_ref()?.block(number)?.bytes.memory_bytes()),
             Part::Bodies => None,
         }
     }

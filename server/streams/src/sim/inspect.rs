@@ -58,7 +58,7 @@ fn read_page(root: &Root, place: PagePlace, disk: &Disk) -> Option<Page> {
 fn read_bodies(root: &Root, id: StreamId, chunk: &Chunk, page: &Page, disk: &Disk) -> Vec<u8> {
     let Some(place) = chunk.summary.bodies_at else {
         let blocks = chunk.loaded().blocks.iter().flatten();
-        return blocks.map(|block| &block.bytes[..]).collect::<Vec<_>>().concat();
+        return blocks.flat_map(|block| block.bytes.parts()).collect::<Vec<_>>().concat();
     };
     let segment = &disk.files[&FileKind::Segment.named(id.volume, place.segment)];
     let rest = &segment.seen[place.offset as usize..];

@@ -49,7 +49,7 @@ fn append(log: &mut Log, record: Record<'_>) -> bool {
         Record::Entry { term: term @ 1.., index, commands }
             if (commit + 1..=last + 1).contains(&index) && command::are_valid(commands) =>
         {
-            log.put(term, index, commands);
+            log.put(term, index, &commands.to_vec().into());
         }
         _ => return false,
     }

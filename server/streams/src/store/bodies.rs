@@ -5,12 +5,12 @@ use super::root::Root;
 use crate::base::budget::Budget;
 use crate::base::disk::FileKind;
 use crate::base::frame;
+use crate::index::block_bytes::BlockBytes;
 use crate::index::chunk::{BodiesPlace, BodiesSpan, Chunk, Encoding};
-use std::sync::Arc;
 
-pub type Blocks = Vec<Arc<Vec<u8>>>;
+pub type Blocks = Vec<BlockBytes>;
 
-fn blocks(chunk: &Chunk) -> impl Iterator<Item = &Arc<Vec<u8>>> {
+fn blocks(chunk: &Chunk) -> impl Iterator<Item = &BlockBytes> {
     chunk.loaded().blocks.iter().flatten().map(|block| &block.bytes)
 }
 
@@ -23,10 +23,10 @@ fn seed(root: &Root, segment: u64, offset: u64) -> u64 {
 pub fn compress(chunk: &Chunk, budget: &mut Budget) -> Blocks {
     budget.charge_bytes(8 * chunk.summary.bytes as usize);
     let mut encoder = minlz::Encoder::new();
-    let compress = |plain: &Arc<Vec<u8>>| match encoder.encode(plain) {
+    let compress = |plain: &BlockBytes| match encoder.encode(&plain.joined()) {
         // The copy drops the spare capacity.
-        packed if packed.len() < plain.len() => Arc::new(packed.as_slice().to_vec()),
-        _ => Arc::clone(plain),
+        packed if packed.len() < plain.length() => packed.as_slice().to_vec().into(),
+        _ => plain.clone(),
     };
     blocks(chunk).map(compress).collect()
 }
@@ -47,7 +47,7 @@ pub fn write(root: &Root, chunk: &mut Chunk, compressed: Option<Blocks>, file: &
             Some(encryptor) => file.push_encrypted(stored, encryptor, seed(root, segment, file.length)),
             None => file.push(stored),
         }
-        plain_end += plain.len() as u32;
+        plain_end += plain.length() as u32;
         if is_encoded {
             ends.push([plain_end, (file.length - offset) as u32]);
         }

@@ -17,12 +17,12 @@ use super::state::{Header, Item};
 use crate::base::budget::Budget;
 use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use crate::base::frame::{self, HEAD_BYTES};
+use crate::index::block_bytes::BlockBytes;
 use crate::index::chunk::{BodiesPlace, Chunk, PagePlace, Summary};
 use crate::index::pager::{Load, Part};
 use crate::machine::state::Machine;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::task::{Poll, ready};
 
 pub const STATE_KINDS: [FileKind; 2] = [FileKind::State, FileKind::StateCopy];
@@ -144,7 +144,7 @@ impl Checkpoint {
     fn end_frame(&mut self) {
         let seed = frame::seed(self.root.salt(FileKind::State), self.root.state, self.state_length());
         self.root.seal(self.root.state, &mut self.frame, seed);
-        let frame = Arc::new(std::mem::replace(&mut self.frame, vec![0; HEAD_BYTES]));
+        let frame = BlockBytes::from(std::mem::replace(&mut self.frame, vec![0; HEAD_BYTES]));
         let [state, copy, ..] = &mut self.files.files;
         state.push(&frame);
         copy.push(&frame);
@@ -308,12 +308,16 @@ impl Checkpoint {
             let compressed = precompressed.or_else(|| compresses.then(|| bodies::compress(chunk, budget)));
             bodies::write(&self.root, chunk, compressed, file)
         });
-        let page = Arc::new(pages::encode(&self.root, &chunk.loaded().page, segment, index.length));
-        let page_at =
-            PagePlace { segment, offset: file.length, index_offset: index.length, bytes: page.len() as u32 };
+        let page = BlockBytes::from(pages::encode(&self.root, &chunk.loaded().page, segment, index.length));
+        let page_at = PagePlace {
+            segment,
+            offset: file.length,
+            index_offset: index.length,
+            bytes: page.length() as u32,
+        };
         file.push(&page);
         index.push(&page);
-        budget.charge_bytes(page.len());
+        budget.charge_bytes(page.length());
         self.written.push(Written { stream, page: Load::new(key, chunk, Part::Page), bodies_at, page_at });
         let mut summary = chunk.summary.clone();
         summary.bodies_at = Some(bodies_at);
@@ -383,8 +387,9 @@ impl Checkpoint {
         self.end_frame();
     }
 
-    pub fn next_operation(&mut self) -> Option<(FileName, Action)> {
-        self.files.next(self.is_complete)
+    /// See [`Appender::next`].
+    pub fn next_operation(&mut self, flush_bytes: u64) -> Option<(FileName, Action)> {
+        self.files.next(self.is_complete, flush_bytes)
     }
 
     pub fn created_files(&self) -> impl Iterator<Item = FileName> {

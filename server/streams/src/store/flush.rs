@@ -4,6 +4,8 @@
 use super::encryption::Encryptor;
 use crate::base::disk::BLOCK_BYTES;
 use crate::base::frame::{self, HEAD_BYTES};
+use crate::base::varint;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// An upper bound both for a frame head plus a flush header, and for an entry without its commands plus the
@@ -60,6 +62,57 @@ pub enum Record<'a> {
         index: u64,
         last: u64,
     },
+}
+
+/// A flush that is being built.
+#[derive(Debug)]
+pub struct Draft {
+    pub bytes: Vec<u8>,
+    /// The shared buffers that were copied to `bytes`, with their offsets there, in order.
+    pub shared: Vec<(usize, Bytes)>,
+}
+
+/// What is kept of a sealed flush, to repeat it if its write fails. It refers to the shared buffers instead
+/// of copying them again.
+#[derive(Debug)]
+pub struct Kept {
+    pub length: usize,
+    /// The flush without the shared buffers.
+    rest: Vec<u8>,
+    shared: Vec<(usize, Bytes)>,
+}
+
+impl Kept {
+    pub fn new(flush: &[u8], shared: Vec<(usize, Bytes)>) -> Kept {
+        let shared_bytes: usize = shared.iter().map(|(_, buffer)| buffer.len()).sum();
+        let mut rest = Vec::with_capacity(flush.len() - shared_bytes);
+        let mut position = 0;
+        for (offset, buffer) in &shared {
+            rest.extend_from_slice(&flush[position..*offset]);
+            position = offset + buffer.len();
+        }
+        rest.extend_from_slice(&flush[position..]);
+        Kept { length: flush.len(), rest, shared }
+    }
+
+    pub fn to_vec(&self) -> Vec<u8> {
+        let mut flush = Vec::with_capacity(self.length);
+        let mut rest = &self.rest[..];
+        for (offset, buffer) in &self.shared {
+            let (before, after) = rest.split_at(offset - flush.len());
+            flush.extend_from_slice(before);
+            flush.extend_from_slice(buffer);
+            rest = after;
+        }
+        flush.extend_from_slice(rest);
+        flush
+    }
+}
+
+/// Appends a stream's [`Record::Entry`] up to its commands, which have this `length`.
+pub fn begin_entry(stream: u64, term: u64, index: u64, length: usize, out: &mut Vec<u8>) {
+    frame::append(&(stream, Record::Entry { term, index, commands: &[] }), out);
+    varint::replace_zero(length as u64, out);
 }
 
 /// Returns a buffer to which records are appended.

@@ -315,9 +315,10 @@ impl Volume {
             let file = FileKind::Wal.named(self.root.volume, self.root.wal.len() as u64);
             self.growth = Some(FileSet::new([Appender::zeros(file, bytes)]));
         }
+        let flush_bytes = self.wal.recent_flush_bytes as u64;
         let mut root;
         if let Some(growth) = &mut self.growth {
-            if let Some(step) = growth.next(true) {
+            if let Some(step) = growth.next(true, flush_bytes) {
                 return Some((Job::Growth, step));
             }
             root = self.root.clone();
@@ -327,7 +328,7 @@ impl Volume {
             if self.unsaved.is_empty() {
                 checkpoint.complete(&self.segments);
             }
-            let step = checkpoint.next_operation();
+            let step = checkpoint.next_operation(flush_bytes);
             if step.is_some() || !self.unsaved.is_empty() {
                 return Some((Job::Checkpoint, step?));
             }

@@ -1,7 +1,7 @@
 //! The write-ahead log writer. Log files are filled with zeros in advance and reused, and one flush is in
 //! flight at a time.
 
-use super::flush::{self, Header, Mark};
+use super::flush::{self, Draft, Header, Kept, Mark};
 use super::root::Root;
 use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Operation, Tag};
 use crate::base::frame;
@@ -21,10 +21,19 @@ const DOUBLINGS_MAX: usize = 4;
 /// The write or sync that the disk has not completed yet.
 #[derive(Debug)]
 struct InFlight {
-    operation: Operation,
+    file: FileName,
+    /// `None` for a sync alone.
+    write: Option<Write>,
     /// The streams that have records in the flush.
     streams: Vec<u64>,
     started_at: u64,
+}
+
+#[derive(Debug)]
+struct Write {
+    offset: u64,
+    flush: Kept,
+    sync: bool,
 }
 
 /// A byte offset in one of the log's files.
@@ -62,8 +71,8 @@ pub struct Wal {
     pub is_stuck: bool,
     /// When the last operation completed.
     last_used: u64,
-    /// The length of the largest recent flush. The next one is allocated with this capacity.
-    recent_flush_bytes: usize,
+    /// The length of the largest recent flush.
+    pub recent_flush_bytes: usize,
     /// For metrics: the number of completed operations, and their total duration.
     pub flushes: u64,
     pub flush_nanos: u64,
@@ -161,9 +170,9 @@ impl Wal {
 
     /// The file and the byte range that the flush in flight writes.
     pub fn in_flight(&self) -> Option<(FileName, Range<u64>)> {
-        let Operation { file, action, .. } = &self.in_flight.as_ref()?.operation;
-        let Action::Write { offset, bytes, .. } = action else { return None };
-        Some((*file, *offset..offset + bytes.len() as u64))
+        let InFlight { file, write, .. } = self.in_flight.as_ref()?;
+        let Write { offset, flush, .. } = write.as_ref()?;
+        Some((*file, *offset..offset + flush.length as u64))
     }
 
     /// The byte ranges of the whole log except the flush in flight. The current file is split at the write
@@ -187,7 +196,7 @@ impl Wal {
     /// The last flush that was started.
     pub fn started(&self, root: &Root) -> Mark {
         match &self.in_flight {
-            Some(flight) if flight.operation.action != Action::Sync => {
+            Some(flight) if flight.write.is_some() => {
                 Mark { number: self.written.number + 1, epoch: root.epoch }
             }
             _ => Mark { epoch: root.epoch, ..self.written },
@@ -195,12 +204,13 @@ impl Wal {
     }
 
     /// Returns a buffer with the header of the next flush. The caller appends the records.
-    pub fn begin(&self, root: &Root) -> Vec<u8> {
+    pub fn begin(&self, root: &Root) -> Draft {
         let mark = Mark { number: self.written.number + 1, epoch: root.epoch };
         let mut bytes =
             flush::begin(Header { mark, previous_epoch: self.written.epoch, durable: self.durable });
-        flush::reserve(&mut bytes, self.recent_flush_bytes);
-        bytes
+        // Growing would copy the flush, whereas capacity that is never touched costs nothing.
+        flush::reserve(&mut bytes, 2 * self.recent_flush_bytes);
+        Draft { bytes, shared: Vec::new() }
     }
 
     /// Seals a buffer from [`Wal::begin`] and returns the operation that writes it. `streams` are the streams
@@ -208,42 +218,44 @@ impl Wal {
     pub fn write(
         &mut self,
         root: &Root,
-        mut bytes: Vec<u8>,
+        Draft { mut bytes, mut shared }: Draft,
         streams: Vec<u64>,
         sync: bool,
         now: u64,
     ) -> Operation {
         let Position { file, offset } = self.position.expect("there is room");
-        flush::seal(
-            &mut bytes,
-            frame::seed(root.salt(FileKind::Wal), file as u64, offset),
-            root.log_encryptor(root.epoch),
-        );
+        let encryptor = root.log_encryptor(root.epoch);
+        if encryptor.is_some() {
+            shared.clear();
+        }
+        flush::seal(&mut bytes, frame::seed(root.salt(FileKind::Wal), file as u64, offset), encryptor);
         assert!(offset + bytes.len() as u64 <= root.wal[file], "a flush is in one file");
         self.position = Some(Position { file, offset: offset + bytes.len() as u64 });
         self.last_flushes[file] = self.written.number + 1;
         self.bytes += bytes.len() as u64;
         self.recent_flush_bytes = bytes.len().max(self.recent_flush_bytes / 8 * 7);
         self.sync_marker_due = None;
-        self.start_operation(root, Action::Write { offset, bytes, sync }, streams, now)
+        let write = Write { offset, flush: Kept::new(&bytes, shared), sync };
+        self.start_operation(root, Action::Write { offset, bytes, sync }, Some(write), streams, now)
     }
 
     pub fn sync(&mut self, root: &Root, now: u64) -> Operation {
-        self.start_operation(root, Action::Sync, Vec::new(), now)
+        self.start_operation(root, Action::Sync, None, Vec::new(), now)
     }
 
     fn start_operation(
         &mut self,
         root: &Root,
         action: Action,
+        write: Option<Write>,
         streams: Vec<u64>,
         started_at: u64,
     ) -> Operation {
         assert!(self.is_idle(), "one flush is in flight");
         let position = self.position.expect("something was written");
         let file = FileKind::Wal.named(root.volume, position.file as u64);
-        let operation = Operation { tag: Tag::Flush(root.volume), file, action };
-        self.in_flight.insert(InFlight { operation, streams, started_at }).operation.clone()
+        self.in_flight = Some(InFlight { file, write, streams, started_at });
+        Operation { tag: Tag::Flush(root.volume), file, action }
     }
 
     /// Schedules a sync marker.
@@ -258,7 +270,13 @@ impl Wal {
             return None;
         }
         self.is_stuck = false;
-        Some(flight.operation.clone())
+        let action = match &flight.write {
+            Some(write) => {
+                Action::Write { offset: write.offset, bytes: write.flush.to_vec(), sync: write.sync }
+            }
+            None => Action::Sync,
+        };
+        Some(Operation { tag: Tag::Flush(flight.file.volume), file: flight.file, action })
     }
 
     /// Returns the streams whose records were written. After a failure the operation stays in flight.
@@ -270,14 +288,14 @@ impl Wal {
     ) -> Result<Vec<u64>, Failure> {
         self.is_stuck = matches!(result, Err(Failure::Full | Failure::Busy));
         result?;
-        let InFlight { operation, streams, started_at } = self.in_flight.take().expect("it was in flight");
+        let InFlight { write, streams, started_at, .. } = self.in_flight.take().expect("it was in flight");
         self.flushes += 1;
         self.flush_nanos += now - started_at;
         self.last_used = now;
-        if operation.action != Action::Sync {
+        if write.is_some() {
             self.written = Mark { number: self.written.number + 1, epoch: root.epoch };
         }
-        let has_synced = !matches!(operation.action, Action::Write { sync: false, .. });
+        let has_synced = write.is_none_or(|write| write.sync);
         if has_synced {
             self.durable = self.written.number;
             self.unsynced_since = None;

@@ -20,6 +20,8 @@ pub enum Overrun {
 pub struct Conditions {
     /// The limits and the disk allow more messages from schedules and external origins.
     pub allows_internal_messages: bool,
+    /// The stream has acknowledged messages to remove, and no limit of the account or server is near.
+    pub allows_deferred_releases: bool,
     /// The stream's disk is full. The stream logs only commands that free space.
     pub is_disk_full: bool,
     /// The reserve of the write-ahead log is nearly used up too. The stream logs only purges and deletions.

@@ -6,13 +6,15 @@
 //!
 //! All indexes here are local: they count this replica's own entries. `Base` maps them to Raft indexes.
 
+use super::commands::Commands;
 use super::waiters::{Waiter, Waiters, WaitersSize};
 use crate::base::frame;
 use crate::base::members::Members;
 use crate::context::reply::Client;
 use crate::machine::command::{self, ClusterCommand, Command, Message};
-use crate::store::flush::{HardState, Mark, Record};
+use crate::store::flush::{self, Draft, HardState, Mark, Record};
 use crate::store::replica::Replica;
+use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// How durable an entry must be before it is committed.
@@ -32,15 +34,14 @@ pub enum Need {
 pub struct Batch {
     /// The Raft term. It is 0 for unreplicated, local and unsealed entries.
     term: u64,
-    /// The encoded commands, each with its Unix time in nanoseconds.
-    pub commands: Vec<u8>,
+    pub commands: Commands,
     /// Empty if the entry was not proposed on this node.
     pub waiters: Waiters,
     /// The highest need among the commands.
     pub need: Need,
     /// The entry adds messages, so it may not use the space that the write-ahead log reserves for deletions.
     pub has_messages: bool,
-    /// How many bytes of `commands` are applied.
+    /// How many bytes of the outline of `commands` are applied.
     pub applied: usize,
     /// The entry is neither written nor replicated until it has its [`Command::Totals`].
     lacks_totals: bool,
@@ -48,6 +49,29 @@ pub struct Batch {
     is_complete: bool,
     /// The memory of the commands and waiters, as counted in [`Log::bytes`].
     bytes: usize,
+}
+
+/// A record that is ready for a flush.
+#[derive(Clone, Copy, Debug)]
+pub enum Offer<'a> {
+    HardState(HardState),
+    Entry { term: u64, index: u64, commands: &'a Commands },
+}
+
+impl Offer<'_> {
+    pub fn command_bytes(self) -> usize {
+        if let Offer::Entry { commands, .. } = self { commands.length() } else { 0 }
+    }
+
+    pub fn append_to(self, stream: u64, Draft { bytes, shared }: &mut Draft) {
+        match self {
+            Offer::HardState(state) => frame::append(&(stream, Record::HardState(state)), bytes),
+            Offer::Entry { term, index, commands } => {
+                flush::begin_entry(stream, term, index, commands.length(), bytes);
+                commands.append_to(bytes, |offset, buffer| shared.push((offset, buffer.clone())));
+            }
+        }
+    }
 }
 
 /// Commands that will never be applied, with their waiters.
@@ -58,7 +82,7 @@ impl Abandoned {
     /// Passes on each command with its waiter, in the order of their proposal.
     pub fn for_each(self, mut take: impl FnMut(Command<'_>, Waiter)) {
         for mut batch in self.0 {
-            let mut rest = &batch.commands[..];
+            let mut rest = batch.commands.join();
             while let Some((_, waiter)) = batch.waiters.pop() {
                 let ((_, command), more) = command::read(rest);
                 take(command, waiter);
@@ -100,6 +124,10 @@ pub struct Log {
     last_entry_waiters: WaitersSize,
     /// The proposal number of the last command. Numbers start at 1 and are not stored.
     pub proposed: u64,
+    /// The proposal number of the last command that was deferred. See [`Log::defer`].
+    deferred: u64,
+    /// [`Log::resume`] has not been called since.
+    may_defer: bool,
     /// The memory of all entries in `batches`, in bytes.
     pub bytes: usize,
 }
@@ -152,7 +180,7 @@ impl Log {
             ..Replicated::default()
         }));
         for (term, commands) in tail {
-            self.push_replicated(term, commands.into_vec());
+            self.push_replicated(term, commands.into_vec().into());
         }
         self.handed = self.batches.len();
         self.written = self.batches.len();
@@ -162,9 +190,9 @@ impl Log {
         self.replicated.is_some()
     }
 
-    fn push_replicated(&mut self, term: u64, commands: Vec<u8>) {
-        let bytes = commands.len();
-        let has_messages = !self.uses_reserve && needs_space(&commands);
+    fn push_replicated(&mut self, term: u64, commands: Commands) {
+        let bytes = commands.length();
+        let has_messages = !self.uses_reserve && needs_space(commands.outline());
         self.bytes += bytes;
         self.batches.push_back(Batch {
             term,
@@ -181,12 +209,12 @@ impl Log {
     }
 
     /// Adds a Raft entry, unless the log has it already. The entry replaces all entries from `index` on.
-    pub fn put(&mut self, term: u64, index: u64, commands: &[u8]) {
+    pub fn put(&mut self, term: u64, index: u64, commands: &Bytes) {
         let position = (index - self.applied - 1) as usize;
         if self.batches.get(position).is_none_or(|batch| batch.term != term) {
             assert!(index > self.hard_state().commit, "entry {index} is committed and cannot be replaced");
             self.displace(position);
-            self.push_replicated(term, commands.to_vec());
+            self.push_replicated(term, Commands::of_entry(commands));
         }
     }
 
@@ -236,7 +264,7 @@ impl Log {
 
     /// The configurations in the entries that are not applied yet.
     pub fn pending_members(&self) -> impl Iterator<Item = Members> {
-        let commands = self.batches.iter().flat_map(|batch| command::read_all(&batch.commands));
+        let commands = self.batches.iter().flat_map(|batch| command::read_all(batch.commands.outline()));
         commands.filter_map(|command| {
             let Command::Cluster(command) = command else { return None };
             if let ClusterCommand::Members(members) = *command { Some(members) } else { None }
@@ -254,7 +282,7 @@ impl Log {
         self.truncate((self.hard_state().commit - self.applied) as usize);
         // Local entries shift the indexes, so the fate of displaced entries stays unknown.
         self.replicated().displaced = None;
-        self.push_replicated(0, commands);
+        self.push_replicated(0, commands.into());
         self.replicated().hard_state.commit += 1;
     }
 
@@ -311,23 +339,23 @@ impl Log {
 
     /// The sequences that unapplied commands erase.
     pub fn pending_erasures(&self) -> impl Iterator<Item = u64> {
-        let commands = self.batches.iter().flat_map(|batch| command::read_all(&batch.commands));
+        let commands = self.batches.iter().flat_map(|batch| command::read_all(batch.commands.outline()));
         commands
             .filter_map(|command| if let Command::Erase(sequence) = command { Some(sequence) } else { None })
     }
 
     pub fn has_sealed_messages(&self) -> bool {
-        self.batches.range(..self.sealed()).any(|batch| command::may_add_messages(&batch.commands))
+        self.batches.range(..self.sealed()).any(|batch| command::may_add_messages(batch.commands.outline()))
     }
 
     /// The bytes of the largest entry whose commands can still be withdrawn.
     pub fn largest_open_entry(&self) -> usize {
-        self.batches.range(self.closed()..).map(|batch| batch.commands.len()).max().unwrap_or(0)
+        self.batches.range(self.closed()..).map(|batch| batch.commands.length()).max().unwrap_or(0)
     }
 
     pub fn has_uncommitted_messages(&self) -> bool {
         let committed = (self.hard_state().commit - self.applied) as usize;
-        self.batches.range(committed..).any(|batch| command::may_add_messages(&batch.commands))
+        self.batches.range(committed..).any(|batch| command::may_add_messages(batch.commands.outline()))
     }
 
     /// How many batches may be handed to a flush.
@@ -342,7 +370,7 @@ impl Log {
 
     /// Seals the leader's next batch and returns its commands for Raft. Returns `None` if there is no such
     /// batch, if it lacks its totals, or if it is the last and `may_wait` for more commands.
-    pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<&[u8]> {
+    pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<Vec<u8>> {
         let position = self.sealed();
         self.batches.get(position).filter(|batch| !batch.lacks_totals)?;
         let unsealed = &mut self.replicated().unsealed;
@@ -350,7 +378,7 @@ impl Log {
         let batch = &mut self.batches[position];
         batch.term = term;
         batch.need = Need::Sync;
-        Some(&batch.commands)
+        Some(batch.commands.to_vec())
     }
 
     /// Drops the waiters of API calls, mirrors and sources. Publishers still get a reply if their entry
@@ -392,7 +420,7 @@ impl Log {
         let tail = self
             .batches
             .range(..self.sealed())
-            .map(|batch| (batch.term, batch.commands.clone().into()))
+            .map(|batch| (batch.term, batch.commands.to_vec().into()))
             .collect();
         Some(Replica { hard_state, applied_term, tail, reflects })
     }
@@ -419,12 +447,38 @@ impl Log {
     /// Like [`Log::propose`] for a `Command::Publish` and its publisher, without an allocation.
     #[inline]
     pub fn propose_publish(&mut self, time: u64, message: Message<'_>, client: Client, reply: &str) {
+        self.add_publish(client, reply, |commands| {
+            let encoded = commands.end();
+            let before = encoded.len();
+            command::write_publish(time, message, encoded);
+            encoded.len() - before
+        });
+    }
+
+    /// Like [`Log::propose_publish`], without a copy. `whole` holds the message's headers and payload.
+    pub fn propose_shared(
+        &mut self,
+        time: u64,
+        message: Message<'_>,
+        whole: Bytes,
+        client: Client,
+        reply: &str,
+    ) {
+        self.add_publish(client, reply, |commands| {
+            let before = commands.length();
+            commands.push_shared(time, message, whole);
+            // The headers are both in the outline and in the shared buffer.
+            commands.length() - before + message.headers.len()
+        });
+    }
+
+    /// `write` appends the command, and returns the memory that it takes.
+    #[inline(always)]
+    fn add_publish(&mut self, client: Client, reply: &str, write: impl FnOnce(&mut Commands) -> usize) {
         self.proposed += 1;
         self.open_entry();
         let batch = self.batches.back_mut().expect("one is open");
-        let before = batch.commands.len();
-        command::write_publish(time, message, &mut batch.commands);
-        let bytes = batch.commands.len() - before + size_of::<Waiter>() + reply.len();
+        let bytes = write(&mut batch.commands) + size_of::<Waiter>() + reply.len();
         batch.need = batch.need.max(Need::Policy);
         batch.lacks_totals |= self.needs_totals;
         batch.has_messages = true;
@@ -440,12 +494,42 @@ impl Log {
         }
     }
 
+    /// Keeps the open entry from the disk and from Raft, until another command joins it or until
+    /// [`Log::resume`]. Its commands keep their place in the order, and share the sync of the later ones.
+    pub fn defer(&mut self) {
+        self.deferred = self.proposed;
+        self.may_defer = true;
+    }
+
+    pub fn resume(&mut self) {
+        self.may_defer = false;
+    }
+
+    #[inline]
+    pub fn is_deferring(&self) -> bool {
+        self.may_defer && self.deferred == self.proposed
+    }
+
+    pub fn has_open_entry(&self) -> bool {
+        self.batches.len() > self.closed()
+    }
+
+    /// Whether an open entry has a command that was not deferred.
+    pub fn has_urgent_commands(&self) -> bool {
+        self.has_open_entry() && self.deferred < self.proposed
+    }
+
+    /// Whether a command that was deferred is not applied yet.
+    #[inline]
+    pub fn has_deferred_commands(&self) -> bool {
+        self.deferred > 0 && !self.has_applied(self.deferred)
+    }
+
     /// Adds an entry unless the last one takes more commands.
     #[inline]
     fn open_entry(&mut self) {
-        let is_open = self.batches.len() > self.closed();
-        let is_full = |last: &Batch| last.is_complete || last.commands.len() >= self.entry_bytes_max;
-        if !is_open || self.batches.back().is_some_and(is_full) {
+        let is_full = |last: &Batch| last.is_complete || last.commands.length() >= self.entry_bytes_max;
+        if !self.has_open_entry() || self.batches.back().is_some_and(is_full) {
             self.add_entry();
         }
     }
@@ -456,7 +540,7 @@ impl Log {
             state.unsealed += 1;
         }
         self.batches.push_back(Batch {
-            commands: Vec::with_capacity(self.last_entry_bytes),
+            commands: Vec::with_capacity(self.last_entry_bytes).into(),
             waiters: Waiters::with_capacity(self.last_entry_waiters),
             ..Batch::default()
         });
@@ -465,9 +549,9 @@ impl Log {
     fn add(&mut self, number: u64, time: u64, command: &Command<'_>, waiter: Waiter) {
         self.open_entry();
         let batch = self.batches.back_mut().expect("one is open");
-        let before = batch.commands.len();
-        frame::append(&(time, command), &mut batch.commands);
-        let bytes = batch.commands.len() - before + waiter.bytes();
+        let before = batch.commands.length();
+        frame::append(&(time, command), batch.commands.end());
+        let bytes = batch.commands.length() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
             // A task whose job is lost gets another from its records.
             Command::Progress(..) | Command::Handover(..) | Command::TaskJob(_) => Need::Write,
@@ -491,7 +575,7 @@ impl Log {
     pub fn awaiting_totals(&mut self) -> Option<(u64, &[u8])> {
         let batch = self.batches.front_mut().filter(|batch| batch.lacks_totals)?;
         batch.is_complete = true;
-        Some((batch.waiters.numbers().next()?, &batch.commands))
+        Some((batch.waiters.numbers().next()?, batch.commands.join()))
     }
 
     /// Completes the entry that [`Log::awaiting_totals`] returned.
@@ -500,13 +584,13 @@ impl Log {
         let encoded = frame::encode(&(time, totals));
         batch.bytes += encoded.len();
         self.bytes += encoded.len();
-        batch.commands = [&encoded[..], &batch.commands].concat();
+        batch.commands = [&encoded[..], batch.commands.join()].concat().into();
         batch.lacks_totals = false;
         batch.waiters.prepend_nobody();
     }
 
     /// The next record for a flush, the durability that it needs, and whether it adds messages.
-    pub fn offered(&self) -> Option<(Record<'_>, Need, bool)> {
+    pub fn offered(&self) -> Option<(Offer<'_>, Need, bool)> {
         let last = self.applied + self.handed as u64;
         // The first entry creates the stream, and a commit index must follow the entries that it covers.
         if let Some(state) = self.replicated.as_ref().filter(|_| last > 0) {
@@ -514,14 +598,17 @@ impl Log {
             let has_voted = (hard_state.term, hard_state.vote) != (state.handed.term, state.handed.vote);
             let is_needed = || has_voted || state.flushes_commit || self.handed < self.sealed();
             if hard_state != state.handed && is_needed() {
-                return Some((Record::HardState(hard_state), Need::Sync, false));
+                return Some((Offer::HardState(hard_state), Need::Sync, false));
             }
         }
         let Batch { term, commands, need, has_messages, .. } = self
             .batches
             .get(self.handed)
             .filter(|batch| self.handed < self.sealed() && !batch.lacks_totals)?;
-        Some((Record::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
+        if self.is_deferring() && !self.is_replicated() && self.handed + 1 == self.batches.len() {
+            return None;
+        }
+        Some((Offer::Entry { term: *term, index: last + 1, commands }, *need, *has_messages))
     }
 
     /// Records that a flush has taken the record from [`Log::offered`].
@@ -529,14 +616,14 @@ impl Log {
         if let Some(state) = &mut self.replicated {
             state.is_unsaved = true;
         }
-        if let Some((Record::HardState(hard_state), ..)) = self.offered() {
+        if let Some((Offer::HardState(hard_state), ..)) = self.offered() {
             let state = self.replicated();
             state.flushes_commit &= hard_state != state.hard_state;
             state.handed = hard_state;
             return;
         }
         let batch = &self.batches[self.handed];
-        let entry_bytes = batch.commands.len().min(self.entry_bytes_max + self.entry_bytes_max / 8);
+        let entry_bytes = batch.commands.outline().len().min(self.entry_bytes_max + self.entry_bytes_max / 8);
         self.last_entry_bytes = entry_bytes.max(self.last_entry_bytes / 8 * 7);
         self.last_entry_waiters = batch.waiters.size();
         self.handed += 1;
@@ -606,7 +693,7 @@ impl Log {
         let mut withdrawn = Vec::new();
         // Closed entries stay, because Raft or a flush has them.
         for mut batch in self.truncate(self.closed()) {
-            let mut rest = &batch.commands[..];
+            let mut rest = batch.commands.join();
             while let Some((number, waiter)) = batch.waiters.pop() {
                 let ((time, command), more) = command::read(rest);
                 if should_withdraw(&waiter) {

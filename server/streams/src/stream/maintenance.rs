@@ -62,11 +62,22 @@ impl Stream {
         }
         let clock = self.review_clock(turn);
         self.log_copiers(turn);
+        let may_defer = conditions.allows_deferred_releases && !self.log.has_urgent_commands();
         let releases = self.run_resumable(|stream| stream.propose_releases(turn)).then_some(now);
         // A work queue is not swept after a crash, so its releases must precede the progress in the log.
         let mut progress_due = None;
         if self.machine.config.retention != Retention::WorkQueue || !self.releases.has_postponed() {
+            let last_release = self.log.proposed;
             self.log_due_progress(conditions, turn);
+            // Releases wait for the progress of their acks, so that many share a sync.
+            if may_defer
+                && self.progress_due.is_some()
+                && self.log.proposed == last_release
+                && self.log.has_open_entry()
+                && !self.is_log_awaited()
+            {
+                self.log.defer();
+            }
             progress_due = self.progress_due.or(conditions.is_disk_full.then_some(now + SECOND));
         }
         if turn.common.is_shutting_down {
@@ -86,6 +97,17 @@ impl Stream {
             self.expiry_proposed_at = now;
         }
         earliest([expiry, clock, progress_due, releases, self.request_copies(conditions, turn)])
+    }
+
+    /// Whether a client or background work may wait until the proposed commands are applied.
+    fn is_log_awaited(&self) -> bool {
+        !self.calls.is_empty()
+            || self.reads.bytes > 0
+            || self.export.is_some()
+            || !self.snapshots.is_empty()
+            || self.machine.config.mirror.is_some()
+            || !self.machine.config.sources.is_empty()
+            || !self.log.has_applied(self.sweep_after_command)
     }
 
     /// Lets the mirror or the sources fetch messages. A work queue removes copied messages, so a stream whose

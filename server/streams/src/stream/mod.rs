@@ -4,6 +4,7 @@
 mod api_calls;
 mod backup;
 pub mod clock_steps;
+mod commands;
 pub mod conditions;
 mod consumer_control;
 mod consumers;

@@ -97,7 +97,7 @@ impl Stream {
     /// Whether a get would find the same state in the stream's next turn, and overtakes no other request.
     fn may_read_now(&self) -> bool {
         let has_unapplied = if self.is_on_disk() {
-            self.log.commit_index() > self.log.applied_index()
+            self.log.commit_index() > self.log.applied_index() || self.log.has_deferred_commands()
         } else {
             !self.log.is_empty()
         };

@@ -3,6 +3,7 @@
 
 use std::task::{Poll, ready};
 
+use super::commands::{Commands, SharedPublish};
 use super::conditions::Conditions;
 use super::reads::describe;
 use super::replica::clustered::DecidedRecord;
@@ -19,7 +20,7 @@ use crate::context::host::{Incident, PubAcks};
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
-use crate::machine::command::{self, Message, Outcome};
+use crate::machine::command::{self, Command, Message, Outcome};
 use crate::machine::state::Derived;
 
 /// The budget of each part of a turn.
@@ -33,6 +34,8 @@ impl Stream {
     /// Runs one turn. Returns when the stream needs the next one, in monotonic nanoseconds; 0 means at once.
     /// `None` means that it waits for a client, a shard message or the disk.
     pub fn work(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        // Each turn decides again whether releases may wait.
+        self.log.resume();
         let awaits_ledger = self.is_for_tasks && self.awaits_ledger();
         let mut can_apply_more =
             !awaits_ledger && self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
@@ -56,7 +59,10 @@ impl Stream {
             turn.share(SHARE_STEPS, |turn| self.tear_down_deleted(turn));
             return Some(0);
         }
-        let mut reads_due = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
+        let mut reads_due = None;
+        if !self.has_reads_behind_releases(conditions) {
+            reads_due = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
+        }
         if self.publishing.is_some() {
             let publishing_due = turn.share(SHARE_STEPS, |turn| self.serve_publishing(conditions, turn));
             reads_due = earliest([reads_due, publishing_due]);
@@ -84,6 +90,14 @@ impl Stream {
             tasks_due,
             self.machine.consumers.scheduler.due(),
         ])
+    }
+
+    /// Whether gets wait for deferred releases, so that they do not find a message long after its ack.
+    fn has_reads_behind_releases(&self, conditions: Conditions) -> bool {
+        self.reads.bytes > 0
+            && self.log.has_deferred_commands()
+            && self.is_serving()
+            && !conditions.is_disk_full
     }
 
     /// Whether many searches for wildcard filters are expected.
@@ -127,21 +141,9 @@ impl Stream {
         let batch = self.log.committed().expect("an entry is committed");
         let commands = std::mem::take(&mut batch.commands);
         let mut waiters = std::mem::take(&mut batch.waiters);
-        let mut applied = batch.applied;
-        while applied < commands.len() && !turn.budget.is_spent() {
-            let (mut bytes, is_pending) = self.apply_publishes(&commands[applied..], &mut waiters, turn);
-            if bytes == 0 && !is_pending {
-                let Poll::Ready(length) = self.apply_command(&commands[applied..], &mut waiters, turn) else {
-                    break;
-                };
-                bytes = length;
-            }
-            applied += bytes;
-            if is_pending {
-                break;
-            }
-        }
-        self.is_applying = applied < commands.len();
+        let start = batch.applied;
+        let applied = self.apply_commands(&commands, start, &mut waiters, turn);
+        self.is_applying = applied < commands.outline().len();
         if self.is_applying {
             let batch = self.log.committed().expect("an entry is committed");
             batch.commands = commands;
@@ -155,6 +157,37 @@ impl Stream {
             self.witnesses.push((self.machine.counters.index, self.machine.counters.last));
         }
         Poll::Ready(())
+    }
+
+    /// Applies an entry's commands from a position in its outline on. Returns the position that it reaches.
+    fn apply_commands(
+        &mut self,
+        commands: &Commands,
+        mut position: usize,
+        waiters: &mut Waiters,
+        turn: &mut Turn<'_>,
+    ) -> usize {
+        let outline = commands.outline();
+        self.machine.messages.command_buffer = commands.entry().cloned();
+        while position < outline.len() && !turn.budget.is_spent() {
+            let shared = commands.shared_from(position).first();
+            let end = shared.map_or(outline.len(), |publish| publish.range.start);
+            let (bytes, is_pending) = self.apply_publishes(&outline[position..end], waiters, turn);
+            position += bytes;
+            if is_pending {
+                break;
+            }
+            if bytes == 0 {
+                let shared = shared.filter(|_| position == end);
+                let Poll::Ready(length) = self.apply_command(&outline[position..], shared, waiters, turn)
+                else {
+                    break;
+                };
+                position += length;
+            }
+        }
+        self.machine.messages.command_buffer = None;
+        position
     }
 
     /// Applies one client's publishes at the start of `commands`, and acknowledges them together. Returns
@@ -191,11 +224,21 @@ impl Stream {
         (applied.bytes, applied.is_pending)
     }
 
-    /// Applies the first of `commands` and replies to its waiter. Returns its encoded length.
-    fn apply_command(&mut self, commands: &[u8], waiters: &mut Waiters, turn: &mut Turn<'_>) -> Poll<usize> {
+    /// Applies the first of `commands` and replies to its waiter. Returns its length in the outline.
+    fn apply_command(
+        &mut self,
+        commands: &[u8],
+        shared: Option<&SharedPublish>,
+        waiters: &mut Waiters,
+        turn: &mut Turn<'_>,
+    ) -> Poll<usize> {
         // Only the node that proposed an entry has its waiters, and only that node republishes.
         let is_proposer = !waiters.is_empty();
-        let ((time, command), rest) = command::read(commands);
+        let ((time, mut command), rest) = command::read(commands);
+        if let (Some(shared), Command::Publish(message)) = (shared, &mut command) {
+            message.payload = &shared.payload;
+            self.machine.messages.command_buffer = Some(shared.whole.clone());
+        }
         if is_proposer && self.machine.has_stepped_back(time) {
             turn.host.report(
                 Incident::Clock,

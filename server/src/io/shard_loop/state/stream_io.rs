@@ -12,6 +12,8 @@ const REQUESTS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub struct StreamIo {
+    /// Disk operations that start after the sends of this turn.
+    queued: Vec<Operation>,
     /// The number of disk operations in flight.
     disk: usize,
     /// Reply channels of admin requests, by ticket.
@@ -39,9 +41,18 @@ impl StreamIo {
         self.disk > 0
     }
 
-    pub fn begin_disk(&mut self, ring: &mut impl Ring, operation: Operation) -> io::Result<()> {
-        self.disk += 1;
-        ring.begin_disk(operation)
+    pub fn queue(&mut self, operations: &mut Vec<Operation>) {
+        self.queued.append(operations);
+    }
+
+    #[inline]
+    pub fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub fn begin_queued(&mut self, ring: &mut impl Ring) -> io::Result<()> {
+        self.disk += self.queued.len();
+        self.queued.drain(..).try_for_each(|operation| ring.begin_disk(operation))
     }
 
     pub fn advance_disk(

@@ -157,7 +157,7 @@ impl Recovery<'_> {
         let mark = Mark { number: last_flush + 1, epoch: store.root.epoch + 1 };
         let mut checkpoint = Checkpoint::new(&store.root, mark, true);
         let mut write = |checkpoint: &mut Checkpoint| -> Result<(), String> {
-            while let Some((file, action)) = checkpoint.next_operation() {
+            while let Some((file, action)) = checkpoint.next_operation(0) {
                 run(self.files, file, action)?;
             }
             Ok(())

@@ -4,6 +4,7 @@ use crate::base::codes;
 use crate::base::error::{Error, RESTORING, Result, TOO_MANY_REQUESTS};
 use crate::base::group_protocol::is_outcome_reply;
 use crate::base::headers::{put, without_headers};
+use crate::base::shared_buffer;
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
 use crate::context::reply::{Client, Destination, Reply};
@@ -115,7 +116,20 @@ impl Stream {
         {
             return self.confirm(&Reply { client, subject: reply.into() }, 0, &screened, turn);
         }
+        if self.machine.messages.shares(message.payload) {
+            return self.propose_large_message(message, client, reply, turn);
+        }
         self.log.propose_publish(turn.clock.unix, message, client, reply);
+    }
+
+    /// The log and the cache share one buffer, which is the host's if that holds the message unchanged.
+    #[cold]
+    fn propose_large_message(&mut self, message: Message<'_>, client: Client, reply: &str, turn: &Turn<'_>) {
+        let Message { headers, payload, .. } = message;
+        let buffer = turn.common.input_buffer.as_ref();
+        let shared = buffer.and_then(|buffer| shared_buffer::share(buffer, headers, payload));
+        let whole = shared.unwrap_or_else(|| [headers, payload].concat().into());
+        self.log.propose_shared(turn.clock.unix, message, whole, client, reply);
     }
 
     /// Whether a job's outcome is refused because its subject has the one message that it may have. The

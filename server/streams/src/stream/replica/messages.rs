@@ -271,7 +271,8 @@ impl Replicator<'_> {
     pub fn propose(&mut self, all: bool, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
         while group.consensus.accepts_proposals() {
-            let may_wait = !all && group.consensus.last().index >= group.consensus.commit() + UNCOMMITTED_MAX;
+            let is_busy = group.consensus.last().index >= group.consensus.commit() + UNCOMMITTED_MAX;
+            let may_wait = !all && (is_busy || self.log.is_deferring());
             let Some(commands) = self.log.seal(group.consensus.term(), may_wait) else { break };
             turn.budget.charge_bytes(commands.len());
             group.consensus.propose(commands);

@@ -460,7 +460,7 @@ pub struct RaftJournal<'a> {
 }
 
 impl Journal for RaftJournal<'_> {
-    fn append(&mut self, point: Point, commands: &[u8]) {
+    fn append(&mut self, point: Point, commands: &bytes::Bytes) {
         self.log.put(point.term, self.base.to_local(point.index), commands);
     }
 

@@ -2,7 +2,7 @@
 
 use super::invariants::META;
 use super::world::{Cluster, each_seed};
-use crate::world::SECOND;
+use crate::world::{MILLISECOND, SECOND};
 use serde_json::json;
 
 #[test]
@@ -53,6 +53,48 @@ fn an_r1_stream_is_usable_from_every_node() {
 #[test]
 fn an_r3_stream_is_usable_from_every_node() {
     each_seed(4, |seed| use_from_every_node(seed, 3 + seed as usize % 2, 3));
+}
+
+#[test]
+fn large_messages_reach_every_replica_and_survive_a_power_loss() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let mut stored = cluster.fill(0, "S", 1);
+        for sequence in 2..14 {
+            let lines = if sequence % 2 == 0 { "" } else { "Trace: 1" };
+            let payload = format!("{sequence:7}").repeat(10_000);
+            assert_eq!(cluster.publish(sequence as usize % 3, "S.a", lines, &payload)["seq"], sequence);
+            stored.insert(sequence, payload);
+        }
+        cluster.assert_holds("S", 3, &stored);
+        for node in cluster.all() {
+            cluster.lose_power(node);
+        }
+        cluster.form();
+        cluster.assert_holds("S", 3, &stored);
+    });
+}
+
+#[test]
+fn acks_of_a_work_queue_share_syncs_and_reach_the_next_leader() {
+    each_seed(2, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "retention": "workqueue" }));
+        cluster.consume("S", json!({}));
+        let mut stored = cluster.fill(0, "S", 41);
+        let [leader, follower] = cluster.roles("S");
+        let deliveries = cluster.pull(leader, "S", 40);
+        cluster.pass(2 * SECOND);
+        let before = cluster.nodes[follower].disk.syncs;
+        for delivery in &deliveries {
+            cluster.send_ack(leader, delivery);
+            cluster.pass(2 * MILLISECOND);
+        }
+        // A checkpoint may add some.
+        let syncs = cluster.nodes[follower].disk.syncs - before;
+        assert!((1..15).contains(&syncs), "{syncs}");
+        cluster.move_leader("S", follower);
+        cluster.assert_holds("S", 3, &stored.split_off(&41));
+    });
 }
 
 #[test]

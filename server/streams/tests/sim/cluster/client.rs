@@ -196,6 +196,13 @@ impl Cluster {
         self.answer(&inbox).is_some_and(|sent| sent.headers.is_empty() && sent.payload.is_empty())
     }
 
+    /// Acknowledges without asking for a confirmation.
+    pub fn send_ack(&mut self, node: usize, delivery: &Sent) {
+        let [reply, headers, payload] = Default::default();
+        let request = Request { subject: delivery.reply.clone(), reply, headers, payload };
+        self.env.network.push(node, Channel::Client, self.env.now, Event::Request(request));
+    }
+
     /// Reads a whole stream with direct gets.
     #[track_caller]
     pub fn messages(&mut self, node: usize, name: &str) -> Messages {

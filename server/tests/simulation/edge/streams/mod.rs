@@ -6,6 +6,7 @@ mod lookalikes;
 mod oracle;
 mod run;
 mod shutdown;
+mod writes;
 
 use oracle::{Oracle, Violation};
 use ringbolt_streams::sim::{Dice, Disk};
