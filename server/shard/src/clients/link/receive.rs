@@ -210,7 +210,9 @@ impl LinkClient {
             }
             (Op::Info(json), _) => {
                 let (info, extension) = read_info(json, turn)?;
-                let handle = self.by_kind([Self::on_route_info, Self::on_gateway_info, Self::on_hub_info]);
+                // Rust 1.94 does not coerce these to one type inside an argument.
+                let handlers = [Self::on_route_info, Self::on_gateway_info, Self::on_hub_info];
+                let handle = self.by_kind(handlers);
                 return handle(self, info, &extension, bus, turn);
             }
             (Op::Ping, phase) if phase != Phase::Sending => {
