@@ -1,17 +1,27 @@
 //! A shard that sleeps is woken, in every order in which two threads' stores may be seen: the code of
-//! `server/src/io/channels/wakeup.rs` over a model of the memory instead of the memory.
+//! `server/src/io/channels/wakeup.rs` and of the mesh, over loom's model of the memory.
+
+// The mesh finds the model of its queue under the name of the real one.
+extern crate self as rtrb;
 
 mod atomic {
     pub use loom::sync::atomic::{AtomicBool, Ordering, fence};
 }
 
 #[path = "../src/io/channels/wakeup.rs"]
-mod sleeper;
+mod wakeup;
+
+#[path = "sleeper/queue.rs"]
+mod queue;
+#[path = "sleeper/shards.rs"]
+mod shards;
 
 use atomic::{AtomicBool, Ordering};
 use loom::sync::Arc;
 use loom::thread;
-use sleeper::{CapacityRequest, Ready, Sleeper};
+use queue::{Consumer, Producer, PushError, RingBuffer};
+use ringbolt_server::io;
+use wakeup::{CapacityRequest, Ready, Sleeper};
 
 /// A flag that one thread stores and the other looks at, as the ends of a ring are.
 #[derive(Default)]

@@ -2,9 +2,9 @@
 //!
 //! A side keeps its own positions in private memory, and checks each value that it loads from its peer.
 
+use super::region::Region;
+use super::wakeup::{Interest, Wakeups, load};
 use crate::layout::{LOANS_READ, LOANS_WRITTEN, Layout, READ, RING, WAKE, WRITTEN, loan_entry};
-use crate::region::Region;
-use crate::wakeup::{Interest, Wakeups, load};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};

@@ -1,10 +1,10 @@
 //! Slots of the client's region, in which an application builds large payloads in place.
 #![allow(unsafe_code)]
 
-use crate::channel::Channel;
+use super::channel::Channel;
+use super::region::Region;
+use super::wakeup::load;
 use crate::layout::{LOANS_READ, Layout};
-use crate::region::Region;
-use crate::wakeup::load;
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
