@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The two wheels of deploy/build-packages, which sources this file and sets the variables that it reads.
+# The wheels of deploy/build-packages, which sources this file and sets the variables that it reads.
 
 PACKING_TOOLS=(auditwheel==6.8.2 wheel==0.48.0)
 COMPILING_TOOLS=(maturin==1.17.1 ziglang==0.17.1)
@@ -48,7 +48,7 @@ END
 Wheel-Version: 1.0
 Generator: build-packages
 Root-Is-Purelib: false
-Tag: py3-none-linux_$(uname -m)
+Tag: py3-none-linux_$arch
 END
     pack_wheel "$root"
 }
@@ -57,13 +57,19 @@ END
 compile_client_wheel() {
     # At exit, CPython ends daemon threads with pthread_exit, which unwinds with libgcc_s. With the unwinder
     # that Zig links by default, that crashes a thread that is waiting inside the extension.
-    local unwinder
-    unwinder=$(realpath -e "$(cc -print-file-name=libgcc_s.so.1)")
+    local unwinder compiler=${cross:+${cross}gcc}
+    unwinder=$(realpath -e "$("${compiler:-cc}" -print-file-name=libgcc_s.so.1)")
     install_tools "${COMPILING_TOOLS[@]}"
     PATH=$tools/bin:$PATH maturin build --manifest-path "$repository/protocol/python/Cargo.toml" --locked \
         --profile dist --zig --compatibility manylinux_2_17 --target-dir "$target/manylinux" \
-        --out "$work/maturin" -- -C "link-arg=$unwinder" >&2
+        "${cargo_target[@]}" --out "$work/maturin" -- -C "link-arg=$unwinder" >&2
     echo "$work"/maturin/*.whl
+}
+
+build_portable_wheel() {
+    mkdir "$work/portable"
+    python3 "$repository/protocol/python/build_portable.py" "$work/portable" >/dev/null
+    deliver "$work/portable/ringbolt-$version-py3-none-any.whl"
 }
 
 build_client_wheel() {

@@ -1,10 +1,11 @@
 # A three-node cluster behind HAProxy. In this directory:
 #   ../make-secrets secrets
-#   docker compose up --build
+#   docker compose up
 name: ringbolt
 
 x-node: &node
-  build: {context: ../.., dockerfile: deploy/Containerfile}
+  image: ringbolt
+  pull_policy: never
   restart: unless-stopped
   # Keep this above drain_time_max.
   stop_grace_period: 30s
@@ -12,7 +13,7 @@ x-node: &node
   cpus: 2
   read_only: true
   cap_drop: [ALL]
-  # Without this profile the server uses epoll.
+  # Without this profile the server uses epoll. Podman 4 cannot take it from Docker Compose: delete it there.
   security_opt: ["seccomp=../seccomp.json"]
   env_file: [secrets/route.env]
   configs: [{source: ringbolt, target: /etc/ringbolt/ringbolt.toml}]
@@ -21,6 +22,8 @@ x-node: &node
 services:
   bus-1:
     <<: *node
+    # Builds the image of all nodes, if it is missing.
+    build: {context: ../.., dockerfile: deploy/Containerfile}
     environment: {RINGBOLT_NAME: bus-1}
     volumes: ["bus-1:/var/lib/ringbolt"]
     networks: {default: {ipv4_address: 172.30.42.11}}
@@ -35,7 +38,7 @@ services:
     volumes: ["bus-3:/var/lib/ringbolt"]
     networks: {default: {ipv4_address: 172.30.42.13}}
   proxy:
-    image: haproxy:lts
+    image: docker.io/library/haproxy:lts
     restart: unless-stopped
     depends_on: [bus-1, bus-2, bus-3]
     configs: [{source: haproxy, target: /usr/local/etc/haproxy/haproxy.cfg}]

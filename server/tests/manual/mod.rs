@@ -11,6 +11,7 @@
 //! | `toml` | must contain only known settings |
 //! | `sh no-run`, other languages | not run: builds, installation and host changes |
 
+mod container;
 mod packages;
 mod page;
 mod recipes;

@@ -32,15 +32,19 @@ fn path_without_rust() -> TempDir {
 }
 
 fn follow_guide(install_programs: &str) {
-    let packages = env::var_os("RINGBOLT_PACKAGES").expect("RINGBOLT_PACKAGES names the packages' directory");
     let guide = read("docs/guides/agent-system.md");
     assert!(guide.contains(INSTALL_SERVER_WHEEL), "the guide installs the server with another command");
     let guide = guide.replace(INSTALL_SERVER_WHEEL, &format!("{install_programs}\nringbolt-mcp --version"));
+    follow(&guide, Duration::from_secs(600));
+}
 
+/// Runs a page that installs the packages in `$DIST`.
+pub fn follow(page: &str, limit: Duration) {
+    let packages = env::var_os("RINGBOLT_PACKAGES").expect("RINGBOLT_PACKAGES names the packages' directory");
     let path = path_without_rust();
-    let mut shell = shell(Duration::from_secs(600));
+    let mut shell = shell(limit);
     shell.env("DIST", packages).env("PATH", path.path()).env_remove("PYTHONPATH");
-    run_in(shell, VERIFY_CHECKSUMS, &guide).unwrap_or_else(|error| panic!("{error}"));
+    run_in(shell, VERIFY_CHECKSUMS, page).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
