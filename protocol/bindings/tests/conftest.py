@@ -17,6 +17,21 @@ import ringbolt
 ROOT = Path(__file__).parents[3]
 PROGRAM = os.environ["RINGBOLT_SERVER_PROGRAM"]
 TRANSPORTS = ["tcp", "tls", "unix", "shm"]
+IS_PORTABLE = ringbolt._native.__file__.endswith(".py")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "both_wheels: also runs on the portable wheel")
+    config.addinivalue_line("markers", "portable_wheel: runs only on the portable wheel")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    def applies(item: pytest.Item) -> bool:
+        markers = {marker.name for marker in item.iter_markers()}
+        return "both_wheels" in markers or ("portable_wheel" in markers) == IS_PORTABLE
+
+    config.hook.pytest_deselected(items=[item for item in items if not applies(item)])
+    items[:] = filter(applies, items)
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -30,6 +45,11 @@ def run(*command: str | Path) -> str:
     return subprocess.check_output(command, text=True, timeout=100)
 
 
+def stream_info(client: ringbolt.Client, stream: str) -> dict:
+    """Works on both wheels."""
+    return json.loads(client.request(f"$JS.API.STREAM.INFO.{stream}").data)
+
+
 def in_flavor(flavor: str, code: str) -> str:
     """Gives an asyncio program `connect`, `run` and `sleep`, and translates it for the flavor "blocking"."""
     if flavor == "aio":
@@ -38,27 +58,39 @@ def in_flavor(flavor: str, code: str) -> str:
     return prelude + re.sub(r"\b(async|await) ", "", code)
 
 
+def reserved_port() -> socket.socket:
+    """While the socket is open, only a program that asks for its port by number gets that port."""
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    return reservation
+
+
 class Server:
-    """A server with streams. Its Unix socket stays the same across restarts."""
+    """A server with streams. The installed wheel reaches it at `address`, and across restarts at `stable`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.unix = f"unix://{directory}/socket"
         self.address = self.nats = ""
+        self.reservation = reserved_port()
+        self.stable = f"127.0.0.1:{self.reservation.getsockname()[1]}" if IS_PORTABLE else self.unix
         self.ports: dict[str, str] = {}
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self, *flags: str, shards: int = 1, wait: str = "efficient") -> None:
         ports = self.directory / "ports"
         ports.unlink(missing_ok=True)
-        listeners = [f"--{name}=127.0.0.1:0" for name in ("native", "nats", "admin")]
+        listeners = [f"--{name}=127.0.0.1:0" for name in ("native", "admin")]
+        listeners.append(f"--nats={self.stable if IS_PORTABLE else '127.0.0.1:0'}")
         files = ["--native-unix=socket", "--streams-directory=data", "--ports-file=ports"]
         settings = [f"--shards={shards}", f"--wait={wait}", "--log=error"]
         command = [PROGRAM, *settings, *listeners, *files, *flags]
         self.process = process = subprocess.Popen(command, cwd=self.directory)
         wait_until(lambda: process.poll() is not None or (ports.exists() and "}" in ports.read_text()))
         self.ports = json.loads(ports.read_text())
-        self.address, self.nats = self.ports["native"], self.ports["nats"]
+        self.nats = self.ports["nats"]
+        self.address = self.nats if IS_PORTABLE else self.ports["native"]
 
     def start_with_access(self, access: str) -> None:
         (self.directory / "access.conf").write_text(f"authorization {{ {access} }}")
@@ -91,8 +123,12 @@ class Server:
             wait_until(self._refuses_connections)
 
     def _refuses_connections(self) -> bool:
-        with socket.socket(socket.AF_UNIX) as probe:
-            return probe.connect_ex(str(self.directory / "socket")) != 0
+        with socket.socket(socket.AF_UNIX) as local, socket.socket() as remote:
+            statuses = (
+                local.connect_ex(str(self.directory / "socket")),
+                remote.connect_ex(self.reservation.getsockname()),
+            )
+            return all(statuses)
 
 
 @contextmanager
@@ -104,6 +140,7 @@ def temporary_server() -> Iterator[Server]:
             yield server
         finally:
             server.kill()
+            server.reservation.close()
 
 
 @pytest.fixture
@@ -117,11 +154,11 @@ def cluster() -> Iterator[list[Server]]:
     """Three nodes, named node0 to node2, that are ready for replicated streams."""
 
     def is_ready(probe: ringbolt.Client) -> bool:
+        config = json.dumps({"name": "READY", "num_replicas": 3, "storage": "memory"})
         try:
-            probe.streams.create("READY", num_replicas=3, storage="memory")
+            return "error" not in json.loads(probe.request("$JS.API.STREAM.CREATE.READY", config, 3).data)
         except ringbolt.Error:
             return False
-        return True
 
     with ExitStack() as stack:
         nodes = [stack.enter_context(temporary_server()) for _ in range(3)]
@@ -129,7 +166,7 @@ def cluster() -> Iterator[list[Server]]:
         for index, node in enumerate(nodes):
             routes = [f"--cluster-routes={nodes[0].ports['cluster']}"] if index else []
             node.start(f"--name=node{index}", "--cluster-election-timeout=1s", *flags, *routes)
-        with ringbolt.connect(nodes[0].unix) as probe:
+        with ringbolt.connect(nodes[0].stable) as probe:
             wait_until(lambda: is_ready(probe))
         yield nodes
 
@@ -142,7 +179,7 @@ def server(unstarted: Server) -> Server:
 
 @pytest.fixture
 def client(server: Server) -> Iterator[ringbolt.Client]:
-    with ringbolt.connect(server.unix, reconnect_delay_max=0.05, request_timeout=30) as client:
+    with ringbolt.connect(server.stable, reconnect_delay_max=0.05, request_timeout=30) as client:
         yield client
 
 

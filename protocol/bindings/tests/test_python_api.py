@@ -18,6 +18,7 @@ def test_package_is_installed_with_its_types() -> None:
     package = Path(ringbolt.__file__).parent
     assert not package.is_relative_to(ROOT)
     assert {"py.typed", "_native.pyi", "_native.abi3.so"} <= {path.name for path in package.iterdir()}
+    assert not (package / "_portable").exists()
 
 
 def test_examples(server: Server) -> None:
@@ -117,6 +118,7 @@ def test_token_file_is_read_again_at_a_reconnect(unstarted: Server, tmp_path: Pa
         assert [client.next_event().kind for _ in range(3)] == ["connected", "disconnected", "connected"]
 
 
+@pytest.mark.both_wheels
 def test_nkey_logs_in_from_text_or_a_file(unstarted: Server, tmp_path: Path) -> None:
     # The key of 32 zero bytes.
     seed = "SUAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAEQ"
@@ -226,6 +228,7 @@ def test_bucket(client: Client) -> None:
     assert client.kv.list_buckets() == []
 
 
+@pytest.mark.both_wheels
 def test_registry(client: Client) -> None:
     watch = client.registry.watch()
     with client.registry.register("scanner", caps=["ocr"], ttl=600, meta={"dpi": 300}) as agent:
@@ -257,3 +260,18 @@ def test_timed_out_consumer_leaves_no_pull_open(client: Client) -> None:
 def test_start_without_its_policy_names_the_policy(client: Client) -> None:
     with pytest.raises(ValueError, match=r'needs deliver_policy "by_start_sequence"$'):
         client.streams.read("S", opt_start_seq=2)
+
+
+@pytest.mark.parametrize("group", ["w;ack;prefetch=1", "w;ack;durable;prefetch=1"])
+def test_job_has_a_count_a_result_and_a_reason(client: Client, group: str) -> None:
+    jobs, results = (client.subscribe("jobs", f"{group};max=2"), client.subscribe("results"))
+    for _ in range(3):
+        client.publish("jobs", headers={"Ringbolt-Result": "results"})
+    client.respond(jobs.next(), "+TERM", headers={"A": "b"})
+    assert ((result := results.next()).data, result.headers["A"]) == (b"+TERM", "b")
+    client.term(jobs.next(), reason="bad input")
+    assert results.next().headers["Ringbolt-Error"] == "bad input"
+    for count in 1, 2:
+        client.nak(job := jobs.next(), reason=f"try {count}")
+        assert job.deliveries == count
+    assert results.next().headers["Ringbolt-Error"] == "try 2"

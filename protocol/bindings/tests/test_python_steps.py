@@ -8,14 +8,17 @@ import time
 from array import array
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import pydantic
 import pytest
 import ringbolt
-from conftest import Server, wait_until
+from conftest import Server, stream_info, wait_until
 from ringbolt import Client, Job, OutputChunk, OutputStart, aio
 from ringbolt.types import TenantLimits
+
+pytestmark = pytest.mark.both_wheels
 
 
 @dataclass
@@ -110,7 +113,7 @@ def test_asyncio_output_is_live_and_keeps_its_order_under_backpressure(server: S
                 await job.write(chunk)
                 await seen.wait()
 
-        async with await aio.connect(server.unix) as bus, await bus.tasks.work("work", handle):
+        async with await aio.connect(server.stable) as bus, await bus.tasks.work("work", handle):
             received = []
             async for event in (await bus.tasks.submit("work")).output():
                 seen.set()
@@ -128,7 +131,7 @@ def test_handler_and_viewer_see_that_output_is_cut(client: Client) -> None:
         return job.output_cut
 
     client.tasks.setup_output(max_age=600)
-    assert client.streams.info("TASK_OUTPUT")["config"]["max_age"] == 600
+    assert stream_info(client, "TASK_OUTPUT")["config"]["max_age"] == 600e9
     with client.tasks.work("work", handle):
         task = client.tasks.submit("work")
         assert task.result() == b"limit"
@@ -228,7 +231,7 @@ def test_concurrent_spawns_keep_their_order_through_a_restart(server: Server) ->
 
     async def main() -> None:
         async with (
-            await aio.connect(server.unix, reconnect_delay_max=0.01, request_timeout=30) as bus,
+            await aio.connect(server.stable, reconnect_delay_max=0.01, request_timeout=30) as bus,
             await bus.tasks.work("work", handle),
         ):
             assert await bus.tasks.call_json("work") == list(range(20))
@@ -241,6 +244,7 @@ def test_concurrent_spawns_keep_their_order_through_a_restart(server: Server) ->
     [
         (lambda job: job.suspend(), "signal"),
         (lambda job: job.suspend(timeout=-1), "timeout"),
+        (lambda job: job.suspend(timeout=1e12), "100 years"),
         (lambda job: job.suspend(signal=7), "signal"),
         (lambda job: job.suspend(signal="a", note="?" * 3000), "note"),
         (lambda job: job.suspend(bytes(20_000_000), signal="a"), "bytes"),
@@ -280,7 +284,8 @@ def test_cancelling_a_parent_interrupts_only_children_that_opted_in(
             await job.write("too late")
             return ends.append("written")
 
-        async with await aio.connect(server.unix) as bus:
+        async with await aio.connect(server.stable) as bus:
+            before = asyncio.all_tasks()
             async with await bus.tasks.work("work", handle, interrupt=interrupt):
                 parent = await bus.tasks.submit("work")
                 await started.wait()
@@ -288,7 +293,7 @@ def test_cancelling_a_parent_interrupts_only_children_that_opted_in(
                 assert await bus.tasks.call_json("work", "next") == [
                     "interrupted" if interrupt else "finished"
                 ]
-            assert len(asyncio.all_tasks()) == 1
+            assert asyncio.all_tasks() == before
 
     asyncio.run(main())
     assert not caplog.records
@@ -313,6 +318,8 @@ def test_rate_limited_pauses_the_capability_and_uses_no_attempt(client: Client) 
 
 
 def test_limits_are_set_kept_and_removed(client: Client) -> None:
+    with pytest.raises(ringbolt.NotFoundError):
+        client.tasks.configure("work")
     client.tasks.configure("work", rate="100/1m", concurrency=4, tenant_rate="5/1s", tenant_concurrency=2)
     settings = client.tasks.configure("work", tenant="small", tenant_tasks=1)
     assert (settings.rate, settings.concurrency, settings.wait) == ("100/1m", 4, 30)
@@ -364,6 +371,25 @@ def test_bad_arguments_are_named(client: Client) -> None:
         with pytest.raises((TypeError, ringbolt.InvalidError), match=error):
             call()
     assert tasks.list_tasks() == []
+
+
+@pytest.mark.parametrize("seconds", [1e12, 1e300, float("nan")])
+def test_duration_beyond_the_servers_limit_is_an_error(client: Client, seconds: float) -> None:
+    tasks = client.tasks
+    endless = tasks.submit("work", deadline=float("inf"))
+    for call, names in [
+        (partial(tasks.submit, "work"), ["delay", "deadline", "attempt_timeout"]),
+        (partial(tasks.schedule, "work", name="a", cron="@daily"), ["deadline", "attempt_timeout"]),
+        (partial(tasks.work, "work", print), ["wait", "backoff", "attempt_timeout"]),
+        (partial(tasks.configure, "work"), ["pause"]),
+        (endless.retry, ["deadline"]),
+        (ringbolt.RetryTask, ["delay"]),
+        (ringbolt.RateLimited, ["duration"]),
+    ]:
+        for name in names:
+            with pytest.raises(ringbolt.InvalidError, match=f"^{name} must"):
+                call(**{name: seconds})
+    assert [task.id for task in tasks.list_tasks()] == [endless.id]
 
 
 def test_id_of_a_child_does_not_depend_on_the_spelling_of_its_json(client: Client) -> None:

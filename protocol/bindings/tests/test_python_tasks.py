@@ -1,4 +1,4 @@
-"""Tasks and the results of jobs, in the blocking and the asyncio client."""
+"""Tasks, in the blocking and the asyncio client."""
 
 import asyncio
 import threading
@@ -8,6 +8,8 @@ import pytest
 import ringbolt
 from conftest import Server, wait_until
 from ringbolt import Client, aio
+
+pytestmark = pytest.mark.both_wheels
 
 
 def test_task_is_run_and_found_again(client: Client) -> None:
@@ -37,6 +39,7 @@ def test_task_is_run_and_found_again(client: Client) -> None:
     ("outcome", "reason", "error"),
     [
         (ValueError("bad \udc80"), "exhausted", "ValueError: bad ?"),
+        (ValueError("two\nlines"), "exhausted", "ValueError: two lines"),
         (ringbolt.RejectTask("no"), "rejected", "no"),
         ({1}, "rejected", "TypeError: a value of type set has no form in JSON"),
     ],
@@ -88,7 +91,7 @@ def test_asyncio_handler_that_hangs_past_its_timeout_is_cancelled(server: Server
 
     async def main() -> None:
         async with (
-            await aio.connect(server.unix, request_timeout=30) as bus,
+            await aio.connect(server.stable, request_timeout=30) as bus,
             await bus.tasks.work("work", handle, attempts=1),
         ):
             with pytest.raises(ringbolt.TaskFailedError):
@@ -125,7 +128,7 @@ def test_asyncio_worker_finishes_its_jobs_when_it_closes(server: Server) -> None
             await go.wait()
             return job.data
 
-        async with await aio.connect(server.unix, request_timeout=30) as bus:
+        async with await aio.connect(server.stable, request_timeout=30) as bus:
             worker = await bus.tasks.work("work", handle, concurrency=2)
             tasks = [await bus.tasks.submit("work", text) for text in "ab"]
             await started.wait()
@@ -158,18 +161,3 @@ def test_bad_arguments_are_refused(client: Client) -> None:
         client.tasks.submit("two words")
     with pytest.raises(ringbolt.InvalidError, match="concurrency"):
         client.tasks.work("work", lambda _: None, concurrency=0)
-
-
-@pytest.mark.parametrize("group", ["w;ack;prefetch=1", "w;ack;durable;prefetch=1"])
-def test_job_has_a_count_a_result_and_a_reason(client: Client, group: str) -> None:
-    jobs, results = (client.subscribe("jobs", f"{group};max=2"), client.subscribe("results"))
-    for _ in range(3):
-        client.publish("jobs", headers={"Ringbolt-Result": "results"})
-    client.respond(jobs.next(), "+TERM", headers={"A": "b"})
-    assert ((result := results.next()).data, result.headers["A"]) == (b"+TERM", "b")
-    client.term(jobs.next(), reason="bad input")
-    assert results.next().headers["Ringbolt-Error"] == "bad input"
-    for count in 1, 2:
-        client.nak(job := jobs.next(), reason=f"try {count}")
-        assert job.deliveries == count
-    assert results.next().headers["Ringbolt-Error"] == "try 2"

@@ -6,6 +6,8 @@ import sys
 import pytest
 from conftest import Server, in_flavor, run
 
+pytestmark = pytest.mark.both_wheels
+
 SETUP = """
 import json, sys
 from opentelemetry import baggage, context, trace
@@ -57,7 +59,7 @@ with connect(sys.argv[1]) as bus, bus.tasks.work("parent", parent):
 
 
 def spans_of(flavor: str, program: str, server: Server) -> list[dict]:
-    return json.loads(run(sys.executable, "-c", in_flavor(flavor, SETUP + program + REPORT), server.unix))
+    return json.loads(run(sys.executable, "-c", in_flavor(flavor, SETUP + program + REPORT), server.stable))
 
 
 @pytest.mark.parametrize("flavor", ["aio", "blocking"])

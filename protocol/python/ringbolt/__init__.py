@@ -54,6 +54,7 @@ from .errors import (
     TransferAbortedError,
     UnauthorizedError,
     UncertainError,
+    UnsupportedError,
     WrongRevisionError,
 )
 from .types import (
@@ -129,6 +130,7 @@ __all__ = [
     "Transfers",
     "UnauthorizedError",
     "UncertainError",
+    "UnsupportedError",
     "Upload",
     "Worker",
     "WrongRevisionError",

@@ -61,7 +61,11 @@ class Connection:
         except Error as error:
             warn_of_loss(error)
         finally:
-            _connections.discard(self)
+            self.forget()
+
+    def forget(self) -> None:
+        """Leaves the client alone at exits and forks."""
+        _connections.discard(self)
 
 
 def log_loss(error: BaseException) -> None:
@@ -146,4 +150,5 @@ _connections: set[Connection] = set()
 _multiprocessing_exit = _MultiprocessingExit()
 
 atexit.register(_release_all)
-os.register_at_fork(after_in_child=_disown_all)
+if sys.platform != "win32" and hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_all)

@@ -1,9 +1,9 @@
 """The options of requests about tasks, as a transport reads them. They do not need the extension module."""
 
 from datetime import datetime
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
-from ._values import unix_time
+from ._values import duration, lifetime, unix_time
 from .types import Headers, ListedState, Priority
 
 
@@ -21,6 +21,11 @@ class Submission(NamedTuple):
     @property
     def start_time(self) -> float | None:
         return unix_time("start", self.start)
+
+    def checked(self) -> Self:
+        duration("attempt_timeout", self.attempt_timeout)
+        duration("delay", self.delay)
+        return self if self.deadline is None else self._replace(deadline=lifetime(self.deadline))
 
 
 class Filter(NamedTuple):

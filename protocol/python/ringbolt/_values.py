@@ -2,13 +2,16 @@
 
 import dataclasses
 import json
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, cast
+from time import time as now
+from typing import Any, SupportsFloat, cast
 
-from .errors import CodecError, InvalidError
+from .errors import _CENTURY, CodecError, InvalidError
 
+_YEAR = _CENTURY / 100
 _NUMPY_KINDS: dict[str, type] = {"b": bool, "i": int, "u": int, "f": float}
 
 
@@ -48,6 +51,24 @@ def unix_time(name: str, time: datetime | float | None) -> float | None:
     if time is not None and not 1e9 <= time < 1e10:
         raise InvalidError(f"{name} must be a datetime or a time like those of time.time(), not {time}")
     return time
+
+
+def duration(name: str, seconds: float | None) -> float | None:
+    """Rejects what the server cannot wait for, and a time of the clock given by mistake."""
+    if seconds is None:
+        return None
+    if not isinstance(seconds, SupportsFloat):
+        raise TypeError(f"{name} must be a number of seconds, not {type(seconds).__name__}")
+    if not 0 <= seconds <= _CENTURY:
+        raise InvalidError(f"{name} must be 0 or more seconds and at most 100 years, not {seconds}")
+    if seconds > 10 * _YEAR and abs(float(seconds) - now()) < _YEAR:
+        raise InvalidError(f"{name} must be seconds from now, not a time of the clock")
+    return seconds
+
+
+def lifetime(deadline: float | None) -> float | None:
+    """Like duration(), for a deadline. Infinity asks for the longest."""
+    return _CENTURY if deadline == math.inf else duration("deadline", deadline)
 
 
 def _scalar_type(value: Any) -> type | None:

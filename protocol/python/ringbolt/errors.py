@@ -1,5 +1,9 @@
 """The exceptions of the client. All derive from Error."""
 
+# The longest duration and the longest pause that the server accepts, in seconds.
+_CENTURY = 36_500 * 86_400
+_DAY = 86_400
+
 
 class Error(Exception):
     """An operation failed."""
@@ -7,6 +11,10 @@ class Error(Exception):
 
 class InvalidError(Error, ValueError):
     """An argument or option is invalid. Nothing was sent."""
+
+
+class UnsupportedError(Error, NotImplementedError):
+    """The call or option needs the native extension, which the portable wheel lacks."""
 
 
 class ConnectError(Error, ConnectionError):
@@ -100,7 +108,7 @@ class RetryTask(Error):
 
     def __init__(self, description: str = "", delay: float | None = None) -> None:
         super().__init__(description)
-        self.delay = None if delay is None else max(0.0, float(delay))
+        self.delay = None if delay is None else _time_left("delay", delay, _CENTURY)
 
 
 class RateLimited(Error):
@@ -108,7 +116,7 @@ class RateLimited(Error):
 
     def __init__(self, duration: float, description: str = "rate limited") -> None:
         super().__init__(duration, description)
-        self.duration = max(0.0, float(duration))
+        self.duration = _time_left("duration", duration, _DAY)
 
     def __str__(self) -> str:
         return str(self.args[1])
@@ -136,3 +144,10 @@ class TransferAbortedError(Error):
     def __init__(self, description: str, reason: str = "") -> None:
         super().__init__(description)
         self.reason = reason
+
+
+def _time_left(name: str, seconds: float, longest: int) -> float:
+    """A time that has already passed counts as 0."""
+    if not float(seconds) <= longest:
+        raise InvalidError(f"{name} must be at most {longest} seconds, not {seconds}")
+    return max(0.0, float(seconds))

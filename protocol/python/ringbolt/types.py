@@ -4,13 +4,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from os import PathLike
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NotRequired, Protocol, Required, TypedDict
+from typing import Any, ClassVar, Literal, NotRequired, Protocol, Required, TypedDict
 
 from ._values import decode
 from .errors import Error, InvalidError, TaskCanceledError, TaskFailedError
-
-if TYPE_CHECKING:
-    from .messages import Codec
 
 Payload = bytes | bytearray | memoryview | str
 Headers = Mapping[str, str] | Sequence[tuple[str, str]]
@@ -96,10 +93,16 @@ class RequestOptions(MessageOptions, total=False):
     """Matches the reply by correlation id. This is faster, but NATS clients cannot answer."""
 
 
+class _Codec(Protocol):
+    """A ringbolt.messages.Codec."""
+
+    def seal(self, subject: str, data: Payload) -> bytes: ...
+
+
 class TransferOptions(TypedDict, total=False):
     """See docs/guides/typed-messages.md. Where the limits of the two ends differ, the lower one applies."""
 
-    codec: "Codec"
+    codec: _Codec
     bytes_max: int
     chunk_bytes: int
     window: int

@@ -6,7 +6,7 @@ import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import ClassVar, TypeVar
+from typing import ClassVar, Protocol, TypeVar, runtime_checkable
 
 from .. import _native
 from .._lifetime import Connection, log_loss, warn_of_loss
@@ -26,12 +26,23 @@ POLL_SECONDS = 0.001
 SHARED_SECONDS = 0.1
 
 
+@runtime_checkable
+class _Driving(Protocol):
+    async def run(self, operation: _native.Operation[T], timeout: float | None = None) -> T: ...
+    def start_closing(self) -> None: ...
+    def abandon(self) -> None: ...
+
+
 class Runner:
     # Whether the client's I/O goes on while the program blocks.
     has_thread: ClassVar[bool] = False
 
     def __init__(self, connection: Connection) -> None:
-        driver = _LoopDriver(connection)
+        # The driver of the portable wheel is asyncio code already.
+        given: object = connection.driver
+        driver: _Driving = given if isinstance(given, _Driving) else _LoopDriver(connection)
+        if driver is given:
+            connection.forget()
         self.connection = connection
         self.run = driver.run
         self.start_closing = driver.start_closing

@@ -5,7 +5,7 @@ from typing import Any, TypeVar
 
 from .. import _native, _tracing
 from .._requests import Submission
-from .._values import decode, encode
+from .._values import decode, encode, lifetime
 from ..errors import ApiError
 from ..types import Headers, OutputEvent, TaskStatus, TaskUpdate, Value
 from ._runner import Runner
@@ -77,7 +77,7 @@ class Task:
 
         An unfinished task is unchanged, and a completed one raises ApiError.
         """
-        return await self._runner.run(self._task.retry(deadline))
+        return await self._runner.run(self._task.retry(lifetime(deadline)))
 
 
 async def submit_traced(
@@ -90,6 +90,7 @@ async def submit_traced(
     inherited: Headers | None = None,
 ) -> T:
     """Sends a submission, within a span if the program uses OpenTelemetry."""
+    submission = submission.checked()
     if not _tracing.is_enabled():
         return await runner.run(send(submission), timeout)
     with _tracing.submit_span(capability, submission.headers, inherited) as (span, headers):

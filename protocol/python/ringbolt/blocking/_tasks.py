@@ -7,7 +7,7 @@ from typing import Any, Literal, Unpack
 
 from .. import _native
 from .._requests import Filter, Limits, Submission
-from .._values import decode, encode
+from .._values import decode, duration, encode
 from ..errors import InvalidError
 from ..types import (
     Headers,
@@ -119,6 +119,7 @@ class Tasks:
         """
         rate = None if rate is None else str(rate)
         tenant_rate = None if tenant_rate is None else str(tenant_rate)
+        duration("pause", pause)
         limits = Limits(rate, concurrency, pause, tenant, tenant_rate, tenant_concurrency, tenant_tasks)
         return self._runner.run(self._tasks.configure(capability, limits))
 
@@ -134,7 +135,7 @@ class Tasks:
     ) -> Schedule:
         """Creates or replaces a schedule that submits a task at each time, such as "0 9 * * *"."""
         operation = self._tasks.schedule(
-            capability, (name, cron, time_zone), encode(data), Submission(**options)
+            capability, (name, cron, time_zone), encode(data), Submission(**options).checked()
         )
         return self._runner.run(operation)
 
@@ -172,7 +173,9 @@ class Tasks:
             raise InvalidError("a thread cannot be interrupted; use ringbolt.aio, or check job.canceled")
         if isinstance(backoff, int | float):
             backoff = (backoff, backoff)
-        queue = (attempts, wait, backoff, attempt_timeout)
+        for seconds in backoff or ():
+            duration("backoff", seconds)
+        queue = (attempts, duration("wait", wait), backoff, duration("attempt_timeout", attempt_timeout))
         worker = self._runner.run(self._tasks.worker(capability, name, concurrency, queue))
         return Worker(self._runner, worker, handler, interrupt)
 

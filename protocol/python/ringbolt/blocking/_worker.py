@@ -11,7 +11,7 @@ from .. import _native, _tracing
 from .._convert import describe, printable, stack
 from .._lifetime import is_interrupt
 from .._requests import Submission
-from .._values import decode, encode, unix_time
+from .._values import decode, duration, encode, unix_time
 from ..errors import CodecError, Error, RateLimited, RejectTask, RetryTask, TaskCanceledError, TimedOutError
 from ..types import ChildOptions, CutReason, Payload, Signal, Suspension, TaskStatus, Value, Woken
 from ._runner import Activity, Handler, Runner
@@ -170,6 +170,7 @@ class Job:
         """Rejects the task if the result cannot be sent, because another run would only return the same."""
         try:
             if isinstance(result, Suspension):
+                duration("timeout", result.timeout)
                 return self._job.suspend(result.state, result)
             if self._is_suspending:
                 raise TypeError("the handler must return the value of job.suspend()")
@@ -257,6 +258,8 @@ class Worker:
             LOG.warning("the outcome of task %r was not stored: %s", job.id(), error)
 
     def _call_handler(self, job: Job) -> Value | Suspension:
+        if job.timeout is None and not self._interrupt:
+            return self._handler(job)
         with self._runner.time_limit(job.timeout and job.timeout + GRACE_SECONDS):
             if not self._interrupt:
                 return self._handler(job)

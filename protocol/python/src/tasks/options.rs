@@ -11,8 +11,6 @@ use ringbolt_client::Error;
 use ringbolt_client::tasks::{Filter, Limits, Rate, TaskOptions, Wake};
 use std::time::{Duration, SystemTime};
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-
 type Object<'py> = Bound<'py, PyAny>;
 type Name<'py> = Bound<'py, PyString>;
 
@@ -85,15 +83,8 @@ fn field<'py, T: FromPyObjectOwned<'py>>(object: &Object<'py>, name: &Name<'py>)
     })
 }
 
-/// Rejects a time of the clock given by mistake, which would be a duration of decades.
 fn duration<'py>(object: &Object<'py>, name: &Name<'py>) -> PyResult<Option<Duration>> {
-    let Some(duration) = optional_seconds(name.to_str()?, field(object, name)?)? else { return Ok(None) };
-    if SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now > 10 * YEAR && now.abs_diff(duration) < YEAR) {
-        return Err(raise(Error::Invalid(format!(
-            "{name} must be seconds from now, not a time of the clock"
-        ))));
-    }
-    Ok(Some(duration))
+    optional_seconds(name.to_str()?, field(object, name)?)
 }
 
 fn time<'py>(object: &Object<'py>, name: &Name<'py>) -> PyResult<Option<SystemTime>> {

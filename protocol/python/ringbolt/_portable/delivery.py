@@ -1,0 +1,291 @@
+"""The life of one job in a worker: its lease, its requests and its outcome.
+
+The server takes back the jobs of a lost connection. A job without a key runs on, since the first result wins.
+A job with a key is canceled, since the key may now be with another worker. When the server stops a job,
+extensions go on until the handler returns, which keeps the slot taken.
+"""
+
+import asyncio
+import json
+import re
+import string
+from typing import NamedTuple, Protocol
+from urllib.parse import quote
+
+from ..errors import Error, InvalidError, NoRespondersError, NotFoundError, TaskCanceledError
+from .alarms import Alarms
+from .fields import CONTROL, parse_millis
+from .link import ATTEMPT_SECONDS, LOG, Link
+from .message import Fields, Message, header_block, ordinal
+from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
+
+ACK_PREFIX = "$JS.ACK."
+TOKEN = re.compile(r"[\w%-]{1,200}", re.ASCII)
+LEASE_SECONDS = 30
+# How often a job is extended while only the answer can stop it, because the worker has no subscription.
+UNSUBSCRIBED_SECONDS = 1
+# A client of 0.3.0 stores the record of a task after its job.
+RECORD_SECONDS = 2
+REASON_CHARACTERS_MAX = 200
+DETAIL_BYTES_MAX = 8192
+OMISSION = b"\n[...]\n"
+UNESCAPED = string.punctuation.replace("%", " ")
+
+
+class Outcome(NamedTuple):
+    is_success: bool
+    data: bytes
+    block: bytes = b""
+
+
+# Only frees the slot of a job that the server has stopped.
+STOPPED = Outcome(False, b"-NAK")
+
+
+def failure(reason: str, detail: str = "", delay: float | None = None) -> Outcome:
+    # The JSON form keeps a reason such as "5s" from passing for a delay. A delay of 0 would mean the backoff.
+    fields: dict[str, object] = {"reason": _line(reason)}
+    if delay is not None:
+        fields["delay"] = round(max(delay, 0.001) * 1e9)
+    return Outcome(False, f"-NAK {json.dumps(fields, ensure_ascii=False)}".encode(), _detail_block(detail))
+
+
+def rejection(reason: str, detail: str = "") -> Outcome:
+    return Outcome(False, f"+TERM {_line(reason)}".encode(), _detail_block(detail))
+
+
+def _line(reason: str) -> str:
+    return CONTROL.sub(" ", reason[:REASON_CHARACTERS_MAX])
+
+
+def _detail_block(detail: str) -> bytes:
+    if len(data := detail.encode()) > DETAIL_BYTES_MAX:
+        half = (DETAIL_BYTES_MAX - len(OMISSION)) // 2
+        detail = (data[:half] + OMISSION + data[-half:]).decode(errors="ignore")
+    return header_block({"Task-Error-Detail": quote(detail, UNESCAPED) or None})
+
+
+def _names(job: Message) -> tuple[str, str]:
+    """How the server names this delivery when it stops it, and what identifies the job across deliveries."""
+    tokens = (job.reply or "").split(".")
+    # The long form has a domain and an account too.
+    attempt, sequence, _, stored = tokens[4:8] if len(tokens) == 9 else tokens[6:10]
+    return f"{attempt}.{sequence}", f"{sequence}.{stored}"
+
+
+class Owner(Protocol):
+    """What a delivery uses of its worker."""
+
+    link: Link
+    capability: str
+    is_stopping: bool
+    extensions: Alarms["Delivery"]
+
+    def on_canceled(self, delivery: "Delivery") -> None: ...
+    def on_stopped(self, delivery: "Delivery", reason: str) -> None: ...
+    async def finish(self, delivery: "Delivery", outcome: Outcome) -> None: ...
+    async def give_up(self, delivery: "Delivery", outcome: Outcome) -> None: ...
+
+
+class Delivery:
+    def __init__(self, owner: Owner, message: Message) -> None:
+        self.owner = owner
+        self.link = link = owner.link
+        self.message = message
+        self.token = message.headers["Task-Id"]
+        if not TOKEN.fullmatch(self.token):
+            raise ValueError("the job has no valid id")
+        self.attempt = ordinal(message, "Ringbolt-Deliveries")
+        self.key = message.headers.get("Task-Key")
+        self.timeout = parse_millis(message.headers.get("Task-Timeout"))
+        self.canceled = asyncio.Event()
+        # The latest delivery of the job to this worker, and the connection that it came on.
+        self._latest = message
+        self._session = link.session
+        self._arrival = link.loop.time()
+        self._lease = parse_millis(message.headers.get("Task-Lease")) or LEASE_SECONDS
+        # The server's timer started before the job arrived.
+        self._held_until = self._arrival + 0.9 * self._lease
+        # The job may be with another worker, which a message about it could disturb.
+        self._is_lost = False
+        self._outcome: Outcome | None = None
+        self._requests: set[asyncio.Timeout] = set()
+        self._extender: asyncio.Task[None] | None = None
+        owner.extensions.add(self, min(UNSUBSCRIBED_SECONDS, self._lease / 3))
+
+    def is_canceled(self) -> bool:
+        """Also notices a lease that ran out while the event loop was blocked. Any thread may call this."""
+        return self.canceled.is_set() or (self._outcome is None and not self._may_continue())
+
+    def check_running(self) -> None:
+        if self.is_canceled():
+            raise TaskCanceledError("the job was canceled")
+        if self._outcome:
+            raise InvalidError("the job's handler has returned")
+
+    def check_hold(self) -> None:
+        if not self._may_continue():
+            self._lose()
+
+    def stop(self, name: str, reason: str) -> None:
+        """Applies a stop from the server, if that names this delivery."""
+        if name == _names(self._latest)[0]:
+            self._stop(reason)
+
+    def adopt(self, message: Message) -> bool:
+        """Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way."""
+        name, job = _names(message)
+        own_name, own_job = _names(self._latest)
+        if job != own_job:
+            return False
+        if self._outcome is None and self._has_timed_out():
+            # The stop was lost. If the new delivery has the same name, this one must also send nothing.
+            self._stop("timeout")
+            if name != own_name:
+                return False
+        if self.is_canceled() or self._is_lost or (self._outcome and not self._outcome.is_success):
+            self._lose()
+            return False
+        self._latest = message
+        self._session = self.link.session
+        return True
+
+    async def ask(self, verb: str, fields: Fields, data: bytes = b"") -> Message:
+        def run() -> str | None:
+            # Chunks are numbered within the run that wrote the first.
+            return (self.message if verb == "write" else self._latest).headers.get("Task-Run")
+
+        while True:
+            named = {**fields, "Task-Id": self.token, "Task-Run": run()}
+            try:
+                return await self.persist(Request(verb, self.owner.capability, named, data))
+            except Error as error:
+                if not has_status(error, GONE):
+                    raise
+            if named["Task-Run"] == run():
+                self._stop_as_gone()
+
+    async def persist(self, request: Request) -> Message:
+        """Repeats a request while the server is away, unless the job is canceled or the worker stops."""
+        start = self.link.loop.time()
+        while True:
+            self.check_running()
+            limit = asyncio.timeout(None)
+            try:
+                async with limit:
+                    self._requests.add(limit)
+                    return await ask(self.link, request)
+            except Error as error:
+                waited = self.link.loop.time() - start
+                may_pass = (
+                    waited < RECORD_SECONDS if isinstance(error, NotFoundError) else is_transient(error)
+                )
+                if not may_pass or (self.owner.is_stopping and waited > self._lease):
+                    raise
+            except TimeoutError:
+                continue
+            finally:
+                self._requests.discard(limit)
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def settle(self, outcome: Outcome) -> None:
+        """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
+        if self.canceled.is_set():
+            outcome = STOPPED
+        start = self.link.loop.time()
+        while True:
+            self.check_hold()
+            self._outcome = outcome
+            # Once the server has taken the job back, a failure would be about its next attempt.
+            if self._is_lost or not (outcome.is_success or self._is_held()):
+                return
+            subject = self._latest.reply or ""
+            try:
+                checked(await self.link.exchange(subject, outcome.data, outcome.block, ATTEMPT_SECONDS))
+                return
+            except InvalidError as error:
+                if outcome.is_success:
+                    LOG.warning("cannot send the result of task %r: %s", self.token, error)
+                    outcome = rejection(f"cannot send the result: {error}")
+                elif outcome.block:
+                    outcome = outcome._replace(block=b"")
+                else:
+                    raise
+            except Error as error:
+                if has_status(error, GONE):
+                    if subject == self._latest.reply:
+                        return
+                    continue
+                # A result is worth waiting for a server, unless the worker stops or the queue is gone.
+                is_hopeless = self.owner.is_stopping or isinstance(error, NoRespondersError)
+                if not is_transient(error) or (is_hopeless and self.link.loop.time() - start > self._lease):
+                    raise
+                await asyncio.sleep(RETRY_SECONDS)
+
+    def start_extending(self) -> None:
+        self._extender = self.link.spawn(self._extend())
+
+    def dispose(self) -> None:
+        self.owner.extensions.discard(self)
+        if self._extender:
+            self._extender.cancel()
+
+    def _is_held(self) -> bool:
+        return self._session is self.link.session
+
+    def _may_continue(self) -> bool:
+        if self.key is None:
+            return not self.link.is_closed
+        return self._is_held() and self.link.loop.time() < self._held_until
+
+    def _has_timed_out(self) -> bool:
+        return self.timeout is not None and self.link.loop.time() - self._arrival >= self.timeout
+
+    def _cancel(self) -> None:
+        if self._outcome is None and not self.canceled.is_set():
+            self.canceled.set()
+            for limit in self._requests:
+                limit.reschedule(0)
+            self.owner.on_canceled(self)
+
+    def _lose(self) -> None:
+        self._is_lost = True
+        self._cancel()
+        self.dispose()
+
+    def _stop(self, reason: str) -> None:
+        self._cancel()
+        self.owner.on_stopped(self, reason)
+
+    def _stop_as_gone(self) -> None:
+        self._stop("timeout" if self._has_timed_out() else "ended")
+
+    async def _extend(self) -> None:
+        now = self.link.loop.time
+        interval = self._lease / 3
+        due = self._arrival + interval
+        while True:
+            self.check_hold()
+            if self._is_lost:
+                return
+            sent = now()
+            if sent >= due or self.owner.is_stopping or not self._is_held():
+                left = self._held_until - sent
+                if await self._extend_once(min(left, interval) if left > 0 else interval):
+                    self._held_until = sent + self._lease
+                    due = sent + interval
+                else:
+                    self.check_hold()
+                    due = now() + RETRY_SECONDS
+            await asyncio.sleep(min(due - now(), UNSUBSCRIBED_SECONDS))
+
+    async def _extend_once(self, timeout: float) -> bool:
+        """Returns whether the server has answered."""
+        job = self._latest
+        try:
+            checked(await self.link.exchange(job.reply or "", b"+WPI", b"", timeout))
+        except Error as error:
+            if not has_status(error, GONE) or job is not self._latest:
+                return False
+            self._stop_as_gone()
+        return True

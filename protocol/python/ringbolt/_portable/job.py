@@ -1,0 +1,234 @@
+"""What a handler can read from its job and do with it."""
+
+import asyncio
+from base64 import b64decode
+from functools import partial
+from typing import cast
+from urllib.parse import unquote
+
+from .._requests import Submission
+from ..errors import Error, InvalidError, RefusedError
+from ..types import Payload, Priority, Signal, Suspension, TaskStatus
+from . import records
+from .children import ChildNames, child_id
+from .delivery import Delivery, Outcome, failure, rejection
+from .fields import RESERVED_HEADERS, check_length, encode, format_time, millis, payload, token
+from .message import header_block, ordinal, pairs
+from .requests import has_status, parse
+from .runtime import Operation, operation
+from .task import Task, submission
+from .writer import Writer
+
+RESULT = header_block({"Ringbolt-Ack": "result"})
+NOTE_BYTES_MAX = 2048
+TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
+NEEDS_NAME = "give this child a name: an equal one was spawned before the last checkpoint"
+
+
+class Job:
+    def __init__(self, delivery: Delivery) -> None:
+        self.link = delivery.link
+        self._delivery = delivery
+        self._message = delivery.message
+        self._resumed: records.Document = {}
+        self._writer: Writer | None = None
+        self._names: ChildNames | None = None
+        # Replaces the handler's outcome.
+        self._verdict: Outcome | None = None
+        # Repeated requests can overtake each other, which would reorder children and checkpoints.
+        self._turn = asyncio.Lock()
+
+    async def resume(self) -> None:
+        try:
+            self._resumed = parse(await self._delivery.ask("resume", {}))
+        except Error as error:
+            # A worker that cannot resume cannot have stored a checkpoint either.
+            if self.step() > 1 or not (isinstance(error, RefusedError) or has_status(error, 501)):
+                raise
+
+    def id(self) -> str:
+        return unquote(self._delivery.token)
+
+    def key(self) -> str | None:
+        return self._text("Task-Key")
+
+    def tenant(self) -> str | None:
+        return self._text("Task-Tenant")
+
+    def parent(self) -> str | None:
+        return self._text("Task-Parent")
+
+    def capability(self) -> str:
+        return self._delivery.owner.capability
+
+    def data(self) -> bytes:
+        return self._message.data
+
+    def attempt(self) -> int:
+        return self._delivery.attempt
+
+    def step(self) -> int:
+        return ordinal(self._message, "Task-Step")
+
+    def generation(self) -> int:
+        return ordinal(self._message, "Task-Generation")
+
+    def deadline(self) -> float | None:
+        return self._message.deadline
+
+    def timeout(self) -> float | None:
+        return self._delivery.timeout
+
+    def headers(self) -> list[tuple[str, str]]:
+        return [
+            pair for pair in self._message.header_list if not pair[0].lower().startswith(RESERVED_HEADERS)
+        ]
+
+    def state(self) -> bytes | None:
+        return b64decode(self._resumed.get("state") or "") or None
+
+    def woken(self) -> str | None:
+        return self._resumed.get("woken")
+
+    def received(self) -> Signal | None:
+        signal = self._resumed.get("signal")
+        return (
+            Signal(signal["name"], signal["number"], b64decode(signal.get("data") or "")) if signal else None
+        )
+
+    def output_cut(self) -> str | None:
+        return self._writer.cut if self._writer else None
+
+    def is_canceled(self) -> bool:
+        return self._delivery.is_canceled()
+
+    @operation
+    async def canceled(self) -> None:
+        await self._delivery.canceled.wait()
+
+    def progress(self, data: Payload) -> None:
+        block = header_block({"Task-Attempt": self.attempt()})
+        report = payload(data)
+        if len(report) > (room := self.link.info["max_payload"] - len(block)):
+            raise InvalidError(f"a report has at most {room} bytes, not {len(report)}")
+        self.link.call(partial(self._report, report, block))
+
+    def try_write(self, data: Payload) -> bool:
+        return not self.link.has_thread and self._output().try_write(payload(data))
+
+    @operation
+    async def write(self, data: Payload) -> None:
+        chunk = payload(data)
+        while not self._output().try_write(chunk):
+            await self._output().flush()
+
+    @operation
+    async def flush(self) -> None:
+        await self._output().flush()
+
+    @operation
+    async def checkpoint(self, state: Payload) -> None:
+        data = payload(state)
+        if self._names:
+            self._names.on_checkpoint()
+        async with self._turn:
+            await self._output().flush()
+            await self._delivery.ask("checkpoint", {}, data)
+
+    @operation
+    async def spawn(self, name: str | None, capability: str, data: Payload, options: Submission) -> Task:
+        if options.id is not None:
+            raise InvalidError("a child takes a name instead of an id")
+        if name is None:
+            self._names = self._names or ChildNames()
+            name = self._names.next(capability, options.key, payload(data))
+        if name is None:
+            self._verdict = rejection(NEEDS_NAME)
+            raise InvalidError(NEEDS_NAME)
+        child = Task(self.link, child_id(self.id(), self.step(), name), capability)
+        fields = {
+            "Task-Id": child.token,
+            "Task-Parent": self._delivery.token,
+            "Task-Parent-Capability": self.capability(),
+        }
+        request = submission("submit", capability, data, self._inherit(options), fields)
+        async with self._turn:
+            child.on_submitted(await self._delivery.persist(request))
+        return child
+
+    @operation
+    async def children(self) -> list[TaskStatus]:
+        found: list[TaskStatus] = []
+        cursor = None
+        while True:
+            page = parse(await self._delivery.ask("children", {"Task-Cursor": cursor}))
+            found += map(records.status, page.get("tasks", ()))
+            if (cursor := page.get("cursor")) is None:
+                return found
+
+    def complete(self, data: Payload) -> Operation[None]:
+        return self._end(Outcome(True, payload(data), RESULT))
+
+    def suspend(self, state: Payload, wake: Suspension) -> Operation[None]:
+        if not wake.children and (wake.signal, wake.timeout, wake.until) == (None, None, None):
+            raise InvalidError("a suspension must wait for a signal, children or a time")
+        if wake.timeout is not None and wake.until is not None:
+            raise InvalidError("a suspension takes either a timeout or a time to wait until")
+        if "Task-Run" not in self._message.headers:
+            raise InvalidError("suspending a task needs ringbolt 0.4.0 or later on every node")
+        fields = {
+            "Ringbolt-Ack": "result",
+            "Task-Suspend": "true",
+            "Task-Signal": "*" if wake.signal == "*" else token("signal", wake.signal),
+            "Task-Children": "true" if wake.children else None,
+            "Task-Delay": millis(wake.timeout, 1),
+            "Task-Start": format_time(wake.until),
+            "Task-Note": check_length("note", encode(wake.note), NOTE_BYTES_MAX) if wake.note else None,
+        }
+        return self._end(Outcome(True, payload(state), header_block(fields)))
+
+    def fail(self, reason: str, detail: str, delay: float | None) -> Operation[None]:
+        return self._end(failure(reason, detail, delay))
+
+    def reject(self, reason: str, detail: str) -> Operation[None]:
+        return self._end(rejection(reason, detail))
+
+    def pause(self, reason: str, duration: float) -> Operation[None]:
+        return self._end(failure(reason)._replace(block=header_block({"Task-Pause": millis(duration, 1)})))
+
+    @operation
+    async def _end(self, outcome: Outcome) -> None:
+        try:
+            if self._writer or self._turn.locked():
+                async with self._turn:
+                    await self._output().flush()
+        except Error as error:
+            if outcome.is_success:
+                outcome = failure(f"cannot store the output: {error}")
+        except asyncio.CancelledError:
+            self.link.spawn(
+                self._delivery.owner.give_up(self._delivery, failure("the worker was interrupted"))
+            )
+            raise
+        await self._delivery.owner.finish(self._delivery, self._verdict or outcome)
+
+    def _text(self, header: str) -> str | None:
+        encoded = self._message.headers.get(header)
+        return encoded and unquote(encoded)
+
+    def _output(self) -> Writer:
+        self._writer = self._writer or Writer(self._delivery)
+        return self._writer
+
+    def _report(self, report: bytes, block: bytes) -> None:
+        session = self.link.session
+        if session and not session.is_congested:
+            session.send(f"$TASK.event.{self._delivery.token}.progress", report, block)
+
+    def _inherit(self, options: Submission) -> Submission:
+        headers = pairs(options.headers)
+        missing = set(TRACE_HEADERS) - {name.lower() for name, _ in headers}
+        if "traceparent" in missing:
+            headers += [(name, value) for name, value in self.headers() if name.lower() in missing]
+        priority = cast(Priority, self._message.priority) if options.priority is None else options.priority
+        return options._replace(headers=headers, priority=priority)

@@ -1,0 +1,293 @@
+"""Keeps agents registered, and queues their calls and the registry's events."""
+
+import asyncio
+import math
+import time
+import weakref
+from collections import deque
+from contextlib import suppress
+from typing import NamedTuple
+
+from ..errors import ClosedError, Error, InvalidError, NotFoundError, SlowConsumerError
+from .fields import count
+from .link import Link, Subscription, wait_for
+from .message import Message
+from .records import Document
+from .requests import call, has_status
+from .runtime import operation
+from .session import Receiver
+
+# The registry of a hub accepts the agents of leaf nodes only with a TTL.
+LEAF_TTL_SECONDS = 30
+REPAIR_SECONDS = 0.5
+# The shortest time between two reports of a worker's load.
+REPORT_SECONDS = 0.25
+# An estimate of the memory that an empty message takes.
+MESSAGE_BYTES = 512
+
+
+def check_load(load: float) -> float:
+    if not 0 <= load < math.inf:
+        raise InvalidError(f"a load must be 0 or more, not {load}")
+    return load
+
+
+class Lease(NamedTuple):
+    id: str = ""
+    secret: str | None = None
+    # The server that the agent would end with.
+    server: str | None = None
+
+
+class Keeper:
+    """Renews one registration, and repeats it after a reconnect or an expiry."""
+
+    def __init__(self, link: Link, registration: Document) -> None:
+        self.link = link
+        self.lease = Lease()
+        self.error: Error | None = None
+        self._registration: Document = {"load": 0, "healthy": True, **registration}
+        self._busy_limit = registration.get("ttl") or math.inf
+        self._busy_since = math.inf
+        self._outdated = asyncio.Event()
+        self._renewer: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        await self._register()
+        self.link.listeners.add(self._outdated.set)
+        self._renewer = self.link.spawn(self._keep())
+
+    def set_load(self, load: float) -> None:
+        self._registration["load"] = load
+        self._outdated.set()
+
+    def set_busy(self, is_busy: bool) -> None:
+        """An agent is unhealthy while it has been busy for longer than its TTL. Any thread may call this."""
+        was_stuck = self._is_stuck()
+        self._busy_since = time.monotonic() if is_busy else math.inf
+        if was_stuck:
+            self.link.call_soon(self._outdated.set)
+
+    async def report(self, load: float, healthy: bool) -> None:
+        self._registration |= {"load": check_load(load), "healthy": bool(healthy)}
+        self._busy_since = max(self._busy_since, time.monotonic())
+        try:
+            await self._renew()
+        except Error:
+            self._outdated.set()
+            raise
+
+    async def leave(self) -> None:
+        """Without a connection, the registration has ended already or ends with its TTL."""
+        if self._renewer is None:
+            return
+        self._renewer.cancel()
+        self._renewer = None
+        self.link.listeners.discard(self._outdated.set)
+        await self._release(self.lease)
+
+    def _is_stuck(self) -> bool:
+        return time.monotonic() - self._busy_since > self._busy_limit
+
+    def _state(self) -> Document:
+        return {
+            "load": self._registration["load"],
+            "healthy": not self._is_stuck() and self._registration["healthy"],
+        }
+
+    async def _keep(self) -> None:
+        # An agent without a TTL renews too, because a leaf node may switch to its hub's registry.
+        interval = (self._registration.get("ttl") or LEAF_TTL_SECONDS) / 3
+        pause = min(interval, REPORT_SECONDS)
+        while True:
+            await wait_for(
+                self._outdated, (min(interval, REPAIR_SECONDS) if self.error else interval) - pause
+            )
+            try:
+                await self.link.connected()
+                self._outdated.clear()
+                await self._refresh()
+                self.error = None
+            except Error as error:
+                self.error = error
+            await asyncio.sleep(pause)
+
+    async def _refresh(self) -> None:
+        old = self.lease
+        if old.server == self.link.info.get("server_id"):
+            try:
+                await self._renew()
+                return
+            except Error as error:
+                if not has_status(error, 403, 404):
+                    raise
+        await self._register()
+        self.link.spawn(self._discard(old))
+        # A report may have gone to the old registration meanwhile.
+        await self._renew()
+
+    async def _register(self) -> None:
+        """The request outlasts a cancellation, because only its answer allows the agent to leave."""
+
+        async def request() -> None:
+            try:
+                lease = await self._request_lease()
+            except Error as error:
+                if not answer.done():
+                    answer.set_exception(error)
+                return
+            if answer.done():
+                await self._discard(lease)
+            else:
+                self.lease = lease
+                answer.set_result(None)
+
+        def on_end(_: object) -> None:
+            if not answer.done():
+                answer.set_exception(ClosedError("the client is closed"))
+
+        answer: asyncio.Future[None] = self.link.loop.create_future()
+        self.link.spawn(request()).add_done_callback(on_end)
+        await answer
+
+    async def _request_lease(self) -> Lease:
+        try:
+            found = await call(
+                self.link, "$REG.register", self._registration | self._state(), is_repeatable=False
+            )
+        except Error as error:
+            if self._registration.get("ttl") is not None or not has_status(error, 400):
+                raise
+            self._registration["ttl"] = LEAF_TTL_SECONDS
+            return await self._request_lease()
+        return Lease(found["id"], found.get("lease"), self.link.info.get("server_id"))
+
+    async def _renew(self) -> None:
+        body = {"lease": self.lease.secret, **self._state()}
+        await call(self.link, f"$REG.renew.{self.lease.id}", body, is_repeatable=False)
+
+    async def _release(self, lease: Lease) -> None:
+        if self.link.session:
+            with suppress(NotFoundError):
+                await call(self.link, f"$REG.leave.{lease.id}", {"lease": lease.secret})
+
+    async def _discard(self, lease: Lease) -> None:
+        with suppress(Error):
+            await self._release(lease)
+
+
+class Mailbox:
+    """The unread messages of a subscription. A number in the queue stands for that many dropped ones."""
+
+    def __init__(self, link: Link, pattern: str) -> None:
+        self.link = link
+        self._subscription = Subscription(link, Receiver(pattern, self._receive, self._end))
+        self._queue: deque[Message | int] = deque()
+        self._bytes = 0
+        self._changed = asyncio.Event()
+        self._ending: Error | None = None
+
+    async def start(self) -> None:
+        await self._subscription.start()
+        self.link.listeners.add(self._changed.set)
+
+    async def stop(self) -> None:
+        try:
+            await self._subscription.drain()
+        finally:
+            self._end(ClosedError("the subscription is closed"))
+
+    async def take(self, most: int) -> list[Message]:
+        while not self._queue:
+            if self._ending:
+                raise self._ending
+            self.link.check_open()
+            self._changed.clear()
+            await self._changed.wait()
+        if isinstance(dropped := self._queue[0], int):
+            self._queue.popleft()
+            raise SlowConsumerError(f"{dropped} messages were dropped because the buffer was full", dropped)
+        taken: list[Message] = []
+        while self._queue and len(taken) < most and isinstance(message := self._queue[0], Message):
+            self._queue.popleft()
+            self._bytes -= _size(message)
+            taken.append(message)
+        return taken
+
+    def _receive(self, message: Message) -> None:
+        if self._bytes < self.link.options.receive_buffer_bytes:
+            self._bytes += _size(message)
+            self._queue.append(message)
+        elif isinstance(dropped := self._queue[-1], int):
+            self._queue[-1] = dropped + 1
+        else:
+            self._queue.append(1)
+        self._changed.set()
+
+    def _end(self, error: Error) -> None:
+        self._ending = self._ending or error
+        self._subscription.stop()
+        self.link.listeners.discard(self._changed.set)
+        self._changed.set()
+
+
+class Source:
+    """Yields messages until it is garbage-collected."""
+
+    def __init__(self, mailbox: Mailbox) -> None:
+        self.link = link = mailbox.link
+        self._mailbox = mailbox
+        weakref.finalize(self, link.call_soon, lambda: link.spawn(mailbox.stop())).atexit = False
+
+    def try_next(self) -> None:
+        """Leaves every message to receive(), which runs on the event loop."""
+
+    def pending(self) -> int:
+        return 0
+
+    def subscription_id(self) -> int:
+        return id(self._mailbox)
+
+    @operation
+    async def receive(self, most: int) -> list[Message]:
+        count("count", most, 1)
+        return await self._mailbox.take(most)
+
+    @operation
+    async def unsubscribe(self) -> None:
+        await self._mailbox.stop()
+
+
+class Agent(Source):
+    def __init__(self, mailbox: Mailbox, keeper: Keeper) -> None:
+        async def leave() -> None:
+            with suppress(Error):
+                await keeper.leave()
+
+        super().__init__(mailbox)
+        self._keeper = keeper
+        self.set_busy = keeper.set_busy
+        weakref.finalize(self, keeper.link.call_soon, lambda: keeper.link.spawn(leave())).atexit = False
+
+    def agent_id(self) -> str:
+        return self._keeper.lease.id
+
+    def agent_error(self) -> Error | None:
+        return self._keeper.error
+
+    @operation
+    async def report(self, load: float, healthy: bool) -> None:
+        await self._keeper.report(load, healthy)
+
+    @operation
+    async def leave(self) -> None:
+        try:
+            await self._keeper.leave()
+        finally:
+            await self._mailbox.stop()
+
+
+def _size(message: Message) -> int:
+    return (
+        MESSAGE_BYTES + len(message.data) + sum(len(name) + len(text) for name, text in message.header_list)
+    )

@@ -1,0 +1,116 @@
+"""Lists tasks, and retries or cancels those that a filter selects."""
+
+import asyncio
+import sys
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+
+from .._requests import Filter
+from ..errors import Error, InvalidError
+from ..types import TaskChanges, TaskStatus
+from . import records
+from .fields import token
+from .link import Link
+from .requests import Request, ask, is_transient, parse
+from .task import Task
+
+PAGE_TASKS_MAX = 1000
+REQUESTS_IN_FLIGHT = 64
+# An id that is used again can make a task its own ancestor.
+ANCESTORS_MAX = 256
+
+
+async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[TaskStatus]:
+    """Returns the latest tasks that match, oldest first."""
+    if filter.error == "":
+        raise InvalidError("the error to select tasks by is empty")
+    since = filter.since_time or 0
+    error = (filter.error or "").lower()
+    fields = {
+        "Task-State": "failed" if error and filter.state is None else filter.state,
+        "Task-Tenant": token("tenant", filter.tenant),
+        "Task-Parent": token("id", filter.parent),
+        "Task-Limit": PAGE_TASKS_MAX if since or error else min(limit, PAGE_TASKS_MAX),
+    }
+    found: list[TaskStatus] = []
+    while len(found) < limit:
+        page = parse(await ask(link, Request("list", filter.capability, fields)))
+        for task in map(records.status, page.get("tasks", ())):
+            why = ": ".join(text for text in (task.reason, task.error) if text)
+            if error in why.lower() and (task.finished or task.submitted or 0) >= since:
+                found.append(task)
+        if page.get("cursor") is None:
+            break
+        fields["Task-Cursor"] = page["cursor"]
+    return found[:limit][::-1]
+
+
+async def retry_all(link: Link, filter: Filter) -> TaskChanges:
+    async def retry(listed: TaskStatus) -> bool:
+        return (await _change(link, "retry", listed)).generation == listed.generation + 1
+
+    _check_selects(filter)
+    if filter.state not in (None, "failed", "canceled"):
+        raise InvalidError("only failed and canceled tasks can be retried")
+    return await _change_each([await select(link, filter._replace(state=filter.state or "failed"))], retry)
+
+
+async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
+    async def cancel(listed: TaskStatus) -> bool:
+        return (await _change(link, "cancel", listed)).state == "canceled"
+
+    _check_selects(filter)
+    if filter.state in records.FINAL_STATES:
+        raise InvalidError(f"{filter.state} tasks have ended, and cannot be canceled")
+    if filter.state is not None:
+        found = await select(link, filter)
+    else:
+        # In this order, a task that starts meanwhile is in at least one list.
+        submitted = await select(link, filter._replace(state="submitted"))
+        found = await select(link, filter._replace(state="working")) + submitted
+    # Parents go before their children, whose end would wake them. Otherwise the last goes first, so that no
+    # freed slot starts another.
+    tasks = {task.id: task for task in found}
+    rounds = defaultdict(list)
+    for task in reversed(tasks.values()):
+        ancestor, depth = task, 0
+        while ancestor.parent in tasks and depth < ANCESTORS_MAX:
+            ancestor = tasks[ancestor.parent]
+            depth += 1
+        rounds[depth].append(task)
+    return await _change_each([rounds[depth] for depth in sorted(rounds)], cancel)
+
+
+def _check_selects(filter: Filter) -> None:
+    if filter == Filter():
+        raise InvalidError("select the tasks by state, capability, tenant, parent, error or time")
+
+
+async def _change(link: Link, verb: str, listed: TaskStatus) -> TaskStatus:
+    return await Task(link, listed.id, listed.capability).change(verb, {"Task-Generation": listed.generation})
+
+
+async def _change_each(
+    rounds: list[list[TaskStatus]], change: Callable[[TaskStatus], Awaitable[bool]]
+) -> TaskChanges:
+    async def attempt(task: TaskStatus) -> bool | Error:
+        try:
+            # In an outage, each further group would wait for the same timeout.
+            return outage or await change(task)
+        except Error as error:
+            return error
+
+    changes = TaskChanges([], [], {})
+    outage: Error | None = None
+    for tasks in rounds:
+        for start in range(0, len(tasks), REQUESTS_IN_FLIGHT):
+            group = tasks[start : start + REQUESTS_IN_FLIGHT]
+            answers = await asyncio.gather(*map(attempt, group))
+            for task, answer in zip(group, answers, strict=True):
+                if isinstance(answer, Error):
+                    changes.refused[task.id] = answer
+                else:
+                    (changes.changed if answer else changes.unchanged).append(task.id)
+            if all(isinstance(answer, Error) and is_transient(answer) for answer in answers):
+                outage = changes.refused[group[0].id]
+    return changes

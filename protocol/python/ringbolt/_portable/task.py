@@ -1,0 +1,351 @@
+"""A stored task: its submission, status, result, output and updates."""
+
+import asyncio
+import codecs
+import math
+import secrets
+import weakref
+from collections import deque
+from typing import cast
+
+from .._requests import Submission
+from ..errors import Error, InvalidError, TaskCanceledError, TaskFailedError, TimedOutError, UncertainError
+from ..types import (
+    CutReason,
+    OutputChunk,
+    OutputCut,
+    OutputEvent,
+    OutputStart,
+    Payload,
+    Priority,
+    TaskState,
+    TaskStatus,
+)
+from . import records
+from .fields import RESERVED_HEADERS, check_timeout, choice, format_time, millis, payload, token
+from .link import Link, Subscription, within
+from .message import Fields, Message, ordinal, pairs
+from .records import FINAL_STATES
+from .requests import (
+    RETRY_SECONDS,
+    Request,
+    api_error,
+    ask,
+    is_transient,
+    keep_asking,
+    longest_wait,
+    parse,
+    persist,
+)
+from .runtime import operation
+from .session import Receiver
+
+# The state, attempt, report and step, and whether the task waits.
+Update = tuple[TaskState, int, bytes | None, int, bool]
+
+# A slow watcher loses the oldest.
+UPDATES_MAX = 4096
+
+
+def submission(
+    verb: str, capability: str, data: Payload, options: Submission, more: Fields, wait: float | None = None
+) -> Request:
+    headers = pairs(options.headers)
+    for name, _ in headers:
+        if name.lower().startswith(RESERVED_HEADERS):
+            raise InvalidError(f"a task's header must not start with Task-, Nats- or Ringbolt-: {name}")
+    if options.delay is not None and options.start is not None:
+        raise InvalidError("a task takes either a delay or a start")
+    priority = choice("priority", options.priority, Priority)
+    fields = {
+        "Task-Key": token("key", options.key),
+        "Task-Tenant": token("tenant", options.tenant),
+        "Task-Deadline": millis(options.deadline),
+        "Task-Timeout": millis(options.attempt_timeout),
+        "Task-Delay": millis(options.delay or None),
+        "Task-Start": format_time(options.start_time),
+        "Ringbolt-Priority": None if priority == "normal" else priority,
+        **more,
+    }
+    return Request(verb, capability, fields, payload(data), headers=headers, wait=wait)
+
+
+def outcome(answer: Message) -> bytes | None:
+    """The result in an answer to `call` or `wait`, or None if the task is unfinished."""
+    match answer.headers.get("Task-State"):
+        case "completed":
+            return answer.data
+        case "canceled":
+            raise TaskCanceledError("the task was canceled")
+        case "failed":
+            reason = answer.headers.get("Ringbolt-Reason", "")
+            error = answer.headers.get("Ringbolt-Error", "")
+            raise TaskFailedError(f"the task failed ({reason})" + (error and f": {error}"), reason, error)
+    return None
+
+
+class Task:
+    def __init__(self, link: Link, id: str | None, capability: str | None) -> None:
+        self.link = link
+        self._id = secrets.token_hex(12) if id is None else id
+        self.token = token("id", self._id)
+        # Reads name the capability only if the caller has, since permissions may require either form.
+        self._scope = capability
+        self._capability = capability
+        self._existing_state: str | None = None
+
+    def id(self) -> str:
+        return self._id
+
+    def existing_state(self) -> str | None:
+        return self._existing_state
+
+    def on_submitted(self, answer: Message) -> None:
+        if "Task-Existed" in answer.headers:
+            self._existing_state = answer.headers["Task-State"]
+
+    def read(self, verb: str, fields: Fields, wait: float | None = None) -> Request:
+        return Request(verb, self._scope, {"Task-Id": self.token, **fields}, wait=wait)
+
+    async def change(self, verb: str, fields: Fields, data: bytes = b"") -> TaskStatus:
+        if self._capability is None:
+            raise api_error(f"the submission of task {self._id!r} has aged out", 412)
+        request = Request(verb, self._capability, {"Task-Id": self.token, **fields}, data)
+        return records.status(parse(await ask(self.link, request)))
+
+    async def read_status(self) -> TaskStatus:
+        status = records.status(parse(await ask(self.link, self.read("get", {}))))
+        self._capability = self._capability or status.capability
+        return status
+
+    async def await_result(self, wait: float = math.inf) -> bytes:
+        request = self.read("wait", {}, min(wait, longest_wait(self.link)))
+        while True:
+            if (result := outcome(await keep_asking(self.link, request))) is not None:
+                return result
+
+    status = operation(read_status)
+
+    @operation
+    async def result(self, timeout: float | None) -> bytes:
+        return await within(
+            check_timeout(timeout), self.await_result(math.inf if timeout is None else timeout)
+        )
+
+    @operation
+    async def cancel(self) -> TaskStatus:
+        return await (self.change("cancel", {}) if self._capability else self.read_status())
+
+    @operation
+    async def retry(self, deadline: float | None) -> TaskStatus:
+        generation = (await self.read_status()).generation
+        return await self.change("retry", {"Task-Generation": generation, "Task-Deadline": millis(deadline)})
+
+    @operation
+    async def signal(self, name: str, data: Payload, id: str | None) -> TaskStatus:
+        fields = {
+            "Task-Signal": token("signal", name),
+            "Task-Signal-Id": token("signal's id", id) or secrets.token_hex(12),
+        }
+        return await self.change("signal", fields, payload(data))
+
+    @operation
+    async def wait_for_signal(self) -> TaskStatus:
+        while True:
+            await keep_asking(self.link, self.read("wait", {"Task-Until": "signal"}, longest_wait(self.link)))
+            status = await persist(self.read_status)
+            if status.state in FINAL_STATES or (status.waiting and status.waiting.signal):
+                return status
+
+    def output(self, cursor: str | None) -> "Output":
+        return Output(self, cursor or "")
+
+    @operation
+    async def watch(self) -> "Watch":
+        follower = Follower(self)
+        await follower.start()
+        return Watch(follower)
+
+
+class Output:
+    """Each request names a cursor, so repeating it loses or doubles nothing."""
+
+    def __init__(self, task: Task, cursor: str) -> None:
+        self.link = task.link
+        self._task = task
+        self._cursor = cursor
+        self._events: deque[OutputEvent] = deque()
+        self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        self._run: OutputStart | None = None
+        self._follows_gap = False
+        self._has_ended = False
+
+    def try_next(self) -> OutputEvent | None:
+        return self._events.popleft() if self._events else None
+
+    @operation
+    async def next(self, timeout: float | None) -> OutputEvent | None:
+        check_timeout(timeout)
+        deadline = math.inf if timeout is None else self.link.loop.time() + timeout
+        is_at_end = False
+        while not self._events and not self._has_ended:
+            left = max(0, deadline - self.link.loop.time())
+            if is_at_end and not left:
+                raise TimedOutError("timed out")
+            cursor = self._cursor
+            request = self._task.read(
+                "output", {"Task-Cursor": cursor or None}, min(left, longest_wait(self.link))
+            )
+            try:
+                self._accept(await ask(self.link, request))
+                # An empty answer may only have passed a gap.
+                is_at_end = cursor == self._cursor
+            except Error as error:
+                if not is_transient(error):
+                    raise
+                if not left:
+                    raise UncertainError(f"the server has not answered: {error}") from error
+                is_at_end = False
+                await asyncio.sleep(RETRY_SECONDS)
+        return self.try_next()
+
+    def _accept(self, answer: Message) -> None:
+        headers = answer.headers
+        base, _, skipped = self._cursor.partition("+")
+        self._cursor = headers.get("Task-Cursor", self._cursor)
+        self._has_ended = "Task-State" in headers
+        cut = headers.get("Task-Cut")
+        if "Task-Chunk" in headers:
+            run = OutputStart(
+                *(ordinal(answer, f"Task-{name}") for name in ("Generation", "Step", "Attempt"))
+            )
+            if headers["Task-Chunk"] == "0" or (self._follows_gap and run != self._run):
+                self._events.append(run)
+                self._decoder.reset()
+            self._run = run
+            self._follows_gap = False
+        lengths = [int(text) for text in headers.get("Task-Lengths", "").split(",") if text]
+        if rest := len(answer.data) - sum(lengths):
+            lengths.append(rest)
+        offset = 0
+        for number, length in enumerate(lengths, 1):
+            data = answer.data[offset : offset + length]
+            offset += length
+            # The answer's own cursor lies beyond its cut.
+            is_last = number == len(lengths) and not cut
+            cursor = self._cursor if is_last else f"{base}+{int(skipped or 0) + number}"
+            self._events.append(OutputChunk(data, cursor, self._decoder.decode(data)))
+        if cut:
+            self._events.append(OutputCut(cast(CutReason, cut)))
+            self._decoder.reset()
+            self._follows_gap |= cut == "expired"
+
+
+class Follower:
+    """Events carry reports and announce attempts. They can be lost, so a request waits for the end."""
+
+    def __init__(self, task: Task) -> None:
+        self.link = task.link
+        self._task = task
+        self._events = Subscription(
+            task.link, Receiver(f"$TASK.event.{task.token}.>", self._receive, self._fail)
+        )
+        self._updates: deque[Update] = deque(maxlen=UPDATES_MAX)
+        self._received: deque[Message] = deque(maxlen=UPDATES_MAX)
+        self._changed = asyncio.Event()
+        self._failure: Error | None = None
+        self._is_outdated = True
+        self._has_ended = False
+        # The generation, the step, and whether the task waits.
+        self._place = (0, 1, False)
+        self._attempt = -1
+
+    async def start(self) -> None:
+        await self._events.start()
+        self._ending = self.link.spawn(self._await_end())
+        self.link.listeners.add(self._outdate)
+
+    def stop(self) -> None:
+        self._events.stop()
+        self._ending.cancel()
+        self.link.listeners.discard(self._outdate)
+
+    async def next(self) -> Update | None:
+        while not self._updates and not self._has_ended:
+            if self._failure:
+                raise self._failure
+            if self._is_outdated:
+                self._is_outdated = False
+                self._take_status(await persist(self._task.read_status))
+            elif self._received:
+                self._take_event(self._received.popleft())
+            else:
+                self._changed.clear()
+                await self._changed.wait()
+        return self._updates.popleft() if self._updates else None
+
+    async def _await_end(self) -> None:
+        request = self._task.read("wait", {}, longest_wait(self.link))
+        try:
+            while True:
+                answer = await keep_asking(self.link, request)
+                self._outdate()
+                # The task may be retried before its status is read.
+                if answer.headers.get("Task-State") in FINAL_STATES:
+                    await asyncio.sleep(request.wait)
+        except Error as error:
+            self._fail(error)
+
+    def _outdate(self) -> None:
+        self._is_outdated = True
+        self._changed.set()
+
+    def _fail(self, error: Error) -> None:
+        self._failure = error
+        self._changed.set()
+
+    def _receive(self, event: Message) -> None:
+        self._received.append(event)
+        self._changed.set()
+
+    def _take_status(self, status: TaskStatus) -> None:
+        # The reports that have arrived go before the final state.
+        while status.state in FINAL_STATES and self._received:
+            self._take_event(self._received.popleft())
+        place = status.generation, status.step, status.waiting is not None
+        if place != self._place:
+            self._place = place
+            self._attempt = -1
+        self._advance(status.state, status.attempt)
+
+    def _take_event(self, event: Message) -> None:
+        kind = event.subject.split(".")[3]
+        text = event.headers.get("Task-Attempt", "")
+        attempt = int(text[:20]) if text.isdecimal() else 0
+        _, step, is_waiting = self._place
+        # In later steps the event may belong to another, whose attempts have the same numbers.
+        if kind in ("progress", "working") and step == 1 and not is_waiting:
+            self._advance("working", attempt)
+        elif kind in ("submitted", "working", "step", "final"):
+            self._outdate()
+        if kind == "progress":
+            self._updates.append(("working", attempt, event.data, step, False))
+
+    def _advance(self, state: TaskState, attempt: int) -> None:
+        self._has_ended = state in FINAL_STATES
+        if self._has_ended or attempt > self._attempt:
+            self._attempt = attempt
+            self._updates.append((state, attempt, None, *self._place[1:]))
+
+
+class Watch:
+    """Stops its follower when it is garbage-collected."""
+
+    def __init__(self, follower: Follower) -> None:
+        self.link = follower.link
+        self._follower = follower
+        weakref.finalize(self, self.link.call_soon, follower.stop)
+
+    @operation
+    async def next(self) -> Update | None:
+        return await self._follower.next()

@@ -1,0 +1,201 @@
+"""A worker's membership of its queue, and the order in which its jobs start.
+
+The server sends no more jobs than the worker has slots. A job waits here only while one that the server has
+taken back still has its slot, id or key.
+"""
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+
+from ..errors import Error, InvalidError, NoRespondersError, ProtocolError, RefusedError
+from .alarms import Alarms
+from .delivery import ACK_PREFIX, STOPPED, Delivery, Outcome, failure, rejection
+from .fields import check_capability, check_text, count, encode
+from .job import Job
+from .link import ATTEMPT_SECONDS, Link, Subscription, within
+from .message import Message
+from .registry import Keeper
+from .runtime import operation
+from .session import Receiver
+
+CONCURRENCY_MAX = 4096
+NAME_BYTES_MAX = 128
+
+
+class Worker:
+    def __init__(self, link: Link, capability: str, name: str, concurrency: int) -> None:
+        self.link = link
+        self.capability = check_capability(capability)
+        self.is_stopping = False
+        self.extensions = Alarms(link.loop, Delivery.start_extending)
+        count("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        if len(check_text("worker name", name).encode()) > NAME_BYTES_MAX:
+            raise InvalidError(f"worker name {name!r} must have at most {NAME_BYTES_MAX} bytes")
+        self._concurrency = concurrency
+        group = f"task-{capability.replace('.', '~')};ack;durable;task={encode(name)};slots={concurrency}"
+        self._jobs = Subscription(link, Receiver(f"$TASK.job.{capability}", self._receive, self._fail), group)
+        self._presence = Keeper(link, {"name": name, "caps": [capability]})
+        self._all: set[Delivery] = set()
+        self._waiting: list[Delivery] = []
+        self._running: set[Delivery] = set()
+        # The deliveries that are running or sending their outcome by id, and the running ones by key.
+        self._ids: dict[str, Delivery] = {}
+        self._keys: dict[str | None, Delivery] = {}
+        self._ready: deque[Job] = deque()
+        self._changed = asyncio.Event()
+        self._is_drained = False
+        self._failure: Error | None = None
+
+    async def start(self) -> None:
+        try:
+            with suppress(NoRespondersError, RefusedError):
+                await self._presence.start()
+            await self._jobs.start()
+        except BaseException:
+            self._stop()
+            # No handler will take the jobs that have arrived, so their leases must run out.
+            self._is_drained = True
+            for delivery in self._all:
+                delivery.dispose()
+            raise
+        self.link.listeners.add(self._on_link_change)
+
+    @operation
+    async def next(self) -> Job | None:
+        """Returns None once the worker has stopped and all its jobs have ended."""
+        while not self._ready:
+            if (self._is_drained and not self._all) or self.link.is_closed:
+                self.link.listeners.discard(self._on_link_change)
+                if self._failure:
+                    raise self._failure
+                if not self.is_stopping:
+                    self.link.check_open()
+                return None
+            self._changed.clear()
+            await self._changed.wait()
+        return self._ready.popleft()
+
+    def stop(self) -> None:
+        self.link.call(self._stop)
+
+    async def finish(self, delivery: Delivery, outcome: Outcome) -> None:
+        self._running.discard(delivery)
+        self._release_key(delivery)
+        self._schedule()
+        try:
+            await delivery.settle(outcome)
+        except RefusedError as error:
+            # Without a permission, the worker would use up the attempts of every job.
+            self._fail(error)
+            raise
+        finally:
+            delivery.dispose()
+            self._all.discard(delivery)
+            self._release_id(delivery)
+            if self._waiting or self.is_stopping:
+                self._schedule()
+                self._changed.set()
+
+    async def give_up(self, delivery: Delivery, outcome: Outcome) -> None:
+        """Like finish(), for a failure that no handler waits for. If it is lost, the lease runs out."""
+        with suppress(Error):
+            await self.finish(delivery, outcome)
+
+    def on_canceled(self, delivery: Delivery) -> None:
+        # Canceled jobs must not pile up behind a handler that never returns.
+        if delivery in self._waiting:
+            self._waiting.remove(delivery)
+            self.link.spawn(self.give_up(delivery, STOPPED))
+
+    def on_stopped(self, delivery: Delivery, reason: str) -> None:
+        """A stopped handler keeps its slot. One that ran out of time may hang, so it loses its key."""
+        self._release_id(delivery)
+        if reason != "ended":
+            self._release_key(delivery)
+        self._schedule()
+
+    def _receive(self, message: Message) -> None:
+        if message.reply is None and "Task-Stop" in message.headers:
+            for delivery in list(self._all):
+                delivery.stop(message.headers.get("Task-Delivery", ""), message.headers["Task-Stop"])
+        elif message.reply is None or not message.reply.startswith(ACK_PREFIX):
+            self._fail(ProtocolError("a job cannot be acknowledged; connect workers to a ringbolt server"))
+        elif not self._is_drained and not self._adopt(message):
+            try:
+                delivery = Delivery(self, message)
+            except (KeyError, ValueError, OverflowError):
+                if self.link.session:
+                    self.link.session.send(message.reply, rejection("the job has invalid headers").data)
+                return
+            self._all.add(delivery)
+            self._waiting.append(delivery)
+            self._schedule()
+
+    def _adopt(self, message: Message) -> bool:
+        token = message.headers.get("Task-Id", "")
+        for own in [self._ids.get(token), *self._waiting]:
+            if own and own.token == token and own.adopt(message):
+                return True
+        return False
+
+    def _schedule(self) -> None:
+        for delivery in self._waiting[:]:
+            if len(self._running) >= self._concurrency:
+                break
+            if delivery.token not in self._ids and delivery.key not in self._keys:
+                self._waiting.remove(delivery)
+                self._begin(delivery)
+        self._presence.set_load(len(self._running) / self._concurrency)
+
+    def _begin(self, delivery: Delivery) -> None:
+        self._running.add(delivery)
+        self._ids[delivery.token] = delivery
+        if delivery.key is not None:
+            self._keys[delivery.key] = delivery
+        if "Task-Resume" in delivery.message.headers:
+            self.link.spawn(self._resume(delivery))
+        else:
+            self._offer(Job(delivery))
+
+    async def _resume(self, delivery: Delivery) -> None:
+        job = Job(delivery)
+        try:
+            await job.resume()
+        except Error as error:
+            await self.give_up(delivery, failure(f"cannot resume the task: {error}"))
+        else:
+            self._offer(job)
+
+    def _offer(self, job: Job) -> None:
+        self._ready.append(job)
+        self._changed.set()
+
+    def _release_id(self, delivery: Delivery) -> None:
+        if self._ids.get(delivery.token) is delivery:
+            del self._ids[delivery.token]
+
+    def _release_key(self, delivery: Delivery) -> None:
+        if self._keys.get(delivery.key) is delivery:
+            del self._keys[delivery.key]
+
+    def _on_link_change(self) -> None:
+        for delivery in list(self._all):
+            delivery.check_hold()
+        self._changed.set()
+
+    def _fail(self, error: Error) -> None:
+        self._failure = self._failure or error
+        self._stop()
+
+    def _stop(self) -> None:
+        if not self.is_stopping:
+            self.is_stopping = True
+            self.link.spawn(self._leave())
+
+    async def _leave(self) -> None:
+        await self._jobs.drain()
+        with suppress(Error):
+            await within(ATTEMPT_SECONDS, self._presence.leave())
+        self._is_drained = True
+        self._changed.set()
