@@ -1,0 +1,5 @@
+"""Runs ringbolt-a2a."""
+
+from . import main
+
+main()
