@@ -34,6 +34,7 @@ mod shm;
 pub mod sources;
 pub(crate) mod text;
 mod tls;
+mod topology;
 mod values;
 mod websocket;
 

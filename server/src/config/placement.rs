@@ -6,11 +6,14 @@ use ringbolt_shard::limits::SHARDS_MAX;
 
 /// By default a shard is added only if the host has this much memory for it.
 const MEMORY_BYTES_PER_SHARD: usize = 64 << 20;
-/// Submission entries of a shard's ring, and the locked memory that the shard then needs. Of that memory,
-/// 216 KiB belong to the executor. A turn that needs more entries submits in several calls.
-const FULL_RING: (u32, u64) = (1024, 432 << 10);
-const SMALL_RING: (u32, u64) = (256, 280 << 10);
-/// glommio refuses to start below this limit.
+/// Submission entries of a shard's ring, and the memory that it locks. A turn that needs more entries submits
+/// in several calls.
+const FULL_RING: (u32, u64) = (1024, 216 << 10);
+const SMALL_RING: (u32, u64) = (256, 64 << 10);
+const SMALLEST_RING: (u32, u64) = (128, 40 << 10);
+/// What an executor locks: glommio registers at least 64 KiB with each of its three rings.
+const EXECUTOR_BYTES: u64 = 216 << 10;
+/// glommio refuses to start below this limit. So few rings fit there that epoll on all cores is preferred.
 const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
 /// By default a server admits so many connections, if it has `BYTES_PER_CONNECTION` for each.
@@ -50,7 +53,7 @@ impl Resources {
         }
         let memory = self.memory_limit.unwrap_or(usize::MAX).min(self.machine_memory);
         lower(memory / MEMORY_BYTES_PER_SHARD, format!("{} MiB of memory", memory >> 20));
-        let rings = self.rings_that_fit(SMALL_RING);
+        let rings = (self.lockable_bytes() / SMALLEST_RING.1) as usize;
         if rings < self.cores.len() && self.memlock_bytes >= MEMLOCK_BYTES_MIN && uses_uring() {
             let limit = self.memlock_bytes >> 10;
             lower(rings, format!("RLIMIT_MEMLOCK of {limit} KiB (`ulimit -l`, LimitMEMLOCK=)"));
@@ -59,17 +62,34 @@ impl Resources {
     }
 
     pub(super) fn ring_entries(&self, shards: usize) -> u32 {
-        if shards <= self.rings_that_fit(FULL_RING) { FULL_RING.0 } else { SMALL_RING.0 }
+        self.ring(shards).0
+    }
+
+    /// How many of these shards get a glommio executor. Their rings carry the traffic, so those come first.
+    pub(crate) fn executors(&self, shards: usize) -> usize {
+        if !self.has_topology || self.memlock_bytes < MEMLOCK_BYTES_MIN {
+            return 0;
+        }
+        let spare_bytes = self.lockable_bytes().saturating_sub(shards as u64 * self.ring(shards).1);
+        shards.min((spare_bytes / EXECUTOR_BYTES) as usize)
     }
 
     /// The lowest RLIMIT_MEMLOCK with which this many shards can use io_uring.
     pub fn memlock_bytes_needed(&self, shards: usize) -> u64 {
-        MEMLOCK_BYTES_MIN.max(if self.rings_are_charged { shards as u64 * SMALL_RING.1 } else { 0 })
+        if self.rings_are_charged { shards as u64 * SMALLEST_RING.1 } else { 0 }
+    }
+
+    fn ring(&self, shards: usize) -> (u32, u64) {
+        match self.lockable_bytes() / shards.max(1) as u64 {
+            bytes if bytes >= FULL_RING.1 + EXECUTOR_BYTES => FULL_RING,
+            bytes if bytes >= SMALL_RING.1 => SMALL_RING,
+            _ => SMALLEST_RING,
+        }
     }
 
     /// The limit is per user, so a quarter is left for other processes such as the load generator.
-    fn rings_that_fit(&self, (_, bytes): (u32, u64)) -> usize {
-        if self.rings_are_charged { (self.memlock_bytes / 4 * 3 / bytes) as usize } else { usize::MAX }
+    fn lockable_bytes(&self) -> u64 {
+        if self.rings_are_charged { self.memlock_bytes / 4 * 3 } else { u64::MAX }
     }
 }
 
@@ -80,6 +100,7 @@ mod tests {
     fn host(cores: usize) -> Resources {
         Resources {
             cores: (0..cores).collect(),
+            has_topology: true,
             cpu_quota: None,
             memory_limit: None,
             machine_memory: 64 << 30,
@@ -102,14 +123,19 @@ mod tests {
             (Resources { cpu_quota: Some(8.0), ..host(4) }, 4, None),
             (Resources { memory_limit: Some(256 << 20), ..host(64) }, 4, Some("256 MiB")),
             (Resources { memory_limit: Some(48 << 20), ..host(64) }, 1, Some("48 MiB")),
-            (Resources { rings_are_charged: true, ..host(64) }, 21, Some("RLIMIT_MEMLOCK")),
+            (
+                Resources { rings_are_charged: true, memlock_bytes: 1 << 20, ..host(64) },
+                19,
+                Some("RLIMIT_MEMLOCK"),
+            ),
             (Resources { rings_are_charged: true, memlock_bytes: 64 << 10, ..host(64) }, 64, None),
         ] {
             let (count, named) = host.default_shards(|| true);
             assert_eq!((count, named.is_some()), (shards, limit.is_some()), "{host:?}");
             assert!(named.unwrap_or_default().contains(limit.unwrap_or_default()), "{host:?}");
         }
-        assert_eq!(Resources { rings_are_charged: true, ..host(64) }.default_shards(|| false), (64, None));
+        let low = Resources { rings_are_charged: true, memlock_bytes: 1 << 20, ..host(64) };
+        assert_eq!(low.default_shards(|| false), (64, None));
     }
 
     #[test]
@@ -121,13 +147,30 @@ mod tests {
     }
 
     #[test]
-    fn twenty_shards_fit_the_default_memlock_limit_with_smaller_rings() {
-        let charged = Resources { rings_are_charged: true, ..host(20) };
-        assert_eq!(charged.default_shards(|| true), (20, None));
-        assert_eq!(
-            [charged.ring_entries(20), charged.ring_entries(8), host(20).ring_entries(20)],
-            [256, 1024, 1024]
-        );
-        assert!(charged.memlock_bytes_needed(20) < charged.memlock_bytes);
+    fn every_core_gets_a_shard_within_the_default_memlock_limit() {
+        for cores in 1..=SHARDS_MAX {
+            let charged = Resources { rings_are_charged: true, ..host(cores) };
+            assert_eq!(charged.default_shards(|| true), (cores, None));
+            let ring_bytes = cores as u64 * charged.ring(cores).1;
+            assert!(ring_bytes + charged.executors(cores) as u64 * EXECUTOR_BYTES <= 6 << 20, "{cores}");
+        }
+    }
+
+    #[test]
+    fn executors_get_the_locked_memory_that_the_rings_leave() {
+        let charged = |cores| Resources { rings_are_charged: true, ..host(cores) };
+        for (host, entries, executors) in [
+            (host(64), 1024, 64),
+            (charged(8), 1024, 8),
+            (charged(21), 256, 21),
+            (charged(64), 256, 9),
+            (charged(128), 128, 4),
+            (Resources { memlock_bytes: u64::MAX, ..charged(128) }, 1024, 128),
+            (Resources { memlock_bytes: 64 << 10, ..host(8) }, 1024, 0),
+            (Resources { has_topology: false, ..host(8) }, 1024, 0),
+        ] {
+            let shards = host.cores.len();
+            assert_eq!((host.ring_entries(shards), host.executors(shards)), (entries, executors), "{host:?}");
+        }
     }
 }

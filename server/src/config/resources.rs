@@ -1,6 +1,7 @@
 //! The CPUs and memory that the host gives this process. Defaults are derived from them.
 
 use super::cores::parse_cores;
+use super::topology;
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 use std::ops::RangeInclusive;
@@ -12,8 +13,10 @@ const KERNELS_CHARGING_RINGS: RangeInclusive<(u32, u32)> = (6, 14)..=(7, 2);
 
 #[derive(Clone, Debug)]
 pub struct Resources {
-    /// The CPU affinity of the process.
+    /// The CPU affinity of the process, in the order in which CPUs get shards.
     pub cores: Vec<usize>,
+    /// Whether glommio can read the CPU topology, which it needs to pin an executor.
+    pub has_topology: bool,
     /// The lowest limits of the process's cgroup and its ancestors, in CPUs and in bytes.
     pub cpu_quota: Option<f64>,
     pub memory_limit: Option<usize>,
@@ -44,8 +47,11 @@ impl Resources {
             let is_exempt = capabilities(None)
                 .is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK))
                 && read("/proc/self/uid_map").contains(&u32::MAX.to_string());
+            let allowed = allowed_cores();
+            let ordered = topology::read_order(&allowed);
             Resources {
-                cores: allowed_cores(),
+                has_topology: ordered.is_some(),
+                cores: ordered.unwrap_or(allowed),
                 cpu_quota: cgroups(&groups, "cpu").into_iter().filter_map(cpu).min_by(f64::total_cmp),
                 memory_limit: cgroups(&groups, "memory").into_iter().filter_map(memory).min(),
                 machine_memory: total(&read("/proc/meminfo")).unwrap_or(1 << 30),

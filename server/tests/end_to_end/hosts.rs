@@ -93,12 +93,107 @@ fn clients_cannot_take_the_descriptors_of_the_store_with_epoll() {
     assert_eq!(client.api("STREAM.INFO.S", "")["state"]["messages"], 1);
 }
 
+/// The server in new user and mount namespaces, after `mock` has run there. Limits then apply to root too.
+fn on_mock_host(mock: &str) -> Command {
+    under(&format!("exec unshare -rm sh -c '{mock} && exec \"$@\"' sh"))
+}
+
+fn can_mock(mock: &str) -> bool {
+    let works = run(on_mock_host(mock), &["--version"]).0 == Some(0);
+    if !works {
+        skip("needs a mount namespace and the default hard limits");
+    }
+    works
+}
+
+/// Sets the limit, and shows the version of a kernel that charges rings to it.
+fn charging_kernel(memlock_kibibytes: u32) -> String {
+    format!(
+        "ulimit -l {memlock_kibibytes} && mount -t tmpfs none /proc/sys/kernel \
+         && echo 6.14.0 >/proc/sys/kernel/osrelease"
+    )
+}
+
 #[test]
-fn a_low_memlock_limit_is_named_and_the_server_starts() {
-    if has_io_uring() {
-        let limited = || under("ulimit -l 64 && exec");
-        for text in [log_of_a_start(limited()), run(limited(), &["check-host"]).1] {
-            assert!(text.contains("epoll") && text.contains("RLIMIT_MEMLOCK is 64 KiB"), "{text}");
+fn a_memlock_limit_too_low_for_the_rings_is_named_and_the_server_uses_epoll() {
+    let mock = charging_kernel(32);
+    if has_io_uring() && can_mock(&mock) {
+        for text in [log_of_a_start(on_mock_host(&mock)), run(on_mock_host(&mock), &["check-host"]).1] {
+            assert!(text.contains("epoll") && text.contains("RLIMIT_MEMLOCK"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn sixty_four_shards_use_io_uring_under_the_default_memlock_limit() {
+    let mock = charging_kernel(8192);
+    if has_io_uring() && can_mock(&mock) {
+        let text = run(on_mock_host(&mock), &["check-host", "--shards", "64", "--oversubscribe", "yes"]).1;
+        assert!(text.contains("I/O: io_uring\nshards: 64 ") && text.contains("55 of 64 shards"), "{text}");
+    }
+}
+
+#[test]
+fn shards_with_and_without_an_executor_are_pinned_and_serve() {
+    // All processes of a user share the limit, so the rings of other tests would count too.
+    if run(on_mock_host("ulimit -l 0"), &["check-host"]).1.contains("epoll") {
+        return skip("needs io_uring, on a kernel that does not charge rings to RLIMIT_MEMLOCK");
+    }
+    let core = core_affinity::get_core_ids().expect("the allowed cores")[0].id.to_string();
+    for (mock, executors, reason) in [
+        (charging_kernel(1024), 2, "RLIMIT_MEMLOCK is 1024 KiB"),
+        (charging_kernel(256), 0, "RLIMIT_MEMLOCK is 256 KiB"),
+        ("mount -t tmpfs none /sys/devices/system".to_owned(), 0, "the CPU topology"),
+    ] {
+        if !can_mock(&mock) {
+            return;
+        }
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        let mut command = on_mock_host(&mock);
+        command.stderr(File::create(&log).expect("a file"));
+        let flags = ["--cores", &core, "--shards", "4", "--oversubscribe", "yes", "--log", "info"];
+        let server = Server::start_in(tempfile::tempdir().expect("a directory"), command, &flags);
+        let mut clients: Vec<_> = (0..16).map(|_| server.connect()).collect();
+        for client in &mut clients {
+            client.subscribe("a", None);
+        }
+        clients[0].publish("a", b"served");
+        for client in &mut clients {
+            assert_eq!(client.delivery().payload, b"served");
+        }
+        // An executor's second thread has the name of its shard.
+        let pinned = format!("Cpus_allowed_list:\t{core}\n");
+        let is_pinned_shard = |status: &String| status.contains("shard-") && status.contains(&pinned);
+        let count = || thread_statuses(&server).filter(is_pinned_shard).count();
+        await_some("all threads to be pinned", || (count() == 4 + executors).then_some(()));
+        let line = format!(
+            "{} of 4 shards use io_uring without a glommio executor, because {reason}",
+            4 - executors
+        );
+        await_some("the log line", || fs::read_to_string(&log).ok().filter(|log| log.contains(&line)));
+    }
+}
+
+#[test]
+fn default_cores_are_physical_cores_before_their_sibling_threads() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let root = folder.path();
+    for (cpu, core, siblings) in [(0, "0", "0-1"), (1, "0", "0-1"), (2, "1", "2-3"), (3, "1", "2-3")] {
+        let topology = root.join(format!("cpu/cpu{cpu}/topology"));
+        fs::create_dir_all(&topology).expect("a directory");
+        for (name, value) in [("physical_package_id", "0"), ("core_id", core), ("core_cpus_list", siblings)] {
+            fs::write(topology.join(name), format!("{value}\n")).expect("a file");
+        }
+    }
+    fs::write(root.join("cpu/online"), "0-3\n").expect("a file");
+    fs::write(root.join("status"), "Cpus_allowed_list:\t0-3\n").expect("a file");
+    let root = root.display();
+    let mock =
+        format!("mount --bind {root} /sys/devices/system && mount --bind {root}/status /proc/$$/status");
+    if can_mock(&mock) {
+        for (flag, cores) in [("--shards=2", "0, 2"), ("--shards=3", "0, 2, 1"), ("--cores=0,1", "0, 1")] {
+            let text = run(on_mock_host(&mock), &["check-host", flag]).1;
+            assert!(text.contains(&format!("(cores {cores})")), "{text}");
         }
     }
 }
@@ -108,13 +203,11 @@ fn cgroup_limits_lower_the_default_shard_count() {
     for (file, value, limit) in
         [("cpu.max", "50000 100000", "0.5 CPUs"), ("memory.max", "104857600", "100 MiB")]
     {
-        let limited = || {
-            let mock = format!("mount -t tmpfs none /sys/fs/cgroup && echo {value} >/sys/fs/cgroup/{file}");
-            under(&format!("exec unshare -rm sh -c '{mock} && exec \"$@\"' sh"))
-        };
-        if run(limited(), &["--version"]).0 != Some(0) {
-            return skip("needs a mount namespace");
+        let mock = format!("mount -t tmpfs none /sys/fs/cgroup && echo {value} >/sys/fs/cgroup/{file}");
+        if !can_mock(&mock) {
+            return;
         }
+        let limited = || on_mock_host(&mock);
         for text in [log_of_a_start(limited()), run(limited(), &["check-host"]).1] {
             assert!(text.contains("shards: 1 ") && text.contains(limit), "{text}");
         }
@@ -171,9 +264,13 @@ fn sigterm_ends_a_server_that_was_throttled() {
     assert!(server.await_exit().success());
 }
 
-fn is_unpinned(server: &Server) -> bool {
+fn thread_statuses(server: &Server) -> impl Iterator<Item = String> {
     let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
-    let statuses = threads.flatten().flat_map(|thread| fs::read_to_string(thread.path().join("status")));
+    threads.flatten().flat_map(|thread| fs::read_to_string(thread.path().join("status")))
+}
+
+fn is_unpinned(server: &Server) -> bool {
+    let statuses = thread_statuses(server);
     let has_several_cores = |line: &str| line.starts_with("Cpus_allowed_list") && line.contains(['-', ',']);
     statuses.filter(|status| status.contains("shard-0")).any(|status| status.lines().any(has_several_cores))
 }

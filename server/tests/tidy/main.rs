@@ -76,7 +76,8 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
 
 /// Where a path may be named at all: folders, then what only they may name.
 const CONFINED: &[(&[&str], &[&str])] = &[
-    (&["server/src/io/"], &["glommio", "prometheus_client", "rtrb", "signal_hook"]),
+    (&["server/src/io/", "server/src/config/topology.rs"], &["glommio"]),
+    (&["server/src/io/"], &["prometheus_client", "rtrb", "signal_hook"]),
     (&["server/src/io/", "server/ring/"], &["socket2"]),
     // The settings ask it how long a path to a socket may be; the simulator speaks in its completions.
     (&["server/src/io/", "server/src/config/", "server/src/sim/edge/"], &["ringbolt_ring"]),

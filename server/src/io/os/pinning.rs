@@ -52,11 +52,11 @@ impl Pin {
         self.shared.core
     }
 
-    /// Pins the calling thread, gives it the heap of its node and makes it known to the monitor.
-    pub fn attach(&self) -> io::Result<()> {
+    /// Gives the calling thread, which is already pinned, the heap of its node and makes it known to the
+    /// monitor.
+    pub fn attach(&self) {
         self.shared.thread_id.store(gettid().as_raw_pid(), Ordering::Relaxed);
         Node::of_core(self.core()).enter();
-        affinity::set(&[self.core()])
     }
 
     /// Applies the monitor's latest decision to the calling thread and its disk workers.

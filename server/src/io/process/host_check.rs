@@ -2,7 +2,7 @@
 //! `check-host` and a start use the same functions.
 
 use super::open_files::OpenFiles;
-use crate::config::{Config, Listener, Resources};
+use crate::config::{Config, Listener, Resources, allowed_cores};
 use crate::io::platform::WorkKind;
 use crate::io::transport::sockets;
 use crate::io::workers::handshake_pool;
@@ -54,7 +54,7 @@ impl HostFacts {
             threads_missing: threads_missing(threads_needed(config)),
             uring_problem: uring_problem(config),
             open_files_max: open_files_max(),
-            cores_allowed: Resources::of_host().cores.clone(),
+            cores_allowed: allowed_cores(),
             unbindable,
         }
     }
@@ -63,8 +63,8 @@ impl HostFacts {
 /// What a start with these settings does on this host, for `check-host`.
 pub fn describe(config: &Config) -> String {
     let fallback = uring_problem(config).map(|problem| format!(", because {problem}")).unwrap_or_default();
-    let capacity = describe_capacity(config).map(|line| line + "\n").unwrap_or_default();
-    format!("I/O: {}{fallback}\n{}\n{capacity}", backend(config), describe_shards(config))
+    let notes: String = notes(config).map(|line| line + "\n").collect();
+    format!("I/O: {}{fallback}\n{}\n{notes}", backend(config), describe_shards(config))
 }
 
 /// Selects the backend for the process, and logs where the host makes the server depart from its defaults.
@@ -76,13 +76,32 @@ pub fn apply(config: &Config) {
     if config.placement.limited_by.is_some() {
         tracing::info!("{}", describe_shards(config));
     }
-    if let Some(line) = describe_capacity(config) {
+    for line in notes(config) {
         tracing::info!("{line}");
     }
 }
 
 fn open_files_max() -> u64 {
     getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
+}
+
+fn notes(config: &Config) -> impl Iterator<Item = String> {
+    describe_executors(config).into_iter().chain(describe_capacity(config))
+}
+
+fn describe_executors(config: &Config) -> Option<String> {
+    let host = Resources::of_host();
+    let shards = config.cores.len();
+    let missing = shards - host.executors(shards);
+    if missing == 0 || backend(config) != Backend::Uring {
+        return None;
+    }
+    let reason = if host.has_topology {
+        format!("RLIMIT_MEMLOCK is {} KiB (`ulimit -l`, LimitMEMLOCK=)", host.memlock_bytes >> 10)
+    } else {
+        "the CPU topology in /sys/devices/system cannot be read".to_owned()
+    };
+    Some(format!("{missing} of {shards} shards use io_uring without a glommio executor, because {reason}"))
 }
 
 fn describe_capacity(config: &Config) -> Option<String> {
@@ -111,23 +130,19 @@ fn uring_problem(config: &Config) -> Option<String> {
             "io_uring needs {needed} KiB of locked memory and RLIMIT_MEMLOCK is {limit} KiB: raise it with \
              `ulimit -l {needed}` or LimitMEMLOCK="
         )),
-        // glommio reads the CPU topology when it pins a thread.
-        None if !Path::new("/sys/devices/system/cpu/online").exists() => {
-            Some("the io_uring executor needs /sys/devices/system/cpu: mount sysfs on /sys".to_owned())
-        }
         None => None,
     }
 }
 
 /// Includes the workers that start on demand, since io_uring fails an operation that gets no worker.
 fn threads_needed(config: &Config) -> usize {
-    // With io_uring, the executor has a second thread and the kernel has a worker for sockets.
-    let event_loop = if backend(config) == Backend::Uring { 3 } else { 1 };
-    let per_shard =
-        event_loop + usize::from(config.streams.is_some()) + usize::from(config.capture.is_some());
     let shards = config.cores.len();
+    // With io_uring, the kernel has a worker for each shard's sockets, and each executor has a second thread.
+    let for_uring =
+        if backend(config) == Backend::Uring { shards + Resources::of_host().executors(shards) } else { 0 };
+    let per_shard = 1 + usize::from(config.streams.is_some()) + usize::from(config.capture.is_some());
     let offload: usize = WorkKind::ALL.into_iter().map(|kind| verification_pool::count(kind, shards)).sum();
-    THREADS_BASE + offload + handshake_pool::thread_count(config) + shards * per_shard
+    THREADS_BASE + offload + handshake_pool::thread_count(config) + shards * per_shard + for_uring
 }
 
 /// Starts threads to find out: RLIMIT_NPROC and a cgroup's `pids.max` also count other processes.

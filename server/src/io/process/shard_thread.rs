@@ -2,15 +2,15 @@
 
 use super::open_files::OpenFiles;
 use crate::capture::{Header, Payloads, Recorder};
-use crate::config::{Config, WaitMode};
+use crate::config::{Config, Resources, WaitMode};
 use crate::io::channels::commands::Commands;
 use crate::io::channels::control::ControlEndpoint;
 use crate::io::channels::mesh::MeshEndpoint;
 use crate::io::error::{RunError, failed};
 use crate::io::linux::{Linux, LinuxRing};
 use crate::io::os::clock::{Clock, unix_nanos};
-use crate::io::os::huge_pages;
 use crate::io::os::pinning::Pin;
+use crate::io::os::{affinity, huge_pages};
 use crate::io::shard_loop::{LoopSetup, ShardLoop};
 use crate::io::storage::ShardStore;
 use crate::io::telemetry::capture_file::CaptureFile;
@@ -23,7 +23,7 @@ use crate::io::transport::tls::TlsAcceptors;
 use crate::io::workers::dialler::Dialler;
 use crate::io::workers::handshake_pool::HandshakePool;
 use crate::io::workers::verification_pool::PoolEndpoint;
-use glommio::{LocalExecutorBuilder, Placement};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use ringbolt_ring::{Backend, BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig, descriptor_limit};
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::RegistrySettings;
@@ -132,30 +132,38 @@ pub(super) fn spawn_shard(setup: ShardSetup, ended: mpsc::Sender<usize>) -> Resu
 
 fn run_pinned(setup: ShardSetup) -> io::Result<usize> {
     let core = setup.pin.core();
-    let executor = setup.pin.attach().and_then(|()| {
-        with_fallback(Backend::current(), setup.options.may_fall_back, |backend| {
-            let builder = LocalExecutorBuilder::new(Placement::Fixed(core));
-            let make = || builder.io_memory(EXECUTOR_IO_MEMORY_BYTES).ring_depth(16).make();
-            Ok((backend == Backend::Uring).then(make).transpose()?)
-        })
-    });
+    let executor = make_executor(&setup);
+    if executor.is_none()
+        && let Err(error) = affinity::set(&[core])
+    {
+        let _ = setup.report.send((setup.id, Err(format!("cannot run on core {core}: {error}"))));
+        return Ok(0);
+    }
+    setup.pin.attach();
     match executor {
         // The loop waits on its own ring and never on the executor's (docs/decisions/0002).
-        Ok(Some(executor)) => executor.run(async move { serve(setup, Backend::Uring) }),
-        Ok(None) => serve(setup, Backend::Epoll),
-        Err(error) => {
-            let _ = setup.report.send((setup.id, Err(format!("cannot run on core {core}: {error}"))));
-            Ok(0)
-        }
+        Some(executor) => executor.run(async move { serve(setup) }),
+        None => serve(setup),
     }
 }
 
+/// The shard's executor, if the host allows it one. Its placement pins the calling thread.
+fn make_executor(setup: &ShardSetup) -> Option<LocalExecutor> {
+    let executors = Resources::of_host().executors(setup.limits.shards);
+    if Backend::current() != Backend::Uring || usize::from(setup.id) >= executors {
+        return None;
+    }
+    LocalExecutorBuilder::new(Placement::Fixed(setup.pin.core()))
+        .io_memory(EXECUTOR_IO_MEMORY_BYTES)
+        .ring_depth(16)
+        .make()
+        .inspect_err(|error| tracing::info!("shard {} runs without a glommio executor: {error}", setup.id))
+        .ok()
+}
+
 /// io_uring can fail after the host check has passed, because all processes of a user share RLIMIT_MEMLOCK.
-fn with_fallback<T>(
-    backend: Backend,
-    may_fall_back: bool,
-    make: impl Fn(Backend) -> io::Result<T>,
-) -> io::Result<T> {
+fn with_fallback<T>(may_fall_back: bool, make: impl Fn(Backend) -> io::Result<T>) -> io::Result<T> {
+    let backend = Backend::current();
     match make(backend) {
         Err(error) if backend == Backend::Uring => {
             let reason = format!("io_uring set-up failed ({error}): check RLIMIT_MEMLOCK (`ulimit -l`)");
@@ -169,7 +177,7 @@ fn with_fallback<T>(
     }
 }
 
-fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
+fn serve(setup: ShardSetup) -> io::Result<usize> {
     let ShardSetup { id, limits, report, .. } = setup;
     let clock = setup.options.clock;
     let header = Header {
@@ -192,7 +200,7 @@ fn serve(setup: ShardSetup, backend: Backend) -> io::Result<usize> {
     ringbolt_ring::ask_for_short_slices();
     // Build the ring on the pinned thread, so that first touch places its memory near this CPU.
     let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, &setup.options, backend));
-    let built = with_fallback(backend, setup.options.may_fall_back, build).and_then(|mut ring| {
+    let built = with_fallback(setup.options.may_fall_back, build).and_then(|mut ring| {
         let memory = (ring.buffers_backing(), ring.buffers_locked());
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(memory.0 == RegionBacking::HugePages));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;

@@ -1,0 +1,59 @@
+//! The order in which CPUs get shards, from glommio's view of the machine.
+
+use glommio::{CpuLocation, CpuSet};
+use std::collections::BTreeMap;
+
+/// The allowed CPUs in the order of their use, or `None` if sysfs does not describe the machine.
+pub(super) fn read_order(allowed: &[usize]) -> Option<Vec<usize>> {
+    CpuSet::online().ok().map(|online| order(allowed, &online))
+}
+
+/// One CPU of each physical core comes before any sibling thread. CPUs that are not online come last.
+fn order(allowed: &[usize], online: &CpuSet) -> Vec<usize> {
+    let mut threads_seen = BTreeMap::new();
+    let mut rank_in_core = |location: &CpuLocation| {
+        // Packages that share a NUMA node repeat the numbers of their cores.
+        let seen = threads_seen.entry((location.package, location.core)).or_insert(0);
+        *seen += 1;
+        *seen
+    };
+    let mut ranked = Vec::new();
+    for &cpu in allowed {
+        let location = online.iter().find(|location| location.cpu == cpu);
+        ranked.push((location.map_or(usize::MAX, &mut rank_in_core), cpu));
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(_, cpu)| cpu).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// From the package and the core of each CPU.
+    fn machine(cpus: &[(usize, usize)]) -> CpuSet {
+        let locate =
+            |(cpu, &(package, core))| CpuLocation { cpu, core, package, numa_node: 0, cache_domain: 0 };
+        cpus.iter().enumerate().map(locate).collect()
+    }
+
+    #[test]
+    fn each_physical_core_comes_before_any_sibling_thread() {
+        for (name, cpus, expected) in [
+            ("no siblings", [(0, 0), (0, 1), (0, 2), (0, 3)], [0, 1, 2, 3]),
+            ("adjacent siblings", [(0, 0), (0, 0), (0, 1), (0, 1)], [0, 2, 1, 3]),
+            ("siblings in the upper half", [(0, 0), (0, 1), (0, 0), (0, 1)], [0, 1, 2, 3]),
+            ("large and small cores", [(0, 0), (0, 0), (0, 1), (0, 2)], [0, 2, 3, 1]),
+            ("two packages", [(0, 0), (0, 0), (1, 0), (1, 0)], [0, 2, 1, 3]),
+        ] {
+            assert_eq!(order(&[0, 1, 2, 3], &machine(&cpus)), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn exactly_the_cpus_of_the_affinity_mask_are_ordered() {
+        let online = machine(&[(0, 0), (0, 0), (0, 1), (0, 1)]);
+        assert_eq!(order(&[0, 1, 3], &online), [0, 3, 1]);
+        assert_eq!(order(&[0, 1, 9], &online), [0, 1, 9]);
+    }
+}
