@@ -1,6 +1,7 @@
 //! Rejects workloads that cannot run. Each error names the flag to change.
 
 use crate::dialect::Dialect;
+use crate::production;
 use crate::workload::{GROUP, Kind, Pacing, Workload};
 use ringbolt_protocol::limits::{BATCH_MESSAGES_MAX, PAYLOAD_BYTES_MAX_DEFAULT};
 use std::time::Duration;
@@ -18,6 +19,9 @@ pub fn check(workload: &Workload) -> Result<(), String> {
     fail(workload.duration.is_zero(), "--duration must be greater than zero")?;
     fail(workload.duration > Duration::from_secs(86_400), "--duration must not exceed 24 hours")?;
     check_dialect(workload)?;
+    if workload.transport.production {
+        check_production(workload)?;
+    }
     if workload.transport.shm {
         fail(
             !matches!(workload.dialect, Dialect::Native | Dialect::Raw),
@@ -41,6 +45,19 @@ pub fn check(workload: &Workload) -> Result<(), String> {
     check_delivery(workload)?;
     let introduced = workload.subjects.div_ceil(workload.publishers) > 4096;
     fail(introduced, "--subjects must not exceed 4096 per publisher")
+}
+
+fn check_production(workload: &Workload) -> Result<(), String> {
+    let require =
+        |holds: bool, text: &str| holds.then_some(()).ok_or(format!("--production requires {text}"));
+    let paths = production::PATHS.len() as u32;
+    require(workload.dialect == Dialect::Nats, "--dialect nats")?;
+    require(workload.kind == Kind::PubSub, "--workload pubsub")?;
+    require(workload.other_nodes.is_empty(), "a single --address")?;
+    require(workload.prefix == production::PREFIX, "the default --prefix and a single process")?;
+    require(workload.wildcard_share == 0.0, "--wildcard-share 0")?;
+    require(workload.subscribers.is_multiple_of(paths), &format!("a multiple of {paths} --subscribers"))?;
+    require(workload.subjects >= workload.subscribers, "at least as many --subjects as --subscribers")
 }
 
 /// Not every protocol has what every workload needs.

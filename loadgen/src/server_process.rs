@@ -3,9 +3,11 @@
 use crate::dialect::Dialect;
 use crate::interrupts::{self, Guard};
 use crate::parse::parse_cores;
+use crate::production;
 use crate::transport::Transport;
 use ringbolt_ring::{Address, Backend};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::thread::{CpuSet, sched_setaffinity};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
@@ -92,8 +94,17 @@ impl ServerProcess {
         let ports_file = std::env::temp_dir().join(format!("ringbolt-{}-{number}.ports", std::process::id()));
         let _ = std::fs::remove_file(&ports_file);
         let mut command = server_command(program);
+        let mut defaults = vec![["--admin", "off"]];
+        if transport.production {
+            let file = ports_file.with_extension("conf");
+            command.args(with_file(Path::new("nats"), &file, production::CONFIG)?);
+            // In this mode `--log` names a file, and every start would warn of the plain passwords.
+            command.env("RINGBOLT_LOG", "error");
+        } else {
+            defaults.push(["--log", "warn"]);
+        }
         command.args(["--cores", cores, "--native", "127.0.0.1:0", "--nats", "127.0.0.1:0"]);
-        for default in [["--admin", "off"], ["--log", "warn"]] {
+        for default in defaults {
             if !flags.iter().any(|flag| flag == default[0]) {
                 command.args(default);
             }
@@ -208,23 +219,27 @@ impl Drop for ServerProcess {
     }
 }
 
-/// The ports file and the Unix socket beside it.
+/// The ports file, and the Unix socket and configuration beside it.
 fn remove_files(ports_file: Option<&Path>) {
     if let Some(path) = ports_file {
         let _ = std::fs::remove_file(path);
         let _ = std::fs::remove_file(path.with_extension("socket"));
+        let _ = std::fs::remove_file(path.with_extension("conf"));
     }
 }
 
-/// Starts a server, on one core if one is given: a child inherits the affinity of the thread that starts it.
+/// Starts a server, on `cores` if any are given: a child inherits the affinity of the thread that starts it.
 /// It has a process group of its own, so that Ctrl-C in a terminal does not stop it before the run has ended.
 fn start(mut command: Command, cores: &[usize]) -> io::Result<Child> {
     command.process_group(0);
-    let [core] = *cores else { return command.spawn() };
+    if cores.is_empty() {
+        return command.spawn();
+    }
+    let mut set = CpuSet::new();
+    cores.iter().filter(|&&core| core < CpuSet::MAX_CPU).for_each(|&core| set.set(core));
+    let refused = io::Error::other(format!("cannot pin to cores {cores:?}"));
     let thread = std::thread::spawn(move || {
-        if !core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
-            return Err(io::Error::other(format!("cannot pin to core {core}")));
-        }
+        sched_setaffinity(None, &set).map_err(|_| refused)?;
         command.spawn()
     });
     thread.join().map_err(|_| io::Error::other("the starting thread panicked"))?

@@ -81,7 +81,7 @@ pub struct DemoArgs {
 pub struct PeersArgs {
     #[command(flatten)]
     programs: ProgramArgs,
-    /// Run the stream workloads instead; changes the defaults to 3 rounds of 1s
+    /// Run the stream workloads instead; changes the default to 3 rounds
     #[arg(long, conflicts_with_all = ["redis_server", "mosquitto"])]
     streams: bool,
     /// Directory for stream storage [default: the temporary directory]
@@ -90,6 +90,9 @@ pub struct PeersArgs {
     /// Workloads to run [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     rows: Vec<String>,
+    /// Run only the systems whose name starts with this, such as 'ringbolt, NATS'; may be repeated
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["again", "list"])]
+    system: Vec<String>,
     /// List the workloads and exit
     #[arg(long)]
     list: bool,
@@ -100,8 +103,7 @@ pub struct PeersArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
     warm_up: Duration,
     /// Measurement time of each run
-    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
-    #[arg(default_value_if("streams", "true", "1s"))]
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
     duration: Duration,
     /// Cores for the servers
     #[arg(long, value_name = "LIST", default_value = "0")]
@@ -251,6 +253,7 @@ impl PeersArgs {
                 mosquitto: self.programs.mosquitto.clone(),
             },
             rows: self.rows.clone(),
+            systems: self.system.clone(),
             streams: self.streams,
             directory: self.directory.clone(),
             list: self.list,

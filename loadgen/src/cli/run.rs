@@ -4,6 +4,7 @@ use super::delivery::DeliveryArgs;
 use super::transport::TransportArgs;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
+use crate::production;
 use crate::targets::Target;
 use crate::transport::Transport;
 use crate::trial::{ServerPlan, Trial};
@@ -65,6 +66,10 @@ pub struct RunArgs {
     /// Use shared memory with the started server or with --address unix:PATH; fails if the server declines
     #[arg(long, conflicts_with = "unix", help_heading = "Server")]
     pub shm: bool,
+    /// Use two accounts with permissions, an export and a mapping, and give each message a trace header. A
+    /// server at --address needs loadgen/workloads/production.conf
+    #[arg(long, conflicts_with_all = ["user", "token", "creds", "lanes"], help_heading = "Server")]
+    pub production: bool,
     /// Flags for the started server, as one string
     #[arg(
         long,
@@ -278,7 +283,7 @@ impl RunArgs {
             prefix: args.prefix.clone(),
             kind,
             dialect: args.transport.dialect(),
-            transport: Transport { shm: args.shm, ..args.transport.transport(args.addresses().next())? },
+            transport: args.first_transport()?,
             other_nodes: args.other_nodes()?,
             publishers: args.publishers,
             subscribers: args.subscribers,
@@ -296,6 +301,16 @@ impl RunArgs {
             count: args.count,
             driver_cores: cores(args.driver_cores.as_deref())?,
         })
+    }
+
+    fn first_transport(&self) -> Result<Transport, String> {
+        let mut transport = self.transport.transport(self.addresses().next())?;
+        transport.shm = self.shm;
+        transport.production = self.production;
+        if self.production {
+            transport.credentials = Some(production::Path::Direct.credentials());
+        }
+        Ok(transport)
     }
 
     fn addresses(&self) -> impl Iterator<Item = &str> {

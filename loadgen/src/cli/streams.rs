@@ -3,6 +3,7 @@
 use super::run::{cores, resolve, words};
 use crate::dialect::Dialect;
 use crate::parse::{parse_count, parse_time};
+use crate::shards::Shard;
 use crate::streams::{Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use ringbolt_ring::Address;
@@ -101,6 +102,10 @@ pub struct StreamsArgs {
     #[arg(long, value_name = "PID", requires = "address", help_heading = "Server")]
     #[arg(value_delimiter = ',')]
     server_pid: Vec<u32>,
+    /// Connect to this shard of a ringbolt with COUNT shards. A new server's first stream is on shard 0
+    #[arg(long, value_name = "INDEX/COUNT", help_heading = "Server")]
+    #[arg(conflicts_with_all = ["nats_server", "crash_after"])]
+    shard: Option<Shard>,
     /// Replicas of each stream in a cluster
     #[arg(long, value_name = "N", default_value_t = 1, requires = "address", help_heading = "Server")]
     #[arg(value_parser = value_parser!(u8).range(1..=5))]
@@ -218,6 +223,7 @@ impl StreamsArgs {
             site: self.common.site()?,
             address: self.address.as_deref().map(tcp).transpose()?,
             pids: self.server_pid.clone(),
+            shard: self.shard,
             replicas: self.replicas,
             leader: self.leader.clone(),
             streams: self.streams,

@@ -78,6 +78,7 @@ impl TransportArgs {
             tls,
             websocket: self.dialect.contains('+'),
             shm: false,
+            production: false,
             host: host.to_owned(),
             credentials: self.credentials()?,
         })

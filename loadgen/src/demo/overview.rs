@@ -33,7 +33,7 @@ pub(super) const LATENCY: Topic = Topic {
     name: "latency",
     title: "Latency: request and reply, 64 B, one at a time",
     flags: "--workload request -p 1 -s 1 --payload 64 --closed",
-    duration_max: Duration::from_secs(2),
+    duration_max: Duration::from_secs(3),
     unit: "µs",
     samples: "requests",
     series: latencies,

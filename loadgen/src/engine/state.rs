@@ -7,7 +7,9 @@ use super::roles::{Next, Role};
 use super::shared::Shared;
 use crate::dialect::{Dialect, Incoming, Message, Outgoing, mqtt};
 use crate::payload::{Pattern, Stamp};
+use crate::production;
 use crate::sequence::Spread;
+use crate::transport::Transport;
 use crate::workload::{self, Kind, Workload};
 use ringbolt_protocol::command::{Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
@@ -106,7 +108,13 @@ impl State {
         connection.stage = Stage::Preparing;
         let node = connection.node.map(|node| &self.workload.other_nodes[node]);
         let transport = node.map_or(&self.workload.transport, |node| &node.transport);
-        connection.wire = transport.wire(self.dialect);
+        connection.wire = match &connection.role {
+            Role::Subscriber(subscriber) if transport.production => {
+                let credentials = Some(production::Path::of(subscriber.first_subject()).credentials());
+                Transport { credentials, ..transport.clone() }.wire(self.dialect)
+            }
+            _ => transport.wire(self.dialect),
+        };
         let out = &mut connection.outbound;
         if self.dialect == Dialect::Raw {
             connection.role.hello().put(out);
@@ -136,7 +144,7 @@ impl State {
         let before = out.len();
         let outgoing = Outgoing {
             number: introduced,
-            subject: &self.names.subjects[subject as usize],
+            subject: &self.names.published[subject as usize],
             reply,
             correlation_id: if asks { u64::from(sequence) + 1 } else { 0 },
             sequence: connection.published,
@@ -146,7 +154,11 @@ impl State {
             key: self.workload.members.key_of(sequence),
         };
         connection.published = connection.published.wrapping_add(1);
-        self.dialect.publish_head(&outgoing, out);
+        if self.workload.transport.production {
+            production::publish_head(outgoing.subject, self.random, payload_bytes, out);
+        } else {
+            self.dialect.publish_head(&outgoing, out);
+        }
         let stamp = Stamp { intended, lateness: now.saturating_sub(intended), sequence, publisher };
         stamp.write(subject, payload_bytes, &self.pattern, out);
         self.dialect.finish(out);

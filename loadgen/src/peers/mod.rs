@@ -103,7 +103,7 @@ fn measure(plan: &Plan, read: Read, row: &'static Row) -> Result<RowResult, Stri
     trial.workload.duration = plan.duration;
     trial.workload.driver_cores = plan.driver_cores.clone();
     trial.server.cores = plan.server_cores.clone();
-    let systems = plan.programs.systems(row, &trial.workload.transport);
+    let systems = plan.select(plan.programs.systems(row, &trial.workload.transport), System::label)?;
     let labels: Vec<String> = systems.iter().map(System::label).collect();
     let results = plan.interleave(row.name, plan.rounds, &labels, |place| once(&trial, &systems[place]));
     let mut entries = Vec::new();
@@ -124,7 +124,8 @@ struct Run {
 fn once(trial: &Trial, system: &System) -> Result<Run, String> {
     let mut trial = trial.clone();
     trial.workload.transport = system.transport(&trial.workload.transport);
-    let server = system.start(&trial.server.cores, &std::env::temp_dir(), &trial.workload.transport)?;
+    let folder = tempfile::tempdir().map_err(|error| format!("no temporary directory: {error}"))?;
+    let server = system.start(&trial.server.cores, folder.path(), &trial.workload.transport)?;
     let resident_bytes_at_start = ProcessUsage::read(server.pid()).ok().map(|usage| usage.resident_bytes);
     trial.workload.name = system.label();
     (trial.workload.dialect, trial.workload.batch) = (system.dialect(), system.batch());

@@ -14,6 +14,8 @@ pub struct Plan {
     pub directory: Option<PathBuf>,
     /// Names; empty: all.
     pub rows: Vec<String>,
+    /// The beginnings of the labels of the systems to run; empty: all.
+    pub systems: Vec<String>,
     /// Only name the rows.
     pub list: bool,
     pub rounds: u32,
@@ -29,6 +31,20 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Those of a row's systems that `--system` names.
+    pub(super) fn select<S>(&self, mut all: Vec<S>, label: fn(&S) -> String) -> Result<Vec<S>, String> {
+        let is_named = |system: &S, name: &String| label(system).starts_with(name);
+        if let Some(name) = self.systems.iter().find(|name| !all.iter().any(|system| is_named(system, name)))
+        {
+            let labels: Vec<String> = all.iter().map(label).collect();
+            return Err(format!("--system {name:?} is not in this row: choose from {labels:?}"));
+        }
+        if !self.systems.is_empty() {
+            all.retain(|system| self.systems.iter().any(|name| is_named(system, name)));
+        }
+        Ok(all)
+    }
+
     /// Runs each system once a round, every second round in reverse. Returns its runs, and why others failed.
     pub(super) fn interleave<R>(
         &self,

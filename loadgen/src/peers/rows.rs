@@ -136,6 +136,10 @@ pub const ROWS: &[Row] = &[
     row("tls-connect", "TLS, full handshake, subscribe, first message, 16 at a time",
         "--tls --workload churn -p 16 --closed",
         Waits::Efficient, Speaks { requests: true, relayed: true }, Figure::Cpu),
+    row("production", "TLS, accounts, permissions, a mapping, trace headers, 1 000 subjects, 200 B to 64 KiB",
+        "--production --tls --dialect nats -p 7 -s 8 -k 1000 --payload 200:70,2048:25,16384:4,65536:1 \
+         --closed --window 128",
+        Waits::Efficient, Speaks { requests: false, relayed: false }, Figure::Cpu),
     row("ws-128", "WebSocket, 1 to 1, 128 B, 1 MiB in flight",
         "--dialect ws+nats -p 1 -s 1 --payload 128 --closed --window 8192",
         Waits::Efficient, Speaks { requests: false, relayed: true }, Figure::Cpu),

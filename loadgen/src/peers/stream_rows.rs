@@ -47,6 +47,8 @@ pub const STREAM_ROWS: &[StreamRow] = &[
         "streams stream-publish --window 4000", Figure::Rate, &[Lazy(9.0), Always(AtLeast(100.0))]),
     row("async-ids", "publish 128 B to 1 000 subjects with message ids, 4 000 unacknowledged",
         "streams stream-publish --window 4000 --subjects 1000 --message-ids", Figure::Rate, &[Lazy(6.0)]),
+    row("async-64k", "publish 64 KiB, 64 unacknowledged",
+        "streams stream-publish --window 64 --payload 65536", Figure::Cpu, &[Lazy(1.5)]),
     row("batch-atomic", "atomic batches of 500 messages of 128 B, 8 in flight",
         "streams batch-atomic --batch 500 --window 4000", Figure::Rate, &[Lazy(3.0)]),
     row("batch-fast", "a fast batch, 128 B, an ack per 500, 4 000 unacknowledged",

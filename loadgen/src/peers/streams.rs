@@ -30,7 +30,8 @@ pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowRes
     let disk = SyncTime::measure(&run.site.directory)?;
     // Such a run is long, and is compared with itself.
     let alone = run.kind == Kind::Checkpoints;
-    let (labels, programs): (Vec<_>, Vec<_>) = systems(plan, row, alone).into_iter().unzip();
+    let selected = plan.select(systems(plan, row, alone), |(label, _)| label.to_string())?;
+    let (labels, programs): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
     let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
         run.site.program = programs[place].clone();
         streams::measure(&run)?

@@ -2,6 +2,7 @@
 
 use super::rows::{Row, Waits};
 use crate::dialect::Dialect;
+use crate::production;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file, words};
 use crate::transport::Transport;
 use std::path::{Path, PathBuf};
@@ -49,11 +50,10 @@ impl Programs {
         };
         if !transport.is_plain() {
             let (dialect, wait) = (Dialect::Nats, waits[0]);
-            systems.extend([
-                System::Ringbolt { dialect, wait },
-                System::Plain { wait },
-                System::Limit { spin: false },
-            ]);
+            systems.push(System::Ringbolt { dialect, wait });
+            if !transport.production {
+                systems.extend([System::Plain { wait }, System::Limit { spin: false }]);
+            }
             return systems;
         }
         for &wait in waits {
@@ -144,7 +144,10 @@ impl System {
                 if transport.websocket {
                     text = format!("listen: \"127.0.0.1:-1\"\nwebsocket {{\n{text}}}\n");
                 }
-                with_file(program, &folder.join("ringbolt-peer-nats.conf"), &text)?
+                if transport.production {
+                    text += production::CONFIG;
+                }
+                with_file(program, &folder.join("nats.conf"), &text)?
             }
             System::Redis(program) => {
                 let quiet = ["--bind", "127.0.0.1", "--port", &port, "--save", "", "--appendonly", "no"];

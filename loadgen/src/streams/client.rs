@@ -4,6 +4,7 @@ use crate::dialect::Dialect;
 use crate::dialect::nats::{Delivery, operation};
 use crate::histogram::new_histogram;
 use crate::interrupts;
+use crate::shards::Shard;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::nats::client::{ServerOp, encode};
@@ -119,11 +120,18 @@ impl Session {
 
 impl Client {
     pub fn connect(address: SocketAddr) -> Result<Client, String> {
-        Client::open(address).map_err(|error| format!("{address}: {error}"))
+        Client::connect_to_shard(address, None)
     }
 
-    fn open(address: SocketAddr) -> io::Result<Client> {
-        let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
+    pub fn connect_to_shard(address: SocketAddr, shard: Option<Shard>) -> Result<Client, String> {
+        Client::open(address, shard).map_err(|error| format!("{address}: {error}"))
+    }
+
+    fn open(address: SocketAddr, shard: Option<Shard>) -> io::Result<Client> {
+        let (socket, input) = match shard {
+            Some(shard) => shard.connect(address, PATIENCE)?,
+            None => (TcpStream::connect_timeout(&address, PATIENCE)?, Vec::new()),
+        };
         socket.set_nodelay(true)?;
         let inbox = format!("_INBOX.{}", socket.local_addr()?.port());
         let buffers =
@@ -138,7 +146,7 @@ impl Client {
         for _ in API..=GOT {
             session.listen("*");
         }
-        let (epoch, input, spare) = (Instant::now(), Vec::new(), Some(Vec::new()));
+        let (epoch, spare) = (Instant::now(), Some(Vec::new()));
         Ok(Client {
             session,
             spins: false,

@@ -48,7 +48,7 @@ pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
         })
         .collect();
     plan.site.drive(|| {
-        let mut client = Client::connect(address)?;
+        let mut client = Client::connect_to_shard(address, plan.shard)?;
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
@@ -86,11 +86,7 @@ impl Run<'_> {
                 publisher.close(self.client).map(|()| measured)
             }
             Kind::Get(get) => self.steady(&mut Getter::new(store, get, stored, window, batch)),
-            Kind::Consume(consumer) => {
-                let mut reader = Reader::create(self.client, store, consumer, 1..=stored, batch)?;
-                let (measured, ()) = timed(self.client, self.pids, |client| client.finish(&mut reader))?;
-                reader.close(self.client).map(|()| measured)
-            }
+            Kind::Consume(consumer) => self.consume(store, consumer, stored),
             Kind::Watch => {
                 let mut reader = Reader::create(self.client, store, Consumer::Ordered, 1..=stored, 0)?;
                 self.client.finish(&mut reader)?;
@@ -101,6 +97,21 @@ impl Run<'_> {
                 })
             }
         }
+    }
+
+    /// Reads the whole stream until the time is over, with a new consumer for each pass.
+    fn consume(&mut self, store: &Store, consumer: Consumer, stored: u64) -> Result<Measured, String> {
+        let mut pass = || {
+            let mut reader = Reader::create(self.client, store, consumer, 1..=stored, self.plan.batch)?;
+            let (measured, ()) = timed(self.client, self.pids, |client| client.finish(&mut reader))?;
+            reader.close(self.client).map(|()| measured)
+        };
+        let began = Instant::now();
+        let mut total = pass()?;
+        while began.elapsed() < self.plan.duration {
+            total.append(&pass()?);
+        }
+        Ok(total)
     }
 
     fn publish(&mut self, stores: &[Store]) -> Result<Measured, String> {
@@ -152,6 +163,18 @@ pub fn timed<T>(
 }
 
 impl Measured {
+    fn append(&mut self, later: &Measured) {
+        let busy_seconds = self.driver_busy_share * self.seconds + later.driver_busy_share * later.seconds;
+        self.messages += later.messages;
+        self.seconds += later.seconds;
+        self.driver_busy_share = busy_seconds / self.seconds;
+        self.latency += &later.latency;
+        self.server = self.server.zip(later.server).map(|(earlier, later)| ProcessUsage {
+            cpu_seconds: earlier.cpu_seconds + later.cpu_seconds,
+            ..later
+        });
+    }
+
     pub fn rate(&self) -> f64 {
         self.messages as f64 / self.seconds
     }

@@ -1,6 +1,7 @@
 //! What a run over streams is to do.
 
 use super::server::Site;
+use crate::shards::Shard;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ pub struct Plan {
     /// Of a server that runs, and the processes to measure; otherwise one is started.
     pub address: Option<SocketAddr>,
     pub pids: Vec<u32>,
+    /// The shard of ringbolt that must serve the connection.
+    pub shard: Option<Shard>,
     pub replicas: u8,
     /// The node that must lead the streams.
     pub leader: Option<String>,

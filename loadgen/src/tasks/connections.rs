@@ -4,20 +4,16 @@ use super::plan::Place;
 use crate::dialect::Dialect;
 use crate::dialect::nats::{Delivery, operation};
 use crate::interrupts;
+use crate::shards::Shard;
 use crate::streams::PATIENCE;
 use ringbolt_protocol::nats::client::{ServerOp, encode};
 use ringbolt_ring::{BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
-use serde_json::Value;
 use std::error::Error;
-use std::io::{BufRead, BufReader, Read};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The longest sleep, after which signals are noticed.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
-/// The kernel assigns connections at random, so these attempts all miss a shard once in 10^13 runs.
-const ATTEMPTS_PER_SHARD: usize = 30;
-const INFO_BYTES_MAX: u64 = 1 << 20;
 
 pub struct Connections {
     ring: Ring,
@@ -37,11 +33,6 @@ pub trait Listener {
     fn hear(&mut self, index: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String>;
 }
 
-/// The shard of ringbolt that gave a connection this number.
-pub fn shard_of(client_id: u64, shards: usize) -> usize {
-    (client_id.wrapping_sub(1) % shards as u64) as usize
-}
-
 impl Connections {
     /// One connection to each of `places`, in that order.
     pub fn open(addresses: &[SocketAddr], shards: usize, places: &[Place]) -> Result<Connections, String> {
@@ -53,7 +44,8 @@ impl Connections {
         let mut connections = Connections { ring, all: Vec::new(), pongs_owed: 0 };
         for place in places {
             let address = addresses[place.node];
-            connections.add(address, shards, place.shard).map_err(|error| format!("{address}: {error}"))?;
+            let shard = Shard { index: place.shard, count: shards };
+            connections.add(address, shard).map_err(|error| format!("{address}: {error}"))?;
         }
         Ok(connections)
     }
@@ -82,29 +74,15 @@ impl Connections {
         self.exchange(sleep, listener).map_err(|error| error.to_string())
     }
 
-    /// Connects until a connection lands on the shard.
-    fn add(&mut self, address: SocketAddr, shards: usize, shard: usize) -> Result<(), Box<dyn Error>> {
-        for _ in 0..ATTEMPTS_PER_SHARD * shards {
-            let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
-            socket.set_nodelay(true).and(socket.set_read_timeout(Some(PATIENCE)))?;
-            let (mut reader, mut line) = (BufReader::new((&socket).take(INFO_BYTES_MAX)), Vec::new());
-            reader.read_until(b'\n', &mut line)?;
-            let Some((ServerOp::Info(info), _)) = operation(&line)? else {
-                return Err("the server did not send INFO".into());
-            };
-            let client_id = serde_json::from_slice::<Value>(info)?["client_id"].as_u64();
-            if shards > 1 && client_id.map(|id| shard_of(id, shards)) != Some(shard) {
-                continue;
-            }
-            let (input, mut out) = (reader.buffer().to_vec(), Vec::new());
-            let slot = Slot(self.all.len() as u32);
-            self.ring.install(slot, socket.into())?;
-            self.ring.receive(slot)?;
-            Dialect::Nats.greet(&mut out);
-            self.all.push(Connection { input, out, spare: Some(Vec::new()) });
-            return Ok(());
-        }
-        Err(format!("no connection reached shard {shard}").into())
+    fn add(&mut self, address: SocketAddr, shard: Shard) -> Result<(), Box<dyn Error>> {
+        let (socket, input) = shard.connect(address, PATIENCE)?;
+        let slot = Slot(self.all.len() as u32);
+        self.ring.install(slot, socket.into())?;
+        self.ring.receive(slot)?;
+        let mut out = Vec::new();
+        Dialect::Nats.greet(&mut out);
+        self.all.push(Connection { input, out, spare: Some(Vec::new()) });
+        Ok(())
     }
 
     fn exchange(&mut self, sleep: Duration, listener: &mut impl Listener) -> Result<(), Box<dyn Error>> {

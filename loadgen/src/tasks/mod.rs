@@ -9,7 +9,7 @@ mod queue;
 mod report;
 mod servers;
 
-pub use connections::shard_of;
+pub use crate::shards::shard_of;
 pub use plan::{AgentLoad, Arrivals, Plan, Queue};
 
 use crate::dialect::Dialect;

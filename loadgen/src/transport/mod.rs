@@ -20,6 +20,8 @@ pub struct Transport {
     /// What the server is called, with its port.
     pub host: String,
     pub credentials: Option<Arc<Credentials>>,
+    /// `--production`: the server has the accounts of `workloads/production.conf`.
+    pub production: bool,
 }
 
 impl Transport {

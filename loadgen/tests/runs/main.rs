@@ -14,6 +14,7 @@ mod liar;
 mod nightly;
 mod peers;
 mod printing;
+mod production;
 mod released_data;
 mod released_interface;
 mod series;

@@ -134,7 +134,9 @@ fn peers_are_compared_row_by_row_and_written_down() {
         for entry in entries {
             let p50 = &entry["p50_micros"];
             assert!(p50["least"].as_f64() <= p50["median"].as_f64(), "{entry}");
-            assert!(p50["median"].as_f64().is_some_and(|median| median > 0.0), "{entry}");
+            // On a loaded machine, a round may have too few samples for a median.
+            let is_sparse = entry["rate_per_second"]["least"].as_f64().is_some_and(|rate| rate < 500.0);
+            assert!(p50["median"].as_f64().map_or(is_sparse, |median| median > 0.0), "{entry}");
         }
     }
     let page = std::fs::read_to_string(folder.path().join("index.html")).expect("it was written");

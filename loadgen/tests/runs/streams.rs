@@ -44,8 +44,21 @@ fn every_kind_of_consumer_delivers_each_message_once_and_in_order() {
         "replay",
     ] {
         // More than the first window of flow control.
-        let said = passes(&format!("streams {workload} --messages 750 --payload 4096 --batch 100"));
+        let said = passes(&format!("streams {workload} --messages 750 --payload 4096 --batch 100 -d 1us"));
         assert!(said.contains("checked  750 messages"), "{said}");
+    }
+}
+
+#[test]
+fn a_consumer_on_the_chosen_shard_reads_for_the_whole_duration() {
+    let line = "streams stream-consume --messages 10 -d 1s --shard 1/2 --server-flags";
+    let arguments: Vec<&str> = line.split(' ').chain(["--shards 2 --oversubscribe yes"]).collect();
+    let began = Instant::now();
+    let Finished { code, stdout, stderr } = loadgen(&arguments);
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    assert!(began.elapsed() >= Duration::from_secs(1), "{stdout}");
+    for shard in ["2/2", "1", "0/0"] {
+        assert!(run(&format!("streams kv-get --shard {shard}")).stderr.contains("such as 0/2"), "{shard}");
     }
 }
 

@@ -50,6 +50,10 @@ impl Subscriber {
         Subscriber { member: Some(Member::default()), ..Subscriber::new(subjects, wildcard, false, 0, 1) }
     }
 
+    pub fn first_subject(&self) -> u32 {
+        self.subjects[0]
+    }
+
     pub fn hello(&self) -> Hello {
         Hello { takes: self.subjects[0] + 1, gives: 0 }
     }
