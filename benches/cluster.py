@@ -1,4 +1,4 @@
-"""Three nodes of ringbolt or nats-server on one host, for the benchmarks of replicated streams."""
+"""Nodes of ringbolt or nats-server on one host: single ones, and clusters of three for replicated streams."""
 
 import argparse
 import json
@@ -11,7 +11,7 @@ import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
@@ -33,6 +33,27 @@ def until(attempt: Callable[..., T | None], *arguments: Any) -> T:
                 return result
         time.sleep(0.05)
     raise ValueError(f"timed out in {attempt.__name__}")
+
+
+@contextmanager
+def node(command: list[str], cores: int | str, text: str, file: Path) -> Iterator[dict[str, str]]:
+    """Runs a server on these cores. Yields its pid, and its address for each kind of connection."""
+    log = file.with_suffix(".log")
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(text + "\n")
+    log.touch()
+    flags = ["-a", "127.0.0.1", "-p", "-1", "-c", str(file), "-l", str(log)]
+    with subprocess.Popen(["taskset", "-c", str(cores), *command, *flags]) as process:
+        try:
+            deadline = time.monotonic() + 20
+            while log.read_text().count("Listening for") < 1 + text.count("listen:"):
+                if process.poll() is not None or time.monotonic() > deadline:
+                    raise ValueError(f"a server did not start: see {log}")
+                time.sleep(0.02)
+            addresses = re.findall(r"Listening for (\w+) connections on (\S+)", log.read_text())
+            yield dict(addresses, pid=str(process.pid))
+        finally:
+            process.kill()
 
 
 class Client:

@@ -84,7 +84,7 @@ def main() -> None:
     parser.add_argument("--server", default="target/dist/ringbolt-server")
     parser.add_argument("--nats-server", default=os.environ.get("RINGBOLT_NATS_SERVER", "nats-server"))
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--seconds", type=float, default=3)
     options = parser.parse_args()
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))))
     systems = {

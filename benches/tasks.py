@@ -15,7 +15,7 @@ SHARDS = {"1 shard": "", "2 shards": "--shards 2"}
 LAYOUTS = {**SHARDS, "3 nodes": "--nodes 3"}
 IDLE = "waiting --workers 4x1ms --load 0.05"
 # The measured time of each section's runs, in multiples of --seconds. A p99 at a low rate needs a long run.
-SECTIONS = {"task-waiting": 12.5, "task-idle": 10, "task-cost": 2.5, "task-results": 5}
+SECTIONS = {"task-waiting": 2, "task-idle": 3, "task-cost": 1, "task-results": 1}
 
 
 @dataclass
@@ -85,7 +85,7 @@ def measure(options: argparse.Namespace, section: str, folder: Path) -> bool:
     columns: dict[str, dict[str, list[float]]] = {variant.title: defaultdict(list) for _, variant in order}
     failures = []
     for number in range(options.rounds):
-        flags = ["--duration", f"{seconds}s", "--warm-up", f"{options.seconds}s"]
+        flags = ["--duration", f"{seconds}s", "--warm-up", f"{options.seconds * 400:.0f}ms"]
         for index, variant in order:
             # Within a round, all variants get the same arrivals.
             seed = ["--seed", str(number)] if variant.flags[0] == "waiting" else []
