@@ -4,7 +4,21 @@ use crate::words::tell;
 use crate::workload::Workload;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// One driver's progress, on cache lines of its own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct Progress {
+    pub sent: AtomicU64,
+    pub expected: AtomicU64,
+    pub delivered: AtomicU64,
+    /// Connections that are ready.
+    pub ready: AtomicU64,
+    /// Of the current interval, in nanoseconds; 0 if nothing was measured.
+    pub p50: AtomicU64,
+    pub p99: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 pub struct Reporter {
@@ -48,9 +62,9 @@ impl Reporter {
         self.bar = Some(bar);
     }
 
-    pub(crate) fn interval(&mut self, drivers: &[crate::engine::Progress], seconds: f64) {
-        let sum = |field: fn(&crate::engine::Progress) -> u64| drivers.iter().map(field).sum::<u64>();
-        let most = |field: fn(&crate::engine::Progress) -> u64| drivers.iter().map(field).max().unwrap_or(0);
+    pub(crate) fn interval(&mut self, drivers: &[Progress], seconds: f64) {
+        let sum = |field: fn(&Progress) -> u64| drivers.iter().map(field).sum::<u64>();
+        let most = |field: fn(&Progress) -> u64| drivers.iter().map(field).max().unwrap_or(0);
         let sent = sum(|driver| driver.sent.load(Ordering::Relaxed));
         let delivered = sum(|driver| driver.delivered.load(Ordering::Relaxed));
         let (before, sent_before, delivered_before) =

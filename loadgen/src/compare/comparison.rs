@@ -8,6 +8,10 @@ use ringbolt_protocol::text;
 use serde::Serialize;
 use std::fmt::Write;
 
+/// A smaller change is no finding, however exactly the rounds agree. At a fixed rate, they agree to a few
+/// messages, and a histogram's buckets are 0.1 % wide.
+const FINDING_PERCENT_MIN: f64 = 0.5;
+
 /// One metric of two groups.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
@@ -32,10 +36,23 @@ pub struct Row {
 pub enum Finding {
     Better,
     Worse,
-    /// The interval includes no difference.
+    /// The interval includes no difference, or the change is too small to matter.
     NotSeen,
     /// Too few rounds to say.
     Unknown,
+}
+
+impl Finding {
+    /// A change counts only if it exceeds `tolerated` percent.
+    pub(super) fn of(difference: Option<Difference>, more_is_better: bool, tolerated: f64) -> Finding {
+        match difference {
+            None => Finding::Unknown,
+            Some(difference) if difference.low <= 0.0 && difference.high >= 0.0 => Finding::NotSeen,
+            Some(difference) if difference.percent.abs() <= tolerated => Finding::NotSeen,
+            Some(difference) if (difference.percent > 0.0) == more_is_better => Finding::Better,
+            Some(_) => Finding::Worse,
+        }
+    }
 }
 
 /// A later group against the first.
@@ -165,12 +182,7 @@ fn row((metric, unit, more_is_better, measure): Metric, before: &Side, after: &S
     let interpolated = readings.each_ref().map(|side| side.iter().flatten().any(|one| one.is_interpolated));
     let [one, other] = readings.map(|side| Some(side?.iter().map(|one| one.value).collect::<Vec<f64>>()));
     let difference = one.as_deref().zip(other.as_deref()).and_then(|(one, other)| difference(one, other));
-    let finding = match difference {
-        None => Finding::Unknown,
-        Some(difference) if difference.low <= 0.0 && difference.high >= 0.0 => Finding::NotSeen,
-        Some(difference) if (difference.percent > 0.0) == more_is_better => Finding::Better,
-        Some(_) => Finding::Worse,
-    };
+    let finding = Finding::of(difference, more_is_better, FINDING_PERCENT_MIN);
     let [before, after] = [one, other].map(|values| mean(&values?));
     let change = before.zip(after).map(|(before, after)| (after / before - 1.0) * 100.0);
     let change_percent = change.filter(|percent| percent.is_finite());

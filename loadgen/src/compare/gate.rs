@@ -8,7 +8,7 @@ use std::process::ExitCode;
 #[derive(Clone, Debug)]
 pub struct Gate {
     pub metric: String,
-    /// The regression that is tolerated.
+    /// The regression that is tolerated. With 0, the finding of the table decides.
     pub percent: f64,
 }
 
@@ -24,11 +24,16 @@ impl Gate {
                 )));
             };
             let change = row.difference.map_or(0.0, |difference| difference.percent.abs());
-            if row.finding == Finding::Worse && change > *percent {
+            let finding = if *percent > 0.0 {
+                Finding::of(row.difference, row.more_is_better, *percent)
+            } else {
+                row.finding
+            };
+            if finding == Finding::Worse {
                 say(format_args!("gate: {metric} is worse by {change:.1} %, more than {percent:.1} %\n"));
                 return Ok(ExitCode::FAILURE);
             }
-            if row.finding == Finding::Unknown {
+            if finding == Finding::Unknown {
                 say(format_args!(
                     "gate: {metric} cannot be judged from these rounds: each side needs at least two that \
                      measured it\n"

@@ -1,22 +1,9 @@
 //! What drivers and the reporting thread share: a few numbers, each with one writer.
 
+pub use crate::progress::Progress;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Barrier, OnceLock};
 use std::time::Instant;
-
-/// One driver's progress, on cache lines of its own.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub struct Progress {
-    pub sent: AtomicU64,
-    pub expected: AtomicU64,
-    pub delivered: AtomicU64,
-    /// Connections that are ready.
-    pub ready: AtomicU64,
-    /// Of the current interval, in nanoseconds; 0 if nothing was measured.
-    pub p50: AtomicU64,
-    pub p99: AtomicU64,
-}
 
 #[derive(Debug)]
 pub struct Shared {

@@ -189,6 +189,58 @@ fn files_saved_on_windows_read_like_clean_ones() {
 }
 
 #[test]
+fn tables_saved_by_a_spreadsheet_read_like_the_clean_one() {
+    let runs = Runs::new();
+    for table in [
+        "Value Percentile TotalCount\n1.25 0 1\n1234.5 0.5 1001\n2000 1 2000\n",
+        "May\nVALUE;percentile;Total Count;\n1,250;0;1;\n;;;\n1.234,5;0,5;1.001;\n2.000;1;2.000;\nby Ann\n",
+        "\tTotalCount\tValue\tPercentile\r0\t1\t1.25\t0%\r1\t1001\t1234.5\t50.0%\r2\t2000\t2E+03\t100%\r",
+        "Value,Percentile,TotalCount\n1.25,0,1\n\"1,234.5\",0.5,\"1,001\"\n\"2,000\",1,2000.0\n",
+        "Value;Percentile;TotalCount\n1234,5;0,5;1001\n2000;1;2000\n#[Max;=;2000.0,;Total;count;=;2000];\n",
+    ] {
+        runs.write("narrow", table);
+        runs.write(
+            "wide",
+            Vec::from_iter(format!("\u{feff}{table}").encode_utf16().flat_map(u16::to_le_bytes)),
+        );
+        let (_, rows) = runs.rows("narrow wide --unit us");
+        for side in ["before", "after"] {
+            assert_near(&rows, "p50", side, 1234.5, 0.001);
+            assert_near(&rows, "max", side, 2000.0, 0.001);
+        }
+    }
+}
+
+#[test]
+fn complete_table_needs_no_footer() {
+    let runs = Runs::new();
+    runs.write("bare", runs.read("a/run.hgrm").split('#').next().expect("the rows"));
+    runs.assert_refused("a bare", "does not state the unit");
+    let (_, rows) = runs.rows("a/run.hgrm bare --unit us");
+    for metric in ["p50", "p90", "p99", "p99.9", "max"] {
+        assert_near(&rows, metric, "change_percent", 0.0, 0.0);
+    }
+}
+
+#[test]
+fn change_too_small_to_matter_is_no_finding() {
+    let runs = Runs::new();
+    let mut run = run_of(100, 1000);
+    for (name, rate) in [("a", 50_000.3), ("b", 49_999.9), ("c", 49_500.0)] {
+        run.rates.delivered_per_second = rate;
+        runs.add(name, &run);
+    }
+    for (sides, finding) in
+        [("a,a,a b,b,b", "not_seen"), ("b,b,b a,a,a", "not_seen"), ("a,a,a c,c,c", "worse")]
+    {
+        let (table, rows) = runs.rows(sides);
+        assert!(rows.iter().any(|row| row["metric"] == "rate" && row["finding"] == finding), "{table}");
+        assert_eq!(runs.compare(&format!("{sides} --gate rate")).code, Some((finding == "worse").into()));
+    }
+    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001").code, Some(1));
+}
+
+#[test]
 fn errors_name_the_file_and_the_line() {
     let runs = Runs::new();
     let [log, table] = ["a/run.hlog", "a/run.hgrm"].map(|name| runs.read(name));
@@ -197,7 +249,6 @@ fn errors_name_the_file_and_the_line() {
     for (content, message) in [
         (String::new(), "bad:1: the file is empty"),
         ("time,latency\n1,2\n".to_owned(), "bad:1: unknown format"),
-        (log.replace('\n', "\r"), "bad:1: the lines end in CR"),
         (head(&log, 6), "bad:6: the log ends before its first interval"),
         (head(&log, 9), "bad:9: the log is truncated after 1 of 2 intervals"),
         (head(&log, 7) + "Tag=service,0.000,1.000,1.000,HISTFAAA", "bad:8: the histogram is truncated"),
@@ -205,7 +256,8 @@ fn errors_name_the_file_and_the_line() {
         (head(&log, 6) + &"x".repeat(17 << 20), "bad:7: the line exceeds"),
         (head(&table, 1), "bad:1: the table contains no samples"),
         (head(&table, 20), "bad:20: the table is truncated"),
-        (table.replace('.', ","), "bad:3: the row is truncated or invalid"),
+        (head(&table, 20) + "9999,5 0.99 19999\n", "bad:21: the row is truncated or invalid"),
+        (head(&table, 20) + "9999.5 1.000000 19999 2097152.00\n", "bad:21: the table is truncated"),
         (head(&table, 20) + "0.001 0.99 19999\n", "bad:21: the row is truncated or out of order"),
         (table.repeat(2), &second_header),
     ] {

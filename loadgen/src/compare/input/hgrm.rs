@@ -1,6 +1,7 @@
-//! Reads the percentile table of HdrHistogram's tools, in its plain or its CSV form. The hdrhistogram crate
-//! has no reader for it.
+//! Reads the percentile table of HdrHistogram's tools, plain, as CSV, or saved by a spreadsheet. The
+//! hdrhistogram crate has no reader for it.
 
+use super::layout::Layout;
 use super::lines::Lines;
 use super::options::{Options, RESPONSE};
 use super::unit::Unit;
@@ -18,11 +19,6 @@ const VALUE_MAX: f64 = 1e20;
 /// of sub-buckets and of decimals in a percentile. wrk2 has the same buckets, but six decimals.
 const OWN_LAYOUT: (Option<f64>, Option<f64>, usize) = (Some(27.0), Some(2048.0), 12);
 
-pub(super) fn is_header(line: &str) -> bool {
-    let names = line.split(|letter: char| letter.is_whitespace() || matches!(letter, ',' | '"'));
-    names.filter(|name| !name.is_empty()).take(3).eq(["Value", "Percentile", "TotalCount"])
-}
-
 /// Values are in the unit of the file.
 struct Row {
     value: f64,
@@ -30,12 +26,14 @@ struct Row {
     share: f64,
     /// The number of samples up to and including the value.
     count: u64,
+    /// The percentile is 1, and not only rounded to it.
+    is_last: bool,
 }
 
 #[derive(Default)]
 struct Table {
     has_header: bool,
-    is_csv: bool,
+    layout: Layout,
     rows: Vec<Row>,
     decimals: usize,
     mean: Option<f64>,
@@ -46,7 +44,11 @@ struct Table {
     interrupted: bool,
 }
 
-pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Result<(Round, Unit), String> {
+pub(super) fn read(
+    mut lines: Lines<'_, impl BufRead>,
+    layout: Layout,
+    options: &Options,
+) -> Result<(Round, Unit), String> {
     let name = lines.name;
     if let Some(tag) = options.tag.as_deref().filter(|&tag| tag != RESPONSE) {
         return Err(format!(
@@ -54,8 +56,8 @@ pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Res
              give a value for each run, such as --tag auto,{tag}"
         ));
     }
-    let mut table = Table::default();
-    while let Some(line) = lines.read()? {
+    let mut table = Table { layout, ..Table::default() };
+    while let Some(line) = lines.read_untrimmed()? {
         table.add_line(&line).map_err(|error| lines.error(error))?;
     }
     let samples = table.samples().map_err(|error| lines.error(error))?;
@@ -73,33 +75,30 @@ pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Res
 
 impl Table {
     fn add_line(&mut self, line: &str) -> Result<(), String> {
-        if line.starts_with('#') {
-            return self.add_comment(line);
+        let cells = self.layout.cells(line);
+        let Some(first) = cells.iter().position(|cell| !cell.is_empty()) else { return Ok(()) };
+        if cells[first].starts_with('#') {
+            return self.add_comment(&cells[first..].join(" "));
         }
-        if is_header(line) {
+        if Layout::of_header(line).is_some() {
             if self.has_header {
                 return Err("a second table starts here: save each table in its own file".to_owned());
             }
             self.has_header = true;
-            self.is_csv = line.contains(',');
             return Ok(());
         }
-        // Tools such as wrk2 print a report around the table.
-        let is_outside = !self.has_header || self.total.is_some();
-        if is_outside || line.bytes().all(|byte| byte == b',') {
+        // Tools such as wrk2 print a report around the table, and people add notes below it.
+        let is_note = self.rows.last().is_some_and(|row| row.is_last)
+            && !cells[first].starts_with(|letter: char| letter.is_ascii_digit())
+            && parse_row(&cells, &self.layout).is_none();
+        if !self.has_header || self.total.is_some() || is_note {
             return Ok(());
         }
-        self.add_row(line)
+        self.add_row(&cells)
     }
 
-    fn add_row(&mut self, line: &str) -> Result<(), String> {
-        let cells: Vec<&str> = if self.is_csv {
-            // Spreadsheets pad rows with empty cells.
-            line.trim_end_matches(',').split(',').take(5).map(|cell| cell.trim().trim_matches('"')).collect()
-        } else {
-            line.split_whitespace().take(5).collect()
-        };
-        let row = parse_row(&cells).ok_or(
+    fn add_row(&mut self, cells: &[&str]) -> Result<(), String> {
+        let row = parse_row(cells, &self.layout).ok_or(
             "the row is truncated or invalid: expected a value, a percentile from 0 to 1 and a count, such \
              as 12.345 0.990000 9900",
         )?;
@@ -113,7 +112,8 @@ impl Table {
         if self.rows.len() == ROWS_MAX {
             return Err(format!("the table has more than {ROWS_MAX} rows"));
         }
-        self.decimals = cells[1].split_once('.').map_or(0, |(_, decimals)| decimals.len());
+        self.decimals =
+            cells[self.layout.share].split_once(['.', ',']).map_or(0, |(_, decimals)| decimals.len());
         self.rows.push(row);
         Ok(())
     }
@@ -127,16 +127,19 @@ impl Table {
         }
         let Some(rest) = line.strip_prefix("#[").filter(|_| self.has_header) else { return Ok(()) };
         let fields = rest.strip_suffix(']').ok_or("the footer is truncated")?;
-        for (key, value) in fields.split(", ").filter_map(|field| field.split_once('=')) {
-            let field = match key.trim() {
+        for (before, after) in fields.split('=').zip(fields.split('=').skip(1)) {
+            let key = before.trim_end().rsplit([' ', ',', '"']).next().unwrap_or_default();
+            let field = match key {
                 "Mean" => &mut self.mean,
-                "Total count" | "TotalCount" => &mut self.total,
+                "count" | "TotalCount" => &mut self.total,
                 "Buckets" => &mut self.buckets,
                 "SubBuckets" => &mut self.sub_buckets,
                 _ => continue,
             };
-            let invalid = || format!("{} is not a number such as 12.345", key.trim());
-            *field = Some(parse_number(value.trim(), VALUE_MAX).ok_or_else(invalid)?);
+            // A spreadsheet leaves the footer as text, so its decimal mark may differ from that of the rows.
+            let value = after.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ';']);
+            let number = Layout::default().number(&value.replace(',', "."), VALUE_MAX);
+            *field = Some(number.ok_or_else(|| format!("{key} is not a number such as 12.345"))?);
         }
         Ok(())
     }
@@ -146,11 +149,10 @@ impl Table {
         let Some(last) = self.rows.last().filter(|row| row.count > 0) else {
             return Err("the table contains no samples".to_owned());
         };
-        if last.share < 1.0 {
+        if last.share < 1.0 || !last.is_last && self.total.is_none() {
             return Err("the table is truncated: its last row is not the percentile 1.0".to_owned());
         }
         match self.total {
-            None if !self.is_csv => Err("the table is truncated: the footer has no total count".to_owned()),
             Some(total) if total != last.count as f64 => {
                 Err(format!("the footer counts {total} samples, but the rows count {}", last.count))
             }
@@ -191,16 +193,20 @@ impl Table {
     }
 }
 
-/// The fourth column follows from the second, and the last row may lack it.
-fn parse_row(cells: &[&str]) -> Option<Row> {
-    let ([value, share, count] | [value, share, count, _]) = cells else { return None };
+/// The column `1/(1-Percentile)` may lack its name, and the last row may lack that cell.
+fn parse_row(cells: &[&str], layout: &Layout) -> Option<Row> {
+    if cells.len() > layout.width.max(4) {
+        return None;
+    }
+    let number = |column: usize, most| layout.number(cells.get(column)?, most);
+    let share = match cells.get(layout.share)?.strip_suffix('%') {
+        Some(percent) => layout.number(percent.trim_end(), 100.0)? / 100.0,
+        None => number(layout.share, 1.0)?,
+    };
     Some(Row {
-        value: parse_number(value, VALUE_MAX)?,
-        share: parse_number(share, 1.0)?,
-        count: count.parse().ok().filter(|&count| count <= SAMPLES_MAX)?,
+        value: number(layout.value, VALUE_MAX)?,
+        share,
+        count: number(layout.count, SAMPLES_MAX as f64).filter(|count| count.fract() == 0.0)? as u64,
+        is_last: share == 1.0 && layout.inverse.and_then(|column| number(column, VALUE_MAX)).is_none(),
     })
-}
-
-fn parse_number(text: &str, most: f64) -> Option<f64> {
-    text.parse().ok().filter(|number| (0.0..=most).contains(number))
 }

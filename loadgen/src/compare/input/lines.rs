@@ -22,6 +22,11 @@ impl<'n, R: BufRead> Lines<'n, R> {
 
     /// The next line that is not blank, trimmed. Comments may be in any 8-bit encoding.
     pub fn read(&mut self) -> Result<Option<String>, String> {
+        Ok(self.read_untrimmed()?.map(|line| trimmed(&line).to_owned()))
+    }
+
+    /// Like `read`, for a table in which a leading tab stands for an empty cell.
+    pub fn read_untrimmed(&mut self) -> Result<Option<String>, String> {
         loop {
             let mut bytes = Vec::new();
             let read = self.source.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes);
@@ -35,7 +40,7 @@ impl<'n, R: BufRead> Lines<'n, R> {
             }
             let line = String::from_utf8_lossy(&bytes);
             if !trimmed(&line).is_empty() {
-                return Ok(Some(trimmed(&line).to_owned()));
+                return Ok(Some(line.into_owned()));
             }
         }
     }
