@@ -10,6 +10,8 @@ pub const RECORD_PATTERN: &str = "$TASK.state.>";
 pub const GET_RECORD: &str = "$JS.API.STREAM.MSG.GET.TASKS";
 /// The prefix of the name of a capability's durable group.
 pub const GROUP_PREFIX: &str = "task-";
+/// With this header line, `configure` creates no queue.
+const NO_CREATION: &[u8] = b"Task-Create: false";
 const OPTION_PREFIX: &[u8] = b"Task-";
 
 #[inline]
@@ -54,8 +56,19 @@ pub fn group_of(capability: &str) -> String {
     format!("{GROUP_PREFIX}{}", capability.replace('.', "~"))
 }
 
-/// The lines of a header block that are options of a request.
+fn forbids_creation(line: &[u8]) -> bool {
+    line.trim_ascii_end() == NO_CREATION
+}
+
+/// Whether a `configure` with these headers creates its queue.
+pub fn creates_queue(block: &[u8]) -> bool {
+    !headers::lines(block).any(forbids_creation)
+}
+
+/// The lines of a header block with which `configure` changes a queue.
 pub fn option_lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_prefix = |start: &[u8]| start.eq_ignore_ascii_case(OPTION_PREFIX);
-    headers::lines(block).filter(move |line| line.get(..OPTION_PREFIX.len()).is_some_and(is_prefix))
+    headers::lines(block)
+        .filter(move |line| line.get(..OPTION_PREFIX.len()).is_some_and(is_prefix))
+        .filter(|line| !forbids_creation(line))
 }

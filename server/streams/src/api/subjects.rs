@@ -117,6 +117,13 @@ pub struct Target<'a> {
     pub rest: &'a str,
 }
 
+impl Target<'_> {
+    /// Whether this is the verb `output`, which the stream `TASKS` serves until there is a stream of output.
+    pub fn is_task_viewer(&self) -> bool {
+        matches!(self.kind, RequestKind::Task) && first(self.rest).0 == "output"
+    }
+}
+
 /// Whether a message on this subject is a request for the streams: an API call, an acknowledgement, a flow
 /// control reply, part of a snapshot transfer, or a request of tasks.
 pub fn is_request(subject: &[u8]) -> bool {

@@ -58,6 +58,7 @@ pub const WAIT: &str = "Task-Wait";
 pub const LIMIT: &str = "Task-Limit";
 pub const CURSOR: &str = "Task-Cursor";
 pub const ERROR_DETAIL: &str = "Task-Error-Detail";
+pub const LAST_ERROR: &str = "Task-Last-Error";
 pub const STOP: &str = "Task-Stop";
 pub const DELIVERY: &str = "Task-Delivery";
 pub const TENANT: &str = "Task-Tenant";
@@ -204,6 +205,10 @@ pub fn is_submission(subject: &str) -> bool {
 
 /// Whether a quorum must confirm the leader before it serves a request. A commit does that for a change, and
 /// the ledger's answer does it for the end of a task's output.
-pub fn needs_confirmed_leader(subject: &str) -> bool {
-    !matches!(verb_of(subject), Some("submit" | "call" | "write" | "output"))
+pub fn needs_confirmed_leader(subject: &str, is_ledger: impl Fn() -> bool) -> bool {
+    match verb_of(subject) {
+        Some("submit" | "call" | "write") => false,
+        Some("output") => is_ledger(),
+        _ => true,
+    }
 }

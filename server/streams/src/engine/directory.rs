@@ -5,6 +5,7 @@
 use crate::api::subjects::{RequestKind, Target};
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
+use crate::base::task_protocol;
 use crate::config::stream::StreamConfig;
 use crate::context::turn::Turn;
 use crate::shard_message::Listing;
@@ -35,6 +36,9 @@ impl Directory {
     /// allow them.
     pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
         let named = self.get(account, target.stream);
+        if named.is_none() && target.is_task_viewer() {
+            return self.get(account, task_protocol::STREAM);
+        }
         if !matches!(target.kind, RequestKind::Direct) || named.is_some_and(|listing| listing.allows_direct) {
             return named;
         }

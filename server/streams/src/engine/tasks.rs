@@ -98,12 +98,26 @@ impl Engine {
                 send_json(input.reply().within(input.account), &text, false, turn);
                 return Ok(());
             };
+            if let RoleRequest::Output(task, OutputRequest::Output(viewer)) = &request
+                && self.is_ledger(id)
+            {
+                // A write needs an answer from this shard, so there is no output unless it knows the stream.
+                check_served(input.account, false, turn)?;
+                if self.directory.get(input.account, OUTPUT_STREAM).is_some() {
+                    return Err(Refusal::new(503, format!("stream {OUTPUT_STREAM} is not available yet")));
+                }
+                request = RoleRequest::Ledger(viewer.for_ledger(task, turn.clock.now));
+            }
             self.find_shortage(id, &mut request, turn);
             self.update_and_wake(id, |stream| stream.on_task_request(request, turn)).unwrap_or(Ok(()))
         });
         if let Err(refusal) = served {
             refusal.send(input.reply().within(input.account), turn);
         }
+    }
+
+    pub(super) fn is_ledger(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(|(stream, _)| stream.machine.config.name == STREAM)
     }
 
     fn answer_without_stream(&self, request: &RoleRequest<'_>, account: &str) -> Result<String, Refusal> {

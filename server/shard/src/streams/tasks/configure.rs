@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 const ATTEMPTS: &str = "Task-Attempts";
 const ACK_WAIT: &str = "Task-Ack-Wait";
+const CREATE: &str = "Task-Create";
 const BACKOFF: &str = "Task-Backoff";
 /// The header of each limit, and its name in the metadata.
 const LIMITS: [(&str, &str); 5] = [
@@ -98,6 +99,7 @@ impl QueueChange {
                 let pause = parse_duration(text).filter(|&pause| pause <= 365 * DAY);
                 patch.pause = Some(pause.ok_or("a duration up to 8760h, or 0s to resume")?);
             }
+            CREATE => return Err("false, after one space"),
             TENANT if tenant == Some(text) => {}
             TENANT => return Err("one percent-encoded name of at most 200 bytes"),
             _ => {

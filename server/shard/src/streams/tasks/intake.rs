@@ -5,7 +5,7 @@ use super::regions;
 use super::request::{Failure, HeldRequest, answer, status_of};
 use super::setup::{Progress, Setup, has_streams};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
-use crate::base::task_requests::split_request;
+use crate::base::task_requests::{creates_queue, split_request};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::stream_hooks::DurableJoin;
 use crate::clients::Client;
@@ -116,7 +116,11 @@ impl TaskIntake {
                 return Err(Failure::new(400, format!("\"{capability:.64}\" is not a valid capability")));
             }
             let change = QueueChange::read(request.headers).map_err(|text| Failure::new(400, text))?;
-            self.hold(&(account, capability.to_owned()), request, Some(change), host)?;
+            let key = (account, capability.to_owned());
+            if !creates_queue(request.headers) && !self.queues.contains_key(&key) {
+                check_queue_exists(request.account, capability, streams)?;
+            }
+            self.hold(&key, request, Some(change), host)?;
         } else if adds_job && !has_streams(request.account, capability, streams) && is_capability(capability)
         {
             self.hold(&(account, capability.to_owned()), request, None, host)?;
@@ -141,7 +145,8 @@ impl TaskIntake {
         streams: &Streams,
     ) -> Option<&'static str> {
         let (target, creates) = match verb {
-            "write" | "output" => (OUTPUT_PATTERN, streams.find(name, STREAM).is_some()),
+            "write" => (OUTPUT_PATTERN, streams.find(name, STREAM).is_some()),
+            "output" => (OUTPUT_PATTERN, false),
             "schedule" => (SCHEDULE_PATTERN, true),
             "unschedule" | "schedules" => (SCHEDULE_PATTERN, false),
             _ => return None,
@@ -389,10 +394,24 @@ impl TaskIntake {
     }
 }
 
+fn check_queue_exists(account: &str, capability: &str, streams: &Streams) -> Result<(), Failure> {
+    if has_streams(account, capability, streams) {
+        Ok(())
+    } else if streams.lacks_metadata_leader() {
+        Err(Failure::new(503, "the cluster has no metadata leader"))
+    } else if !streams.has_tasks() {
+        Err(Failure::older_node())
+    } else {
+        let text =
+            format!("capability {capability} has no queue: its first task, worker or limit creates one");
+        Err(Failure::new(404, text))
+    }
+}
+
 /// Whether a request fails with a setup. Other requests only keep their order behind it.
 fn needs_target(verb: &str, target: &str) -> bool {
     match target {
-        OUTPUT_PATTERN => matches!(verb, "write" | "output"),
+        OUTPUT_PATTERN => verb == "write",
         SCHEDULE_PATTERN => verb == "schedule",
         _ => matches!(verb, "configure" | "submit" | "call"),
     }

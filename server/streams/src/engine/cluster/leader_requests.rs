@@ -35,15 +35,15 @@ impl Engine {
     /// Accepts a request for a stream that this node serves. Reads first wait until a quorum has confirmed
     /// that this node still leads.
     pub(super) fn accept(&mut self, group: GroupId, request: Request<'_>, turn: &mut Turn<'_>) {
+        let id = self.cluster.homes.id(group);
         let is_read = match &request {
             Request::Direct(input) => match request_kind(input) {
-                Some(RequestKind::Task) => needs_confirmed_leader(input.subject),
+                Some(RequestKind::Task) => needs_confirmed_leader(input.subject, || self.is_ledger(id)),
                 kind => matches!(kind, Some(RequestKind::Direct | RequestKind::Next)),
             },
             Request::Relay(relay) => matches!(relay.body, Body::Ask(_) | Body::Tell(_)),
             request => matches!(request, Request::Call(..)),
         };
-        let id = self.cluster.homes.id(group);
         let entry = if is_read { self.streams.get_mut(&id) } else { None };
         let cluster = entry.and_then(|(stream, _)| stream.cluster.as_deref_mut());
         let Some(cluster) = cluster.filter(|cluster| cluster.group.is_some()) else {

@@ -6,13 +6,14 @@ use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeade
 use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
+use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::task_protocol::{
-    CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LENGTHS, LIMIT, PARENT, PARENT_CAPABILITY,
-    RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT,
-    is_capability, is_token,
+    CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
+    PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, TENANT, TIMEOUT,
+    TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{DAY, MILLISECOND, parse_duration};
@@ -41,6 +42,8 @@ pub enum Verb {
     Children,
     /// A write whose chunks were dropped, because the stream of output cannot be created.
     Cut,
+    /// A viewer in an account that has no stream of output.
+    Output,
 }
 
 impl Verb {
@@ -100,6 +103,8 @@ pub struct Request {
     pub state: Option<State>,
     /// A list selects only those tasks in that state that are delayed or suspended.
     pub only_waiting: bool,
+    /// A list includes the last of each task's `errors`.
+    pub wants_last_error: bool,
     pub until_signal: bool,
     /// The Unix time before which the task does not start.
     pub start: Option<u64>,
@@ -110,9 +115,13 @@ pub struct Request {
     /// The name of a signal, and the hash of its id.
     pub signal: Option<CompactString>,
     pub signal_id: Option<u64>,
+    /// A signal is refused unless it starts this step.
+    pub step: Option<u64>,
     pub run: Option<Run>,
     pub limit: usize,
     pub cursor: Option<u64>,
+    /// The position of a viewer.
+    pub viewer: Option<Box<Cursor>>,
     /// Why the server or the account had no room for a new task when the request arrived.
     pub shortage: Option<Error>,
     /// Only the memory that consumers need was left then.
@@ -255,6 +264,9 @@ impl Request {
                 self.generation = Some(number(name, value)?);
             }
             STATE if verb == Verb::List => self.select_state(value)?,
+            LAST_ERROR if verb == Verb::List => {
+                self.wants_last_error = value.parse().map_err(|_| wrong(name, "true or false", value))?;
+            }
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {
                 "signal" => self.until_signal = true,
                 _ => return Err(wrong(name, "signal", value)),
@@ -271,6 +283,7 @@ impl Request {
             SIGNAL_ID if verb == Verb::Signal => {
                 self.signal_id = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()));
             }
+            STEP if verb == Verb::Signal => self.step = Some(number(name, value)?),
             CHUNK | LENGTHS if verb == Verb::Cut => {}
             RUN if verb.is_of_worker() => {
                 self.run = Some(Run::parse(value).ok_or_else(|| wrong(name, "that of the job", value))?);

@@ -132,6 +132,11 @@ impl StatusRead {
                     }
                     Stage::Attempt(1)
                 }
+                Stage::Attempt(_) if request.wants_last_error => {
+                    let (count, _) =
+                        ready!(site.machine.task_series(&self.id, ERRORS, &mut site.turn.budget));
+                    Stage::Error(count.max(1))
+                }
                 Stage::Attempt(_) if is_brief(request) => break,
                 Stage::Attempt(number) if ready!(self.read_attempt(number, site.machine)) => {
                     Stage::Attempt(number + 1)

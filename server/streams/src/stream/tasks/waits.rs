@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use compact_str::CompactString;
 
+use super::output::cursor::Cursor;
 use crate::base::time::SECOND;
 use crate::context::reply::Reply;
 
@@ -19,6 +20,8 @@ pub struct Wait {
     pub existed: bool,
     /// The client is also answered when the task is suspended for a signal.
     pub until_signal: bool,
+    /// The client is a viewer at this position. It is also answered when the task is about to get output.
+    pub viewer: Option<Box<Cursor>>,
     /// The monotonic time at which the client is answered in any case.
     pub until: u64,
 }
@@ -27,10 +30,30 @@ impl Wait {
     fn bytes(&self) -> usize {
         WAIT_BYTES + self.id.len() + self.reply.subject.len()
     }
+
+    fn viewer_bytes(&self) -> usize {
+        if self.viewer.is_some() { self.bytes() } else { 0 }
+    }
+
+    fn awaited(&self) -> Awaited {
+        match self.viewer {
+            Some(_) => Awaited::Output,
+            None if self.until_signal => Awaited::Signal,
+            None => Awaited::End,
+        }
+    }
 }
 
-/// The task's position, [`Wait::until_signal`], and a serial number.
-type Key = (u64, bool, u64);
+/// What ends a wait. The end of the task ends all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Awaited {
+    End,
+    Signal,
+    Output,
+}
+
+/// The task's position, what the client waits for, and a serial number.
+type Key = (u64, Awaited, u64);
 
 #[derive(Debug, Default)]
 pub struct Waits {
@@ -39,6 +62,7 @@ pub struct Waits {
     timers: BTreeSet<(u64, Key)>,
     serial: u64,
     bytes: usize,
+    viewer_bytes: usize,
 }
 
 impl Waits {
@@ -46,22 +70,28 @@ impl Waits {
         self.bytes
     }
 
+    pub fn viewer_bytes(&self) -> usize {
+        self.viewer_bytes
+    }
+
     pub fn insert(&mut self, position: u64, wait: Box<Wait>, now: u64) {
         self.serial += 1;
-        let key = (position, wait.until_signal, self.serial);
+        let key = (position, wait.awaited(), self.serial);
         let due = wait.until.min(now + CHECK_NANOS);
         self.bytes += wait.bytes();
+        self.viewer_bytes += wait.viewer_bytes();
         self.timers.insert((due, key));
         self.all.insert(key, (wait, due));
     }
 
     pub fn pop_of(&mut self, position: u64) -> Option<Box<Wait>> {
-        let (&key, _) = self.all.range((position, false, 0)..=(position, true, u64::MAX)).next()?;
+        let (&key, _) =
+            self.all.range((position, Awaited::End, 0)..(position + 1, Awaited::End, 0)).next()?;
         self.remove(key)
     }
 
-    pub fn pop_until_signal(&mut self, position: u64) -> Option<Box<Wait>> {
-        let (&key, _) = self.all.range((position, true, 0)..=(position, true, u64::MAX)).next()?;
+    pub fn pop_awaiting(&mut self, position: u64, awaited: Awaited) -> Option<Box<Wait>> {
+        let (&key, _) = self.all.range((position, awaited, 0)..=(position, awaited, u64::MAX)).next()?;
         self.remove(key)
     }
 
@@ -81,6 +111,7 @@ impl Waits {
         let (wait, due) = self.all.remove(&key)?;
         self.timers.remove(&(due, key));
         self.bytes -= wait.bytes();
+        self.viewer_bytes -= wait.viewer_bytes();
         Some(wait)
     }
 

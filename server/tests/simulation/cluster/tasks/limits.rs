@@ -227,3 +227,15 @@ fn limits_are_validated_shown_and_kept_by_an_outdated_update() {
         assert_eq!(fleet.configure(&[]), answer);
     }
 }
+
+#[test]
+fn reading_the_limits_creates_no_stream() {
+    for mut fleet in Fleet::each(2) {
+        let only_reads = ["Task-Create: false"];
+        assert_eq!(fleet.request("$TASKAPI.configure.c", &only_reads, "").task_status(), 404);
+        assert_eq!(fleet.request("$TASKAPI.configure.c", &["Task-Create: no"], "").task_status(), 400);
+        assert_eq!(fleet.api("STREAM.NAMES", &json!({}))["total"], 0);
+        let limits = fleet.configure(&["Task-Concurrency: 3"]);
+        assert_eq!(fleet.configure(&only_reads), limits);
+    }
+}

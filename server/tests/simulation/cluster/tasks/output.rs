@@ -122,6 +122,7 @@ fn a_waiting_viewer_gets_each_chunk_and_the_end_without_a_timer() {
     for mut fleet in Fleet::each(2) {
         let mut writer = Writer::start(&mut fleet, "t");
         let mut viewer = Viewer::of("t");
+        Writer::start(&mut fleet, "other").write(&mut fleet, &["x"]);
         assert_eq!(viewer.read(&mut fleet), "");
         for chunks in [&["a", "", "bc"][..], &["d"], &[]] {
             fleet.reconnect_callers();
@@ -139,6 +140,31 @@ fn a_waiting_viewer_gets_each_chunk_and_the_end_without_a_timer() {
         assert_eq!(writer.attempt(&mut fleet, &["late"]), "410");
         fleet.pass(10 * SECOND);
         assert_eq!(Viewer::of("t").read(&mut fleet), viewer.events.join(" "));
+    }
+}
+
+#[test]
+fn viewers_create_no_stream_and_are_released_by_the_end_or_the_first_write() {
+    for mut fleet in Fleet::each(4) {
+        let fleet = &mut fleet;
+        let [_, mut writer] = ["silent", "t"].map(|id| Writer::start(fleet, id));
+        assert_eq!(fleet.verb("output", "unknown", &[], "").task_status(), 404);
+        assert_eq!(fleet.request("$TASKAPI.output.other", &["Task-Id: t"], "").task_status(), 404);
+        for (id, expected) in [("silent", "[canceled]"), ("t", "<1.1.1> a")] {
+            let mut viewer = Viewer::of(id);
+            let [short, long] = ["1s", "1m"].map(|wait| viewer.send(fleet, wait));
+            fleet.pass(2 * SECOND);
+            viewer.take(&fleet.callers.answers[&short]);
+            assert!(!fleet.callers.answers.contains_key(&long));
+            assert!(!fleet.api("STREAM.NAMES", &json!({})).to_string().contains(OUTPUT));
+            match id {
+                "t" => writer.write(fleet, &["a"]),
+                _ => _ = fleet.verb("cancel", id, &[], ""),
+            }
+            fleet.pass(20 * MILLISECOND);
+            viewer.take(&fleet.callers.answers[&long]);
+            assert_eq!(viewer.read(fleet), expected);
+        }
     }
 }
 

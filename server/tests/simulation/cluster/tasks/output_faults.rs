@@ -31,7 +31,7 @@ fn a_live_viewer_gets_exactly_the_stored_output_through_crashes_and_elections() 
         viewer.read(fleet);
         let chunks = Vec::from_iter((0..16).map(|number| number.to_string()));
         for chunk in &chunks {
-            let stream = fleet.site.pick(&[OUTPUT, OUTPUT, "TASKS"]);
+            let stream = if writer.next == 0 { "TASKS" } else { fleet.site.pick(&[OUTPUT, OUTPUT, "TASKS"]) };
             let leader = fleet.leader(stream);
             let poll = viewer.send(fleet, "2s");
             let write = writer.send(fleet, &[chunk]);
@@ -186,10 +186,14 @@ fn a_handler_goes_on_and_a_viewer_gets_the_reason_if_the_stream_cannot_be_create
 
 #[test]
 fn waiting_viewers_are_limited_and_do_not_stop_the_writer() {
-    for mut world in World::each(1) {
+    for mut world in World::each(2) {
+        let has_stream = world.seed % 2 == 1;
         world.memory_bytes_max = 32 << 20;
         let fleet = &mut Fleet::by_seed(world);
         let mut writer = Writer::start(fleet, "t");
+        if has_stream {
+            Writer::start(fleet, "other").write(fleet, &["x"]);
+        }
         Viewer::of("t").read(fleet);
         let socket = fleet.connect().expect("a connection");
         let subjects = format!("$TASKAPI.output inbox.{socket}.{}", "x".repeat(150));

@@ -15,6 +15,7 @@ use crate::stream::tasks::answers::{Refusal, send_awaited, send_end};
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::step::Step;
+use crate::stream::tasks::waits::Awaited;
 
 impl Ledger {
     pub(super) fn follow(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -94,7 +95,7 @@ impl Ledger {
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
         let step = ready!(Step::of(&self.task(place).id, site));
         while let Some(signal) = step.awaited_signal()
-            && let Some(wait) = self.waits.pop_until_signal(place.position)
+            && let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Signal)
         {
             let to = wait.reply.within(&site.machine.birth.account);
             send_awaited(to, &wait.id, signal, wait.existed, site.turn);
@@ -106,6 +107,7 @@ impl Ledger {
     }
 
     fn on_end(&mut self, place: Place, sequence: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        ready!(self.release_viewers(place, site));
         let end = ready!(read(&mut site.machine.messages, Some(sequence)));
         while let Some(wait) = self.waits.pop_of(place.position) {
             let to = wait.reply.within(&site.machine.birth.account);

@@ -9,11 +9,12 @@ use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
 use crate::base::error::{LOST, TOO_MANY_REQUESTS};
-use crate::base::task_protocol::{CHILD_LINKS, CUT, FINAL, INPUT, SUBMITTED, decode};
+use crate::base::task_protocol::{CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode};
 use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send, send_awaited, send_end, send_state};
+use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::records::{Block, State, cancellation, job_in};
 use crate::stream::tasks::request::{Request, Verb};
@@ -24,6 +25,8 @@ use crate::stream::tasks::waits::Wait;
 
 /// At the memory limit, waits may still take this much.
 const WAITS_LOW_MEMORY_BYTES: usize = 1 << 20;
+/// Limits the viewers that wait for an account's first output.
+const VIEWER_BYTES_MAX: usize = 2 << 20;
 
 /// What to do with a request, once all that decides it has been read.
 enum Decision {
@@ -153,6 +156,7 @@ impl Ledger {
                     format!("task {:?} takes no signal: it is {}", decode(id.as_bytes()), state.name());
                 return Poll::Ready(is_repeated.then_some(Decision::Repeated).ok_or(Refusal::new(412, text)));
             }
+            Verb::Output => ready!(page_for(request, site.machine)).send(to, Some(state.name()), site.turn),
             Verb::Submit => send_state(to, id, state, true, site.turn),
             verb => send_end(to, id, record.parts(), verb == Verb::Call, site.turn),
         }
@@ -192,6 +196,16 @@ impl Ledger {
                     .when(request.lacks_memory && self.waits.bytes() > WAITS_LOW_MEMORY_BYTES)?;
                 Decision::Wait(place)
             }
+            Verb::Output => match ready!(page_for(request, site.machine)) {
+                page if page.is_empty() && request.wait > Some(0) => {
+                    TOO_MANY_REQUESTS.when(self.waits.viewer_bytes() > VIEWER_BYTES_MAX)?;
+                    Decision::Wait(place)
+                }
+                page => {
+                    page.send(request.reply.within(&site.machine.birth.account), None, site.turn);
+                    Decision::Answered
+                }
+            },
             Verb::Cancel if request.generation.is_some_and(|named| named != u64::from(task.generation)) => {
                 Decision::Repeated
             }
@@ -224,12 +238,16 @@ impl Ledger {
     fn wait(&mut self, request: Request, place: Place, site: &Site<'_, '_>) {
         let now = site.turn.clock.now;
         self.request_bytes -= request.bytes();
-        let Request { id, reply, existed, wait, until_signal, .. } = request;
+        let Request { id, reply, existed, mut wait, until_signal, viewer, .. } = request;
+        // The first write may have overtaken this viewer in the queue, and would not release it.
+        if viewer.is_some() && self.task(place).is_watched {
+            wait = wait.min(Some(SECOND));
+        }
         if !reply.subject.is_empty() {
             let until = wait.map_or(u64::MAX, |nanos| now + nanos);
             self.waits.insert(
                 place.position,
-                Box::new(Wait { id, reply, existed, until_signal, until }),
+                Box::new(Wait { id, reply, existed, until_signal, viewer, until }),
                 now,
             );
         }
@@ -291,6 +309,12 @@ impl Ledger {
             _ => self.readings.push_back(Reading::new(request, after_command)),
         }
     }
+}
+
+/// What a viewer can be told without a stream of output.
+fn page_for(request: &Request, machine: &Machine) -> Poll<Page> {
+    let cursor = request.viewer.as_deref().expect("a viewer has a cursor");
+    machine.task_record(&request.id, OUTPUT).map(|mark| Page::without_stream(*cursor, mark.is_some()))
 }
 
 fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> {

@@ -88,6 +88,9 @@ impl Ledger {
         let slot =
             step.add_signal(request.signal.clone().unwrap_or(DEFAULT_SIGNAL.into()), request.signal_id);
         let is_taken = self.wake(place, &mut step, agreed_time(site)?, site) && step.received.is_some();
+        if let Some(number) = request.step.filter(|&number| !is_taken || number != u64::from(step.number)) {
+            return Err(Refusal::new(412, format!("step {number} is not waiting for this signal")));
+        }
         let config = &site.machine.config;
         let messages = &site.machine.messages;
         let is_full = messages.count >= config.max_msgs as u64 || messages.bytes >= config.max_bytes as u64;

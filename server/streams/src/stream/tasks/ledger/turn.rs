@@ -8,6 +8,7 @@ use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
 use crate::context::host::Reach;
 use crate::stream::tasks::answers::{send_repeat, send_state};
+use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::site::Site;
 
@@ -61,10 +62,11 @@ impl Ledger {
                 if first.until <= now { Some(ready!(self.state_of(&first.id, site.machine))) } else { None };
             let (position, wait) = self.waits.pop_first().expect("there is a first");
             let to = wait.reply.within(&site.machine.birth.account);
-            match state {
-                Some(state) => send_state(to, &wait.id, state, wait.existed, site.turn),
-                None if site.turn.reach(to) == Reach::Nobody => send_repeat(to, &wait.id, site.turn),
-                None => self.waits.insert(position, wait, now),
+            match (state, &wait.viewer) {
+                (Some(_), Some(cursor)) => Page::without_stream(**cursor, false).send(to, None, site.turn),
+                (Some(state), None) => send_state(to, &wait.id, state, wait.existed, site.turn),
+                (None, _) if site.turn.reach(to) == Reach::Nobody => send_repeat(to, &wait.id, site.turn),
+                (None, _) => self.waits.insert(position, wait, now),
             }
         }
         Poll::Ready(())

@@ -1,15 +1,18 @@
 //! Tells the leader of the stored output which tasks exist, which job may write, and when a task has ended.
+//! Until a write creates the stream of output, the ledger also serves the viewers.
 
 use std::task::{Poll, ready};
 
-use super::state::{Ledger, Question};
+use super::state::{Ledger, Place, Question};
 use crate::base::task_protocol::{FINAL, OUTPUT, SUBMITTED};
 use crate::base::task_relay::{Body, TaskView};
 use crate::machine::command::{Command, Message, TaskRecords};
+use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
+use crate::stream::tasks::waits::Awaited;
 use crate::stream::waiters::Waiter;
 
 /// Further questions are dropped, like any message between leaders may be.
@@ -47,7 +50,20 @@ impl Ledger {
         Poll::Ready(())
     }
 
+    /// Sends an empty page to the viewers that wait here for a task, so that they ask again.
+    pub(super) fn release_viewers(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Output) {
+            let page = Page::without_stream(*wait.viewer.expect("a viewer has a cursor"), false);
+            page.send(wait.reply.within(&site.machine.birth.account), None, site.turn);
+            ready!(site.turn.budget.take(8));
+        }
+        Poll::Ready(())
+    }
+
     fn view_of(&mut self, id: &str, site: &mut Site<'_, '_>) -> Poll<Option<TaskView>> {
+        if let Some(&place) = self.places.get(id) {
+            ready!(self.release_viewers(place, site));
+        }
         let Submission { capability, origin, generation, .. } = ready!(submission_of(id, site.machine));
         let has_output = ready!(site.machine.task_record(id, OUTPUT)).is_some();
         let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None, has_output };

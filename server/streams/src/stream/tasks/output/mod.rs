@@ -5,8 +5,8 @@
 //! supplies on request, so a write needs neither the disk's reads nor the ledger.
 
 mod channel;
-mod cursor;
-mod page;
+pub(super) mod cursor;
+pub(super) mod page;
 mod record;
 pub mod request;
 pub mod state;

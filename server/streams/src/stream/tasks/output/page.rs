@@ -44,6 +44,15 @@ impl Page {
         Poll::Ready(Box::new(Page { cursor, ..page }))
     }
 
+    /// A page without chunks. `has_lost_output` says that the task has written some, which is not stored.
+    pub fn without_stream(cursor: Cursor, has_lost_output: bool) -> Page {
+        let mut page = Page { cursor, ..Page::default() };
+        if has_lost_output {
+            page.note_gap();
+        }
+        page
+    }
+
     pub fn bytes(&self) -> usize {
         size_of::<Page>() + self.lengths.capacity() + self.data.capacity()
     }

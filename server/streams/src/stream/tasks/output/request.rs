@@ -17,7 +17,7 @@ use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::options::{check_no_payload, read_options, required};
-use crate::stream::tasks::request::{check_capability, duration, token, wrong};
+use crate::stream::tasks::request::{self, Verb, check_capability, duration, token, wrong};
 
 /// A viewer is answered after this long in any case, so one that has left takes no memory.
 const WAIT_NANOS_MAX: u64 = 60 * SECOND;
@@ -134,6 +134,19 @@ impl Write {
 }
 
 impl Viewer {
+    /// The request with which the ledger serves this viewer while the account has no stream of output.
+    pub fn for_ledger(&self, id: &str, now: u64) -> Box<request::Request> {
+        Box::new(request::Request {
+            verb: Verb::Output,
+            reply: self.caller.reply.clone(),
+            capability: self.caller.capability.clone(),
+            id: id.into(),
+            wait: Some(self.until.saturating_sub(now)),
+            viewer: Some(Box::new(self.cursor)),
+            ..request::Request::default()
+        })
+    }
+
     pub(super) fn bytes(&self) -> usize {
         2 * size_of::<Viewer>() + self.caller.reply.subject.len()
     }

@@ -101,7 +101,9 @@ fn a_submitter_and_a_worker_need_one_rule_each_and_gain_nothing_else() {
     };
     for mut site in Site::each(&[Hop::Shard, Hop::Leaf], prepare) {
         let near = site.near;
-        assert_eq!(status(&ask(&mut site, (near, "worker"), "configure.echo", "")), 200);
+        for headers in ["", "Task-Create: false"] {
+            assert_eq!(status(&ask(&mut site, (near, "worker"), "configure.echo", headers)), 200);
+        }
         submit(&mut site, (near, "submitter"), "one");
         let join = "SUB $TASK.job.echo task-echo;ack;durable;task 1\r\n";
         for (user, text) in [
