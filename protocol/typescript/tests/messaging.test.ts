@@ -163,7 +163,8 @@ test("a process exits after it closes its connection in the middle of a reconnec
 
 test("a header that nats.js cannot parse ends neither an agent nor a loop over dead letters", async (t) => {
   const { nc, bus } = await start(t);
-  const options = { headers: MsgHdrsImpl.fromRecord({ Größe: ["1"] }), timeout: 20_000 };
+  const options = { headers: new MsgHdrsImpl(), timeout: 20_000 };
+  options.headers.headers.set("Größe", ["1"]);
   await bus.agents.register({ name: "a", caps: ["ping"] }, () => "pong");
   assert.equal((await nc.request("$REG.call.ping", "", options)).string(), "pong");
   const letters = bus.deadLetters();

@@ -7,6 +7,7 @@ import { eventually, test } from "./support/waiting.js";
 
 test("limits are set, read and removed", async (t) => {
   const { tasks } = (await start(t)).bus;
+  await assert.rejects(tasks.configure("a"), { code: "not_found" });
   await tasks.configure("a", { rate: "100/1s", concurrency: 3, tenantRate: "5/1s", tenantConcurrency: 2 });
   const { rate, concurrency, tenant, tenants } = await tasks.configure("a", { tenant: "é", tenantTasks: 1 });
   assert.deepEqual(

@@ -274,10 +274,15 @@ export class Connection {
 
   async #follow(): Promise<void> {
     let connects = 1;
+    // When it closes, nats.js can drop a `disconnect` that directly follows another status.
+    let isLeaving = false;
     for await (const status of this.nc.status()) {
       if (status.type === "error") {
         this.#emit(status.error);
+      } else if (["forceReconnect", "staleConnection"].includes(status.type)) {
+        isLeaving = true;
       } else if (status.type === "reconnect") {
+        isLeaving = false;
         this.#payloadBytesMax = this.payloadBytesMax;
         this.epoch = ++connects;
         this.#emit("connected");
@@ -287,7 +292,7 @@ export class Connection {
       }
     }
     let cause = await this.nc.closed();
-    if (this.epoch === undefined) {
+    if (this.epoch === undefined || isLeaving) {
       const { options, protocol } = this.nc as Internals;
       // nats.js leaves the socket of an unfinished reconnect open, which would keep the process alive.
       protocol?.transport?.discard?.();

@@ -159,6 +159,10 @@ export function isDenial(error: unknown): error is Error & { operation: string; 
 
 /** Anything that can be thrown, as one short line that is safe in a header or a log. */
 export function describe(error: unknown): string {
+  return oneLine(error, 200);
+}
+
+function oneLine(error: unknown, charactersMax: number): string {
   const hasText: boolean = error instanceof Error || typeof error !== "object";
   let text: string;
   try {
@@ -166,7 +170,7 @@ export function describe(error: unknown): string {
     else text = hasText ? String(error) : JSON.stringify(error);
     return text
       .trim()
-      .slice(0, 200)
+      .slice(0, charactersMax)
       .replace(/[\p{Cc}\p{Cs}]/gu, " ");
   } catch {
     return "an exception that has no text";
@@ -186,7 +190,7 @@ export function describeFully(error: unknown): string {
     try {
       if (link instanceof Error && link.cause !== undefined) chain.add(link.cause);
       if (link instanceof AggregateError) link.errors.forEach((inner) => chain.add(inner));
-      parts.push(link instanceof Error ? stackOf(link) : describe(link));
+      parts.push(link instanceof Error ? stackOf(link) : oneLine(link, MESSAGE_CHARACTERS_MAX));
     } catch {
       parts.push(describe(link));
     }

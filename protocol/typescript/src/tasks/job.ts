@@ -3,13 +3,18 @@
 import type { MsgHdrs, Payload } from "@nats-io/nats-core";
 import { buildHeaders, parsePriority, parseTime, type Priority } from "../core/headers.js";
 import { Content, fromBase64, toBytes } from "../core/payload.js";
-import type { Capability } from "./capability.js";
 import type { Child, SpawnOptions } from "./children.js";
 import { decodeOrReject, type Format, type Formats, RAW_FORMATS } from "./format.js";
 import { textOf } from "./names.js";
 import type { Run, Woken } from "./run.js";
 import { type SuspendOptions, Suspension } from "./suspension.js";
 import { type Task, TypedTask } from "./task.js";
+
+/** What a job needs of a capability from `tasks.define`. */
+interface Capability<Input = unknown, Result = unknown, State = unknown, Signal = unknown> {
+  readonly name: string;
+  readonly formats: Formats<Input, Result, State, Signal>;
+}
 
 /** The signal that woke a task. */
 export interface Received<Signal = Content> {
@@ -179,6 +184,6 @@ export class TypedJob<Input, State = unknown, Signal = unknown> extends BaseJob<
   }
 }
 
-function describe(capability: string | Capability): Pick<Capability, "name" | "formats"> {
+function describe(capability: string | Capability): Capability {
   return typeof capability === "object" ? capability : { name: capability, formats: RAW_FORMATS };
 }

@@ -100,7 +100,11 @@ export function limitHeaders(options: LimitOptions): OutgoingHeaders {
   if (options.tenant !== undefined && TENANT_OPTIONS.every((name) => options[name] === undefined)) {
     throw invalid(`the option tenant needs one of ${TENANT_OPTIONS.join(", ")}`);
   }
+  const setsAny = LIMIT_OPTIONS.some((name) =>
+    name === "pause" ? options.pause : options[name] !== undefined,
+  );
   return queueHeaders(options)
+    .put("Task-Create", setsAny ? undefined : "false")
     .put("Task-Rate", options.rate?.toString())
     .put("Task-Concurrency", options.concurrency?.toString())
     .putDuration("Task-Pause", options.pause)

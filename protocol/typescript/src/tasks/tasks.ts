@@ -90,7 +90,10 @@ export class Tasks {
     return new Selection(this.#operations, options, limitOf(options, FILTERS)).cancel();
   }
 
-  /** Changes the given limits of a capability, also while it runs, and returns all of them. */
+  /**
+   * Changes the given limits of a capability, also while it runs, and returns all of them. Without a limit to
+   * set, it creates no queue, and fails with `not_found` if there is none.
+   */
   async configure(capability: string, options: LimitOptions & WaitOptions = {}): Promise<Limits> {
     const limit = limitOf(options, LIMIT_OPTIONS);
     checkCapability(capability);

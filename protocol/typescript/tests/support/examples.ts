@@ -13,7 +13,8 @@ export interface Example {
 const OPENING = `
 import { connect } from "@nats-io/transport-node";
 import { ringbolt } from "ringbolt";
-await using nc = await connect({ servers: "127.0.0.1:4222" });
+const nc = await connect({ servers: "127.0.0.1:4222" });
+await using closer = { [Symbol.asyncDispose]: () => nc.close() };
 const bus = ringbolt(nc);
 `;
 
