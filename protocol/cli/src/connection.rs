@@ -2,6 +2,7 @@
 
 use crate::failure::{Result, Status};
 use crate::input::duration;
+use crate::secret_files::inline;
 use clap::Args;
 use ringbolt_client::ConnectOptions;
 use std::path::PathBuf;
@@ -46,6 +47,9 @@ pub struct Flags {
     /// A user JWT and its seed. This and the fields below come only from a context.
     #[arg(skip)]
     pub jwt: Option<(String, String)>,
+    /// A token that may accompany any other login.
+    #[arg(skip)]
+    pub saved_token: Option<String>,
     /// Use TLS, even with `nats://` addresses.
     #[arg(skip)]
     pub tls: bool,
@@ -74,7 +78,13 @@ impl Flags {
             options = options.require_tls(true).add_root_certificates(file);
         }
         if let Some(file) = &self.creds {
-            options = options.credentials_file(file);
+            options = match inline(&file.to_string_lossy()).map_err(|failure| failure.about("creds"))? {
+                Some(text) => options.credentials(&text)?,
+                None => options.credentials_file(file),
+            };
+        }
+        if let Some(token) = &self.saved_token {
+            options = options.token(token);
         }
         if let Some((jwt, seed)) = &self.jwt {
             options = options.jwt(jwt, seed);

@@ -4,6 +4,7 @@ mod agents;
 mod changes;
 mod consumer;
 mod context;
+mod error_patterns;
 mod handover;
 mod info;
 mod job;
@@ -143,6 +144,14 @@ fn admin(matches: &ArgMatches, out: Output) -> Result<Admin> {
     let mut timeout = *matches.get_one("timeout").expect("it has a default");
     let is_default = context::apply_to_admin(matches, &mut flags, &mut timeout)?.is_none()
         && matches.value_source("admin") == Some(ValueSource::DefaultValue);
+    if is_default
+        && !locate::is_default_server(matches.get_one::<String>("server").expect("it has a default"))
+    {
+        return Err(Status::Usage.because(
+            "RINGBOLT_URL names a client port, and this command needs that server's admin listener: give \
+             --admin HOST:PORT, or set RINGBOLT_ADMIN",
+        ));
+    }
     locate::admin(flags, is_default, timeout, out)
 }
 

@@ -2,11 +2,12 @@
 
 use crate::failure::{Failure, Result, Status};
 use crate::info::{self, Layout};
+use crate::input::duration;
 use crate::messaging::Until;
 use crate::output::{self, Output};
 use crate::stream::{Force, Storage};
 use clap::{Args, Subcommand};
-use ringbolt_client::objects::{Download, Meta, Store, Upload};
+use ringbolt_client::objects::{Download, Meta, Pruned, Store, Upload};
 use ringbolt_client::streams::Streams;
 use ringbolt_client::{Client, Wait};
 use serde_json::{Value, json};
@@ -65,6 +66,14 @@ pub enum Action {
         bucket: Bucket,
         /// The object's name
         object: String,
+    },
+    /// Remove the chunks that killed uploads have left
+    Prune {
+        #[command(flatten)]
+        bucket: Bucket,
+        /// Keep uploads that have stored a chunk within this time, which may still be running
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+        idle: Duration,
     },
     /// Delete an object store with all its objects
     Rm {
@@ -162,6 +171,15 @@ impl Action {
                 true => out.line(&json!({ "deleted": object }), format!("Deleted object {object}")),
                 false => Err(bucket.missing(&object)),
             },
+            Self::Prune { bucket, idle } => {
+                let Pruned { uploads, chunks, recent, .. } = bucket.open(streams).await?.prune(idle).await?;
+                out.line(
+                    &json!({ "uploads": uploads, "chunks": chunks, "recent": recent }),
+                    format!(
+                        "Unfinished uploads: {uploads} removed, {recent} kept as more recent than --idle"
+                    ),
+                )
+            }
             Self::Rm { bucket, .. } => {
                 bucket.open(streams).await?.destroy().await?;
                 out.line(&json!({ "deleted": bucket.name }), format!("Deleted object store {}", bucket.name))
@@ -186,7 +204,7 @@ impl Put {
         let mut upload = self.bucket.open(streams).await?.upload(meta).await?;
         if let Err(failure) = send(input, &mut upload, unreadable).await {
             if let Err(error) = upload.abort().await {
-                out.note(format!("The chunks that were sent may remain in the store: {error}"));
+                out.note(format!("The chunks that were sent may remain until `object prune`: {error}"));
             }
             return Err(failure);
         }

@@ -1,6 +1,7 @@
 //! Reads tokens, certificates and keys, and makes TLS configurations from them.
 
 use crate::failure::{Failure, Result, Status};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
@@ -31,6 +32,26 @@ pub fn tls_config(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Clie
 pub fn token(file: &Path) -> Result<String> {
     let token = Some(read(file)?).filter(|text| !text.is_empty() && !text.contains(char::is_control));
     token.ok_or_else(|| bad_file(file, "expected one line with a token"))
+}
+
+/// Whether a reference has the form `env://VARIABLE` or `data:;base64,CONTENT`, as in the `nats` command.
+pub fn is_inline(reference: &str) -> bool {
+    reference.starts_with("env://") || reference.starts_with("data:")
+}
+
+/// The content of an [inline](is_inline) reference. Errors never quote it.
+pub fn inline(reference: &str) -> Result<Option<String>> {
+    let content = match reference.strip_prefix("env://") {
+        Some(name) => std::env::var(name).map_err(|_| format!("set the variable {name}"))?,
+        None if is_inline(reference) => {
+            let encoded = reference.split_once(";base64,");
+            let bytes = encoded.and_then(|(_, encoded)| BASE64_STANDARD.decode(encoded).ok());
+            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            text.ok_or_else(|| Status::Usage.because("expected data:;base64, followed by encoded text"))?
+        }
+        None => return Ok(None),
+    };
+    Ok(Some(content.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
 fn roots(ca: Option<&Path>) -> Result<Vec<Certificate<'static>>> {

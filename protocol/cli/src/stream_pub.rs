@@ -1,6 +1,6 @@
 //! `ringbolt stream pub`. Lines that are available together share a round trip and a disk sync.
 
-use crate::failure::{Failure, Result, unanswered};
+use crate::failure::{Failure, Result, Status, unanswered};
 use crate::input::Outgoing;
 use crate::output::Output;
 use clap::Args;
@@ -8,6 +8,7 @@ use ringbolt_client::streams::{PublishAck, Streams};
 use ringbolt_client::{Client, Error, Publish};
 use serde_json::json;
 use std::num::NonZeroU16;
+use std::ops::Range;
 
 type Outcome = ringbolt_client::Result<PublishAck>;
 
@@ -25,6 +26,23 @@ pub struct Pub {
 
 impl Pub {
     pub async fn run(self, client: &Client, streams: &Streams, out: Output) -> Result {
+        let mut stored = Vec::new();
+        let outcome = self.send_all(client, streams, &mut stored, out).await;
+        if self.lines && outcome.as_ref().is_err_and(|failure| failure.status != Status::OutputClosed) {
+            let list = Vec::from_iter(stored.iter().map(numbers)).join(", ");
+            out.note(format!("Lines confirmed as stored: {}", if list.is_empty() { "none" } else { &list }));
+        }
+        outcome
+    }
+
+    /// Notes the numbers of the lines that are stored, in runs.
+    async fn send_all(
+        &self,
+        client: &Client,
+        streams: &Streams,
+        stored: &mut Vec<Range<usize>>,
+        out: Output,
+    ) -> Result {
         let headers = self.message.headers()?;
         let mut input = self.message.body.split(self.lines, client, out)?;
         let mut line = 1;
@@ -36,7 +54,12 @@ impl Pub {
             let batch: Vec<_> =
                 payloads.iter().map(|payload| self.message.publish(&headers, payload)).collect();
             // The lines before a bad one still go out.
-            self.report(line, &store(&batch, streams).await?, out).and(read)?;
+            let outcomes = store(&batch, streams).await?;
+            for (number, _) in (line..).zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+                let start = stored.pop_if(|run| run.end == number).map_or(number, |run| run.start);
+                stored.push(start..number + 1);
+            }
+            self.report(line, &outcomes, out).and(read)?;
             line += batch.len();
         }
         Ok(())
@@ -58,18 +81,17 @@ impl Pub {
         if self.lines {
             let mut line = first_line;
             for run in outcomes.chunk_by(|one, next| one.as_ref().err() == next.as_ref().err()) {
-                match (&run[0], line + run.len() - 1) {
-                    (Ok(_), _) => {}
-                    (Err(error), last) if last == line => {
-                        out.note(format!("Line {line}: {}", self.failure(error)));
-                    }
-                    (Err(error), last) => {
-                        out.note(format!("Lines {line} to {last}: {}", self.failure(error)));
-                    }
+                if let Err(error) = &run[0] {
+                    let noun = if run.len() == 1 { "Line" } else { "Lines" };
+                    out.note(format!(
+                        "{noun} {}: {}",
+                        numbers(&(line..line + run.len())),
+                        self.failure(error)
+                    ));
                 }
                 line += run.len();
             }
-            out.note(format!("Stopped after line {}; any other lines up to there are stored", line - 1));
+            out.note(format!("Stopped after line {}", line - 1));
         }
         Err(self.failure(worst))
     }
@@ -77,6 +99,10 @@ impl Pub {
     fn failure(&self, error: &Error) -> Failure {
         unanswered(error.clone(), format!("no stream stores {}", self.message.subject))
     }
+}
+
+fn numbers(lines: &Range<usize>) -> String {
+    if lines.len() == 1 { lines.start.to_string() } else { format!("{} to {}", lines.start, lines.end - 1) }
 }
 
 /// The outcomes, in order. After a failure, the messages without an outcome are not stored.

@@ -1,5 +1,6 @@
 //! `ringbolt task list`, `retry` and `cancel`, which select tasks with the same flags.
 
+use crate::error_patterns::{pattern, shared};
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
@@ -26,7 +27,7 @@ pub struct Selectors {
     /// Only the children of this task
     #[arg(long, value_name = "ID")]
     parent: Option<String>,
-    /// Only failed tasks whose reason or last error contains this text, in upper or lower case
+    /// Only tasks whose reason, last error or its detail contains this text, in upper or lower case
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
     /// Only tasks that were submitted or have ended since then, such as 2h or 2027-01-31T09:00:00Z
@@ -153,12 +154,15 @@ fn describe(waiting: &Waiting) -> String {
 }
 
 fn print_counts(found: &[tasks::Status], out: Output) -> Result {
-    let mut counts = BTreeMap::new();
+    let mut groups: BTreeMap<_, Vec<&tasks::Status>> = BTreeMap::new();
     for task in found {
-        *counts.entry((&task.capability, task.label(), task.why())).or_insert(0_u64) += 1;
+        let cause = task.why().map(|why| pattern(&why, &task.id));
+        groups.entry((&task.capability, task.label(), cause)).or_default().push(task);
     }
     let mut rows = Vec::new();
-    for ((capability, state, error), count) in counts {
+    for ((capability, state, _), members) in groups {
+        let count = members.len();
+        let error = shared(members.into_iter().filter_map(tasks::Status::why));
         rows.push(json!({ "count": count, "capability": capability, "state": state, "error": error }));
     }
     rows.sort_by_key(|row| Reverse(row["count"].as_u64()));

@@ -76,3 +76,29 @@ fn admin_settings_apply_only_to_the_server_of_their_context() {
         context add copy --from prod -s 127.0.0.1:7701; prints 0 '9091*admin_token_file' context info copy"#,
     );
 }
+
+#[test]
+fn logins_of_nats_contexts_mean_what_they_mean_to_the_nats_command() {
+    let key = nkeys::KeyPair::new_user();
+    let script = r#"echo "authorization { users: [{ user: ops, password: sesame }, { nkey: $KEY }] }" >access
+        serve --access-file access; mkdir -p .config/nats/context
+        save() { echo "{ $1 }" >.config/nats/context/n.json; }
+        save '"user": "ops"'; context select n
+        ringbolt pub a x --password sesame; RINGBOLT_PASSWORD=sesame ringbolt pub a x
+        context add copy --from n --password sesame; ringbolt pub a x --context copy
+        save '"user": "ops", "password": "data:;base64,c2VzYW1lCg==", "token": "too"'; ringbolt pub a x
+        for key in creds nkey; do
+            for source in env://SEED "data:;base64,$(base64 -w0 <<<$SEED)"; do
+                save "\"$key\": \"$source\", \"password\": \"unused\""; ringbolt pub a x
+                [[ $(context info) != *base64* ]]
+            done
+        done
+        ringbolt pub a x --creds env://SEED
+        context add own --creds env://SEED; ringbolt pub a x --context own
+        SEED=nonsense prints 2 'neither a user JWT' ringbolt pub a x --context own
+        save '"creds": "env://UNSET"'; prints 2 'creds: set the variable UNSET' ringbolt pub a x
+        save '"ca": "env://SEED"'; prints 2 'ca must be the path' ringbolt pub a x
+        stop; echo 'authorization { token: sesame }' >access; serve --access-file access
+        save '"user": "sesame"'; ringbolt pub a x; [[ $(context info) != *sesame* ]]"#;
+    isolated(&format!("export KEY={} SEED={}\n{script}", key.public_key(), key.seed().unwrap()));
+}

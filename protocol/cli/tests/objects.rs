@@ -52,3 +52,22 @@ fn refused_upload_leaves_no_chunks() {
         assert_eq!(shell.json("ringbolt stream info OBJ_O")[0]["state"]["messages"], 0);
     }
 }
+
+#[test]
+fn prune_removes_only_idle_uploads_and_one_that_goes_on_keeps_the_old_object() {
+    Shell::start(&[]).run(
+        r#"ringbolt object add O; echo old | ringbolt object put O --name n; mkfifo in
+        has() { prints 0 "state.messages: $1"$'\n' ringbolt object info O; }
+        for is_killed in true false; do
+            "$PROGRAM" --timeout 60s object put O in --name n 2>log &
+            exec 3>in; head -c 300000 /dev/zero >&3; await has 4
+            if $is_killed; then kill -KILL $!; fi
+            prints 0 '0 removed, 1 kept' ringbolt object prune O
+            await prints 0 '1 removed, 0 kept' ringbolt object prune O --idle 1s
+            exec 3>&-; if wait $!; then exit 1; fi
+            has 2; prints 0 old ringbolt object get O n
+        done
+        grep 'start it again' log
+        prints 2 'at least 1s' ringbolt object prune O --idle 1ms"#,
+    );
+}

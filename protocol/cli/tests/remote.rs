@@ -22,9 +22,24 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
         prints 0 'exit status: 65' ringbolt dlq show $id
         [[ $(ringbolt dlq show $id --raw) = 'job 1' ]]
         prints 5 'not found' ringbolt dlq purge "$id#x"
+        for action in purge replay; do prints 5 "cannot $action 0-999" ringbolt dlq $action 0-999; done
         touch fixed; prints 0 '1 replayed' ringbolt dlq replay $id; await grep -q 'job 1' result
         prints 0 '1 purged' ringbolt dlq purge --all
         prints 2 'takes the --admin flags' ringbolt dlq list --token x"#,
+    );
+}
+
+#[test]
+fn admin_commands_name_what_to_add_and_never_use_another_server_than_that_of_the_variable() {
+    isolated(
+        r#"serve
+        prints 3 '--admin-token-file*`ringbolt-server dlq`' ringbolt dlq list
+        for url in localhost:7700 nats://127.0.0.1; do RINGBOLT_URL=$url ringbolt top; done
+        for url in 127.0.0.1:7701 127.0.0.2:7700; do
+            export RINGBOLT_URL=$url
+            for words in 'dlq purge --all' 'nodes list' top; do prints 2 RINGBOLT_ADMIN ringbolt $words; done
+            RINGBOLT_ADMIN=127.0.0.1:9090 ringbolt top
+        done"#,
     );
 }
 

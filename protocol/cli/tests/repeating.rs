@@ -45,11 +45,11 @@ fn failed_lines_are_named() {
     let shell = Shell::start(&["--payload-bytes-max", "4KiB"]);
     shell.run(
         r"printf 'a\n%100s\nb\n' >in; printf 'c\n%5000s\nd\n' >long
-        prints 5 'no stream stores s' ringbolt stream pub s --lines <in
+        prints 5 'stored: none*no stream stores s' ringbolt stream pub s --lines <in
         ringbolt stream add S s; ringbolt stream edit S --max-msg-size 50
-        prints 1 'Line 2: *after line 3' ringbolt stream pub s --lines <in
+        prints 1 'Line 2: *after line 3*stored: 1, 3' ringbolt stream pub s --lines <in
         prints 1 'Line 2: *after line 2' ringbolt stream pub s --lines --window 1 <in
-        prints 2 'line 2 exceeds' ringbolt stream pub s --lines <long",
+        prints 2 'stored: 1*line 2 exceeds' ringbolt stream pub s --lines <long",
     );
     assert_eq!(shell.run("ringbolt stream read S --raw"), "a\nb\na\nc\n");
 }

@@ -1,6 +1,6 @@
 //! `job`, and the `task` commands for output, signals, limits, schedules and many tasks.
 
-use crate::support::{Shell, objects};
+use crate::support::{Shell, isolated, objects};
 use crate::tasks::{await_file, shell, stop, work};
 use ringbolt_testkit::tool;
 
@@ -111,5 +111,37 @@ fn delays_limits_and_schedules_are_set_and_shown() {
         ringbolt task unschedule work nightly
         prints 5 'no schedule' ringbolt task unschedule work nightly
         prints 0 'output.max_age: 1h' ringbolt task setup --output-max-age 1h --output-max-bytes 1MiB",
+    );
+}
+
+#[test]
+fn errors_that_differ_in_ids_and_numbers_are_counted_together() {
+    let lines = "for code in 429 429 429 500; do prints 1 $code ringbolt task call work $code; done
+        prints 0 '3  *rejected: HTTP 429 for …*1  *HTTP 500 for req_' ringbolt task list --count";
+    with_worker("", r#"echo "HTTP $(cat) for req_$$" >&2; exit 65"#, lines);
+}
+
+#[test]
+fn commands_that_read_create_no_stream() {
+    Shell::start(&[]).run(
+        "for verb in limits resume; do prints 5 'typo has no queue' ringbolt task $verb typo; done
+        [[ -z $(ringbolt stream list --json) ]]
+        ringbolt task submit work x --id a; ringbolt task output a --no-follow
+        prints 0 'attempts: 5' ringbolt task limits work
+        ringbolt task cancel a; prints 1 canceled ringbolt task output a
+        prints 5 'not found' ringbolt stream info TASK_OUTPUT",
+    );
+}
+
+#[test]
+fn refused_permissions_name_their_subject() {
+    isolated(
+        r#"rules='{ publish: other, subscribe: "_INBOX.>" }'
+        echo "authorization { users: [{ user: a, password: b, permissions: $rules }] }" >access
+        serve --access-file access --streams-directory data; export RINGBOLT_USER=a RINGBOLT_PASSWORD=b
+        prints 1 'may not publish to $TASKAPI.submit.work' ringbolt task submit work x
+        prints 1 'may not publish to $TASKAPI.list' ringbolt task list
+        prints 1 'may not publish to $JS.API.STREAM.INFO.TASKS' ringbolt task setup
+        prints 1 'may not subscribe to $TASK.job.work' ringbolt task work work --command cat"#,
     );
 }

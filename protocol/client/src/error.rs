@@ -57,6 +57,16 @@ impl Error {
         matches!(self, Error::Uncertain(reason) if reason.starts_with(INBOX_REFUSED))
     }
 
+    /// Adds the subject to the refusal of a permission, in which the server does not repeat it.
+    pub(crate) fn naming(self, subject: &str) -> Error {
+        let Error::Refused { code: code @ RefusalCode::NotPermitted, message } = self else { return self };
+        let message = match message.strip_suffix("this subject") {
+            Some(start) => format!("{start}{subject}"),
+            None => format!("{subject}: {message}"),
+        };
+        Error::Refused { code, message }
+    }
+
     /// The outcome of a message that may not wait for the next connection.
     pub(crate) fn unsent() -> Error {
         let message = "the connection ended before the message was sent".into();

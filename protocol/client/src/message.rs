@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 const ACK_PREFIX: &str = "$JS.ACK.";
 pub(crate) const IN_MEMORY_ACKS: &str = "$JS.ACK.ringbolt.";
 /// The server keeps no more of the reason for a failure.
-const REASON_CHARS_MAX: usize = 200;
+pub(crate) const REASON_CHARS_MAX: usize = 200;
 
 /// A message to publish, or to send as a request.
 #[derive(Clone, Copy, Debug)]

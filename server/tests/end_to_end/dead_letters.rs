@@ -39,7 +39,7 @@ fn letters_are_listed_shown_replayed_and_purged() {
     // Nobody takes it yet: it stays.
     for (id, reason) in [(id, "no subscriber"), ("0-999", "`dlq list` shows the IDs")] {
         let (code, stdout, stderr) = dlq(&server, &["replay", id]);
-        assert_eq!((code, stdout.as_str()), (Some(0), "0 replayed\n"));
+        assert_eq!((code, stdout.as_str()), (Some(1), ""));
         assert!(stderr.contains(id) && stderr.contains(reason), "{stderr}");
     }
     client.subscribe("orders.new", None);

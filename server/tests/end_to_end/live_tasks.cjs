@@ -116,6 +116,18 @@ async function cancelFamily() {
   await confirm("Retry 3 tasks", "Retried 3 of 3");
 }
 
+async function changeMoreThanOnePage() {
+  for (let first = 0; first < 1100; first += 100) {
+    const ids = Array.from({ length: 100 }, (_, number) => `bulk-${first + number}`);
+    await Promise.all(ids.map((Id) => ask("call.bulk", { Id, Deadline: "1ms" })));
+  }
+  await page.goto(`${ADMIN}/live#/tasks?capability=bulk`);
+  await see("#rows", "bulk-1099");
+  await confirm("Retry all…", "Retried 1100 of 1100");
+  await confirm("Cancel all…", "Canceled 1100 of 1100");
+  await inspect("bulk");
+}
+
 async function followParent() {
   await ask("submit.report", { Id: PARENT }, "Write the weekly report");
   const { value: job } = await work("report")[Symbol.asyncIterator]().next();
@@ -184,6 +196,7 @@ async function main() {
   bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
   await repairFailures();
   await cancelFamily();
+  await changeMoreThanOnePage();
   await followParent();
   await visitOtherSite(browser);
   await bus.close();

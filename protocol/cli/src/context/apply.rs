@@ -55,8 +55,8 @@ impl Scope {
 struct Layers<'a> {
     matches: &'a ArgMatches,
     saved: &'a Settings,
-    /// False if the variables belong to an address that `--context` has replaced.
-    uses_variables: bool,
+    /// The weakest source that overrides the context.
+    least: ValueSource,
 }
 
 /// Returns the name of the context, if one applies.
@@ -133,8 +133,11 @@ fn apply(
         }
     };
     let Some(name) = name else { return Ok(None) };
-    let Context { settings, .. } = store::load(&name)?;
-    let layers = Layers { matches, saved: &settings, uses_variables: address.is_none() };
+    // The variables may belong to an address that `--context` has replaced.
+    let least = if address.is_none() { ValueSource::EnvVariable } else { ValueSource::CommandLine };
+    let Context { settings, .. } =
+        store::load_for_login(&name, matches.value_source("password") >= Some(least))?;
+    let layers = Layers { matches, saved: &settings, least };
     fill(layers).map_err(|failure| failure.about(format!("context {name}")))?;
     Ok(Some(name))
 }
@@ -148,7 +151,8 @@ impl Layers<'_> {
             return Ok(());
         }
         let saved = self.saved;
-        (flags.user, flags.token) = (saved.text("user"), saved.secret("token")?);
+        flags.user = saved.text("user");
+        flags.saved_token = saved.secret("token")?;
         if flags.password.is_none() {
             flags.password = saved.secret("password")?;
         }
@@ -161,8 +165,7 @@ impl Layers<'_> {
     }
 
     fn given<T: Clone + Send + Sync + 'static>(&self, id: &str) -> Option<T> {
-        let least = if self.uses_variables { ValueSource::EnvVariable } else { ValueSource::CommandLine };
-        self.matches.get_one(id).filter(|_| self.matches.value_source(id) >= Some(least)).cloned()
+        self.matches.get_one(id).filter(|_| self.matches.value_source(id) >= Some(self.least)).cloned()
     }
 
     fn path(&self, id: &str, key: &str) -> Result<Option<PathBuf>> {

@@ -1,6 +1,6 @@
 //! `ringbolt context`.
 
-use super::settings::{ADMIN, FILES, LOGIN, Settings};
+use super::settings::{ADMIN, CREDENTIALS, FILES, LOGIN, Settings};
 use super::store::{self, Context};
 use crate::connection::DEFAULT_SERVER;
 use crate::failure::{Result, Status};
@@ -9,6 +9,7 @@ use crate::output::Output;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 use ringbolt_cli::admin::AdminFlags;
+use ringbolt_cli::secret_files::is_inline;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 
@@ -131,8 +132,9 @@ impl Add {
                 "context {name} exists: add --from {name} to change it, or --force to replace it"
             )));
         }
+        let has_password = matches.value_source("password") == Some(ValueSource::CommandLine);
         let (mut settings, least) = match &self.from {
-            Some(other) => (store::load(other)?.settings, ValueSource::CommandLine),
+            Some(other) => (store::load_for_login(other, has_password)?.settings, ValueSource::CommandLine),
             None => (Settings::default(), ValueSource::EnvVariable),
         };
         let is_given = |id: &str| matches.value_source(id) >= Some(least);
@@ -177,7 +179,8 @@ fn select(name: &str, matches: &ArgMatches, out: Output) -> Result {
 /// Makes the path of a file absolute, so that the context works in every directory.
 fn saved_form(key: &str, value: &OsStr) -> Result<String> {
     let mut value = value.to_owned();
-    if FILES.contains(&key) {
+    let is_content = CREDENTIALS.contains(&key) && value.to_str().is_some_and(is_inline);
+    if FILES.contains(&key) && !is_content {
         let path = std::fs::metadata(&value).and_then(|_| std::path::absolute(&value));
         value = path.map_err(|error| Status::Usage.because(error).about(value.display()))?.into();
     }

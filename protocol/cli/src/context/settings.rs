@@ -1,6 +1,7 @@
 //! The content of a context file. The format is that of the `nats` command, with a few more keys.
 
 use crate::failure::{Result, Status};
+use ringbolt_cli::secret_files::{inline, is_inline, token};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
@@ -8,6 +9,8 @@ pub const LOGIN: [&str; 7] = ["user", "password", "token", "creds", "nkey", "use
 pub const ADMIN: [&str; 5] = ["admin", "admin_token_file", "admin_ca", "admin_cert", "admin_key"];
 pub const FILES: [&str; 9] =
     ["creds", "nkey", "ca", "cert", "key", "admin_token_file", "admin_ca", "admin_cert", "admin_key"];
+/// The files that may also be given inline.
+pub const CREDENTIALS: [&str; 2] = ["creds", "nkey"];
 const SECRETS: [&str; 4] = ["password", "token", "user_jwt", "user_seed"];
 const TEXTS: [&str; 7] =
     ["description", "url", "inbox_prefix", "jetstream_domain", "jetstream_api_prefix", "timeout", "admin"];
@@ -15,7 +18,7 @@ const SWITCHES: [&str; 2] = ["tls", "tls_first"];
 /// Keys of the `nats` command that affect nothing that this command does.
 const UNUSED: [&str; 3] = ["name", "color_scheme", "jetstream_event_prefix"];
 /// The `nats` command can fetch a secret from these places.
-const SECRET_STORES: [&str; 3] = ["nsc://", "op://", "data:"];
+const SECRET_STORES: [&str; 2] = ["nsc://", "op://"];
 const HIDDEN: &str = "(hidden)";
 
 /// The keys that have a value.
@@ -63,8 +66,15 @@ impl Settings {
             marked.push(format!("{scheme}://{rest}"));
         }
         self.set("url", marked.join(","));
-        // That command also sends a user without a password as a token.
-        if !self.has("password")
+    }
+
+    /// The `nats` command ignores a password without a user, and sends a user without a password as a token.
+    pub fn adapt_nats_login(&mut self, is_password_given: bool) {
+        if !self.has("user") {
+            self.0.remove("password");
+        }
+        if !is_password_given
+            && !self.has("password")
             && !self.has("token")
             && let Some(token) = self.0.remove("user")
         {
@@ -84,20 +94,21 @@ impl Settings {
         self.0.get(key)?.as_str().map(str::to_owned)
     }
 
-    /// A literal value, or the content of `env://VARIABLE` or `file://PATH`.
+    /// A literal value, or the content of `file://PATH` or of an [`inline`] reference.
     pub fn secret(&self, key: &str) -> Result<Option<String>> {
         let Some(text) = self.supported(key)? else { return Ok(None) };
-        Ok(Some(match text.split_once("://") {
-            Some(("env", name)) => std::env::var(name)
-                .map_err(|_| Status::Usage.because(format!("{key}: set the variable {name}")))?,
-            Some(("file", path)) => ringbolt_cli::secret_files::token(Path::new(path))?,
-            _ => text,
+        Ok(Some(match text.strip_prefix("file://") {
+            Some(path) => token(Path::new(path))?,
+            None => inline(&text).map_err(|failure| failure.about(key))?.unwrap_or(text),
         }))
     }
 
     /// Expands `~` and the variables that are set.
     pub fn path(&self, key: &str) -> Result<Option<PathBuf>> {
         let Some(text) = self.supported(key)? else { return Ok(None) };
+        if is_inline(&text) && !CREDENTIALS.contains(&key) {
+            return Err(Status::Usage.because(format!("{key} must be the path of a file")));
+        }
         let home = || std::env::home_dir()?.into_os_string().into_string().ok();
         let path = text.strip_prefix("file://").unwrap_or(&text);
         let path = shellexpand::full_with_context_no_errors(path, home, |name| std::env::var(name).ok());

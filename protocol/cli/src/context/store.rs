@@ -22,10 +22,16 @@ pub struct Context {
 }
 
 pub fn load(name: &str) -> Result<Context> {
+    load_for_login(name, false)
+}
+
+/// `is_password_given` says that a flag or a variable adds a password to the context.
+pub fn load_for_login(name: &str, is_password_given: bool) -> Result<Context> {
     let (owner, file) = find(name)?;
     let mut settings = Settings::parse(&read(&file)?).map_err(|failure| failure.about(file.display()))?;
     if owner != OWN {
         settings.mark_nats_ports();
+        settings.adapt_nats_login(is_password_given);
     }
     Ok(Context { name: name.to_owned(), owner, file, settings })
 }

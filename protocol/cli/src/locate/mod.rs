@@ -7,9 +7,9 @@ pub mod probe;
 use crate::connection::Flags;
 use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
-use nats_port::native_address;
+use nats_port::{NATIVE_PORT, NATS_PORT, native_address};
 use ringbolt_cli::admin::{Admin, AdminFlags, DEFAULT_ADMIN};
-use ringbolt_client::{Client, Error, Event, Wait};
+use ringbolt_client::{Client, Endpoint, Error, Event, Wait};
 use serde_json::Value;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -69,6 +69,14 @@ pub fn admin(mut flags: AdminFlags, is_default: bool, timeout: Duration, out: Ou
         Err(failure) => return Err(failure),
     };
     flags.client(timeout)
+}
+
+/// Whether one of these addresses is a default port of this host, and so goes with the default admin address.
+pub fn is_default_server(urls: &str) -> bool {
+    nats_port::parse(urls).unwrap_or_default().iter().any(|(_, address)| match &address.endpoint {
+        Endpoint::Host(host, NATIVE_PORT | NATS_PORT) => matches!(&**host, "127.0.0.1" | "localhost" | "::1"),
+        _ => false,
+    })
 }
 
 /// The listeners of a local cluster, after the default address has failed for `reason`.

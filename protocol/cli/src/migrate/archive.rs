@@ -4,8 +4,7 @@
 
 use super::copy::Restore;
 use super::positions::items;
-use super::server::{Server, number};
-use super::verify::is_durable;
+use super::server::{Server, is_durable, number};
 use crate::failure::Result;
 use crate::output::Output;
 use base64::prelude::{BASE64_STANDARD, Engine};

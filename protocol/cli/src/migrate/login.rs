@@ -5,6 +5,7 @@ use async_nats::{ConnectOptions, ServerAddr};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use percent_encoding::percent_decode_str;
+use ringbolt_cli::secret_files::inline;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -49,16 +50,18 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
     if let Some(prefix) = text("inbox_prefix") {
         options = options.custom_inbox_prefix(prefix);
     }
-    match creds {
-        Some(file) => {
-            with_file(options, &file).map_err(|error| Status::Usage.because(error).about(file.display()))
-        }
-        None => Ok(options),
-    }
+    let Some(file) = creds else { return Ok(options) };
+    let name = file.to_string_lossy();
+    let (name, text) = match inline(&name)? {
+        Some(text) => ("creds", Ok(text)),
+        None => (&*name, std::fs::read_to_string(&file)),
+    };
+    text.and_then(|text| with_credentials(options, &text))
+        .map_err(|error| Status::Usage.because(error).about(name))
 }
 
-fn with_file(options: ConnectOptions, file: &Path) -> std::io::Result<ConnectOptions> {
-    let text = std::fs::read_to_string(file)?.replace(['\r', '\u{feff}'], "") + "\n";
+fn with_credentials(options: ConnectOptions, text: &str) -> std::io::Result<ConnectOptions> {
+    let text = text.replace(['\r', '\u{feff}'], "") + "\n";
     match text.lines().map(str::trim).find(|line| line.starts_with("SU")) {
         Some(seed) if !text.contains("USER JWT") => Ok(options.nkey(seed.to_owned())),
         _ => options.credentials(&text),

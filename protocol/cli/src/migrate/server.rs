@@ -148,3 +148,7 @@ impl Server {
         }
     }
 }
+
+pub fn is_durable(consumer: &Value) -> bool {
+    consumer["config"]["durable_name"].is_string()
+}

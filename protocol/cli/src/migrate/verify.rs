@@ -3,7 +3,7 @@
 use super::positions::{copied_to, items, status};
 use super::progress::Progress;
 use super::redelivery::{Redelivery, lacks_start, loses_acks};
-use super::server::{Server, Stored, number};
+use super::server::{Server, Stored, is_durable, number};
 use crate::failure::Failure;
 use crate::output::Output;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -52,10 +52,6 @@ struct Comparison<'a> {
     progress: Progress,
     /// Differing messages that a server wrote by itself.
     generated: Cell<u64>,
-}
-
-pub fn is_durable(consumer: &Value) -> bool {
-    consumer["config"]["durable_name"].is_string()
 }
 
 /// The mirror or sourcing stream for which nats-server has created a consumer.

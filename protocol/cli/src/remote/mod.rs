@@ -3,7 +3,7 @@
 mod dlq;
 mod nodes;
 
-use crate::failure::Result;
+use crate::failure::{Result, Status};
 use crate::output::{self, Output};
 use clap::{ArgMatches, Args, Command};
 use ringbolt_cli::admin::{Admin, AdminFlags, NO_TOKEN};
@@ -29,7 +29,7 @@ pub fn run(name: &str, matches: &ArgMatches, admin: &Admin, out: Output) -> Resu
         })
     };
     let (answer, text) = match name {
-        "dlq" => match dlq::run(action, ask, |line| out.note(line))? {
+        "dlq" => match dlq::run(action, ask, |line| out.note(line), |text| Status::Failed.because(text))? {
             (answer, dlq::Output::Text(text)) => (answer, text),
             (answer, dlq::Output::Payload(payload)) => return out.payload(&answer, &payload, b""),
         },

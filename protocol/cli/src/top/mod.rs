@@ -5,6 +5,7 @@ mod poll;
 mod screen;
 mod table;
 mod tasks;
+mod text;
 mod view;
 
 use crate::failure::{Result, Status};
@@ -145,5 +146,5 @@ fn print(mut summary: Value, table: Value, out: Output) -> Result {
     let mut text = format!("{server}: {status}, ringbolt {version}, up {uptime}\n");
     text.extend(figures.iter().map(|one| format!("{:<14}{:>10}  {}\n", one.title, one.text, one.detail)));
     text.extend(hints.iter().map(|hint| format!("{}: {} {}\n", hint.severity, hint.summary, hint.advice)));
-    output::write(text + "\n" + &table::plain(&rows))
+    output::write(text + "\n" + &text::plain(&rows))
 }

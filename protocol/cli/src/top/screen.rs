@@ -2,9 +2,10 @@
 
 use super::model::Figure;
 use super::table;
+use super::text::{panel, shorten};
 use super::view::View;
 use ratatui::prelude::*;
-use ratatui::widgets::{Block, BorderType, RenderDirection, Sparkline};
+use ratatui::widgets::{RenderDirection, Sparkline};
 use std::collections::VecDeque;
 
 const HINTS_MAX: usize = 3;
@@ -57,18 +58,14 @@ fn heading(view: &View) -> Line<'static> {
     Line::from(vec![
         format!(" {} ", status.to_uppercase()).fg(colour(status)).reversed().bold(),
         if view.is_paused { " PAUSED ".reversed() } else { "".into() },
-        format!(" {}  ", table::shorten(&summary.server, 24)).bold(),
+        format!(" {}  ", shorten(&summary.server, 24)).bold(),
         format!("up {} · {} · ringbolt {}", summary.uptime, view.url, summary.version).dim(),
     ])
 }
 
-pub fn panel<'a>() -> Block<'a> {
-    Block::bordered().border_type(BorderType::Rounded).border_style(Color::DarkGray).title_style(Color::Reset)
-}
-
 fn draw_figure(frame: &mut Frame<'_>, figure: &Figure, history: &VecDeque<f64>, area: Rect) {
     let colour = if figure.alert { Color::Red } else { Color::Cyan };
-    let detail = table::shorten(&figure.detail, area.width.saturating_sub(2));
+    let detail = shorten(&figure.detail, area.width.saturating_sub(2));
     let block = panel().title(figure.title.as_str()).title_bottom(detail.dim());
     let [value, chart] =
         Layout::vertical([Constraint::Length(1), Constraint::Fill(1)]).areas(block.inner(area));
@@ -110,12 +107,12 @@ fn meters(view: &View, width: u16) -> Line<'static> {
 
 fn hints(view: &View, width: u16) -> Vec<Line<'static>> {
     if let Some(error) = &view.summary_error {
-        return vec![table::shorten(&format!(" Retrying: {error}"), width).red().into()];
+        return vec![shorten(&format!(" Retrying: {error}"), width).red().into()];
     }
     let hints = &view.summary.hints;
     let lines = hints.iter().take(HINTS_MAX).map(|hint| {
         format!(" {:<9}", hint.severity).fg(colour(&hint.severity)).bold()
-            + Span::from(table::shorten(&hint.summary, width.saturating_sub(10)))
+            + Span::from(shorten(&hint.summary, width.saturating_sub(10)))
     });
     let more = hints.len().saturating_sub(HINTS_MAX);
     lines.chain((more > 0).then(|| format!(" and {more} more under Hints").dim().into())).collect()

@@ -1,7 +1,6 @@
-//! Lays out a table, for the screen or as plain text.
+//! Lays out a table for the screen.
 
-use super::model::Table;
-use super::screen::panel;
+use super::text::{causes, panel, shorten, titles, widths};
 use super::view::View;
 use crate::output::cell;
 use ratatui::prelude::*;
@@ -75,31 +74,6 @@ fn draw_details(frame: &mut Frame<'_>, view: &View) {
     frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }).block(block), area);
 }
 
-fn causes(table: &Table) -> impl Iterator<Item = String> {
-    table
-        .causes
-        .iter()
-        .map(|cause| format!("{:>5} failed  {}  {}", cause.count, cause.capability, cause.error))
-}
-
-fn titles(table: &Table) -> Vec<String> {
-    let arrow = if table.descending { "▼" } else { "▲" };
-    table
-        .columns
-        .iter()
-        .map(|one| one.title.clone() + if one.key == table.sort { arrow } else { "" })
-        .collect()
-}
-
-fn width(text: &str) -> u16 {
-    Span::from(text).width().min(4096) as u16
-}
-
-fn widths(table: &Table) -> Vec<u16> {
-    let cells = |at: usize| table.rows.iter().filter_map(move |row| row.text.get(at)).map(|text| width(text));
-    titles(table).iter().enumerate().map(|(at, title)| cells(at).fold(width(title), u16::max)).collect()
-}
-
 /// The sorted column and as many of the first columns as fit, with their widths.
 fn fit(widths: &[u16], sorted: Option<usize>, mut room: u16) -> Vec<(usize, u16)> {
     let mut shown = Vec::new();
@@ -117,28 +91,4 @@ fn fit(widths: &[u16], sorted: Option<usize>, mut room: u16) -> Vec<(usize, u16)
         (*width, room) = (*width + more, room - more);
     }
     shown
-}
-
-pub fn shorten(text: &str, room: u16) -> String {
-    if width(text) <= room {
-        return text.to_owned();
-    }
-    let starts = text.char_indices().map(|(at, _)| &text[..at]);
-    format!("{}…", starts.take_while(|start| width(start) < room).last().unwrap_or_default())
-}
-
-pub fn plain(table: &Table) -> String {
-    let (widths, titles, mut text) = (widths(table), titles(table), String::new());
-    text.extend(causes(table).map(|line| line + "\n"));
-    for (is_alert, cells) in
-        [(false, &titles)].into_iter().chain(table.rows.iter().map(|row| (row.alert, &row.text)))
-    {
-        let mut line = String::from(if is_alert { "! " } else { "  " });
-        for ((cell, column), room) in cells.iter().zip(&table.columns).zip(&widths) {
-            let padding = " ".repeat((room - width(cell)).into());
-            line += &if column.numeric { format!("{padding}{cell}  ") } else { format!("{cell}{padding}  ") };
-        }
-        text.extend([line.trim_end(), "\n"]);
-    }
-    text + &format!("{} of {}. {}\n", table.rows.len(), table.total, table.note)
 }

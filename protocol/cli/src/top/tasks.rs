@@ -1,9 +1,7 @@
 //! The selectors of the table of tasks, and the view of one task with its output.
 
 use super::model::{Output, Part, Task, parse};
-use super::screen::panel;
-use super::table;
-use super::view::describe;
+use super::text::{describe, panel, plain};
 use crate::failure::Result;
 use clap::Args;
 use ratatui::crossterm::event::KeyCode;
@@ -179,7 +177,7 @@ impl TaskView {
             add_section(&section.title, &format!("  {}", section.lines.join("\n  ")));
         }
         if !children.rows.is_empty() {
-            add_section("Children", &table::plain(children));
+            add_section("Children", &plain(children));
         }
         if !self.output.is_empty() {
             add_section("Output", self.output.trim_start_matches('\n'));

@@ -2,8 +2,8 @@
 
 use super::model::{Row, Summary, Table};
 use super::tasks::{self, Selectors, TaskView};
-use crate::failure::{Failure, Result};
-use crate::output::cell;
+use super::text::describe;
+use crate::failure::Result;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::widgets::TableState;
 use serde_json::{Value, json};
@@ -189,8 +189,4 @@ impl View {
 fn neighbour<T>(items: &[T], step: isize, is_current: impl Fn(&T) -> bool) -> Option<&T> {
     let current = items.iter().position(is_current)? as isize;
     items.get((current + step).rem_euclid(items.len() as isize) as usize)
-}
-
-pub fn describe(failure: &Failure) -> String {
-    cell(&json!(failure.message))
 }

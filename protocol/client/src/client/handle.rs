@@ -126,7 +126,8 @@ impl Client {
     pub async fn send_request(&self, publish: Publish<'_>, timeout: Duration) -> Result<Message> {
         publish.check_request()?;
         let request = async { self.start(|session| session.request(publish)).await?.answer().await };
-        Ok(Box::pin(self.timeout(timeout, request)).await??.expect("only a reply completes a request"))
+        let answer = Box::pin(self.timeout(timeout, request)).await?;
+        Ok(answer.map_err(|error| error.naming(publish.subject))?.expect("only a reply completes a request"))
     }
 
     /// Waits until the client is connected, or fails with the reason why it gave up.

@@ -1,11 +1,13 @@
 //! Writes an object: its chunks through a pipeline, and then its record.
 
+use super::prune::IDLE_MIN;
 use super::store::Store;
 use super::types::{Info, Meta, Options, format_digest};
 use crate::error::{Error, Result};
 use crate::streams::Pipeline;
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use std::time::SystemTime;
 
 const CHUNK_BYTES: usize = 128 << 10;
 /// Limits the chunks that are sent but not yet stored.
@@ -21,6 +23,8 @@ pub struct Upload {
     /// The start of the next chunk.
     buffer: Vec<u8>,
     hash: Sha256,
+    /// Unlike the monotonic clock, this one runs while the machine is suspended.
+    started: SystemTime,
     /// Why the data is incomplete.
     failure: Option<Error>,
     /// The stream may hold chunks that no record refers to.
@@ -59,6 +63,7 @@ impl Store {
             pipeline: self.streams.pipeline((WINDOW_BYTES / max_chunk_size).clamp(1, Pipeline::WINDOW))?,
             buffer: Vec::new(),
             hash: Sha256::new(),
+            started: SystemTime::now(),
             failure: None,
             needs_cleanup: false,
         })
@@ -94,6 +99,9 @@ impl Upload {
             self.send_chunk().await?;
         }
         self.pipeline.flush().await?;
+        if !self.started.elapsed().is_ok_and(|time| time < IDLE_MIN) {
+            Box::pin(self.store.check_chunks(&self.subject, self.info.chunks)).await?;
+        }
         let info = Info { digest: format_digest(&self.hash), ..self.info.clone() };
         // The chunks must stay if the record may have been stored.
         self.needs_cleanup = false;

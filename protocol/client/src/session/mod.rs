@@ -378,6 +378,7 @@ impl Session {
             let reason = format!("{INBOX_REFUSED} {}: {error}", subscription.options.pattern);
             return self.fail_requests(|request| request.uses_inbox, &Error::Uncertain(reason));
         }
+        let error = error.naming(&subscription.options.pattern);
         if subscription.was_active && matches!(error, Error::Refused { .. }) {
             self.events.push(Event::SubscriptionEnded { subscription: id, error: error.clone() });
         }

@@ -247,7 +247,7 @@ impl Delivery {
                     verdict = Err(error);
                 }
                 (Err(Error::Invalid(_)), Outcome::Failure(failure)) if failure.has_detail() => {
-                    outcome = Outcome::Failure(failure.clone().with_detail(""));
+                    outcome = Outcome::Failure(failure.clone().without_detail());
                 }
                 (Err(error), _) if !error.is_transient() || self.should_give_up(crew, start, &error) => {
                     return Err(error);

@@ -4,7 +4,7 @@ use super::names;
 use super::released::needs_upgrade;
 use crate::error::Result;
 use crate::headers::Headers;
-use crate::message::{nak_payload, term_payload};
+use crate::message::{REASON_CHARS_MAX, nak_payload, term_payload};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
@@ -32,15 +32,17 @@ pub struct Failure {
 pub struct RateLimited(pub Duration);
 
 impl Failure {
-    /// The task runs again if it has attempts left. The server keeps the first 200 characters of the reason.
+    /// The task runs again if it has attempts left. Its error is the first 200 characters of the reason.
+    /// A longer reason is also the default detail.
     pub fn retry(reason: impl Display) -> Failure {
-        Failure {
+        let failure = Failure {
             reason: reason.to_string(),
             is_permanent: false,
             delay: None,
             pause: None,
             detail: String::new(),
-        }
+        };
+        failure.with_detail("")
     }
 
     /// The task fails now.
@@ -66,6 +68,9 @@ impl Failure {
     #[must_use]
     pub fn with_detail(self, detail: impl Display) -> Failure {
         let mut detail = detail.to_string();
+        if detail.is_empty() && self.reason.chars().nth(REASON_CHARS_MAX).is_some() {
+            detail.clone_from(&self.reason);
+        }
         if detail.len() > DETAIL_BYTES_MAX {
             let half = (DETAIL_BYTES_MAX - OMISSION.len()) / 2;
             let middle = detail.floor_char_boundary(half)..detail.ceil_char_boundary(detail.len() - half);
@@ -83,6 +88,10 @@ impl Failure {
 
     pub(super) fn reason(&self) -> &str {
         &self.reason
+    }
+
+    pub(super) fn without_detail(self) -> Failure {
+        Failure { detail: String::new(), ..self }
     }
 
     pub(super) fn has_detail(&self) -> bool {

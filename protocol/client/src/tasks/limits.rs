@@ -141,15 +141,17 @@ impl Limits {
 }
 
 impl Tasks {
-    /// Changes the limits that are given, also while tasks run, and returns all settings. This creates the
-    /// queue of the capability if it has none.
+    /// Changes the limits that are given, also while tasks run, and returns all settings. If the
+    /// capability has no queue, setting a limit creates it. Reading or ending a pause fails with code 404.
     pub async fn configure(&self, capability: &str, limits: &Limits) -> Result<Settings> {
         let limits_tenants =
             limits.tenant_rate.is_some() || limits.tenant_concurrency.or(limits.tenant_tasks).is_some();
         if let Some(tenant) = limits.tenant.as_ref().filter(|_| !limits_tenants) {
             return Err(Error::Invalid(format!("tenant {tenant:?} is named without a limit for tenants")));
         }
+        let sets_none = [Limits::new(), Limits::new().pause(Duration::ZERO)].contains(limits);
         let request = Request::write("configure", names::check_capability(capability)?)
+            .with_optional(names::CREATE, sets_none.then_some(false))?
             .with_optional(names::RATE, limits.rate)?
             .with_optional(names::CONCURRENCY, limits.concurrency)?
             .with_optional(names::PAUSE, limits.pause.map(names::duration))?

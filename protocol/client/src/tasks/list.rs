@@ -23,7 +23,8 @@ pub struct Filter {
     pub tenant: Option<String>,
     /// The id of the task whose children are selected.
     pub parent: Option<String>,
-    /// A part of [why the task failed](Status::why), in upper or lower case.
+    /// A part of [why the task failed](Status::why), or of its last error with the detail but without stack
+    /// frames, in upper or lower case. Without a `state`, it selects failed tasks.
     pub error: Option<String>,
     /// Only tasks that were submitted or have ended since this time.
     pub since: Option<SystemTime>,
@@ -73,9 +74,7 @@ impl Filter {
 
     /// Checks what the server does not.
     fn admits(&self, task: &Status) -> bool {
-        let has_error =
-            |part: &String| task.why().is_some_and(|why| why.to_lowercase().contains(&part.to_lowercase()));
-        self.error.as_ref().is_none_or(has_error)
+        self.error.as_ref().is_none_or(|part| has_error(task, &part.to_lowercase()))
             && task.finished.or(task.submitted) >= self.since
             && (!self.is_waiting || task.waiting.is_some())
     }
@@ -92,10 +91,42 @@ impl Filter {
         Request::read("list", capability)
             .with(names::LIMIT, &limit.to_string())?
             .with_optional(names::STATE, state.map(|state| state.label(self.is_waiting)))?
+            .with_optional(names::LAST_ERROR, self.error.as_ref().map(|_| true))?
             .with_name(names::TENANT, "tenant", self.tenant.as_deref())?
             .with_name(names::PARENT, "id", self.parent.as_deref())?
             .with_optional(names::CURSOR, cursor)
     }
+}
+
+/// `part` is in lower case. An error from before a retry or a suspension is no longer the task's.
+fn has_error(task: &Status, part: &str) -> bool {
+    let mut texts = Vec::from_iter(task.why());
+    if let Some(last) = task.errors.last()
+        && (last.generation, last.step) == (task.generation, task.step)
+    {
+        texts.push(last.error.clone());
+        texts.extend(last.detail.as_deref().map(without_frames));
+    }
+    texts.iter().any(|text| text.to_lowercase().contains(part))
+}
+
+/// Removes the stack frames of JavaScript, Java, Python and Rust, in which a word such as `timeout` would
+/// select unrelated tasks.
+fn without_frames(detail: &str) -> String {
+    let mut kept = Vec::new();
+    let mut frame_indent = None;
+    for line in detail.lines() {
+        let text = line.trim_start_matches([' ', '\t', '|']);
+        let indent = line.len() - text.len();
+        let is_numbered = text.split_once(": ").is_some_and(|(number, _)| number.parse::<u8>().is_ok());
+        if indent > 0 && (is_numbered || text.starts_with("at ") || text.starts_with("File \"")) {
+            frame_indent = Some(indent);
+        } else if frame_indent.is_none_or(|frame| indent <= frame) {
+            frame_indent = None;
+            kept.push(text);
+        }
+    }
+    kept.join(" ")
 }
 
 #[derive(Deserialize)]
@@ -123,7 +154,10 @@ impl Tasks {
                 None => return Err(needs_upgrade("selecting tasks")),
             };
             for task in page.tasks {
-                found.extend(Some(task.into_status()?).filter(|task| filter.admits(task)));
+                let task = task.into_status()?;
+                if filter.admits(&task) {
+                    found.push(Status { errors: Vec::new(), ..task });
+                }
             }
             cursor = page.cursor;
             if cursor.is_none() {

@@ -40,6 +40,8 @@ pub const LEASE: &str = "Task-Lease";
 pub const TICKET: &str = "Task-Ticket";
 pub const STOP: &str = "Task-Stop";
 pub const DELIVERY: &str = "Task-Delivery";
+pub const CREATE: &str = "Task-Create";
+pub const LAST_ERROR: &str = "Task-Last-Error";
 pub const ERROR_DETAIL: &str = "Task-Error-Detail";
 pub const TENANT: &str = "Task-Tenant";
 pub const DELAY: &str = "Task-Delay";
@@ -69,7 +71,7 @@ pub const CRON: &str = "Task-Cron";
 pub const TIME_ZONE: &str = "Task-Time-Zone";
 pub const TRACE_PARENT: &str = "traceparent";
 
-/// The longest duration that is sent to the server.
+/// The longest duration that the server accepts.
 pub const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// These limits leave room for the rest of a subject or a group's name.
@@ -132,7 +134,7 @@ pub fn decode(token: &str) -> String {
 
 /// A duration as the value of a header, rounded up to milliseconds.
 pub fn duration(time: Duration) -> String {
-    format!("{}ms", time.min(CENTURY).as_nanos().div_ceil(1_000_000))
+    format!("{}ms", time.as_nanos().div_ceil(1_000_000))
 }
 
 /// Like `duration`, for a header in which zero is invalid or means none.

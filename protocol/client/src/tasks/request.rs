@@ -103,7 +103,7 @@ impl Tasks {
             let time = request.wait + attempt_time.min(deadline - Instant::now());
             let error = match Box::pin(self.client.timeout(time, self.ask_once(request))).await.flatten() {
                 Ok(answer) => return Ok(answer),
-                Err(error) => error,
+                Err(error) => error.naming(&request.subject),
             };
             let refuses_any_attempt = matches!(error, Error::Invalid(_) | Error::Api { code: 400..500, .. });
             if may_be_applied && !refuses_any_attempt && !is_worth_repeating(&error) {

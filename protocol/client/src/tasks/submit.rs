@@ -109,11 +109,13 @@ pub fn submission<'a>(
     options: &TaskOptions,
 ) -> Result<Request<'a>> {
     options.check()?;
+    // `Duration::MAX` asks for the longest deadline.
+    let deadline = options.deadline.map(|deadline| deadline.min(names::CENTURY));
     let mut request = Request::write(verb, names::check_capability(capability)?)
         .payload(data)
         .with_name(names::KEY, "key", options.key.as_deref())?
         .with_name(names::TENANT, "tenant", options.tenant.as_deref())?
-        .with_optional(names::DEADLINE, options.deadline.map(names::duration))?
+        .with_optional(names::DEADLINE, deadline.map(names::duration))?
         .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?
         .with_optional(names::DELAY, options.delay.filter(|delay| !delay.is_zero()).map(names::duration))?
         .with_optional(names::START, options.start.map(format_time).transpose()?)?;

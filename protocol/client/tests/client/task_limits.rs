@@ -86,3 +86,29 @@ fn only_the_selected_tasks_are_retried_or_canceled() {
     assert_eq!(tasks.retry_all(&Filter::new().error("again")).done().changed.len(), 5);
     assert_eq!(tasks.retry_each(&listed, None).wait().unchanged, ["0", "1", "2", "3", "4"]);
 }
+
+#[test]
+fn error_filter_searches_the_whole_last_error_except_its_stack_frames() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let long = format!("{} no Quota", "x".repeat(300));
+    let python = "Traceback:\n  File \"quota.py\"\n    check_quota()\nInvalid:\n  field required";
+    for (id, failures) in [
+        ("long", vec![Failure::reject(&long)]),
+        ("earlier", vec![Failure::retry(&long).after(Duration::ZERO), Failure::reject("bug")]),
+        ("python", vec![Failure::reject("bug").with_detail(python)]),
+        ("node", vec![Failure::reject("bug").with_detail("Error: bug\n    at quota (a.js:1:1)")]),
+        ("unfinished", vec![Failure::retry(&long).after(HOUR)]),
+    ] {
+        submit(&tasks, id);
+        for failure in failures {
+            take(&worker).fail(failure).done();
+        }
+    }
+    eventually(|| tasks.list_with(9, &Filter::new().error("rejected")).done().len() == 4);
+    let quota = Filter::new().error("quota");
+    eventually(|| !tasks.cancelable(&quota).done().is_empty());
+    assert_eq!(tasks.cancel_all(&quota).done().changed, ["unfinished"]);
+    assert_eq!(tasks.retry_all(&quota).done().changed, ["long"]);
+    assert_eq!(tasks.retry_all(&Filter::new().error("field required")).done().changed, ["python"]);
+}

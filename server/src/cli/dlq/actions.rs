@@ -36,11 +36,12 @@ pub enum Output {
 }
 
 /// Returns the server's answer and its printable form. `ask` sends a method and a URL-encoded target to the
-/// admin API, and `warn` prints a line on standard error.
+/// admin API, `warn` prints a line on standard error, and `failed` makes the error of a valid command.
 pub fn run<E: From<String> + Display>(
     (name, matches): (&str, &ArgMatches),
     ask: impl Fn(&str, &str) -> Result<Value, E>,
     warn: impl Fn(&str),
+    failed: impl Fn(String) -> E,
 ) -> Result<(Value, Output), E> {
     let id = matches.try_get_one::<String>("id").ok().flatten();
     if id.is_some_and(|id| !id.bytes().all(|byte| byte.is_ascii_graphic())) {
@@ -57,13 +58,11 @@ pub fn run<E: From<String> + Display>(
         _ => ask("POST", &format!("/dead-letters/{name}?{which}"))?,
     };
     if let Some(id) = id.filter(|_| answer["count"] == 0) {
-        warn(&match look_up() {
-            Ok(_) if name == "replay" => {
-                format!("dead letter {id} was kept: no subscriber or stream accepted it")
-            }
-            Ok(_) => format!("dead letter {id} could not be deleted"),
-            Err(error) => format!("{error}; `dlq list` shows the IDs"),
-        });
+        look_up().inspect_err(|_| warn(&format!("cannot {name} {id}; `dlq list` shows the IDs")))?;
+        return Err(failed(match name {
+            "replay" => format!("dead letter {id} was kept: no subscriber or stream accepted it"),
+            _ => format!("dead letter {id} could not be deleted"),
+        }));
     }
     if name == "replay" && id.is_none() {
         report_remaining(ask("GET", "/dead-letters?limit=20"), warn);

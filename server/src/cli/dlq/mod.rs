@@ -20,7 +20,12 @@ pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
     let Some(action) = matches.subcommand().and_then(|(_, below)| below.subcommand()) else {
         unreachable!("clap wants one of them");
     };
-    let outcome = actions::run(action, |method, target| ask(config, method, target), |line| complain(line));
+    let outcome = actions::run(
+        action,
+        |method, target| ask(config, method, target),
+        |line| complain(line),
+        |text| text,
+    );
     match outcome.map(|(_, output)| output) {
         Ok(Output::Text(text)) => say(&text),
         Ok(Output::Payload(bytes)) if std::io::stdout().is_terminal() => say(&(text::lines(bytes) + "\n")),

@@ -2,9 +2,8 @@
 
 use super::account_purge;
 use super::cpu_usage::CpuUsage;
-use super::nats::status as link_status;
 use super::query::Query;
-use super::shard_queries::{await_reply, send_request};
+use super::shard_queries::{await_reply, link_status, send_request};
 use super::state::{AdminState, JSON, Response, TEXT};
 use crate::audit::Event;
 use crate::io::channels::commands::ShardQuery;

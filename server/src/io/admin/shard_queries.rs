@@ -3,6 +3,7 @@
 use super::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
 use ringbolt_shard::ShardId;
+use ringbolt_shard::cluster::ClusterStatus;
 use serde_json::Value;
 use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 use std::time::{Duration, Instant};
@@ -69,4 +70,12 @@ pub(super) async fn response(answers: Receiver<Vec<u8>>) -> Result<Value, Respon
         .await
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
         .ok_or_else(|| unresponsive(0))
+}
+
+/// A server without links has only a cluster name.
+pub(super) async fn link_status(state: &AdminState) -> ClusterStatus {
+    if state.links().is_none() {
+        return ClusterStatus { name: state.control().cluster_name(), ..ClusterStatus::default() };
+    }
+    query_shard(state, 0, |answer| ShardQuery::Cluster { answer }).await.unwrap_or_default()
 }

@@ -5,6 +5,7 @@ use super::cluster;
 use super::nats;
 use super::operations;
 use super::query::Query;
+use super::shard_queries::link_status;
 use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::auth::{ServerKeys, omit_empty};
@@ -59,7 +60,7 @@ pub fn serve_requests(
             let system = state.system_account().filter(|_| sends_heartbeats);
             executor = executor.or_else(|| system.and_then(|_| start()));
             if let Some((system, executor)) = system.zip(executor.as_ref()) {
-                server.set_cluster(executor.block_on(nats::status(state)).name);
+                server.set_cluster(executor.block_on(link_status(state)).name);
                 control.publish(
                     0,
                     system,
@@ -101,7 +102,7 @@ async fn answer(request: &Request, server: &ServerKeys, state: &AdminState) -> O
         Ok(options @ Value::Object(_)) => options,
         _ => return Some(error(400, "the request payload must be a JSON object")),
     };
-    server.set_cluster(nats::status(state).await.name);
+    server.set_cluster(link_status(state).await.name);
     let handler = SystemRequest { state, options: matches_filters(&options, server).then_some(options)? };
     let own = request.client.account.as_str();
     let members = match request.message.subject.split('.').collect::<Vec<&str>>()[2..] {
@@ -270,7 +271,7 @@ impl SystemRequest<'_> {
 }
 
 async fn statistics(state: &AdminState) -> Value {
-    let varz = nats::varz(state, nats::status(state).await);
+    let varz = nats::varz(state, link_status(state).await);
     let same = [
         "start",
         "mem",

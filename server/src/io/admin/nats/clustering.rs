@@ -102,14 +102,6 @@ pub async fn links(state: &AdminState, with_interest: bool) -> Result<Vec<LinkRe
     Ok(reports)
 }
 
-/// A server without links has only a cluster name.
-pub async fn status(state: &AdminState) -> ClusterStatus {
-    if state.links().is_none() {
-        return ClusterStatus { name: state.control().cluster_name(), ..ClusterStatus::default() };
-    }
-    query_shard(state, 0, |answer| ShardQuery::Cluster { answer }).await.unwrap_or_default()
-}
-
 /// Adds the fields that all links share.
 pub(super) fn describe(
     LinkReport { connection, interest, compression, .. }: &LinkReport,

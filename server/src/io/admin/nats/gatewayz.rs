@@ -1,10 +1,11 @@
 //! `/gatewayz`, and the gateways in `/varz` and `STATSZ`.
 
-use super::clustering::{describe, links, listener, page as with_header, status};
+use super::clustering::{describe, links, listener, page as with_header};
 use super::time;
 use crate::auth::omit_empty;
 use crate::config::Listener;
 use crate::io::admin::query::Query;
+use crate::io::admin::shard_queries::link_status;
 use crate::io::admin::state::{AdminState, Response};
 use ringbolt_shard::cluster::{ClusterStatus, LinkReport, Role};
 use serde_json::{Value, json};
@@ -37,7 +38,8 @@ pub(super) async fn page(state: &AdminState, query: &Query<'_>) -> Result<Respon
     }
     (rest["name"], rest["inbound_gateways"]) = (json!(settings.settings.cluster_name), json!(inbound));
     (rest["host"], rest["port"]) = (json!(address.ip()), json!(address.port()));
-    let remote_streams: BTreeMap<String, usize> = status(state).await.remote_streams.into_iter().collect();
+    let remote_streams: BTreeMap<String, usize> =
+        link_status(state).await.remote_streams.into_iter().collect();
     if !remote_streams.is_empty() {
         rest["remote_streams"] = json!(remote_streams);
     }

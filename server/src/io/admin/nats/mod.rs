@@ -16,8 +16,9 @@ mod varz;
 
 use super::pages::PAGES;
 use super::query::Query;
+use super::shard_queries::link_status;
 use super::state::{AdminState, JSON, Response};
-pub(super) use clustering::{links, status};
+pub(super) use clustering::links;
 pub(super) use connections::open;
 use layout::render;
 pub(super) use time::rfc3339;
@@ -31,7 +32,7 @@ const HEALTH_SWITCHES: [&str; 5] =
 pub(super) async fn page(state: &AdminState, path: &str, query: &Query<'_>) -> Option<Response> {
     let answer = match path {
         "/" => Ok((200, "text/html; charset=utf-8", index())),
-        "/varz" => Ok(render(&varz::page(state, jsz::summary(state).await, status(state).await))),
+        "/varz" => Ok(render(&varz::page(state, jsz::summary(state).await, link_status(state).await))),
         "/connz" => connz::page(state, query).await,
         "/subsz" | "/subscriptionsz" => subsz::page(state, query).await,
         "/accountz" => accounts::page(state, query).await,

@@ -3,7 +3,7 @@
 const TASK_TOKEN = `ringbolt-task-token:${location.pathname}`;
 const TASKS = "overview/tasks";
 const SELECTORS = ["state", "capability", "tenant", "parent"];
-const FAILED_ROWS = 1000;
+const ROWS_MAX = 1000;
 // A list can search many tasks on the shard that serves them, so it backs off further than other tables.
 const LIST_BACKOFF = 15;
 const OUTPUT_MS = 250;
@@ -12,24 +12,33 @@ const OUTPUT_CHARACTERS_MAX = 500e3;
 const QUERY_BYTES_MAX = 4000;
 // An id that is used again can make a task its own ancestor.
 const ANCESTORS_MAX = 256;
+// Unless a state is selected, those in `searched` are read. A task that starts meanwhile is in at least one.
 const ACTIONS = {
-  retry: { title: "Retry", done: "Retried", states: ["failed", "canceled"] },
-  cancel: { title: "Cancel", done: "Canceled", states: ["submitted", "delayed", "working", "suspended"] },
+  retry: { title: "Retry", done: "Retried", states: ["failed", "canceled"], searched: ["failed"] },
+  cancel: {
+    title: "Cancel",
+    done: "Canceled",
+    states: ["submitted", "delayed", "working", "suspended"],
+    searched: ["submitted", "working"],
+  },
 };
 
 let outputCursor = "";
+// Identifies the search for all tasks to change, while one runs.
+let search = null;
 
 const idOf = (key) => decodeURIComponent(key.split(":")[2]);
 const taskLink = (parameters) => `#/tasks${queryOf({ account: selection.account, ...parameters })}`;
 const taskUrl = (route, cursor) =>
   `${TASKS}/${route}${queryOf({ account: selection.account, id: selection.id, cursor })}`;
+const taskOf = ({ key, values }) => ({ ...values, key });
 const counted = (count) => `${count} ${count === 1 ? "task" : "tasks"}`;
 const tablePause = ({ causes }, elapsed) =>
   causes ? Math.min(TIMEOUT_MS, INTERVAL_MS + LIST_BACKOFF * elapsed) : INTERVAL_MS;
 const outputPause = ({ more, ended }) => (more ? 0 : ended ? INTERVAL_MS : OUTPUT_MS);
 
 function taskListUrl() {
-  const limit = selection.state === "failed" && FAILED_ROWS;
+  const limit = selection.state === "failed" && ROWS_MAX;
   return `${TASKS}${queryOf({ limit, ...selection, table: "" })}`;
 }
 
@@ -71,7 +80,7 @@ function drawTaskList(page) {
   Object.assign($("older"), { hidden: !cursor, href: taskLink({ ...selection, table: "", cursor }) });
   // Someone has stopped a canceled task on purpose, so a list retries those only if it selects them.
   const isMeant = ({ state }) => state !== "canceled" || selection.state === state;
-  drawActions(rows.map(({ key, values }) => ({ ...values, key })).filter(isMeant));
+  drawActions(rows.map(taskOf).filter(isMeant), Boolean(cursor || selection.cursor));
 }
 
 function drawTask(task) {
@@ -120,19 +129,49 @@ function drawOutputError(problem) {
   $("transcript").hidden = false;
 }
 
-// In a frame, another site could trick the user into a click.
-function drawActions(tasks) {
+// `isPartial` says that the selection has more pages than the one with these tasks.
+function drawActions(tasks, isPartial = false) {
   for (const [verb, { title, states }] of Object.entries(ACTIONS)) {
     const chosen = tasks.filter(({ state }) => states.includes(state));
-    $(verb).hidden = !chosen.length || window.top !== window;
-    setText($(verb), selection.id ? title : `${title} ${counted(chosen.length)}`);
-    $(verb).onclick = () => {
-      const effect = verb === "cancel" ? " Any children are canceled too." : "";
-      setText($("question"), `${title} ${counted(chosen.length)}?${effect}`);
-      $("yes").onclick = () => change(verb, selection.account, chosen);
-      $("confirm").showModal();
-    };
+    const mayHaveMore = isPartial && (!selection.state || states.includes(selection.state));
+    // In a frame, another site could trick the user into a click.
+    $(verb).hidden = !(chosen.length || mayHaveMore) || window.top !== window;
+    setText($(verb), selection.id ? title : `${title} ${isPartial ? "all…" : counted(chosen.length)}`);
+    $(verb).onclick = () => (isPartial ? confirmForAllPages(verb) : confirmChange(verb, chosen));
   }
+}
+
+function confirmChange(verb, tasks) {
+  const effect = verb === "cancel" ? " Any children are canceled too." : "";
+  setText($("question"), `${ACTIONS[verb].title} ${counted(tasks.length)}?${effect}`);
+  $("yes").onclick = () => change(verb, selection.account, tasks);
+  $("confirm").showModal();
+}
+
+function drawOutcome(text, className = "") {
+  setText($("outcome"), text);
+  $("outcome").className = className;
+}
+
+async function confirmForAllPages(verb) {
+  const own = (search = Symbol());
+  const path = selectionPath();
+  const found = new Map();
+  for (const state of selection.state ? [selection.state] : ACTIONS[verb].searched) {
+    let cursor = "";
+    do {
+      drawOutcome(`Searching: ${counted(found.size)} so far…`);
+      const query = { ...selection, table: "", sort: "", reverse: "", limit: ROWS_MAX, state, cursor };
+      const { data, problem } = await request(`${TASKS}${queryOf(query)}`);
+      if (search !== own) return;
+      if (selectionPath() !== path) return drawOutcome("");
+      if (!data) return drawOutcome(`Nothing was changed: ${problem}`, "critical");
+      for (const row of data.rows) found.set(row.key, taskOf(row));
+      cursor = data.cursor;
+    } while (cursor);
+  }
+  drawOutcome(found.size ? "" : `There is no task to ${verb}.`);
+  if (found.size) confirmChange(verb, [...found.values()]);
 }
 
 // Groups tasks by the number of their known ancestors.
@@ -164,7 +203,7 @@ async function change(verb, account, tasks) {
   const errors = [];
   let changed = 0;
   $("confirm").close();
-  setText($("outcome"), "Working…");
+  drawOutcome("Working…");
   for (const query of changeQueries(verb, account, tasks)) {
     const { data, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
     if (!data) {
@@ -175,8 +214,8 @@ async function change(verb, account, tasks) {
     errors.push(...data.refused.map(({ id, error }) => `${id}: ${error}`));
   }
   const why = errors[0] ?? (changed < total ? "The others had changed meanwhile." : "");
-  setText($("outcome"), `${ACTIONS[verb].done} ${changed} of ${counted(total)}. ${why}`);
-  $("outcome").className = errors.length ? "critical" : "healthy";
+  const className = errors.length ? "critical" : "healthy";
+  drawOutcome(`${ACTIONS[verb].done} ${changed} of ${counted(total)}. ${why}`, className);
   tablePoll.start();
 }
 

@@ -2,7 +2,7 @@
 
 use super::columns::{Column, Unit::*};
 use super::table::{Layout, Table, items};
-use crate::io::admin::shard_queries::{query_shard, unresponsive};
+use crate::io::admin::shard_queries::{link_status, query_shard, unresponsive};
 use crate::io::admin::state::{AdminState, Response};
 use crate::io::admin::{cluster, nats};
 use crate::io::channels::commands::ShardQuery;
@@ -76,7 +76,7 @@ pub async fn nodes(state: &AdminState, table: &mut Table) -> Result<(), Response
             row[key] = (row[key].as_u64().unwrap_or(0) + more).into();
         }
     }
-    let (links, known) = (state.links().unwrap_or_default(), nats::status(state).await);
+    let (links, known) = (state.links().unwrap_or_default(), link_status(state).await);
     let configured = links.settings.gateways.iter().flat_map(|own| &own.remotes).map(|remote| &remote.name);
     for name in configured.chain(known.remote_streams.iter().map(|(name, _)| name)) {
         if known.gateways.iter().all(|(connected, _)| connected != name) {

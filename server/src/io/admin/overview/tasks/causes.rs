@@ -1,15 +1,13 @@
 //! Groups failed tasks by their error, apart from the ids and numbers in it.
 
 use super::account::text_of;
+use super::error_patterns::{pattern, shared};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
 const CAUSES_MAX: usize = 8;
-const VARIES: &str = "…";
-/// After these words, or at the start, a short number tells causes apart.
-const BEFORE_CODES: [&str; 7] = ["", "code", "errno", "error", "http", "returned", "status"];
 
 /// Why a task has failed. Most have used up their attempts, which adds nothing to the error.
 pub fn why(status: &Value) -> String {
@@ -25,17 +23,7 @@ pub fn key(status: &Value) -> Option<String> {
     if status["state"] != "failed" {
         return None;
     }
-    let mut pattern = text_of(status, "capability").to_owned();
-    let mut previous = String::new();
-    for word in why(status).split_whitespace() {
-        let bare = word.trim_matches(|letter: char| !letter.is_alphanumeric());
-        let may_be_code = BEFORE_CODES.contains(&&*previous) || previous.ends_with("error");
-        let is_code = may_be_code && bare.len() <= 3;
-        let is_name = bare == status["id"] || word.contains("://");
-        let varies = is_name || !is_code && word.contains(|letter: char| letter.is_ascii_digit());
-        pattern.extend([" ", if varies { VARIES } else { word }]);
-        previous = bare.to_lowercase();
-    }
+    let pattern = text_of(status, "capability").to_owned() + &pattern(&why(status), text_of(status, "id"));
     Some(format!("{:016x}", XxHash3_64::oneshot(pattern.as_bytes())))
 }
 
@@ -52,22 +40,10 @@ pub fn summarize(tasks: &[Value]) -> Vec<Value> {
         .then(|| json!({ "key": "", "count": others, "capability": "", "error": "other errors" }));
     let describe = |(key, members): &(String, Vec<&Value>)| {
         let capability = text_of(members[0], "capability");
-        json!({ "key": key, "count": members.len(), "capability": capability, "error": shared(members) })
+        let error = shared(members.iter().copied().map(why));
+        json!({ "key": key, "count": members.len(), "capability": capability, "error": error })
     };
     groups.iter().take(CAUSES_MAX).map(describe).chain(others).collect()
-}
-
-fn shared(members: &[&Value]) -> String {
-    let first = why(members[0]);
-    let mut words: Vec<&str> = first.split_whitespace().collect();
-    for error in members.iter().copied().map(why) {
-        for (word, other) in words.iter_mut().zip(error.split_whitespace()) {
-            if *word != other {
-                *word = VARIES;
-            }
-        }
-    }
-    words.join(" ")
 }
 
 #[cfg(test)]
@@ -84,6 +60,12 @@ mod tests {
         let errors = ["HTTP 500 for req_1", "HTTP 429 for req_2", "HTTP 429 for req_3"];
         assert_eq!(groups(&errors), ["2 HTTP 429 for …", "1 HTTP 500 for req_1"]);
         assert_eq!(groups(&["page 429 is not UTF-8", "page 7 is not UTF-8"]), ["2 page … is not UTF-8"]);
+    }
+
+    #[test]
+    fn errors_are_grouped_wherever_their_ids_have_made_the_server_cut_them() {
+        let cut = |id| format!("{:.200}", format!("request {id} {}", "has failed again ".repeat(20)));
+        assert_eq!(groups(&[&cut(7), &cut(12_345)]).len(), 1);
     }
 
     #[test]

@@ -1,0 +1,1 @@
+../../../server/src/io/admin/overview/tasks/error_patterns.rs
