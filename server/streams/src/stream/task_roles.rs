@@ -62,7 +62,8 @@ impl Stream {
         else {
             return false;
         };
-        // A new leader's ledger does not know all tasks yet, so the records decide.
+        // A new leader's ledger does not know all tasks yet, so the records decide. A lookup waits for a
+        // page only if the index has a trace of the record there, so an evicted page is no reason to refuse.
         let has_record = |kind| self.machine.task_record(id, kind).map(|sequence| sequence.is_some());
         let is_run = |number: &str| {
             !number.starts_with(['0', '+']) && number.parse().is_ok_and(|run: u64| run <= SERIES_MAX)
@@ -70,7 +71,7 @@ impl Stream {
         (kind == FINAL || kind.strip_prefix(RUNS).is_some_and(is_run))
             && input.payload.is_empty()
             && input.headers.len() <= UPKEEP_BYTES_MAX
-            && has_record(SUBMITTED) == Poll::Ready(true)
+            && has_record(SUBMITTED) != Poll::Ready(false)
             && (kind == FINAL || has_record(FINAL) != Poll::Ready(true))
     }
 
