@@ -406,3 +406,18 @@ def test_character_that_is_split_between_chunks_arrives_whole(client: Client) ->
     with client.tasks.work("work", handle):
         _, *chunks = client.tasks.submit("work").output()
     assert [chunk.text for chunk in chunks] == ["a", "", "\U0001f600b\ufffd"]
+
+
+def test_error_filter_searches_the_whole_last_error_except_its_stack_frames(client: Client) -> None:
+    def check_quota(job: Job) -> None:
+        text = "x" * 300 + " no Quota"
+        if job.id == "unfinished":
+            raise ringbolt.RetryTask(text, delay=3600)
+        raise ringbolt.RejectTask(text if job.id == "long" else "bug")
+
+    with client.tasks.work("work", check_quota):
+        unfinished, *_ = [client.tasks.submit("work", id=id) for id in ("unfinished", "long", "frame")]
+        wait_until(lambda: unfinished.status().errors and len(client.tasks.list_tasks(state="failed")) == 2)
+    assert [(task.id, task.errors) for task in client.tasks.list_tasks(error="quota")] == [("long", ())]
+    assert client.tasks.cancel_all(error="quota").changed == ["unfinished"]
+    assert client.tasks.retry_all(error="quota").changed == ["long"]

@@ -1,9 +1,11 @@
 """Lists tasks, and retries or cancels those that a filter selects."""
 
 import asyncio
+import re
 import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 from .._requests import Filter
 from ..errors import Error, InvalidError
@@ -18,6 +20,8 @@ PAGE_TASKS_MAX = 1000
 REQUESTS_IN_FLIGHT = 64
 # An id that is used again can make a task its own ancestor.
 ANCESTORS_MAX = 256
+# The start of a stack frame of Rust, JavaScript, Java or Python.
+FRAME = re.compile(r'[0-9]{1,3}: |at |File "')
 
 
 async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[TaskStatus]:
@@ -28,6 +32,7 @@ async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[T
     error = (filter.error or "").lower()
     fields = {
         "Task-State": "failed" if error and filter.state is None else filter.state,
+        "Task-Last-Error": "true" if error else None,
         "Task-Tenant": token("tenant", filter.tenant),
         "Task-Parent": token("id", filter.parent),
         "Task-Limit": PAGE_TASKS_MAX if since or error else min(limit, PAGE_TASKS_MAX),
@@ -36,9 +41,8 @@ async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[T
     while len(found) < limit:
         page = parse(await ask(link, Request("list", filter.capability, fields)))
         for task in map(records.status, page.get("tasks", ())):
-            why = ": ".join(text for text in (task.reason, task.error) if text)
-            if error in why.lower() and (task.finished or task.submitted or 0) >= since:
-                found.append(task)
+            if _has_error(task, error) and (task.finished or task.submitted or 0) >= since:
+                found.append(replace(task, errors=()) if task.errors else task)
         if page.get("cursor") is None:
             break
         fields["Task-Cursor"] = page["cursor"]
@@ -79,6 +83,30 @@ async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
             depth += 1
         rounds[depth].append(task)
     return await _change_each([rounds[depth] for depth in sorted(rounds)], cancel)
+
+
+def _has_error(task: TaskStatus, part: str) -> bool:
+    """`part` is in lower case. An error from before a retry or a suspension is no longer the task's."""
+    texts = [": ".join(text for text in (task.reason, task.error) if text)]
+    for last in task.errors[-1:]:
+        if (last.generation, last.step) == (task.generation, task.step):
+            texts += last.error, _without_frames(last.detail or "")
+    return any(part in text.lower() for text in texts)
+
+
+def _without_frames(detail: str) -> str:
+    """In a stack frame, a word such as `timeout` would select unrelated tasks."""
+    kept = []
+    frame_indent = None
+    for line in detail.splitlines():
+        text = line.lstrip(" \t|")
+        indent = len(line) - len(text)
+        if indent and FRAME.match(text):
+            frame_indent = indent
+        elif frame_indent is None or indent <= frame_indent:
+            frame_indent = None
+            kept.append(text)
+    return " ".join(kept)
 
 
 def _check_selects(filter: Filter) -> None:
