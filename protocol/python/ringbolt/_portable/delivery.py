@@ -7,6 +7,7 @@ extensions go on until the handler returns, which keeps the slot taken.
 
 import asyncio
 import json
+import math
 import re
 import string
 from typing import NamedTuple, Protocol
@@ -99,6 +100,8 @@ class Delivery:
         self.key = message.headers.get("Task-Key")
         self.timeout = parse_millis(message.headers.get("Task-Timeout"))
         self.canceled = asyncio.Event()
+        # The number and the content of the last chunk of output that the server has confirmed.
+        self.last_chunk: tuple[int, bytes] | None = None
         # The latest delivery of the job to this worker, and the connection that it came on.
         self._latest = message
         self._session = link.session
@@ -174,7 +177,7 @@ class Delivery:
             try:
                 async with limit:
                     self._requests.add(limit)
-                    return await ask(self.link, request)
+                    return await ask(self.link, request, is_patient=True)
             except Error as error:
                 waited = self.link.loop.time() - start
                 may_pass = (
@@ -201,7 +204,12 @@ class Delivery:
                 return
             subject = self._latest.reply or ""
             try:
-                checked(await self.link.exchange(subject, outcome.data, outcome.block, ATTEMPT_SECONDS))
+                if outcome.is_success and self.last_chunk and await self._is_overwritten(*self.last_chunk):
+                    outcome = STOPPED
+                    continue
+                # A job with a key may have been lost during that request.
+                if not self._is_lost:
+                    await self._exchange(subject, outcome.data, outcome.block)
                 return
             except InvalidError as error:
                 if outcome.is_success:
@@ -229,6 +237,23 @@ class Delivery:
         self.owner.extensions.discard(self)
         if self._extender:
             self._extender.cancel()
+
+    async def _exchange(self, subject: str, data: bytes, block: bytes) -> None:
+        checked(await self.link.exchange(subject, data, block, ATTEMPT_SECONDS, grace=math.inf))
+
+    async def _is_overwritten(self, number: int, chunk: bytes) -> bool:
+        """Repeats a write, to learn whether viewers follow a later run, which a result would cut short."""
+        fields = {"Task-Id": self.token, "Task-Run": self.message.headers["Task-Run"], "Task-Chunk": number}
+        request = Request("write", self.owner.capability, fields, chunk)
+        try:
+            await self._exchange(request.subject, request.data, request.block)
+        except Error as error:
+            if self.link.session is None:
+                raise
+            # If the job has returned to this worker, no other run would finish it.
+            has_returned = self._latest is not self.message and self._is_held()
+            return has_status(error, GONE) and not has_returned
+        return False
 
     def _is_held(self) -> bool:
         return self._session is self.link.session

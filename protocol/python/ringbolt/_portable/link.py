@@ -105,14 +105,16 @@ class Link:
             await self._settled.wait()
         return self.session
 
-    async def exchange(self, subject: str, data: bytes, block: bytes, timeout: float) -> Message:
+    async def exchange(
+        self, subject: str, data: bytes, block: bytes, timeout: float, grace: float = 0
+    ) -> Message:
         """Sends a request once. The timeout includes the wait for a connection."""
         check_timeout(timeout)
         if (session := self.session) is None:
             deadline = self.loop.time() + timeout
             session = await within(timeout, self.connected())
             timeout = deadline - self.loop.time()
-        return await session.exchange(subject, data, block, timeout)
+        return await session.exchange(subject, data, block, timeout, grace)
 
     def abort(self) -> None:
         if self.is_closed:

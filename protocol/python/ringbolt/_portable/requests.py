@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -124,8 +125,8 @@ def checked(answer: Message) -> Message:
     raise api_error(description, error.get("code", status), error.get("err_code", 0))
 
 
-async def ask(link: Link, request: Request) -> Message:
-    """Repeats a request for up to the request timeout."""
+async def ask(link: Link, request: Request, *, is_patient: bool = False) -> Message:
+    """Repeats a request for up to the request timeout. If it is patient, sending it may take longer."""
     now = link.loop.time
     deadline = now() + link.options.request_timeout
     attempt_seconds = ATTEMPT_SECONDS
@@ -138,7 +139,9 @@ async def ask(link: Link, request: Request) -> Message:
             raise api_error("the portable wheel needs ringbolt 0.4.0 or later on every node", 501)
         try:
             timeout = request.wait + min(attempt_seconds, deadline - now())
-            answer = checked(await session.exchange(request.subject, request.data, request.block, timeout))
+            grace = math.inf if is_patient else deadline - now() - attempt_seconds
+            answer = await session.exchange(request.subject, request.data, request.block, timeout, grace)
+            checked(answer)
             link.has_task_answer = True
             return answer
         except Error as error:
@@ -177,7 +180,7 @@ async def persist(action: Callable[[], Awaitable[T]]) -> T:
 
 
 async def keep_asking(link: Link, request: Request) -> Message:
-    return await persist(lambda: ask(link, request))
+    return await persist(lambda: ask(link, request, is_patient=True))
 
 
 async def call(

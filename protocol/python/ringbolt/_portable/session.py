@@ -8,6 +8,7 @@ flush, keeps requests waiting through a disconnect, and logs in without TLS unle
 import asyncio
 import itertools
 import json
+import math
 import re
 import secrets
 from collections import deque
@@ -38,6 +39,8 @@ VIOLATION = re.compile(r'permissions violation for (publish|subscription) to "([
 CLOSE_SECONDS = 1
 # With more unsent bytes, replies wait and progress reports are dropped.
 BACKLOG_BYTES = 8 << 20
+# On a slow link, requests of this size can take longer to send than to answer.
+LARGE_BYTES = 4096
 
 
 class Receiver(NamedTuple):
@@ -132,18 +135,26 @@ class Session(nats.aio.client.Client):
             )
         self._queue(hpub_cmd(subject, reply, block, data) if block else pub_cmd(subject, reply, data))
 
-    async def exchange(self, subject: str, data: bytes, block: bytes, timeout: float) -> Message:
-        """Sends a request once. The reply may be a status."""
+    async def exchange(
+        self, subject: str, data: bytes, block: bytes, timeout: float, grace: float = 0
+    ) -> Message:
+        """Sends a request once. The reply may be a status.
+
+        A large request gets up to `grace` more seconds to reach the server. A repeat would queue behind it.
+        """
         if self._inbox_error or self.ended.is_set():
             raise self._inbox_error or _lost()
         inbox = f"{self._inbox}.{next(self._numbers)}"
         self.send(subject, data, block, inbox)
         reply: asyncio.Future[Message] = self._loop.create_future()
         self._requests[inbox] = subject, reply
-        self._timeouts.add(reply, timeout)
         try:
+            if grace > 0 and len(data) >= LARGE_BYTES:
+                await self._await_arrival(reply, grace)
+            self._timeouts.add(reply, timeout)
             return await reply
         finally:
+            reply.cancel()
             self._timeouts.discard(reply)
             del self._requests[inbox]
 
@@ -168,6 +179,11 @@ class Session(nats.aio.client.Client):
         if self.ended.is_set():
             self._settle_ping(_lost())
         return pong
+
+    async def _await_arrival(self, reply: asyncio.Future[Message], seconds: float) -> None:
+        signs: list[asyncio.Future[Any]] = [reply, self.ping()]
+        timeout = None if seconds == math.inf else seconds
+        await asyncio.wait(signs, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
 
     def _queue(self, command: bytes) -> None:
         if not self._outbox:

@@ -73,6 +73,8 @@ class Writer:
                     fields = {"Task-Chunk": self._confirmed, "Task-Lengths": lengths}
                     answer = await self._delivery.ask("write", fields, b"".join(batch))
                     self.cut = answer.headers.get("Task-Cut")
+                    last_chunk = self._confirmed + len(batch) - 1, batch[-1]
+                    self._delivery.last_chunk = None if self.cut else last_chunk
                 self._confirmed += len(batch)
                 self._advanced.set()
         except Error as error:

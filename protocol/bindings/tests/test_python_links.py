@@ -1,0 +1,108 @@
+"""Workers behind a slow or broken link."""
+
+import asyncio
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+from conftest import Server
+from ringbolt import OutputStart, aio
+
+pytestmark = pytest.mark.portable_wheel
+
+
+class Proxy:
+    def __init__(self, target: str, bytes_per_second: float) -> None:
+        self.address = ""
+        self.passed_bytes = 0
+        self.relays: list[asyncio.Task] = []
+        self._target = target
+        self._rate = bytes_per_second
+        self._writers: list[asyncio.StreamWriter] = []
+
+    def cut(self) -> None:
+        for writer in self._writers:
+            writer.transport.abort()
+
+    async def relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.relays.append(asyncio.current_task())
+        far_reader, far_writer = await asyncio.open_connection(*self._target.split(":"))
+        self._writers += writer, far_writer
+        await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError):
+            while (data := await reader.read(16_384)) and not writer.is_closing():
+                writer.write(data)
+                self.passed_bytes += len(data)
+                await asyncio.sleep(len(data) / self._rate)
+        writer.close()
+
+
+@asynccontextmanager
+async def proxied(server: Server, bytes_per_second: float = math.inf) -> AsyncIterator[Proxy]:
+    proxy = Proxy(server.address, bytes_per_second)
+    async with await asyncio.start_server(proxy.relay, "127.0.0.1", 0) as listener:
+        proxy.address = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+        try:
+            yield proxy
+        finally:
+            proxy.cut()
+            await asyncio.gather(*proxy.relays)
+
+
+@pytest.mark.parametrize("is_checkpoint", [False, True], ids=["result", "checkpoint"])
+def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, is_checkpoint: bool) -> None:
+    data = bytes(350_000)
+
+    async def handle(job: aio.Job) -> bytes | None:
+        return await job.checkpoint(data) if is_checkpoint else data
+
+    async def main() -> None:
+        async with (
+            proxied(server, 100_000) as proxy,
+            await aio.connect(proxy.address, request_timeout=60) as far,
+            await aio.connect(server.address, request_timeout=60) as bus,
+        ):
+            async with await far.tasks.work("work", handle):
+                await bus.tasks.call("work")
+            assert proxy.passed_bytes < 2 * len(data)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_second_written", [False, True])
+def test_result_belongs_to_the_last_output(server: Server, has_second_written: bool) -> None:
+    started = {1: asyncio.Event(), 2: asyncio.Event()}
+    first_has_ended = asyncio.Event()
+
+    async def handle(job: aio.Job) -> str:
+        if job.attempt == 1 or has_second_written:
+            await job.write(f"run {job.attempt}")
+            await job.flush()
+        started[job.attempt].set()
+        await (started[2] if job.attempt == 1 else first_has_ended).wait()
+        return f"run {job.attempt}"
+
+    async def main() -> None:
+        async with (
+            proxied(server) as proxy,
+            await aio.connect(proxy.address, request_timeout=60) as far,
+            await aio.connect(server.address, request_timeout=60) as bus,
+        ):
+            first = await far.tasks.work("work", handle, backoff=0.01)
+            task = await bus.tasks.submit("work")
+            await started[1].wait()
+            # A closing worker does not subscribe again, so the job cannot return to it.
+            closing = asyncio.create_task(first.close())
+            async with await bus.tasks.work("work", handle):
+                proxy.cut()
+                await closing
+                first_has_ended.set()
+            text = ""
+            async for event in task.output():
+                text = "" if isinstance(event, OutputStart) else text + event.text
+            assert (await task.result()).decode() == text == ("run 2" if has_second_written else "run 1")
+
+    asyncio.run(main())
