@@ -3,18 +3,19 @@
 use bytes::Bytes;
 
 /// The memory that a shared message of this length counts as. The rest of its buffer cannot be freed.
+/// The host allows an eighth for framing, and an eighth of that sum for unused capacity.
 pub fn counted_bytes(length: usize) -> usize {
-    length + length / 8
+    length * 81 / 64
 }
 
 /// Returns the headers and the payload as one part of `buffer`, without a copy. Returns `None` if they do
-/// not end the buffer, or if they would keep more of it than they count as.
+/// not end the buffer, or if they leave more than an eighth of their length before them.
 pub fn share(buffer: &Bytes, headers: &[u8], payload: &[u8]) -> Option<Bytes> {
     let length = headers.len() + payload.len();
     let start = buffer.len().checked_sub(length)?;
     let (its_headers, its_payload) = buffer[start..].split_at(headers.len());
     let is_same = std::ptr::eq(its_payload, payload) && its_headers == headers;
-    (is_same && buffer.len() <= counted_bytes(length)).then(|| buffer.slice(start..))
+    (is_same && buffer.len() <= length + length / 8).then(|| buffer.slice(start..))
 }
 
 #[cfg(test)]

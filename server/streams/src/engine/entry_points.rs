@@ -207,8 +207,8 @@ impl Streams {
         })
     }
 
-    /// Like [`Streams::publish`], for a message whose payload ends `buffer`. The stream may keep the buffer
-    /// instead of a copy, and then counts an eighth of the message for the rest of its allocation.
+    /// Like [`Streams::publish`], for a message whose headers and payload are `buffer`. The stream may keep
+    /// it instead of a copy, and assumes that its allocation is at most 81/64 of its length.
     #[doc(hidden)]
     pub fn publish_shared(
         &mut self,

@@ -70,7 +70,9 @@ impl Amounts {
         let mut set = |amount: Amount, value: u64| amounts.values[amount as usize] = value;
         let [_, unwritten, cached] = machine.messages.chunks.weight;
         let (stored, proposed) = STORED[machine.config.storage as usize];
-        set(Amount::Held, (2 * size_of::<Stream>() + machine.held_bytes() + stream.backlog_bytes()) as u64);
+        let spare = stream.log.spare_bytes;
+        let held = 2 * size_of::<Stream>() + machine.held_bytes() + stream.backlog_bytes() + spare;
+        set(Amount::Held, held as u64);
         set(Amount::Cached, cached as u64);
         set(Amount::Busy, u64::from(stream.is_busy()));
         if !machine.is_deleted && stream.key.number != METADATA {
@@ -79,7 +81,7 @@ impl Amounts {
             set(Amount::Messages, machine.messages.count);
             set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
             set(Amount::Lost, machine.lost());
-            set(Amount::Unwritten, if stream.is_on_disk() { unwritten as u64 } else { 0 });
+            set(Amount::Unwritten, if stream.is_on_disk() { (unwritten + spare) as u64 } else { 0 });
             if stream.is_for_tasks && stream.is_on_disk() {
                 set(Amount::TaskStreams, 1);
                 set(Amount::OpenTasks, stream.open_tasks() as u64);

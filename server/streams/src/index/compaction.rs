@@ -41,8 +41,14 @@ impl Messages {
                     budget.charge(4);
                 }
             }
-            // The checksum is copied too, so that damage remains detectable.
-            new.push(resident.page.entry(row), self.block_size, shared, |out| out.extend_from_slice(body));
+            // The checksum is copied too, so that damage remains detectable. A shared buffer is given up,
+            // because the rest of it may hold an erased message.
+            new.push(resident.page.entry(row), self.block_size, None, |out| {
+                out.extend_from_slice(body);
+                if let Some(message) = shared {
+                    out.extend_from_slice(message);
+                }
+            });
         }
         budget.charge(summary.live_rows as usize);
         budget.charge_bytes(summary.live_bytes as usize);

@@ -10,6 +10,7 @@ use super::commands::Commands;
 use super::waiters::{Waiter, Waiters, WaitersSize};
 use crate::base::frame;
 use crate::base::members::Members;
+use crate::base::shared_buffer;
 use crate::context::reply::Client;
 use crate::machine::command::{self, ClusterCommand, Command, Message};
 use crate::store::flush::{self, Draft, HardState, Mark, Record};
@@ -49,6 +50,8 @@ pub struct Batch {
     is_complete: bool,
     /// The memory of the commands and waiters, as counted in [`Log::bytes`].
     bytes: usize,
+    /// See [`Log::spare_bytes`].
+    spare_bytes: usize,
 }
 
 /// A record that is ready for a flush.
@@ -130,6 +133,8 @@ pub struct Log {
     may_defer: bool,
     /// The memory of all entries in `batches`, in bytes.
     pub bytes: usize,
+    /// What the shared buffers hold besides their payloads. Unlike `bytes`, it counts for no storage limit.
+    pub spare_bytes: usize,
 }
 
 /// The additional state of a replicated log. Its commit indexes are local indexes, not Raft's.
@@ -405,6 +410,7 @@ impl Log {
             state.unsealed = 0;
         }
         self.bytes -= dropped.iter().map(|batch| batch.bytes).sum::<usize>();
+        self.spare_bytes -= dropped.iter().map(|batch| batch.spare_bytes).sum::<usize>();
         self.handed = self.handed.min(kept);
         self.written = self.written.min(kept);
         dropped
@@ -464,12 +470,14 @@ impl Log {
         client: Client,
         reply: &str,
     ) {
+        let spare_bytes = shared_buffer::counted_bytes(whole.len()) - message.payload.len();
         self.add_publish(client, reply, |commands| {
             let before = commands.length();
             commands.push_shared(time, message, whole);
-            // The headers are both in the outline and in the shared buffer.
-            commands.length() - before + message.headers.len()
+            commands.length() - before
         });
+        self.batches.back_mut().expect("one is open").spare_bytes += spare_bytes;
+        self.spare_bytes += spare_bytes;
     }
 
     /// `write` appends the command, and returns the memory that it takes.
@@ -658,6 +666,7 @@ impl Log {
         assert!(self.is_durable(self.applied + 1), "only written and committed entries are applied");
         let batch = self.batches.pop_front().expect("an entry was being applied");
         self.bytes -= batch.bytes;
+        self.spare_bytes -= batch.spare_bytes;
         self.applied += 1;
         self.handed -= 1;
         self.written -= 1;
@@ -715,6 +724,7 @@ impl Log {
             self.batches.iter().map(|batch| batch.bytes).sum::<usize>(),
             "the bytes of a log"
         );
+        assert_eq!(self.spare_bytes, self.batches.iter().map(|batch| batch.spare_bytes).sum::<usize>());
         assert!(self.batches.iter().skip(1).all(|batch| batch.applied == 0), "entries are applied in order");
         let numbers = self.batches.iter().flat_map(|batch| batch.waiters.numbers());
         assert!(numbers.chain([self.proposed]).is_sorted(), "commands keep the order of their proposal");

@@ -168,7 +168,10 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> usize {
         let outline = commands.outline();
-        self.machine.messages.command_buffer = commands.entry().cloned();
+        // The cache must not keep a Raft entry with other messages, which may be erased.
+        let sole_publish =
+            commands.entry().filter(|entry| matches!(command::read_publish(entry, ""), Some((_, []))));
+        self.machine.messages.command_buffer = sole_publish.cloned();
         while position < outline.len() && !turn.budget.is_spent() {
             let shared = commands.shared_from(position).first();
             let end = shared.map_or(outline.len(), |publish| publish.range.start);

@@ -46,10 +46,21 @@ fn a_buffer_is_kept_and_counted_until_its_message_is_removed() {
     for stage in [|_: &mut World| (), World::settle, World::checkpoint] {
         stage(&mut world);
         let counted = world.shards[0].memory_bytes() - before;
-        assert!(!buffer.is_unique() && (500_000..600_000).contains(&counted), "{counted}");
+        assert!(!buffer.is_unique() && (632_000..660_000).contains(&counted), "{counted}");
     }
     world.must("STREAM.PURGE.S", json!({}));
     assert!(buffer.is_unique());
+}
+
+#[test]
+fn an_erasure_frees_the_buffer_of_a_neighbour() {
+    let mut world = start(json!({}), false);
+    send(&mut world, "secret");
+    let buffer = send(&mut world, &text(70_000));
+    world.settle();
+    world.must("STREAM.MSG.DELETE.S", json!({ "seq": 1 }));
+    assert!(buffer.is_unique());
+    assert_holds(&mut world, &[text(70_000)]);
 }
 
 #[test]

@@ -126,7 +126,8 @@ impl Stream {
     #[cold]
     fn propose_large_message(&mut self, message: Message<'_>, client: Client, reply: &str, turn: &Turn<'_>) {
         let Message { headers, payload, .. } = message;
-        let buffer = turn.common.input_buffer.as_ref();
+        let length = headers.len() + payload.len();
+        let buffer = turn.common.input_buffer.as_ref().filter(|buffer| buffer.len() == length);
         let shared = buffer.and_then(|buffer| shared_buffer::share(buffer, headers, payload));
         let whole = shared.unwrap_or_else(|| [headers, payload].concat().into());
         self.log.propose_shared(turn.clock.unix, message, whole, client, reply);
