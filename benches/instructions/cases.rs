@@ -1,7 +1,7 @@
 //! What is counted: shards, who says what, and the deliveries (or messages, if nobody listens) that makes.
 
 use crate::core::Core;
-use crate::stream_cases::{self, StreamCase, acknowledge};
+use crate::stream_cases::acknowledge;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::encode;
@@ -13,15 +13,21 @@ use ringbolt_streams::{AccountLimits, Settings, sim};
 
 /// One round of a case is what is said again and again.
 pub struct Case {
-    core: Core,
-    round: Box<dyn FnMut(&mut Core)>,
+    pub core: Core,
+    pub round: Box<dyn FnMut(&mut Core)>,
     /// In a round.
     pub messages: u64,
     /// What counts the messages.
-    counter: Counter,
+    pub counter: Counter,
 }
 
-type Make = fn() -> Case;
+pub type Make = fn() -> Case;
+
+const LISTS: &[&[(&str, Make)]] = &[CASES, crate::stream_cases::CASES, crate::traffic_cases::CASES];
+
+pub fn all() -> impl Iterator<Item = &'static (&'static str, Make)> {
+    LISTS.iter().copied().flatten()
+}
 
 pub const CASES: &[(&str, Make)] = &[
     ("nats publish, nobody, 16 B", || nats(Core::new(), 0, 64, |_| "orders.eu".into(), 16)),
@@ -37,12 +43,6 @@ pub const CASES: &[(&str, Make)] = &[
     ("nats queue group of 8, one subject, 16 B", queue_group),
     ("nats acknowledging group of 4, 64 B", acknowledging_group),
     ("nats publish to a memory stream, 128 B", stream_publish),
-    ("file stream: publish, 128 B", || stream(stream_cases::publish(false))),
-    ("file stream: publish from another shard, 128 B", || stream(stream_cases::publish(true))),
-    ("file stream: pull and ack", || stream(stream_cases::pull(false))),
-    ("file stream: pull and ack from another shard", || stream(stream_cases::pull(true))),
-    ("file stream: get", || stream(stream_cases::get(false))),
-    ("file stream: get from another shard", || stream(stream_cases::get(true))),
     ("nats to another shard, 128 B", || sending(nats_pair())),
     ("nats from another shard, 128 B", || receiving(nats_pair())),
     ("to a route, one subject, 128 B", || over_a_route(true, 1)),
@@ -71,7 +71,7 @@ pub const CASES: &[(&str, Make)] = &[
 
 impl Case {
     pub fn named(name: &str) -> Case {
-        let (_, make) = CASES.iter().find(|(known, _)| *known == name).expect("a case");
+        let (_, make) = all().find(|(known, _)| *known == name).expect("a case");
         make()
     }
 
@@ -87,7 +87,7 @@ impl Case {
     }
 
     /// `publisher` says `input`, which makes so many deliveries.
-    fn says(core: Core, publisher: ConnectionId, input: Vec<u8>, messages: u64) -> Case {
+    pub fn says(core: Core, publisher: ConnectionId, input: Vec<u8>, messages: u64) -> Case {
         let round = Box::new(move |core: &mut Core| core.say(publisher, &input));
         Case { core, round, messages, counter: Counter::MessagesOut }
     }
@@ -95,24 +95,24 @@ impl Case {
 
 /// Its clients have six rules that allow and two that deny, to publish and to subscribe alike.
 fn permitted(denied: &str) -> Core {
+    Core::of(0, 1, &permitted_access(denied))
+}
+
+pub fn permitted_access(denied: &str) -> Access {
     let list = |texts: &[&str]| texts.iter().map(|text| Rule::parse(text).expect("a rule")).collect();
     let allow = Some(list(&["billing.*.due", "events.>", "stock.*", "_INBOX.>", "service", "orders.>"]));
     let rules = Rules { allow, deny: list(&["events.internal.>", denied]) };
     let permissions = Some(Permissions { publish: rules.clone(), subscribe: rules, responses: None });
     let mut access = Access::default();
     access.no_auth_user = Some(access.add_user(User { permissions, ..User::new("a", Credential::Nkey, 0) }));
-    Core::of(0, 1, &access)
-}
-
-fn stream((core, round): StreamCase) -> Case {
-    Case { core, round, messages: stream_cases::MESSAGES, counter: Counter::MessagesOut }
+    access
 }
 
 fn in_turn(core: Core) -> Case {
     nats(core, 1, 64, |n| format!("orders.{}", n % 8), 16)
 }
 
-fn publishes(messages: u64, subject: impl Fn(u64) -> String, payload_bytes: usize) -> Vec<u8> {
+pub fn publishes(messages: u64, subject: impl Fn(u64) -> String, payload_bytes: usize) -> Vec<u8> {
     let payload = "x".repeat(payload_bytes);
     let publish = |n| format!("PUB {} {payload_bytes}\r\n{payload}\r\n", subject(n));
     (0..messages).map(publish).collect::<String>().into()

@@ -19,9 +19,10 @@ mod cases;
 mod core;
 mod gate;
 mod stream_cases;
+mod traffic_cases;
 
 use baseline::{Baseline, Counts};
-use cases::{CASES, Case};
+use cases::Case;
 use gate::Verdict;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -73,7 +74,7 @@ fn main() -> ExitCode {
 
 /// That each case still does what it is to be counted for.
 fn try_each() {
-    for &(name, make) in CASES {
+    for &(name, make) in cases::all() {
         let mut case = make();
         let before = case.counted();
         case.run(WARM_UP_ROUNDS);
@@ -85,7 +86,7 @@ fn try_each() {
 fn count_all(baseline: Option<&Baseline>) -> (Counts, u32) {
     let (mut counts, mut failures) = (Counts::new(), 0);
     println!("{:<48} {:>14} {:>10} {:>8}", "instructions a delivery", "now", "baseline", "");
-    for &(name, make) in CASES {
+    for &(name, make) in cases::all() {
         let each = count(name, make().messages);
         let before = baseline.and_then(|baseline| baseline.counts.get(name)).copied();
         let change = before.map(|before| each / before - 1.0);

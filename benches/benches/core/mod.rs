@@ -26,7 +26,12 @@ impl Core {
 
     /// The shard with number `id` of `shards`.
     pub fn of(id: ShardId, shards: usize, access: &Access) -> Core {
-        let limits = Limits {
+        Core::limited(id, shards, access, |_| {})
+    }
+
+    /// The same with other limits.
+    pub fn limited(id: ShardId, shards: usize, access: &Access, change: impl FnOnce(&mut Limits)) -> Core {
+        let mut limits = Limits {
             shards,
             connections_max: 4096,
             nats_connections_max: 4096,
@@ -72,6 +77,7 @@ impl Core {
             gathered_bytes_min: 64 << 10,
             dead_letters_bytes_max: 1 << 16,
         };
+        change(&mut limits);
         let identity = ServerIdentity {
             server_id: String::new(),
             server_name: String::new(),
@@ -163,8 +169,7 @@ impl Core {
         self.effects.mesh.clear();
     }
 
-    /// A native client with number 1 for `orders.eu`, to which it may subscribe.
-    pub fn connect(&mut self, slot: u32, subscribes: bool, batches: bool) -> ConnectionId {
+    pub fn connect_native(&mut self, slot: u32, batches: bool) -> ConnectionId {
         let id = ConnectionId { slot, generation: 1 };
         self.handle(Event::Opened(id, Opening::NATIVE));
         let (version_min, version_max, correlation_id) = (1, 1, 0);
@@ -173,6 +178,15 @@ impl Core {
             Hello { correlation_id, version_min, version_max, name, library, batches, flow, ..Hello::PLAIN };
         let mut says = Vec::new();
         encode_control(&Control::Hello(hello), &mut says);
+        self.say(id, &says);
+        id
+    }
+
+    /// A native client with number 1 for `orders.eu`, to which it may subscribe.
+    pub fn connect(&mut self, slot: u32, subscribes: bool, batches: bool) -> ConnectionId {
+        let id = self.connect_native(slot, batches);
+        let correlation_id = 0;
+        let mut says = Vec::new();
         let intern = Intern { correlation_id, id: 1, subject: "orders.eu" };
         encode_control(&Control::Intern(intern), &mut says);
         if subscribes {

@@ -39,6 +39,15 @@ enum Item<'a> {
     Relay(#[serde(borrow)] &'a Bytes),
     /// The spans are those of the whole input, from which the payloads may be cut out.
     Run(Head, &'a str, RunFormat, Vec<[u32; 3]>, #[serde(borrow)] Payload<'a>),
+    /// A run with its queue group, if any. A span's third offset is the end of the headers, which are kept.
+    AnyRun(
+        Head,
+        &'a str,
+        #[serde(borrow)] Option<&'a str>,
+        RunFormat,
+        Vec<[u32; 4]>,
+        #[serde(borrow)] Payload<'a>,
+    ),
 }
 
 /// The fixed-size fields of a message.
@@ -91,7 +100,7 @@ pub fn write(batch: &MeshBatch, payloads: Payloads, into: &mut Vec<u8>) {
             Record::Answer { client, account, reply, words } => {
                 Item::Answer(client, account, Bytes::new(reply), Bytes::new(words))
             }
-            Record::Streams { .. } | Record::Block { .. } => {
+            Record::Streams { .. } | Record::Block { .. } | Record::StreamMessage { .. } => {
                 unreachable!("a server with streams is not captured")
             }
             Record::Link { sequence, bytes } => Item::Link(sequence, Bytes::new(bytes)),
@@ -142,28 +151,52 @@ fn write_run(common: &MeshPublish<'_>, run: MeshRun<'_>, payloads: Payloads, int
     let subject = std::str::from_utf8(common.subject).expect("a shard sends what it has as text");
     let keeps = payloads == Payloads::Kept || is_understood(common.subject);
     let (mut kept, mut copied) = (Vec::new(), 0);
-    for span in run.spans().filter(|_| !keeps) {
-        kept.extend_from_slice(&run.input[copied..span.payload as usize]);
-        copied = span.end as usize;
+    let offsets = |span: Span| {
+        let header_bytes = run.format.publish(run.input, span).map_or(0, |publish| publish.header_bytes);
+        [span.start, span.payload, span.payload + header_bytes, span.end]
+    };
+    let spans: Vec<[u32; 4]> = run.spans().map(offsets).collect();
+    for &[_, _, body, end] in spans.iter().filter(|_| !keeps) {
+        kept.extend_from_slice(&run.input[copied..body as usize]);
+        copied = end as usize;
     }
     kept.extend_from_slice(&run.input[copied..]);
     let payload =
         Payload { kept: Bytes::new(&kept), omitted: (run.input.len() - kept.len()) as u32, shared: false };
-    let spans = run.spans().map(|span| [span.start, span.payload, span.end]).collect();
-    write_item(&Item::Run(Head::of(common), subject, run.format, spans, payload), into);
+    write_item(
+        &Item::AnyRun(Head::of(common), subject, common.way.group(), run.format, spans, payload),
+        into,
+    );
+}
+
+fn push_run(
+    (head, subject, group): (&Head, &str, Option<&str>),
+    (format, offsets): (RunFormat, &[[u32; 4]]),
+    payload: &Payload<'_>,
+    batch: &mut MeshBatch,
+) -> Option<()> {
+    let input = run_input(offsets, format.end_bytes() as u32, payload)?;
+    let spans: Vec<Span> =
+        offsets.iter().map(|&[start, payload, _, end]| Span { start, payload, end }).collect();
+    let message = &Message { subject, publication: &head.publication() };
+    let recipient = group.map(Recipient::Group);
+    let way = Routing { subject_hash: head.subject_hash, plain: group.is_none(), recipient, hops: head.hops };
+    batch.push_run(&Forward { message, way }, format, &input, &spans);
+    Some(())
 }
 
 /// Restores the input of a run, with zeros for omitted payloads. Returns `None` if the spans do not fit it.
-fn run_input(spans: &[Span], payload: &Payload<'_>) -> Option<Vec<u8>> {
+fn run_input(spans: &[[u32; 4]], end_bytes: u32, payload: &Payload<'_>) -> Option<Vec<u8>> {
     let length = payload.kept.len() + payload.omitted as usize;
-    let offsets = spans.iter().flat_map(|span| [span.start, span.payload, span.end].map(|at| at as usize));
-    if spans.is_empty() || !offsets.chain([length]).is_sorted() {
+    let offsets =
+        spans.iter().flat_map(|span| span.iter().copied().chain([span[3].saturating_add(end_bytes)]));
+    if spans.is_empty() || !offsets.map(|at| at as usize).chain([length]).is_sorted() {
         return None;
     }
     let (mut input, mut kept) = (Vec::with_capacity(length), &**payload.kept);
-    for span in spans.iter().filter(|_| payload.omitted > 0) {
-        input.extend_from_slice(kept.split_off(..span.payload as usize - input.len())?);
-        input.resize(span.end as usize, 0);
+    for &[_, _, body, end] in spans.iter().filter(|_| payload.omitted > 0) {
+        input.extend_from_slice(kept.split_off(..body as usize - input.len())?);
+        input.resize(end as usize, 0);
     }
     input.extend_from_slice(kept);
     (input.len() == length).then_some(input)
@@ -228,13 +261,11 @@ fn push(item: &Item<'_>, batch: &mut MeshBatch) -> Option<()> {
             return Some(());
         }
         Item::Run(ref head, subject, format, ref spans, ref payload) => {
-            let spans: Vec<Span> =
-                spans.iter().map(|&[start, payload, end]| Span { start, payload, end }).collect();
-            let message = &Message { subject, publication: &head.publication() };
-            let way =
-                Routing { subject_hash: head.subject_hash, plain: true, recipient: None, hops: head.hops };
-            batch.push_run(&Forward { message, way }, format, &run_input(&spans, payload)?, &spans);
-            return Some(());
+            let spans: Vec<_> = spans.iter().map(|&[start, body, end]| [start, body, body, end]).collect();
+            return push_run((head, subject, None), (format, &spans), payload, batch);
+        }
+        Item::AnyRun(ref head, subject, group, format, ref spans, ref payload) => {
+            return push_run((head, subject, group), (format, spans), payload, batch);
         }
         Item::Interest(sequence, account, count, pattern, group) => {
             Record::Interest { sequence, account, count, pattern, group }

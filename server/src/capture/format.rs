@@ -22,7 +22,9 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Increase this with every change to the file's content.
-const VERSION: u32 = 12;
+const VERSION: u32 = 13;
+/// Later versions have only added kinds of records.
+const OLDEST_VERSION: u32 = 12;
 pub const START_BYTES: usize = MAGIC.len() + 4;
 /// A block starts with its kind, length, record count and checksum.
 const BLOCK_HEAD_BYTES: usize = 1 + 4 + 4 + 8;
@@ -224,11 +226,11 @@ impl<'f> Capture<'f> {
     pub fn read(file: &'f [u8]) -> Result<Capture<'f>, Damage> {
         let damaged =
             |offset, what: &str| Damage { place: Place { offset, record: 0 }, what: what.to_owned() };
-        let begins = start();
         if file.get(..MAGIC.len()) != Some(MAGIC) {
             return Err(damaged(0, "the file is not a capture"));
         }
-        if file.get(..START_BYTES) != Some(&begins) {
+        let version = file[MAGIC.len()..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+        if !(OLDEST_VERSION..=VERSION).contains(&version) {
             return Err(damaged(MAGIC.len(), "the capture has another version of the format"));
         }
         let Block { kind, contents, .. } =

@@ -99,10 +99,10 @@ fn a_message_to_many_long_ids_goes_in_pieces() {
     }
 }
 
-#[test]
-fn what_is_copied_to_outboxes_that_hold_much_is_paid_for_as_new_memory_and_moves_little() {
+/// Fills outboxes with requests, and asserts that a turn takes fewer of them in the end.
+fn filled(reply: &str) -> Lone {
     let mut lone = wanting_all(100, |_| true);
-    let words = format!("PUB a r 250\r\n{:250}\r\n", "").repeat(50);
+    let words = format!("PUB a {reply} 250\r\n{:250}\r\n", "").repeat(50);
     let mut taken = Vec::new();
     while lone.count(Counter::OutboxBytes) < MEMORY as u64 / 32 {
         taken.push(added(&mut lone, 0, &words));
@@ -110,6 +110,18 @@ fn what_is_copied_to_outboxes_that_hold_much_is_paid_for_as_new_memory_and_moves
     }
     let (first, last) = (taken[0], taken[taken.len() - 1]);
     assert!(first > 4 * FILLED_SHARE && (1..FILLED_SHARE * 3 / 2).contains(&last), "{taken:?}");
+    lone
+}
+
+#[test]
+fn mixed_runs_end_when_outboxes_hold_much() {
+    filled("r");
+}
+
+#[test]
+fn what_is_copied_to_outboxes_that_hold_much_is_paid_for_as_new_memory_and_moves_little() {
+    // A reply subject that starts with a digit forms no run.
+    let mut lone = filled("1");
     let mut segments = Vec::new();
     lone.shard.take_segments(Nanos(1000), client(1), &mut segments);
     let room = |segment: &Segment| match segment {

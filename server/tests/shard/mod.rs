@@ -11,6 +11,7 @@ mod latency;
 mod leaving;
 mod letters;
 mod mesh_runs;
+mod mixed_runs;
 mod offers;
 mod operators;
 mod overload;

@@ -94,10 +94,11 @@ fn a_batch_takes_no_more_than_a_turn_has() {
         1,
     );
     let [listener, publisher] = [0, 1].map(|shard| client(&mut world, shard));
-    world.clients[listener].subscribe(1, "a", None, SlowConsumer::Default);
+    world.clients[listener].subscribe(1, "$a", None, SlowConsumer::Default);
     world.write(listener);
     world.settle(&BTreeSet::new());
-    publish(&mut world, publisher, "a", 0..100);
+    // This subject forms no run, which would have its own allowance.
+    publish(&mut world, publisher, "$a", 0..100);
     while world.receive(publisher, usize::MAX) | world.go_on(1) {}
     assert!(world.send_batch(1, 0) && world.receive_batch(1, 0));
     assert_eq!(world.count(Counter::MeshMessagesIn), 100);

@@ -87,7 +87,7 @@ impl Imports {
     }
 
     /// Replaces an account's imports. Returns the number of links examined.
-    pub fn replace(&mut self, importer: u16, links: &[AccountLink]) -> usize {
+    pub(super) fn replace(&mut self, importer: u16, links: &[AccountLink]) -> usize {
         debug_assert!(
             links.iter().all(|link| link.importer() == importer),
             "the links belong to the importer"
@@ -102,13 +102,18 @@ impl Imports {
         looked_at
     }
 
+    /// The accounts in which the links of an importer start.
+    pub(super) fn sources_of(&self, importer: u16) -> BTreeSet<u16> {
+        self.sources.get(&importer).cloned().unwrap_or_default()
+    }
+
     /// The links that a message is matched against next.
     pub fn after(&self, hop: &Hop) -> &[AccountLink] {
         if hop.depth < DEPTH_MAX { self.of(hop.account) } else { &[] }
     }
 
     /// Replaces all links. Replies to earlier requests stay valid.
-    pub fn replace_all(&mut self, links: &[AccountLink]) {
+    pub(super) fn replace_all(&mut self, links: &[AccountLink]) {
         *self = Imports { server: std::mem::take(&mut self.server), ..Imports::new(links, self.key) };
     }
 
@@ -127,7 +132,7 @@ impl Imports {
         }
     }
 
-    /// A request to that API. It has no link, which would take all messages of its account off the fast path.
+    /// A request to that API. It needs no link.
     pub fn api_request(&self, from: Hop) -> Option<Hop> {
         let account = self.api?;
         let reply =

@@ -6,12 +6,12 @@ mod namespace;
 
 use crate::auth::ConnectionType;
 use crate::auth::account_policy::AccountPolicy;
-use crate::auth::{Access, Delegation, Permissions, User};
+use crate::auth::{Access, AccountLink, Delegation, Permissions, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
-use crate::router::IndexView;
-use crate::router::subjects::{Quota, Round};
+use crate::router::subjects::{Quota, Round, SubjectId};
+use crate::router::{IndexView, Patterns, Rules};
 use imports::Imports;
 use mappings::Mappings;
 use namespace::{Namespace, Removed};
@@ -160,15 +160,72 @@ impl Accounts {
             }
         }
         self.imports.replace_all(&access.links);
+        if before.links != access.links {
+            (0..self.namespaces.len()).for_each(|number| self.index_rules(AccountId(number as u16)));
+        }
         self.create_namespaces(access.account_numbers());
         before
     }
 
     pub fn set_policy(&mut self, number: u16, policy: &AccountPolicy) {
         self.mappings.replace(AccountId(number), &policy.mappings);
+        self.index_rules(AccountId(number));
         self.reads_trace_parents |= policy.trace.is_some();
         if let Some(own) = self.access.policy_mut(number) {
             own.clone_from(policy);
+        }
+    }
+
+    /// Replaces an account's imports. Returns the number of links examined.
+    pub fn set_imports(&mut self, importer: u16, links: &[AccountLink]) -> usize {
+        let mut sources = self.imports.sources_of(importer);
+        sources.extend(links.iter().map(|link| link.from));
+        let mut examined = self.imports.replace(importer, links);
+        for source in sources.into_iter().map(AccountId) {
+            examined += self.imports.of(source).len();
+            self.index_rules(source);
+        }
+        examined
+    }
+
+    /// Whether a message may reach another account.
+    #[inline]
+    pub fn is_exported(&self, account: AccountId, subject: &(impl AsRef<[u8]> + ?Sized)) -> bool {
+        self.imports.involves(account)
+            && self.rules(account).is_none_or(|rules| rules.exports(subject.as_ref()))
+    }
+
+    /// The same for a cached subject.
+    #[inline]
+    pub fn exports(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        self.imports.involves(account) && self.namespace(account).match_set(subject).2.is_exported
+    }
+
+    /// Whether a mapping may apply to a subject.
+    #[inline]
+    pub fn is_mapped(&self, account: AccountId, subject: &(impl AsRef<[u8]> + ?Sized)) -> bool {
+        !self.mappings.is_empty()
+            && self.rules(account).is_none_or(|rules| rules.mapped.may_match(subject.as_ref()))
+    }
+
+    #[inline]
+    fn rules(&self, account: AccountId) -> Option<&Rules> {
+        Some(self.namespaces.get(usize::from(account.0))?.router.rules())
+    }
+
+    fn collect_rules(&self, account: AccountId) -> Rules {
+        let mapped = self.mappings.of(account).into_iter().flat_map(|table| table.sources());
+        Rules {
+            exported: Patterns::new(self.imports.of(account).iter().map(|link| link.pattern.as_str())),
+            mapped: Patterns::new(mapped.map(String::as_str)),
+        }
+    }
+
+    /// Must follow each change to an account's mappings, or to the links that start in it.
+    fn index_rules(&mut self, account: AccountId) {
+        let rules = self.collect_rules(account);
+        if let Some(namespace) = self.known_namespace(account) {
+            namespace.router.set_rules(rules);
         }
     }
 
@@ -261,6 +318,9 @@ impl Accounts {
         let subjects = self.namespaces().map(|namespace| namespace.subjects.len()).sum();
         let match_sets_bytes = self.namespaces().map(|namespace| namespace.subjects.match_sets_bytes()).sum();
         assert_eq!(self.quota.taken(), (subjects, match_sets_bytes), "cache totals of all accounts");
+        for (namespace, number) in self.namespaces.iter().zip(0..=u16::MAX) {
+            assert_eq!(*namespace.router.rules(), self.collect_rules(AccountId(number)), "indexed rules");
+        }
         self.namespaces.iter().map(Namespace::check).sum()
     }
 
@@ -274,6 +334,7 @@ impl Accounts {
 
     fn new_namespace(&self, number: usize) -> Namespace {
         let mut namespace = Namespace::new(self.seed, Rc::clone(&self.quota));
+        namespace.router.set_rules(self.collect_rules(AccountId(number as u16)));
         if let Some(view) = &self.shared_index {
             namespace.router.share(Rc::clone(view), AccountId(number as u16));
         }

@@ -11,11 +11,17 @@ impl Random {
 
     #[inline]
     pub fn number(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.skip(1);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
+    }
+
+    /// Passes over so many numbers.
+    #[inline]
+    pub(crate) fn skip(&mut self, numbers: usize) {
+        self.0 = self.0.wrapping_add((numbers as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     }
 
     /// Uniform in `0..bound`, up to a bias of `bound / 2^32`.

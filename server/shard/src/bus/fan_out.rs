@@ -226,29 +226,42 @@ impl FanOut<'_> {
         spared
     }
 
-    /// Sends a run to plain subscriptions on all shards. The match set must have no queue groups.
+    /// Sends a run to a match set that allows it.
     pub fn run(&mut self, match_set: &MatchSet, run: &Run<'_>, common: &Message<'_>, turn: &mut Turn<'_>) {
-        debug_assert!(match_set.by_receiver && match_set.groups.is_empty(), "the match set allows runs");
+        debug_assert!(match_set.by_receiver || match_set.may_be_dealt(), "the match set allows runs");
         self.sinks.delivery.deliver_run(&match_set.plain, run, common, turn);
         if !match_set.peers.is_empty() {
             self.run_to_peers(match_set, run, common, turn);
         }
         for shard in match_set.remote.iter() {
-            if self.sinks.mesh.is_throttled(shard, common.publication.publisher, turn.now) {
-                self.sinks.delivery.throttle(common.publication.publisher, run.payload_bytes, turn);
-            }
-            let Some(parts) = run.for_mesh() else {
-                run.each(common.publication, |publication| {
-                    Message { publication, ..*common }.forward(self, shard, None, turn);
-                });
-                continue;
-            };
-            let way = Routing { subject_hash: self.subject_hash, plain: true, recipient: None, hops: 0 };
-            let forwarded =
-                self.sinks.mesh.forward_run(shard, &Forward { message: common, way }, parts, turn);
-            if forwarded != Forwarded::Taken {
-                self.apply_mesh_backpressure(forwarded, common.publication, turn);
-            }
+            self.run_to_shard((shard, None), run, common, turn);
+        }
+        if !match_set.groups.is_empty() {
+            self.deal((&match_set.groups, false), run, common, turn);
+        }
+    }
+
+    /// Forwards a run for the members of `group`, or else for plain subscriptions.
+    pub(super) fn run_to_shard(
+        &mut self,
+        (shard, group): (ShardId, Option<&str>),
+        run: &Run<'_>,
+        common: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.sinks.mesh.is_throttled(shard, common.publication.publisher, turn.now) {
+            self.sinks.delivery.throttle(common.publication.publisher, run.payload_bytes, turn);
+        }
+        let Some(parts) = run.for_mesh() else {
+            return run.each(common, |message| {
+                message.forward(self, shard, group, turn);
+            });
+        };
+        let recipient = group.map(Recipient::Group);
+        let way = Routing { subject_hash: self.subject_hash, plain: group.is_none(), recipient, hops: 0 };
+        let forwarded = self.sinks.mesh.forward_run(shard, &Forward { message: common, way }, parts, turn);
+        if forwarded != Forwarded::Taken {
+            self.apply_mesh_backpressure(forwarded, common.publication, turn);
         }
     }
 
@@ -518,7 +531,7 @@ impl FanOut<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         let mut taken = false;
-        self.sinks.may_have_block = true;
+        self.sinks.may_have_block = match_set.only_stream().is_some();
         for &target in match_set.streams() {
             turn.charge(MEMBER_STEPS);
             let recipient = Some(Recipient::Streams(target));

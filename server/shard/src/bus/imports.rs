@@ -131,7 +131,10 @@ impl Bus {
                 0 => self.publish_in_account(&there, None, turn),
                 _ => self.enter_account(&hop, (&there, requester_after(&hop, publication)), trace, turn),
             };
-            if passed_on == FORWARDING_SERVICES_MAX {
+            if passed_on == FORWARDING_SERVICES_MAX
+                || hop.is_stream
+                || !self.accounts.is_exported(hop.account, &hop.subject)
+            {
                 continue;
             }
             let next = self.next_hops(&hop, turn);
@@ -219,7 +222,7 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> ImportingGroups {
         let (mut groups, mut match_set) = (ImportingGroups::new(), MatchSet::default());
-        if self.sinks.links.directory.is_empty() || !self.accounts.imports.involves(account) {
+        if self.sinks.links.directory.is_empty() || !self.accounts.is_exported(account, subject) {
             return groups;
         }
         for hop in

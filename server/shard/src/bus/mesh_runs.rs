@@ -2,14 +2,16 @@
 //! once.
 
 use super::Bus;
-use super::publish::is_late_fan_out;
+use super::fan_out::FanOut;
+use super::runs::{MIXED_MESSAGES_MIN, Recipients};
 use crate::budget::steps::{RUN_STEPS, steps_of};
-use crate::delivery::run::{COMMON_BYTES_MIN, Run};
+use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::MeshPublish;
 use crate::message::mesh_run::MeshRun;
 use crate::message::{Message, Publication};
-use crate::router::Size;
+use crate::router::subjects::SubjectId;
+use ringbolt_protocol::subject::Subject;
 
 impl Bus {
     /// `common` holds the fields that the messages share. Messages that are handled singly are deferred once
@@ -24,57 +26,113 @@ impl Bus {
         let mut spans = std::mem::take(&mut self.sinks.delivery.spans);
         spans.clear();
         spans.extend(received.spans());
-        let run = Run::from_mesh(received, &spans);
-        let delivered = self.deliver_run_from_shard(&common, run, turn);
-        run.after(delivered).each(&common.publication, |&publication| {
-            let publish = MeshPublish { publication, ..common };
-            if self.must_defer(&publish, until, turn) || self.publish_from_shard(publish, false, turn) {
-                self.defer(publish, turn);
+        let mut run = Run::from_mesh(received, &spans);
+        // If the settings that add the account have not arrived yet, it has no local clients.
+        while let Some(namespace) = self.accounts.known_namespace(common.publication.account) {
+            let subject = namespace.subjects.resolve_of_shard(common.subject, common.way.subject_hash);
+            let done = if run.form().is_mixed() {
+                self.deliver_mixed_from_shard(&common, subject, run, turn)
+            } else {
+                self.deliver_run_from_shard(&common, subject, run, turn)
+            };
+            if done == run.spans().len() {
+                break;
             }
-        });
+            run = run.after(done);
+            if done == 0 || !run.form().is_mixed() {
+                self.receive_singly(&common, run, until, turn);
+                break;
+            }
+        }
         self.sinks.delivery.spans = spans;
+    }
+
+    #[inline(never)]
+    fn receive_singly(&mut self, common: &MeshPublish<'_>, run: Run<'_>, until: i64, turn: &mut Turn<'_>) {
+        let subject = str::from_utf8(common.subject).expect("the sender has validated the subject");
+        run.each(
+            &Message { subject, publication: &common.publication },
+            |&Message { subject, publication }| {
+                let mut publish =
+                    MeshPublish { subject: subject.as_bytes(), publication: *publication, way: common.way };
+                if run.form().is_mixed() {
+                    publish.way.subject_hash =
+                        self.accounts.namespace(publication.account).subjects.hash(Subject::trusted(subject));
+                }
+                if self.must_defer(&publish, until, turn) || self.publish_from_shard(publish, false, turn) {
+                    self.defer(publish, turn);
+                }
+            },
+        );
+    }
+
+    /// The subjects that another shard has joined may have different recipients here. Delivers the leading
+    /// messages that have the same ones, and returns their number.
+    #[inline(never)]
+    fn deliver_mixed_from_shard(
+        &mut self,
+        common: &MeshPublish<'_>,
+        subject: SubjectId,
+        run: Run<'_>,
+        turn: &mut Turn<'_>,
+    ) -> usize {
+        let mut recipients = Recipients::new(&Publication { subject, ..common.publication });
+        let has_natives = self.sinks.delivery.receivers.has_natives();
+        let checks_replies = has_natives && matches!(run.form(), Form::MixedNats);
+        let steps_max = self.sinks.delivery.turns.of(self.limits().turn_steps as usize) as i64;
+        let mut messages = 0;
+        for &span in run.spans() {
+            let subject = run.subject_at(span);
+            let continues = recipients.is_last(subject)
+                || turn.taken() < steps_max && recipients.follow(subject, self, turn).is_some();
+            if !continues || checks_replies && self.sinks.delivery.is_foreign(run.publish_at(span).reply) {
+                break;
+            }
+            messages += 1;
+        }
+        if messages < MIXED_MESSAGES_MIN {
+            return 0;
+        }
+        let subject = recipients.first_subject(self);
+        self.deliver_run_from_shard(common, subject, run.at_most(messages), turn)
     }
 
     /// Delivers as much of the run as can be delivered together, and returns that number of messages.
     fn deliver_run_from_shard(
         &mut self,
         common: &MeshPublish<'_>,
-        mut run: Run<'_>,
+        id: SubjectId,
+        run: Run<'_>,
         turn: &mut Turn<'_>,
     ) -> usize {
         let Publication { account, publisher, .. } = common.publication;
-        let Some(namespace) = self.accounts.known_namespace(account) else { return 0 };
-        let id = namespace.subjects.resolve_of_shard(common.subject, common.way.subject_hash);
-        let (subject, _, match_set) = namespace.subjects.match_set(id, &namespace.router);
+        let (subject, subject_hash, match_set) = self.accounts.namespace(account).match_set(id);
         let message = Message { subject, publication: &Publication { subject: id, ..common.publication } };
         let is_behind = !self.fan_outs.is_empty() && self.fan_outs.has_queued(publisher);
         // The runs of one batch share this allowance.
         let steps = self.sinks.delivery.turns.of(RUN_STEPS) as i64 - turn.taken();
-        if is_behind || steps <= 0 || !match_set.by_receiver || self.requests.tracks(account, subject) {
+        if is_behind || steps <= 0 || self.requests.tracks(account, subject) {
             return 0;
         }
-        let mut steps_each = 1;
-        if self.sinks.delivery.has_long_ids {
-            let steps_of_ids;
-            (run, steps_of_ids) = self.sinks.delivery.within_long_ids(&match_set.plain, run, steps);
-            steps_each += steps_of_ids;
-        }
-        if match_set.is_costly() {
-            // Under memory pressure, a large message shares its encoding only when it is published alone.
-            let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
-            if is_large && match_set.has_many_alike() && self.sinks.delivery.pressure.is_throttling()
-                || is_late_fan_out(match_set, Size::default(), &self.sinks)
-                || self.sinks.delivery.is_large_fan_out(match_set, Size::default(), turn)
-            {
+        if let Some(name) = common.way.group() {
+            turn.charge(match_set.walk_steps() + match_set.search_steps());
+            let Some(group) = match_set.group(name).filter(|group| !group.local.is_empty()) else { return 0 };
+            let groups = std::slice::from_ref(group);
+            if !self.sinks.members_take((&[], groups), &run, &message, turn) {
                 return 0;
             }
-            run = self.sinks.delivery.fit_run(match_set, run, &message, steps);
-            turn.charge(match_set.steps(run.bytes_to(subject)));
+            let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
+            fan_out.deal((groups, true), &run, &message, turn);
+            return run.spans().len();
         }
-        turn.charge(steps_of(run.bytes()) + run.messages() as usize * steps_each);
+        if !match_set.by_receiver && match_set.plain.len() > 1 {
+            return 0;
+        }
+        let run = self.sinks.fit_run(match_set, run, &message, (steps, steps), turn);
         if run.messages() > 0 {
+            turn.charge(steps_of(run.bytes()));
             self.sinks.delivery.deliver_run(&match_set.plain, &run, &message, turn);
         }
-        run.messages() as usize
+        run.spans().len()
     }
 }

@@ -94,7 +94,7 @@ impl Bus {
         subject: SubjectId,
         turn: &mut Turn<'_>,
     ) -> bool {
-        self.accounts.imports.involves(account)
+        self.accounts.exports(account, subject)
             || !self.accounts.namespace(account).match_set(subject).2.peers.is_empty()
             || self.leads_to_ack_group(account, subject, turn)
     }

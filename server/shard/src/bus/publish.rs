@@ -3,22 +3,21 @@
 use super::Bus;
 use super::bulk_write::BulkWrite;
 use super::fan_out::FanOut;
-use super::requests::Requests;
 use super::sinks::Sinks;
 use super::tracing::recording::Recording;
 use crate::accounts::imports::Hop;
-use crate::base::ids::{AccountId, ConnectionId, PublisherId};
+use crate::base::ids::{ConnectionId, PublisherId};
 use crate::budget::memory_accounting::MemoryKind;
-use crate::budget::steps::{RESERVE_SHARE_STEPS, RUN_STEPS, steps_of, steps_of_filling, steps_of_text};
+use crate::budget::steps::{RESERVE_SHARE_STEPS, steps_of, steps_of_filling, steps_of_text};
 use crate::delivery::buffer_pool::is_loose;
-use crate::delivery::run::{COMMON_BYTES_MIN, Run};
+use crate::delivery::run::COMMON_BYTES_MIN;
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::MeshPublish;
+use crate::message::opaque_headers::is_opaque;
 use crate::message::source::Source;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::metrics::subject_counts::SubjectKey;
-use crate::router::subjects::SubjectId;
 use crate::router::{MatchSet, Size};
 use bytes::Bytes;
 use ringbolt_protocol::subject::Subject;
@@ -40,7 +39,9 @@ impl Bus {
         if self.traffic.sampler.is_due(1) {
             self.sample_subject(publication, publication.payload.bytes().len() as u64);
         }
-        if publication.header_bytes > 0 || self.accounts.imports.involves(account) || !self.requests.is_idle()
+        if publication.header_bytes > 0 && publication.header_options.need_attention()
+            || self.accounts.exports(account, publication.subject)
+            || !self.requests.is_idle()
         {
             return self.publish_slow_path(publication, None, turn);
         }
@@ -49,12 +50,12 @@ impl Bus {
 
     #[cold]
     #[inline(never)]
-    fn sample_subject(&mut self, publication: &Publication<'_>, message_bytes: u64) {
+    pub(super) fn sample_subject(&mut self, publication: &Publication<'_>, message_bytes: u64) {
         let subject = self.accounts.namespace(publication.account).subjects.text(publication.subject);
         self.traffic.sample(&SubjectKey::new(publication.account.0, subject), message_bytes);
     }
 
-    /// The slow path of [`Bus::publish`], for headers, imports and tracked requests.
+    /// The slow path of [`Bus::publish`], for header options, exports and tracked requests.
     #[cold]
     #[inline(never)]
     pub(super) fn publish_slow_path(
@@ -70,7 +71,7 @@ impl Bus {
         let shared = worth_sharing(publication, self.sinks.limits.shared_payload_bytes_min);
         let mut publication = &with_payload(publication, shared.as_ref());
         let late = if is_only { None } else { self.late_reply_requester(publication, turn) };
-        let goes_on = self.accounts.imports.involves(publication.account);
+        let goes_on = self.accounts.exports(publication.account, publication.subject);
         let (importers, source, header_options, with_importers);
         if goes_on
             && self.sinks.links.is_enabled
@@ -213,80 +214,6 @@ impl Bus {
         fan_out.plain_many(match_set, writing, &message, turn) | fan_out.elsewhere(match_set, &message, turn)
     }
 
-    /// Whether to scan for a run. After a refusal the match set is checked first, or each message to a queue
-    /// group would scan all that follow it.
-    #[inline]
-    pub fn may_take_run(&mut self, account: AccountId, subject: SubjectId) -> bool {
-        !self.refuses_runs || self.takes_runs_again(account, subject)
-    }
-
-    #[inline(never)]
-    fn takes_runs_again(&mut self, account: AccountId, subject: SubjectId) -> bool {
-        let is_linked = self.accounts.imports.involves(account);
-        let (subject, _, match_set) = self.accounts.namespace(account).match_set(subject);
-        self.refuses_runs =
-            is_linked || refuses_runs(match_set, (account, subject), &self.requests, &self.sinks);
-        !self.refuses_runs
-    }
-
-    /// Delivers as much of a run as the budget allows and returns that prefix. If the prefix is empty, the
-    /// caller publishes the messages individually.
-    pub fn publish_run<'r>(
-        &mut self,
-        common: &Publication<'_>,
-        mut run: Run<'r>,
-        turn: &mut Turn<'_>,
-    ) -> Run<'r> {
-        debug_assert!(
-            common.header_bytes == 0 && common.reply.is_none(),
-            "a run cannot have headers or replies"
-        );
-        debug_assert!(run.messages() > 0, "empty run");
-        let account = common.account;
-        let is_linked = self.accounts.imports.involves(account);
-        let namespace = self.accounts.namespace(account);
-        let (subject, subject_hash, match_set) =
-            namespace.subjects.match_set(common.subject, &namespace.router);
-        if is_linked || refuses_runs(match_set, (account, subject), &self.requests, &self.sinks) {
-            self.refuses_runs = true;
-            return run.first(0);
-        }
-        let mut steps_each = 1;
-        if self.sinks.delivery.has_long_ids {
-            let steps_of_ids;
-            (run, steps_of_ids) = self.sinks.delivery.within_long_ids(&match_set.plain, run, turn.left());
-            steps_each += steps_of_ids;
-        }
-        if match_set.is_costly() {
-            // Under memory pressure each receiver is checked per message, and a large message shares its
-            // encoding only when published alone.
-            let is_large = run.payload_bytes >= COMMON_BYTES_MIN * run.messages() as usize;
-            let alone =
-                is_large && match_set.has_many_alike() && self.sinks.delivery.pressure.is_throttling();
-            let size = Size::default();
-            if alone
-                || is_late_fan_out(match_set, size, &self.sinks)
-                || self.sinks.delivery.is_large_fan_out(match_set, size, turn)
-            {
-                return run.first(0);
-            }
-            let steps = self.sinks.delivery.turns.of(RUN_STEPS) as i64;
-            let message = Message { subject, publication: common };
-            run = self.sinks.delivery.fit_run(match_set, run, &message, turn.left().max(steps));
-            turn.charge(match_set.steps(run.bytes_to(subject)));
-        }
-        turn.charge(run.messages() as usize * steps_each);
-        if run.messages() > 0 {
-            let sinks = &mut self.sinks;
-            let message = Message { subject, publication: common };
-            FanOut { sinks, subject_hash, hops: 0, foreign: false }.run(match_set, &run, &message, turn);
-            if self.traffic.sampler.is_due(run.messages()) {
-                self.sample_subject(common, run.payload_bytes as u64 / run.messages());
-            }
-        }
-        run
-    }
-
     /// Delivers a server message only to the plain subscriptions of one client.
     #[cold]
     pub fn send_to_client(
@@ -326,8 +253,10 @@ impl Bus {
         if publication.header_bytes > 0 {
             payload = publication.payload;
             let block = &payload.bytes()[..publication.header_bytes as usize];
-            read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
-            publication.header_options = &read;
+            if !is_opaque(block) {
+                read = HeaderOptions::read(block, self.identity.unix_epoch_nanos);
+                publication.header_options = &read;
+            }
             turn.charge(steps_of_text(block.len()));
             if !now && self.accounts.access().span_percent > 0 {
                 self.record_arrival(subject, publication, turn);
@@ -379,20 +308,6 @@ impl Bus {
         }
         false
     }
-}
-
-/// Whether messages must be published individually, even in an account without imports.
-#[inline]
-fn refuses_runs(
-    match_set: &MatchSet,
-    (account, subject): (AccountId, &str),
-    requests: &Requests,
-    sinks: &Sinks,
-) -> bool {
-    // A run enters a mesh link whole, so the runs of many publishers would overflow it.
-    let is_jammed = !match_set.remote.is_empty() && sinks.mesh.is_any_half_full(match_set.remote)
-        || match_set.peers.all().iter().any(|peer| sinks.mesh.is_half_full(peer.link.id.shard));
-    is_jammed || !match_set.by_receiver || requests.tracks(account, subject)
 }
 
 /// Whether to defer a mesh message because its fan-out is large or the budget is spent. If not, charges it.

@@ -40,6 +40,10 @@ impl Bucket {
         self.credit_nanos > 0
     }
 
+    pub fn credit_nanos(&self) -> u64 {
+        self.credit_nanos.max(0) as u64
+    }
+
     /// Whether a lease request is outstanding.
     pub fn has_asked(&self) -> bool {
         self.next == Next::Asked

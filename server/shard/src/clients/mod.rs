@@ -3,6 +3,7 @@
 mod account_limits;
 pub mod authentication;
 mod authorization;
+mod blocks;
 mod domain;
 mod jobs;
 pub mod link;
@@ -13,6 +14,7 @@ mod principal;
 mod queue_names;
 mod rate_limit;
 mod reauthorization;
+mod runs;
 pub mod sender;
 
 use crate::base::close_reason::CloseReason;

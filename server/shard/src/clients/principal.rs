@@ -62,14 +62,15 @@ pub enum Rechecked {
 #[derive(Debug)]
 pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
-    /// A direct-mapped cache of the stamps of permitted subjects.
-    allowed: [u64; CACHE_ENTRIES],
+    /// A direct-mapped cache of permitted subjects. An entry has the number of a page of consecutive stamps,
+    /// and a bit for each, because a client's subjects tend to enter the subject cache together.
+    allowed: [(u64, u64); CACHE_ENTRIES],
     domain: Option<Box<Domain>>,
 }
 
 impl PermissionCache {
     pub fn new(permissions: Rc<Permissions>, domain: Option<Box<Domain>>) -> Box<PermissionCache> {
-        Box::new(PermissionCache { permissions, allowed: [u64::MAX; CACHE_ENTRIES], domain })
+        Box::new(PermissionCache { permissions, allowed: [(0, 0); CACHE_ENTRIES], domain })
     }
 
     /// Checks a subject without the cache.
@@ -93,8 +94,9 @@ impl PermissionCache {
     /// Whether the client may publish to a subject.
     #[inline]
     pub fn allow(&mut self, subjects: &Subjects, subject: SubjectId, turn: &mut Turn<'_>) -> bool {
-        let stamp = subjects.stamp(subject);
-        let is_known = self.allowed[stamp as usize % CACHE_ENTRIES] == stamp;
+        let (page, bit) = page_of(subjects.stamp(subject));
+        let entry = self.allowed[page as usize % CACHE_ENTRIES];
+        let is_known = entry.0 == page && entry.1 & bit != 0;
         debug_assert!(
             !is_known || self.permissions.may_publish(subjects.text(subject)),
             "stale permission cache"
@@ -109,10 +111,18 @@ impl PermissionCache {
         turn.charge(steps_of_rules(self.permissions.publish.count(), text.len()));
         let may = self.may_publish(text);
         if may {
-            self.allowed[stamp as usize % CACHE_ENTRIES] = stamp;
+            let (page, bit) = page_of(stamp);
+            let entry = &mut self.allowed[page as usize % CACHE_ENTRIES];
+            *entry = (page, if entry.0 == page { entry.1 | bit } else { bit });
         }
         may
     }
+}
+
+/// The page of a stamp, and its bit there.
+#[inline]
+fn page_of(stamp: u64) -> (u64, u64) {
+    (stamp / 64, 1 << (stamp % 64))
 }
 
 impl Principal {

@@ -31,6 +31,28 @@ impl Load {
     }
 }
 
+/// The messages and the bytes after which a rate limit stops a client. As with single messages, the last one
+/// may exceed the bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Allowance([u64; 2]);
+
+impl Allowance {
+    pub const ANY: Allowance = Allowance([u64::MAX; 2]);
+    pub const NOTHING: Allowance = Allowance([0; 2]);
+
+    /// Whether another message may follow these.
+    #[inline]
+    pub fn admits(self, messages: u64, payload_bytes: usize) -> bool {
+        messages < self.0[0] && (payload_bytes as u64) < self.0[1]
+    }
+
+    /// Lowers a unit to the least amount that uses up the credit.
+    fn limit(&mut self, unit: usize, per_second: u64, credit_nanos: u64) {
+        let within = |nanos: u64| nanos.saturating_mul(per_second) / SECOND;
+        self.0[unit] = self.0[unit].min(credit_nanos.checked_sub(1).map_or(0, |nanos| within(nanos) + 1));
+    }
+}
+
 /// The decision on an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Metered {
@@ -89,6 +111,21 @@ impl Meter {
         Some(meter)
     }
 
+    /// What the client may send at once, for one call to [`Meter::pay`].
+    pub fn allowance(&self, burst_nanos: u64, turn: &mut Turn<'_>) -> Allowance {
+        turn.charge(1 + self.shared.len());
+        let mut allowance = Allowance::ANY;
+        for unit in [Unit::Messages as usize, Unit::Bytes as usize] {
+            if let (per_second @ 1.., due) = self.own[unit] {
+                allowance.limit(unit, per_second, burst_nanos.saturating_sub(due.since(turn.now)));
+            }
+        }
+        for bucket in self.shared.iter().map(|bucket| bucket.borrow()) {
+            allowance.limit(bucket.budget.unit as usize, bucket.budget.per_second, bucket.credit_nanos());
+        }
+        allowance
+    }
+
     /// Charges an operation to all limits or to none.
     pub fn take(&mut self, id: ConnectionId, load: Load, bus: &mut Bus, turn: &mut Turn<'_>) -> Metered {
         turn.charge(1 + self.shared.len());
@@ -106,21 +143,29 @@ impl Meter {
             }
             return metered;
         }
-        let cost = |bucket: &Bucket| load.nanos(bucket.budget.unit as usize, bucket.budget.per_second);
-        let concerned = || self.shared.iter().filter(|bucket| cost(&bucket.borrow()) > 0);
-        if let Some(lacking) = concerned().find(|bucket| !bucket.borrow_mut().has_credit(turn)).cloned() {
+        let mut concerned =
+            self.shared.iter().filter(|bucket| load.0[bucket.borrow().budget.unit as usize] > 0);
+        if let Some(lacking) = concerned.find(|bucket| !bucket.borrow_mut().has_credit(turn)).cloned() {
             return self.lack(id, &mut lacking.borrow_mut(), load, bus, turn);
         }
-        for mut bucket in concerned().map(|bucket| bucket.borrow_mut()) {
-            let nanos = cost(&bucket);
-            bucket.pay(nanos, turn);
+        self.pay(load, turn);
+        Metered::Pass
+    }
+
+    /// Charges a load that all limits have admitted.
+    pub fn pay(&mut self, load: Load, turn: &mut Turn<'_>) {
+        let now = turn.now;
+        for mut bucket in self.shared.iter().map(|bucket| bucket.borrow_mut()) {
+            let nanos = load.nanos(bucket.budget.unit as usize, bucket.budget.per_second);
+            if nanos > 0 {
+                bucket.pay(nanos, turn);
+            }
         }
         for (unit, (rate, due)) in self.own.iter_mut().enumerate() {
             due.0 = due.0.max(now.0) + load.nanos(unit, *rate);
         }
         let [before, [messages, bytes]] = self.sent_by(now);
         (self.sent, self.second) = ([before, [messages + load.0[0], bytes + load.0[1]]], now.0 / SECOND);
-        Metered::Pass
     }
 
     /// Messages and bytes of the last second: a sliding window over two fixed ones.

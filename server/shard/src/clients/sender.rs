@@ -58,6 +58,8 @@ pub struct Sender {
     pub stage: Stage,
     /// The client is authenticated and has no rate limits, so its operations are not screened.
     pub is_fast_path: bool,
+    /// The messages to publish singly before the next search for a mixed run.
+    pub singles_left: u16,
     pub principal: Principal,
     /// Limits log lines about this connection.
     pub lines: LogLimiter,
@@ -109,6 +111,7 @@ impl Sender {
             dialect: opening.dialect,
             is_mqtt: false,
             is_fast_path: false,
+            singles_left: 0,
             principal: Principal::default(),
             lines: LogLimiter::default(),
             account: AccountId::GLOBAL,

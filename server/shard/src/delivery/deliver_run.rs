@@ -1,7 +1,7 @@
 //! Writes a run of messages to its subscribers' outboxes.
 
 use super::Delivery;
-use super::run::{HEAD_BYTES_MAX, Run, Shape};
+use super::run::{Run, Shape};
 use super::subscription::Subscription;
 use crate::base::lanes::Lane;
 use crate::budget::step_check;
@@ -11,7 +11,52 @@ use crate::message::Message;
 use crate::metrics::Counter;
 use crate::router::{MatchSet, Target};
 
+/// The most that headers for the fields of a native frame add to a delivery.
+const ADDED_HEADER_BYTES_MAX: usize = 128;
+
+/// Who else needs the encoding of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// More targets follow.
+    Earlier,
+    /// The target takes the encoding without a copy.
+    Last,
+    /// The run is one member's share, which is mostly too short for a segment of its own.
+    Member,
+}
+
 impl Delivery {
+    /// Whether each target is certain to take every message of the run, whichever subject it has.
+    pub fn take_all(&mut self, targets: &[Target], run: &Run<'_>, common: &Message<'_>) -> bool {
+        let room = self.outbox_room.saturating_sub(run.spans().len() * ADDED_HEADER_BYTES_MAX);
+        targets.iter().all(|target| {
+            let subscription = self.subscriptions.at(target.subscription);
+            let Some(receiver) = self.receivers.at(target.slot) else { return false };
+            let may_decline = receiver.checks.as_ref().is_some_and(|checks| {
+                checks.rights.is_some() || receiver.declines_echo(common.publication.publisher, self.own)
+            });
+            // A mixed run has the id of its first subject only.
+            let needs_ids = receiver.names.is_some() && !subscription.exact && run.form().is_mixed();
+            receiver.open
+                && !(may_decline || needs_ids || subscription.needs_check())
+                && subscription.ack_group().is_none()
+                && run.messages() < subscription.left
+                && receiver.outbox.queued_bytes() + bytes_for(subscription, run, common.subject) <= room
+        })
+    }
+
+    /// Delivers a queue group member's share of a run.
+    pub fn deliver_share(
+        &mut self,
+        member: Target,
+        share: &Run<'_>,
+        common: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.deliver_run_to(member, (self.outbox_room, Place::Member), share, common, turn);
+        self.encoded.forget();
+    }
+
     /// The part of a run that can be delivered to a costly match set within `steps`.
     pub fn fit_run<'r>(
         &mut self,
@@ -56,17 +101,18 @@ impl Delivery {
         self.encoded.forget();
         let Some((last, others)) = targets.split_last() else { return };
         let room = self.outbox_room;
-        others.iter().for_each(|&target| self.deliver_run_to(target, (room, false), run, common, turn));
-        self.deliver_run_to(*last, (room, true), run, common, turn);
+        others
+            .iter()
+            .for_each(|&target| self.deliver_run_to(target, (room, Place::Earlier), run, common, turn));
+        self.deliver_run_to(*last, (room, Place::Last), run, common, turn);
         self.encoded.forget();
     }
 
-    /// An outbox that would exceed `room` takes the slow path. The `last` target takes the encoding without a
-    /// copy.
+    /// An outbox that would exceed `room` takes the slow path.
     fn deliver_run_to(
         &mut self,
         target: Target,
-        (room, last): (usize, bool),
+        (room, place): (usize, Place),
         run: &Run<'_>,
         common: &Message<'_>,
         turn: &mut Turn<'_>,
@@ -94,7 +140,7 @@ impl Delivery {
                 // Still share the encoding: copies would use more memory when it is short.
                 let policy = subscription.policy;
                 if self.admit_over_limit(target.slot, policy, common, turn) {
-                    self.deliver_run_to(target, (usize::MAX, last), run, common, turn);
+                    self.deliver_run_to(target, (usize::MAX, place), run, common, turn);
                 }
                 return;
             }
@@ -104,13 +150,18 @@ impl Delivery {
                     self.throttle_if_filling((target.slot, queued), policy, common, run_bytes, turn);
                 }
                 turn.charge(run.messages() as usize);
-                return run.each(common.publication, |publication| {
-                    self.deliver(target, &Message { publication, ..*common }, turn);
+                return run.each(common, |message| {
+                    self.deliver(target, message, turn);
                 });
             }
         };
-        self.encoded.fill(shape, subscription, run, common);
-        let written = self.encoded.put(&mut receiver.outbox, last, &self.overcount, &mut self.pool);
+        let written = if place == Place::Member && run_bytes <= self.pool.segment_bytes / 4 {
+            let tail = receiver.outbox.tail(run_bytes, self.pool.segment_bytes, &mut self.pool);
+            self.encoded.write((shape, subscription), run, common, tail)
+        } else {
+            self.encoded.fill(shape, subscription, run, common);
+            self.encoded.put(&mut receiver.outbox, place != Place::Earlier, &self.overcount, &mut self.pool)
+        };
         debug_assert!(written <= run_bytes, "the size estimate was too low");
         self.outbox_bytes += written;
         if receiver.outbox.wrote(written) {
@@ -130,5 +181,5 @@ impl Delivery {
 /// An upper bound on a run's encoded size. Long lines can far exceed small payloads.
 #[inline]
 fn bytes_for(subscription: &Subscription, run: &Run<'_>, subject: &str) -> usize {
-    run.payload_bytes + run.messages() as usize * (subscription.line.len() + subject.len() + HEAD_BYTES_MAX)
+    run.bytes() + run.messages() as usize * (subscription.line.len() + subject.len())
 }

@@ -12,6 +12,7 @@ mod frame_scan;
 mod latency;
 mod long_ids;
 mod memory_pressure;
+mod mixed_run;
 pub(crate) mod mqtt_output;
 pub(crate) mod outbox;
 mod payload_cache;
@@ -21,6 +22,7 @@ pub(crate) mod response_permissions;
 pub(crate) mod run;
 mod segment;
 mod shared_frames;
+mod shares;
 pub(crate) mod slow_consumer;
 pub(crate) mod subscription;
 mod throttle;
@@ -110,6 +112,7 @@ pub(crate) struct Delivery {
     expired: Vec<Key>,
     /// Scratch space for one run: message positions and encoded deliveries.
     pub spans: Vec<Span>,
+    pub shares: shares::RunShares,
     encoded: Encoded,
     mqtt_scratch: MqttScratch,
     /// The Unix time at which the shards' clock started.
@@ -144,6 +147,7 @@ impl Delivery {
             dead_letter_pauses: 0,
             expired: Vec::new(),
             spans: Vec::new(),
+            shares: shares::RunShares::default(),
             encoded: Encoded::default(),
             mqtt_scratch: MqttScratch::default(),
             unix_epoch_nanos: 0,

@@ -1,4 +1,4 @@
-//! Encodes runs: consecutive messages on one subject.
+//! Encodes runs: consecutive messages with the same recipients.
 //!
 //! The line or frame header is built once per subscriber, and subscribers that need the same bytes share one
 //! encoding.
@@ -20,7 +20,7 @@ use ringbolt_protocol::mqtt::{Qos, Version};
 use ringbolt_protocol::native::batch::{DeliverBatch, Messages, deliver_batch};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
-use ringbolt_protocol::nats::{SPAN_END_BYTES, Span, encode};
+use ringbolt_protocol::nats::{Span, encode};
 use ringbolt_protocol::{decimal, headers, varint};
 
 /// The format of a run in the publisher's input.
@@ -38,15 +38,48 @@ pub enum Form<'a> {
     Payloads,
     /// A single message whose payload is the whole input.
     Alone,
+    /// `PUB` and `HPUB` operations with any subjects, replies and opaque headers. A span starts at its verb.
+    MixedNats,
+    /// The same in PUBLISH frames, which share their lane and compression. A span starts at its header.
+    MixedNative,
 }
 
-/// Messages on one subject, without replies or headers, in place in the publisher's input.
+impl Form<'_> {
+    #[inline]
+    pub fn is_mixed(self) -> bool {
+        matches!(self, Form::MixedNats | Form::MixedNative)
+    }
+
+    /// The bytes of a message that follow its span.
+    #[inline]
+    pub fn end_bytes(self) -> usize {
+        self.format().end_bytes()
+    }
+
+    #[inline]
+    pub(super) fn format(self) -> RunFormat {
+        match self {
+            Form::Nats => RunFormat::Nats,
+            Form::Native => RunFormat::Native,
+            Form::Batch(_) => RunFormat::Batch,
+            Form::Batches => RunFormat::Batches,
+            Form::Payloads | Form::Alone => RunFormat::Payloads,
+            Form::MixedNats => RunFormat::MixedNats,
+            Form::MixedNative => RunFormat::MixedNative,
+        }
+    }
+}
+
+/// Messages in place in the publisher's input. Unless the form is mixed, they have one subject and no replies
+/// or headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
     form: Form<'a>,
-    input: &'a [u8],
+    pub(super) input: &'a [u8],
     spans: &'a [Span],
     pub payload_bytes: usize,
+    /// What precedes the payloads of a mixed run.
+    text_bytes: usize,
 }
 
 impl<'a> Run<'a> {
@@ -57,7 +90,25 @@ impl<'a> Run<'a> {
         debug_assert!(spans.iter().all(is_within), "span out of range");
         debug_assert!(spans.windows(2).all(|pair| pair[0].end <= pair[1].start), "spans overlap");
         let payload_bytes = spans.iter().map(|span| (span.end - span.payload) as usize).sum();
-        Run { form, input, spans, payload_bytes }
+        let heads = if form.is_mixed() { spans } else { &[] };
+        let text_bytes = heads.iter().map(|span| (span.payload - span.start) as usize).sum();
+        Run { form, input, spans, payload_bytes, text_bytes }
+    }
+
+    /// Some of the messages, as a run of their own.
+    pub fn share(&self, spans: &'a [Span]) -> Run<'a> {
+        debug_assert!(!matches!(self.form, Form::Batches), "joined batches stay whole");
+        Run::new(if let Form::Batch(_) = self.form { Form::Payloads } else { self.form }, self.input, spans)
+    }
+
+    #[inline]
+    pub fn form(&self) -> Form<'a> {
+        self.form
+    }
+
+    #[inline]
+    pub fn spans(&self) -> &'a [Span] {
+        self.spans
     }
 
     /// A run from another shard, with its decoded spans.
@@ -67,6 +118,8 @@ impl<'a> Run<'a> {
             RunFormat::Native => Form::Native,
             RunFormat::Batches => Form::Batches,
             RunFormat::Payloads => Form::Payloads,
+            RunFormat::MixedNats => Form::MixedNats,
+            RunFormat::MixedNative => Form::MixedNative,
             RunFormat::Batch => {
                 Form::Batch(Messages::new(input).expect("the sender has validated the batch"))
             }
@@ -76,15 +129,12 @@ impl<'a> Run<'a> {
 
     /// The parts that another shard needs, or `None` if the run is a single message.
     pub fn for_mesh(&self) -> Option<(RunFormat, &'a [u8], &'a [Span])> {
-        let (format, end_bytes) = match self.form {
-            Form::Nats if self.spans.len() > 1 => (RunFormat::Nats, SPAN_END_BYTES),
-            Form::Native if self.spans.len() > 1 => (RunFormat::Native, 0),
-            Form::Payloads if self.spans.len() > 1 => (RunFormat::Payloads, 0),
-            Form::Batch(_) => (RunFormat::Batch, 0),
-            Form::Batches => (RunFormat::Batches, 0),
-            _ => return None,
-        };
-        Some((format, &self.input[..self.end()? + end_bytes], self.spans))
+        if self.spans.len() == 1
+            && matches!(self.form, Form::Nats | Form::Native | Form::Payloads | Form::Alone)
+        {
+            return None;
+        }
+        Some((self.form.format(), &self.input[..self.end()? + self.form.end_bytes()], self.spans))
     }
 
     pub fn messages(&self) -> u64 {
@@ -98,7 +148,7 @@ impl<'a> Run<'a> {
 
     /// The approximate encoded size.
     pub fn bytes(&self) -> usize {
-        self.payload_bytes + HEAD_BYTES_MAX * self.spans.len()
+        self.payload_bytes + self.text_bytes + HEAD_BYTES_MAX * self.spans.len()
     }
 
     /// The approximate encoded size, allowing for a long subject.
@@ -159,14 +209,12 @@ impl<'a> Run<'a> {
 
     /// Calls `act` for each message, with the shared fields from `common`.
     #[inline]
-    pub fn each<'m>(&self, common: &Publication<'m>, mut act: impl FnMut(&Publication<'m>))
-    where
-        'a: 'm,
-    {
+    pub fn each(&self, common: &Message<'_>, mut act: impl FnMut(&Message<'_>)) {
         if self.is_alone() {
             return act(common);
         }
-        let mut one = *common;
+        let mut subject = common.subject;
+        let mut one = *common.publication;
         let mut batches = matches!(self.form, Form::Batches).then(|| self.batches());
         let mut batch_end = 0;
         for span in self.spans {
@@ -178,8 +226,17 @@ impl<'a> Run<'a> {
             }
             if let Form::Native = self.form {
                 (one.timestamp_nanos, one.correlation_id) = stamps(self.input, *span);
+            } else if self.form.is_mixed() {
+                let publish = self.publish_at(*span);
+                if let SubjectRef::Literal(text) = publish.subject {
+                    subject = str::from_utf8(text).expect("the subject was validated");
+                }
+                one.reply = publish.reply;
+                one.header_bytes = publish.header_bytes;
+                one.timestamp_nanos = publish.timestamp_nanos;
+                one.correlation_id = publish.correlation_id;
             }
-            act(&one);
+            act(&Message { subject, publication: &one });
         }
     }
 
@@ -206,11 +263,15 @@ impl<'a> Run<'a> {
     /// Whether a NATS subscriber needs headers for the flags or correlation id.
     pub fn needs_headers(&self, common: &Publication<'_>) -> bool {
         match self.form {
-            Form::Nats | Form::Payloads => false,
+            Form::Nats | Form::MixedNats => false,
+            Form::MixedNative => self
+                .spans
+                .iter()
+                .any(|&span| headers::needed(common.flags, self.publish_at(span).correlation_id)),
             Form::Native => {
                 self.spans.iter().any(|span| headers::needed(common.flags, stamps(self.input, *span).1))
             }
-            Form::Batch(_) | Form::Batches | Form::Alone => {
+            Form::Batch(_) | Form::Batches | Form::Payloads | Form::Alone => {
                 headers::needed(common.flags, common.correlation_id)
             }
         }
@@ -218,7 +279,7 @@ impl<'a> Run<'a> {
 }
 
 /// Time and correlation id of a PUBLISH frame.
-fn stamps(input: &[u8], span: Span) -> (u64, u64) {
+pub(super) fn stamps(input: &[u8], span: Span) -> (u64, u64) {
     let word = |at: usize| {
         let bytes = input.get(at..).and_then(|rest| rest.first_chunk::<8>());
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
@@ -240,6 +301,8 @@ pub enum Shape {
     Lines,
     /// A DELIVER frame per message, with this subscription id and an implied subject.
     Frames(u32),
+    /// The same with the subject written out.
+    NamedFrames(u32),
     /// A DELIVER_BATCH frame per batch.
     Batch(u32),
     /// An MQTT PUBLISH with QoS 0 and without properties per message.
@@ -255,13 +318,16 @@ impl Shape {
         common: &Publication<'_>,
     ) -> Option<Shape> {
         if !subscription.is_native() {
-            let headers = receiver.headers && run.needs_headers(common);
-            return (!headers).then_some(Shape::Lines);
+            let rewrites_headers =
+                if receiver.headers { run.needs_headers(common) } else { run.has_headers() };
+            return (!rewrites_headers).then_some(Shape::Lines);
         }
         let id = subscription.client_id();
         match run.form {
             // For a wildcard, the subject's encoding depends on the connection's interned subjects.
-            _ if !subscription.exact => None,
+            _ if !subscription.exact => {
+                receiver.number(common.subject).is_none().then_some(Shape::NamedFrames(id))
+            }
             Form::Batch(_) | Form::Batches if receiver.batches => Some(Shape::Batch(id)),
             _ => Some(Shape::Frames(id)),
         }
@@ -321,7 +387,8 @@ impl Encoded {
         self.shape = Some(shape);
         self.bytes.clear();
         debug_assert!(self.common.is_none(), "shared frames are immutable");
-        if let (Form::Batches, Shape::Frames(_) | Shape::Batch(_)) = (run.form, shape) {
+        if let (Form::Batches, Shape::Frames(_) | Shape::NamedFrames(_) | Shape::Batch(_)) = (run.form, shape)
+        {
             for (timestamp_nanos, batch) in run.batches() {
                 let publication = &Publication { timestamp_nanos, ..*common.publication };
                 self.append(shape, subscription, &batch, &Message { publication, ..*common });
@@ -335,6 +402,15 @@ impl Encoded {
     #[inline(always)]
     fn append(&mut self, shape: Shape, subscription: &Subscription, run: &Run<'_>, common: &Message<'_>) {
         match (shape, run.form) {
+            (Shape::Lines, Form::MixedNats | Form::MixedNative) => {
+                self.begin(subscription, common);
+                let sid = &self.line["MSG ".len() + common.subject.len()..];
+                run.write_mixed_lines(common.subject, sid, &mut self.bytes);
+            }
+            (Shape::NamedFrames(id), _) => run.write_each_frame((id, true), common, &mut self.bytes),
+            (Shape::Frames(id), Form::MixedNats | Form::MixedNative) => {
+                run.write_each_frame((id, false), common, &mut self.bytes);
+            }
             (Shape::Lines, _) => {
                 self.begin(subscription, common);
                 run.write_lines(&self.line, &mut self.bytes);
@@ -353,6 +429,22 @@ impl Encoded {
             (Shape::Frames(id) | Shape::Batch(id), _) => self.frames(id, run, common),
             (Shape::Packets(version), _) => self.packets(version, run, common),
         }
+    }
+
+    /// Encodes a run for one receiver straight into its outbox. Returns the length.
+    pub fn write(
+        &mut self,
+        (shape, subscription): (Shape, &Subscription),
+        run: &Run<'_>,
+        common: &Message<'_>,
+        tail: &mut Vec<u8>,
+    ) -> usize {
+        debug_assert!(self.shape.is_none(), "nothing is cached");
+        let before = tail.len();
+        std::mem::swap(&mut self.bytes, tail);
+        self.append(shape, subscription, run, common);
+        std::mem::swap(&mut self.bytes, tail);
+        tail.len() - before
     }
 
     /// Appends the encoding to an outbox and returns its length.
@@ -452,12 +544,12 @@ const STEP_BYTES: usize = 32;
 const _: () = assert!(HEADER_BYTES + VARINT_BYTES_MAX < STEP_BYTES, "the header and ids must fit");
 
 /// A short line, padded to [`STEP_BYTES`].
-struct Padded {
+pub(super) struct Padded {
     bytes: [u8; STEP_BYTES],
 }
 
 impl Padded {
-    fn new(line: &[u8]) -> Padded {
+    pub(super) fn new(line: &[u8]) -> Padded {
         let mut bytes = [0; STEP_BYTES];
         let short = line.len().min(STEP_BYTES);
         bytes[..short].copy_from_slice(&line[..short]);
@@ -465,7 +557,7 @@ impl Padded {
     }
 
     #[inline]
-    fn put(&self, line: &[u8], out: &mut Vec<u8>) {
+    pub(super) fn put(&self, line: &[u8], out: &mut Vec<u8>) {
         if line.len() > STEP_BYTES {
             return out.extend_from_slice(line);
         }
@@ -478,7 +570,7 @@ impl Padded {
 
 /// Appends a part of the input.
 #[inline(always)]
-fn put(input: &[u8], part: std::ops::Range<usize>, out: &mut Vec<u8>) {
+pub(super) fn put(input: &[u8], part: std::ops::Range<usize>, out: &mut Vec<u8>) {
     let length = part.len();
     match input[part.start..].first_chunk::<STEP_BYTES>() {
         Some(step) if length <= STEP_BYTES => {

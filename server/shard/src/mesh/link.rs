@@ -156,8 +156,8 @@ impl Mesh {
         turn: &mut Turn<'_>,
     ) -> Forwarded {
         let (publisher, lane) = (common.message.publication.publisher, common.message.publication.lane());
-        let pauses =
-            self.can_pause(publisher) && self.pauses(shard, publisher.connection, input.len(), turn.now);
+        let bytes = if common.way.plain { input.len() } else { format.packed_bytes(spans) };
+        let pauses = self.can_pause(publisher) && self.pauses(shard, publisher.connection, bytes, turn.now);
         turn.counters.add(Counter::MeshMessagesOut, spans.len() as u64);
         let write = |batch: &mut MeshBatch| batch.push_run(common, format, input, spans);
         let link = &mut self.links[usize::from(shard)];
@@ -341,7 +341,11 @@ impl Mesh {
     #[inline]
     pub fn push(&mut self, shard: ShardId, record: &Record<'_>, turn: &mut Turn<'_>) {
         debug_assert!(
-            shard != self.own || matches!(record, Record::Streams { .. } | Record::Block { .. }),
+            shard != self.own
+                || matches!(
+                    record,
+                    Record::Streams { .. } | Record::Block { .. } | Record::StreamMessage { .. }
+                ),
             "the local link carries only stream records"
         );
         let link = &mut self.links[usize::from(shard)];
@@ -531,7 +535,13 @@ impl Link {
         let batch = match queue.back_mut() {
             Some(last) if last.size_bytes() < batch_bytes => last,
             _ => {
-                let mut batch = MeshBatch::with_capacity(self.last_bytes.min(batch_bytes));
+                // The last record of a full batch exceeds the size, and growing would copy all the others.
+                let capacity = if self.last_bytes < batch_bytes {
+                    self.last_bytes + HEAD_BYTES
+                } else {
+                    2 * batch_bytes
+                };
+                let mut batch = MeshBatch::with_capacity(capacity);
                 batch.received = ShortTime::of(received);
                 queue.push_back(batch);
                 queue.back_mut().expect("pushed above")

@@ -129,6 +129,11 @@ pub enum Record<'a> {
     Block {
         bytes: Payload<'a>,
     },
+    /// A message for one of the receiver's streams: its encoded address, and its headers and payload.
+    StreamMessage {
+        head: &'a [u8],
+        whole: &'a Bytes,
+    },
     /// An encoded note about links. Unless `sequence` is 0, it is confirmed like interest.
     Link {
         sequence: u64,
@@ -166,6 +171,7 @@ impl Record<'_> {
             | Record::Relocation { .. }
             | Record::Streams { .. }
             | Record::Block { .. }
+            | Record::StreamMessage { .. }
             | Record::Fence => false,
         }
     }
@@ -208,6 +214,7 @@ const STREAMS: u8 = 12;
 const RELOCATION: u8 = 13;
 const BLOCK: u8 = 14;
 const RUN: u8 = 15;
+const STREAM_MESSAGE: u8 = 19;
 const LINK: u8 = 20;
 const RELAY: u8 = 21;
 const REGISTRY: u8 = 30;
@@ -272,6 +279,11 @@ impl MeshBatch {
             }
             Record::Streams { bytes } => self.push_data(STREAMS, bytes),
             Record::Block { bytes } => self.push_data(BLOCK, bytes),
+            Record::StreamMessage { head, whole } => {
+                self.push_number(STREAM_MESSAGE, head.len() as u64);
+                self.bytes.extend_from_slice(head);
+                self.put_payload(Payload::Shared(whole));
+            }
             Record::Relocation { bytes } => {
                 self.bytes.push(RELOCATION);
                 self.put(bytes);
@@ -377,16 +389,24 @@ impl MeshBatch {
         self.messages += 1;
     }
 
-    /// Appends a run for plain subscriptions. `common` holds the fields that its messages share.
+    /// Appends a run. `common` holds the fields that its messages share.
     pub fn push_run(&mut self, common: &Forward<'_>, format: RunFormat, input: &[u8], spans: &[Span]) {
-        debug_assert!(common.way.plain && common.way.recipient.is_none(), "runs have no other recipients");
         let Message { subject, publication } = *common.message;
-        self.bytes.reserve(2 * HEAD_BYTES + subject.len() + input.len() + spans.len() * SPAN_BYTES);
+        // A queue group's share has gaps, which are left out.
+        let is_packed = !common.way.plain;
+        let bytes = if is_packed { format.packed_bytes(spans) } else { input.len() };
+        let names = subject.len() + common.way.group().map_or(0, str::len);
+        self.reserve(2 * HEAD_BYTES + names + bytes + spans.len() * SPAN_BYTES);
         self.bytes.extend_from_slice(&[RUN, format as u8]);
-        let publication = &Publication { payload: Payload::Copied(input), ..*publication };
+        let publication = &Publication { payload: Payload::Copied(b""), ..*publication };
         self.push_message(&Forward { message: &Message { subject, publication }, ..*common });
-        self.bytes.extend_from_slice(&(spans.len() as u32).to_le_bytes());
-        write_spans(spans, &mut self.bytes);
+        self.bytes.extend_from_slice([bytes as u32, spans.len() as u32].map(u32::to_le_bytes).as_flattened());
+        if is_packed {
+            format.pack(input, spans, &mut self.bytes);
+        } else {
+            self.bytes.extend_from_slice(input);
+            write_spans(spans.iter().copied(), &mut self.bytes);
+        }
         self.messages += spans.len() as u32 - 1;
     }
 
@@ -400,6 +420,16 @@ impl MeshBatch {
         assert_eq!(self.messages as usize, published.sum::<usize>(), "messages of a batch");
         let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
         assert_eq!(self.payload_bytes, shared, "bytes that a batch shares");
+    }
+
+    /// Unlike a reallocation, this copies only the part of the buffer that is in use.
+    fn reserve(&mut self, more: usize) {
+        let used = self.bytes.len();
+        if self.bytes.capacity() - used < more {
+            let mut larger = Vec::with_capacity(used + more.max(used));
+            larger.extend_from_slice(&self.bytes);
+            self.bytes = larger;
+        }
     }
 
     fn push_data(&mut self, kind: u8, data: Payload<'_>) {
@@ -482,12 +512,10 @@ impl<'a> Reader<'a> {
     #[inline(never)]
     pub fn run(&mut self) -> (MeshPublish<'a>, MeshRun<'a>) {
         let format = RunFormat::ALL[usize::from(self.take(2)[1])];
-        let mut common = self.message();
-        let Payload::Copied(input) = std::mem::replace(&mut common.publication.payload, Payload::Copied(b""))
-        else {
-            unreachable!("the input of a run is copied")
-        };
+        let common = self.message();
+        let bytes = self.u32() as usize;
         let count = self.u32() as usize;
+        let input = self.take(bytes);
         (common, MeshRun { format, input, spans: self.take(count * SPAN_BYTES).as_chunks().0 })
     }
 
@@ -545,6 +573,10 @@ impl<'a> Reader<'a> {
                 let is_shared = self.take(2)[1] != 0;
                 let bytes = self.payload(is_shared);
                 if kind == BLOCK { Record::Block { bytes } } else { Record::Streams { bytes } }
+            }
+            STREAM_MESSAGE => {
+                let whole = self.shared.next().expect("a shared payload for its record");
+                Record::StreamMessage { head: self.long_record(), whole }
             }
             RELOCATION => {
                 self.take(1);

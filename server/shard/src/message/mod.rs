@@ -3,6 +3,7 @@
 pub mod dead_letter_reason;
 pub mod mesh_batch;
 pub mod mesh_run;
+pub mod opaque_headers;
 pub mod origin;
 pub mod result_address;
 pub mod retained;
@@ -115,6 +116,12 @@ impl<'a> HeaderOptions<'a> {
             requester: Requester::ANYONE,
             is_stored: false,
         }
+    }
+
+    /// Whether publishing does more than deliver the message.
+    #[inline]
+    pub fn need_attention(&self) -> bool {
+        self.is_trace || self.dead_letter_if_unroutable || self.deadline.is_some() || self.gather > 0
     }
 
     /// Whether the deadline has passed.

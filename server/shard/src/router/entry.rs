@@ -5,6 +5,7 @@ use super::subscribers::{Subscribers, Target, spilled_bytes};
 use crate::base::ids::{ShardId, ShardSet, StreamTarget};
 use crate::budget::step_check;
 use crate::budget::steps::{BYTES_PER_STEP, MEMBER_STEPS};
+use crate::cluster::link::STREAMS_GROUP;
 use crate::limits::Limits;
 use foldhash::quality::FixedState;
 use smallvec::SmallVec;
@@ -264,6 +265,12 @@ pub struct MatchSet {
     pub by_receiver: bool,
     /// The subject is not valid for native clients.
     pub foreign: bool,
+    /// A message may also reach other accounts.
+    pub is_exported: bool,
+    /// A mapping may apply to a message that enters the account.
+    pub is_mapped: bool,
+    /// The messages to publish singly before a run is offered to the queue groups again.
+    pub singles_left: Cell<u16>,
     /// Groups came from several patterns and are not merged yet.
     mixed: bool,
     /// Every message costs more than the charge for its bytes.
@@ -318,7 +325,7 @@ impl Size {
 }
 
 /// A queue group over all patterns the subject matches: members of one name are one group.
-#[derive(Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub struct GroupMatch {
     pub name: Rc<str>,
     pub local: Targets,
@@ -398,10 +405,47 @@ impl MatchSet {
         self.streams.as_deref().unwrap_or_default()
     }
 
+    /// Whether an export or a mapping may apply.
+    #[inline]
+    pub fn has_rules(&self) -> bool {
+        self.is_exported || self.is_mapped
+    }
+
+    /// Whether the recipients include a few queue groups, all on this server, and no stream.
+    #[inline]
+    pub fn may_be_dealt(&self) -> bool {
+        (1..=FEW).contains(&self.groups.len())
+            && self.streams.is_none()
+            && !self.peers.has_groups()
+            && !self.foreign
+    }
+
+    /// Whether the subject's messages can follow those of `first` in a run.
+    #[inline]
+    pub(super) fn continues(&self, first: &MatchSet) -> bool {
+        self.plain == first.plain
+            && self.remote == first.remote
+            && self.groups == first.groups
+            && self.streams.is_none()
+            && self.peers.is_empty()
+            && !self.foreign
+            && !self.has_rules()
+    }
+
+    /// The cost of comparing the recipients with those of another subject.
+    pub fn comparison_steps(&self) -> usize {
+        (self.plain.len() + self.groups.iter().map(|group| group.local.len()).sum::<usize>())
+            / COPIED_PER_STEP
+    }
+
     /// The stream, or the JetStream API, if it is the only recipient.
     pub fn only_stream(&self) -> Option<StreamTarget> {
         let &[target] = self.streams() else { return None };
-        (self.plain.is_empty() && self.is_local_and_ungrouped()).then_some(target)
+        // The streams of other clusters are never chosen over a local one.
+        let yields =
+            |peer: &PeerInterest| peer.group.as_deref() == Some(STREAMS_GROUP) && peer.link.is_gateway();
+        let has_subscribers = !(self.plain.is_empty() && self.remote.is_empty() && self.groups.is_empty());
+        (!has_subscribers && !self.has_rules() && self.peers.all().iter().all(yields)).then_some(target)
     }
 
     /// The local plain subscription, if it is the only recipient.
@@ -532,6 +576,7 @@ impl MatchSet {
 
     pub(super) fn clear(&mut self) {
         self.plain.clear();
+        self.singles_left.set(0);
         self.remote = ShardSet::default();
         self.groups.clear();
         self.streams = None;

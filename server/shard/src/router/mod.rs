@@ -9,6 +9,7 @@ mod entry;
 mod match_cost;
 mod peers;
 mod remote_patterns;
+mod rules;
 pub mod shared_index;
 pub mod subjects;
 mod subscribers;
@@ -19,6 +20,7 @@ pub use entry::{GroupMatch, MatchSet, Size};
 pub use match_cost::WIDTH_MAX;
 pub use peers::PeerInterest;
 pub use remote_patterns::IndexView;
+pub use rules::{Patterns, Rules};
 pub use subscribers::Target;
 
 use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet, StreamTarget};
@@ -49,6 +51,7 @@ pub struct Router {
     remote: Option<RemotePatterns>,
     /// Memory of this shard's patterns in the shared index.
     announced_bytes: usize,
+    rules: Rules,
     state: FixedState,
 }
 
@@ -74,6 +77,7 @@ impl Router {
             entries_bytes: 0,
             remote: None,
             announced_bytes: 0,
+            rules: Rules::default(),
             state,
         }
     }
@@ -81,6 +85,19 @@ impl Router {
     /// Makes an empty router use the shared index.
     pub fn share(&mut self, view: Rc<IndexView>, account: AccountId) {
         self.remote = Some(RemotePatterns::new(view, account));
+    }
+
+    #[inline]
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// Replaces the rules, which outdates all match sets if they differ.
+    pub fn set_rules(&mut self, rules: Rules) {
+        if rules != self.rules {
+            self.rules = rules;
+            self.outdate(">");
+        }
     }
 
     /// The form of a subscription's pattern in the shared index, if it belongs there.
@@ -190,7 +207,7 @@ impl Router {
 
     /// Computes a subject's match set, replacing the previous contents. If it returns true, subjects that
     /// differ only in their last token have the same set, unless they [have an exact
-    /// match](Router::has_exact).
+    /// match](Router::has_exact) or other [rules](Router::rules).
     pub fn match_into(&self, subject: Subject<'_>, match_set: &mut MatchSet) -> bool {
         match_set.clear();
         let exact = self.exact.get(subject.as_str());
@@ -215,6 +232,8 @@ impl Router {
             match_set.remote = ShardSet::default();
         }
         match_set.settle(nodes);
+        match_set.is_exported = self.rules.exports(subject.as_bytes());
+        match_set.is_mapped = self.rules.mapped.may_match(subject.as_bytes());
         ignores_last_token && !has_exact
     }
 
@@ -226,6 +245,9 @@ impl Router {
         else {
             return Alike::default();
         };
+        if self.rules.reach_below(&subject.as_str()[..=dot]) {
+            return Alike::default();
+        }
         let may_have_exact = !self.exact.is_empty()
             || self.remote_of(subject.as_str()).is_some_and(|(remote, kind)| remote.has_literals(kind));
         Alike { prefix_bytes: Some(dot + 1), has_any_depth: false, may_have_exact }
@@ -237,7 +259,7 @@ impl Router {
         let has_unseen_wildcards =
             || self.remote_of(subject.as_str()).is_some_and(|(remote, kind)| remote.has_wildcards(kind));
         match alike.prefix_bytes.and_then(|_| self.wildcards.decisive_prefix(subject)) {
-            Some(bytes) if !has_unseen_wildcards() => {
+            Some(bytes) if !has_unseen_wildcards() && !self.rules.reach_below(&subject.as_str()[..bytes]) => {
                 Alike { prefix_bytes: Some(bytes), has_any_depth: true, ..alike }
             }
             _ => alike,

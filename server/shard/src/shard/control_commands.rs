@@ -54,7 +54,7 @@ pub fn apply(
             bus.review_accounts(std::iter::empty());
         }
         ControlCommand::Imports(account, ref links) => {
-            turn.charge(bus.accounts.imports.replace(account, links));
+            turn.charge(bus.accounts.set_imports(account, links));
             bus.review_accounts(
                 links.iter().map(|link| link.to).filter(|&to| to != account).chain([account]),
             );

@@ -252,7 +252,7 @@ impl FanOut<'_> {
         }
     }
 
-    /// Sends a run to each peer in one piece. The match set must have no queue groups.
+    /// Sends a run to each peer in one piece. It must not be mixed, and peers must have no queue groups.
     #[inline(never)]
     pub fn run_to_peers(
         &mut self,
@@ -274,8 +274,8 @@ impl FanOut<'_> {
                 || run.bytes_to(common.subject) > bytes_max
                 || may_need_prefix
             {
-                run.each(common.publication, |publication| {
-                    self.send_on(link, b"", &Message { publication, ..*common }, turn);
+                run.each(common, |message| {
+                    self.send_on(link, b"", message, turn);
                 });
                 continue;
             }

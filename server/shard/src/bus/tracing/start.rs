@@ -6,9 +6,11 @@ use crate::auth::account_policy::{TraceSampling, is_trace_destination};
 use crate::base::ids::AccountId;
 use crate::bus::Bus;
 use crate::event::turn::Turn;
+use crate::message::opaque_headers::is_opaque;
 use crate::message::{Publication, TRACE_DISABLED, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
 use crate::monitoring::traces::{Named, Ticket, TraceParent, shortened};
+use ringbolt_protocol::command::Publish;
 use ringbolt_protocol::headers;
 use serde_json::json;
 
@@ -25,6 +27,34 @@ impl Bus {
     #[inline]
     pub fn observes(&self, publication: &Publication<'_>) -> bool {
         publication.header_options.has_trace_header || self.accounts.reads_trace_parents
+    }
+
+    /// Whether no span or trace follows a message with these headers, unless they name a destination.
+    #[inline]
+    fn ignores_trace_parent(&self, account: AccountId, block: &[u8]) -> bool {
+        !self.accounts.reads_trace_parents || !self.follows_trace_parent(account, block)
+    }
+
+    #[inline(never)]
+    fn follows_trace_parent(&self, account: AccountId, block: &[u8]) -> bool {
+        let span_percent = self.accounts.access().span_percent;
+        let is_traced = self.trace_sampling(account).is_some();
+        (is_traced || span_percent > 0)
+            && TraceParent::find(parsed_prefix(block))
+                .is_some_and(|parent| is_traced || parent.is_within(span_percent))
+    }
+
+    /// Whether only a stream acts on these headers.
+    #[inline]
+    pub fn ignores_headers(&self, account: AccountId, block: &[u8]) -> bool {
+        headers::is_inert(block) && self.ignores_trace_parent(account, block)
+    }
+
+    /// Whether a message is published like one without headers.
+    #[inline(always)]
+    pub fn only_relays_headers(&self, account: AccountId, publish: &Publish<'_>) -> bool {
+        let block = || &publish.payload[..publish.header_bytes as usize];
+        publish.header_bytes == 0 || is_opaque(block()) && self.ignores_trace_parent(account, block())
     }
 
     /// Publishes a message, with the trace and the span that it asks for. With a `refusal` it is only

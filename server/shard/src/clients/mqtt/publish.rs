@@ -10,7 +10,7 @@ use crate::bus::Bus;
 use crate::bus::mappings::Mapped;
 use crate::clients::jobs::denied_result;
 use crate::delivery::mqtt_output::stored_mark;
-use crate::delivery::run::{Form, Run};
+use crate::delivery::run::Form;
 use crate::event::turn::Turn;
 use crate::message::{HeaderOptions, Payload, Publication, TRACE_DESTINATION};
 use crate::metrics::Counter;
@@ -106,7 +106,7 @@ impl MqttClient {
         let is_plain = publish.qos == Qos::AtMostOnce && !publish.retain && publish.properties.is_empty();
         if is_plain && self.pipeline.steps.is_empty() {
             self.publish_live(id, None, (publish.payload, 0), bus, turn);
-            return Ok(may_run && is_permitted && self.sender.is_fast_path);
+            return Ok(may_run && is_permitted);
         }
         self.accept(subject, publish, bus, turn).map(|()| false)
     }
@@ -295,17 +295,11 @@ impl MqttClient {
             return 0;
         }
         let payload_bytes_max = self.payload_bytes_max(bus).min(bus.limits().shared_payload_bytes_min - 1);
-        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
-        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
-        scan_run(input, head, payload_bytes_max, input_bytes_max, &mut spans);
-        let mut run = Run::new(Form::Payloads, input, &spans);
-        if run.messages() > 0 {
-            run = bus.publish_run(&self.publication(self.last_subject, bus), run, turn);
-        }
-        self.sender.count(run.messages(), run.payload_bytes, turn);
-        let end = run.end().unwrap_or(0);
-        bus.sinks.delivery.spans = spans;
-        end
+        let input_bytes_max = bus.run_bytes_max();
+        let common = self.publication(self.last_subject, bus);
+        self.sender.publish_run(&common, (Form::Payloads, input), bus, turn, |spans| {
+            scan_run(input, head, payload_bytes_max, input_bytes_max, spans);
+        })
     }
 }
 

@@ -1,5 +1,4 @@
-//! Native publishes: single frames, runs to one interned subject, and batches. A run is checked and matched
-//! once.
+//! Native publishes: single frames, runs and batches. A run is checked and matched once.
 
 use super::NativeClient;
 use crate::ack_groups::ack_format::task_of;
@@ -8,6 +7,8 @@ use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::mappings::Mappable;
+use crate::bus::runs::SINGLES_AFTER_MISS;
+use crate::clients::runs::may_be_intercepted;
 use crate::clients::sender::Stage;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
@@ -20,10 +21,11 @@ use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::limits::HEADER_BYTES;
 use ringbolt_protocol::native::batch::PublishBatch;
 use ringbolt_protocol::native::control::RefusalCode;
+use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::FrameType;
 use ringbolt_protocol::native::{notices, scan_run};
 use ringbolt_protocol::subject::Subject;
-use ringbolt_protocol::varint;
+use ringbolt_protocol::swar;
 
 const REPLY_DENIED: &str = "this user may not publish to the job's reply subject";
 
@@ -36,13 +38,15 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        if !bus.accounts.mappings.is_empty() && self.publish_mapped(publish, backing, bus, turn) {
+        let reads_headers = !bus.only_relays_headers(self.sender.account, publish);
+        if !bus.accounts.mappings.is_empty()
+            && (reads_headers || self.may_be_mapped(publish.subject, bus))
+            && self.publish_mapped(publish, backing, bus, turn)
+        {
             return;
         }
         self.sender.count(1, publish.payload.len(), turn);
-        if publish.header_bytes > 0
-            && let Some(subject) = self.sender.denied_result(publish, turn)
-        {
+        if reads_headers && let Some(subject) = self.sender.denied_result(publish, turn) {
             let message = "the result subject is not valid, or this user may not publish to it";
             return self.refuse_subject(subject, message, publish, bus, turn);
         }
@@ -57,7 +61,7 @@ impl NativeClient {
             Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
         };
         let publication = self.publication(subject, publish, backing, bus);
-        let taken = if publish.header_bytes == 0 && !self.sender.may_need_origin(publish, true, bus) {
+        let taken = if !reads_headers && !self.sender.may_need_origin(publish, true, bus) {
             bus.publish(&publication, turn)
         } else {
             publish_with_headers(self, &publication, publish, bus, turn)
@@ -100,6 +104,17 @@ impl NativeClient {
         )
     }
 
+    #[inline(never)]
+    fn may_be_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus) -> bool {
+        match subject {
+            SubjectRef::Literal(text) => bus.accounts.is_mapped(self.sender.account, text),
+            SubjectRef::Interned(number) => self.subject(number).is_some_and(|id| {
+                let namespace = bus.accounts.namespace(self.sender.account);
+                namespace.router.rules().mapped.may_match(namespace.subjects.text(id).as_bytes())
+            }),
+        }
+    }
+
     /// The text of a subject, if the account has mappings.
     fn mappable_subject(&self, subject: SubjectRef<'_>, bus: &mut Bus) -> Option<String> {
         let account = self.sender.account;
@@ -125,7 +140,9 @@ impl NativeClient {
 
     #[inline]
     pub(super) fn is_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        !bus.accounts.mappings.is_empty() && self.mapped_source(subject, bus, turn).is_some()
+        !bus.accounts.mappings.is_empty()
+            && self.may_be_mapped(subject, bus)
+            && self.mapped_source(subject, bus, turn).is_some()
     }
 
     /// The publication for a frame, before its headers are parsed.
@@ -361,8 +378,8 @@ impl NativeClient {
         if self.handshake.notices { notices::position(earlier) } else { 0 }
     }
 
-    /// Handles leading frames that differ from the already handled `first` only in timestamp, correlation id
-    /// and payload. Returns the bytes consumed, or 0 if they must be handled individually.
+    /// Handles a run that follows the already handled frame `first`. Returns the bytes consumed, or 0 if
+    /// there is none.
     pub(super) fn run(
         &mut self,
         publish: &Publish<'_>,
@@ -371,38 +388,82 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> usize {
-        let SubjectRef::Interned(number) = publish.subject else { return 0 };
-        let alike = input.first_chunk::<4>() == first.first_chunk::<4>();
-        let goes_on = self.sender.is_fast_path && turn.has_budget() && !bus.draining;
-        if !alike
-            || publish.reply.is_some()
-            || publish.header_bytes > 0
-            || !goes_on
-            || self.is_mapped(publish.subject, bus, turn)
-        {
+        if !turn.has_budget() || bus.draining {
             return 0;
         }
-        let Some(subject) = self.subject(number) else { return 0 };
-        if !self.sender.may_publish(subject, bus, turn) || !bus.may_take_run(self.sender.account, subject) {
-            return 0;
+        let name = HEADER_BYTES..first.len() - publish.payload.len();
+        let is_uniform = publish.reply.is_none()
+            && publish.header_bytes == 0
+            && input.first_chunk::<4>() == first.first_chunk::<4>()
+            && input.get(name.clone()).is_some_and(|next| swar::same(next, &first[name.clone()]));
+        if !is_uniform {
+            return if self.sender.may_mix() { self.mixed_run(publish, input, bus, turn) } else { 0 };
         }
-        let number_bytes = varint::length(number);
-        let shared_min = bus.limits().shared_payload_bytes_min;
-        let payload_bytes_max = shared_min.saturating_sub(1).min(self.advertised.payload_bytes_max as usize);
-        let body_bytes_max = (self.limits.body_bytes_max as usize).saturating_sub(number_bytes);
-        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
-        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
-        let most = payload_bytes_max.min(body_bytes_max);
-        scan_run(input, first, number_bytes, most, input_bytes_max, &mut spans);
-        let run = Run::new(Form::Native, input, &spans);
+        let Some(subject) = self.subject_of_run(publish.subject, bus, turn) else { return 0 };
+        let body_bytes_max = (self.limits.body_bytes_max as usize).saturating_sub(name.len());
+        let payload_bytes_max = self.run_payload_bytes_max(bus).min(body_bytes_max);
+        let input_bytes_max = bus.run_bytes_max();
         let common = self.publication(subject, &Publish { payload: b"", ..*publish }, None, bus);
-        let routed = if run.messages() > 0 { bus.publish_run(&common, run, turn) } else { run };
-        let end = routed.end();
-        if end.is_some() {
-            self.sender.count(routed.messages(), routed.payload_bytes, turn);
+        self.sender.publish_run(&common, (Form::Native, input), bus, turn, |spans| {
+            scan_run(input, first, name.len(), payload_bytes_max, input_bytes_max, spans);
+        })
+    }
+
+    /// Handles leading frames that have the lane and compression of `first`, and any literal subjects or its
+    /// interned one.
+    #[inline(never)]
+    fn mixed_run(&mut self, first: &Publish<'_>, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        let number_of =
+            |subject| if let SubjectRef::Interned(number) = subject { Some(number) } else { None };
+        let number = number_of(first.subject);
+        let Some(subject) = number.map_or(Some(SubjectId::NONE), |number| self.subject(number)) else {
+            return 0;
+        };
+        let shared = Publish { reply: None, header_bytes: 0, payload: b"", ..*first };
+        let common = self.publication(subject, &shared, None, bus);
+        let payload_bytes_max = self.run_payload_bytes_max(bus);
+        let mut is_unlike = false;
+        let consumed = self.sender.publish_mixed(common, (Form::MixedNative, input), bus, turn, |rest| {
+            let Ok(Decoded::Frame { frame: Frame::Publish(publish), consumed }) =
+                decode_frame(rest, &self.limits)
+            else {
+                return None;
+            };
+            is_unlike =
+                publish.flags.without_layout_bits() != common.flags || number_of(publish.subject) != number;
+            (!is_unlike && publish.payload.len() <= payload_bytes_max).then_some((publish, consumed))
+        });
+        if consumed == 0 && is_unlike {
+            self.sender.singles_left = SINGLES_AFTER_MISS as u16;
         }
-        bus.sinks.delivery.spans = spans;
-        end.unwrap_or(0)
+        consumed
+    }
+
+    pub(super) fn run_payload_bytes_max(&self, bus: &Bus) -> usize {
+        bus.limits()
+            .shared_payload_bytes_min
+            .saturating_sub(1)
+            .min(self.advertised.payload_bytes_max as usize)
+    }
+
+    /// The id of a subject to which this client may publish a run.
+    pub(super) fn subject_of_run(
+        &mut self,
+        subject: SubjectRef<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<SubjectId> {
+        let account = self.sender.account;
+        if !bus.accounts.mappings.is_empty() && self.may_be_mapped(subject, bus) {
+            return None;
+        }
+        let id = match subject {
+            SubjectRef::Interned(number) => self.subject(number)?,
+            SubjectRef::Literal(text) if may_be_intercepted(text) => return None,
+            // The match set refuses runs if the subject is valid only in NATS.
+            SubjectRef::Literal(text) => bus.accounts.namespace(account).subjects.resolve_relaxed(text)?,
+        };
+        (self.sender.may_publish(id, bus, turn) && bus.may_take_run(account, id)).then_some(id)
     }
 
     /// Whether a publish to this subject will be refused.

@@ -27,6 +27,8 @@ pub struct NatsClient {
     previous_limits: Option<Box<ParseLimits>>,
     /// The subject last published to: most clients stay with one.
     last_subject: SubjectId,
+    /// The next subject is probably the same. Otherwise comparing them is a waste.
+    repeats_subject: bool,
     /// Announce changed limits or URLs after the next `PONG`. Clients expect no `INFO` before the first.
     needs_info: bool,
     has_pinged: bool,
@@ -71,6 +73,7 @@ impl NatsClient {
             },
             previous_limits: None,
             last_subject: SubjectId::NONE,
+            repeats_subject: true,
             needs_info: false,
             has_pinged: false,
             nonce: opening.nonce,

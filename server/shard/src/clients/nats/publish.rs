@@ -6,21 +6,22 @@ use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::mappings::Mappable;
+use crate::clients::runs::may_be_intercepted;
 use crate::clients::sender::Stage;
-use crate::delivery::run::{Form, Run};
+use crate::delivery::run::Form;
 use crate::event::turn::Turn;
 use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_trace_only};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
-use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::encode::{self, MessageLine};
-use ringbolt_protocol::nats::{SPAN_END_BYTES, scan_run};
+use ringbolt_protocol::nats::{ParseLimits, fast_header_publish, fast_publish, scan_run};
 use ringbolt_protocol::subject::Subject;
+use ringbolt_protocol::{headers, swar};
 
 /// `PUB` and a space.
-pub const PUBLISH_BYTES: usize = 4;
+const PUBLISH_BYTES: usize = 4;
 
 impl NatsClient {
     #[inline]
@@ -31,14 +32,16 @@ impl NatsClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        if !bus.accounts.mappings.is_empty() && self.publish_mapped(publish, backing, bus, turn) {
+        let SubjectRef::Literal(text) = publish.subject else { return };
+        let reads_headers = !bus.only_relays_headers(self.sender.account, publish);
+        if !bus.accounts.mappings.is_empty()
+            && (reads_headers || self.may_be_mapped(text, bus, turn))
+            && self.publish_mapped(publish, backing, bus, turn)
+        {
             return;
         }
         self.sender.count(1, publish.payload.len(), turn);
-        let SubjectRef::Literal(text) = publish.subject else { return };
-        if publish.header_bytes > 0
-            && let Some(subject) = self.sender.denied_result(publish, turn)
-        {
+        if reads_headers && let Some(subject) = self.sender.denied_result(publish, turn) {
             return self.refuse_publish_to(subject, bus, turn);
         }
         if text.first() == Some(&b'$') && self.intercept(text, publish, bus, turn) {
@@ -71,7 +74,7 @@ impl NatsClient {
         }
         // A subject with an empty token matches nothing, not even `>`.
         let taken = match subject {
-            Some(subject) => self.publish_to(subject, publish, backing, bus, turn),
+            Some(subject) => self.publish_to(subject, (publish, reads_headers), backing, bus, turn),
             None => false,
         };
         if !taken && publish.reply.is_some() {
@@ -101,25 +104,49 @@ impl NatsClient {
                     self.no_responders(publish, bus, turn);
                 }
             }
-            // Each message draws its own destination, so no run may follow.
-            self.last_subject = SubjectId::NONE;
         })
     }
 
+    #[inline(never)]
+    fn may_be_mapped(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        // Such a subject becomes the last one only once it has passed.
+        if may_be_intercepted(text) {
+            return bus.accounts.is_mapped(self.sender.account, text);
+        }
+        let Some(subject) = self.look_up(text, bus, turn) else { return false };
+        let (_, _, match_set) = bus.accounts.namespace(self.sender.account).match_set(subject);
+        turn.charge(match_set.walk_steps());
+        self.repeats_subject = !match_set.is_mapped;
+        match_set.is_mapped
+    }
+
+    /// Whether a publish to this subject will be refused.
+    pub(super) fn is_denied(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let is_permitted = self.sender.principal.rights.is_none()
+            || !may_be_intercepted(text)
+                && self
+                    .look_up(text, bus, turn)
+                    .is_some_and(|subject| self.sender.may_publish(subject, bus, turn));
+        !is_permitted
+            && self.sender.is_denied(text, turn)
+            && !bus.accounts.is_mapped(self.sender.account, text)
+    }
+
     /// Resolves a subject, if it is valid in NATS.
-    #[inline]
+    #[inline(always)]
     fn look_up(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<SubjectId> {
-        if self.is_last(text, bus) {
+        if self.repeats_subject && self.is_last(text, bus) {
             return Some(self.last_subject);
         }
         turn.charge(steps_of_text(text.len()));
         let found = bus.accounts.namespace(self.sender.account).subjects.resolve_relaxed(text);
+        self.repeats_subject = found == Some(self.last_subject);
         self.last_subject = found.unwrap_or(SubjectId::NONE);
         found
     }
 
     /// Whether this is the client's last subject and its cached id is still valid.
-    #[inline]
+    #[inline(always)]
     fn is_last(&self, text: &[u8], bus: &mut Bus) -> bool {
         bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
     }
@@ -212,7 +239,7 @@ impl NatsClient {
     fn publish_to(
         &mut self,
         subject: SubjectId,
-        publish: &Publish<'_>,
+        (publish, reads_headers): (&Publish<'_>, bool),
         backing: Option<&Bytes>,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
@@ -226,7 +253,7 @@ impl NatsClient {
             ..self.publication(subject, bus)
         };
         let may_need_origin = self.sender.may_need_origin(publish, self.options.echo, bus);
-        if publish.header_bytes == 0 && !may_need_origin {
+        if !reads_headers && !may_need_origin {
             bus.publish(&publication, turn)
         } else {
             publish_with_headers(self, &publication, (publish.payload, may_need_origin), bus, turn)
@@ -281,45 +308,101 @@ impl NatsClient {
         bus.sinks.delivery.send_reply(self.sender.id, &answer, turn);
     }
 
-    /// Handles leading messages that start with `head`, like the previous one. Returns the bytes consumed, or
-    /// 0 if they must be handled individually.
-    #[inline]
-    pub(super) fn run(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
-        if !input.starts_with(head) {
+    /// Handles a run at the start of `input`, whose first message has so many bytes. `previous` is the
+    /// subject that was just published singly, if any. Returns the bytes consumed, or 0 if there is no run.
+    #[inline(always)]
+    pub(super) fn run(
+        &mut self,
+        (first, bytes): (&Publish<'_>, usize),
+        previous: &[u8],
+        input: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> usize {
+        if !self.repeats_subject && self.sender.singles_left > 0 {
+            self.sender.singles_left -= 1;
             return 0;
         }
-        self.run_of(head, input, bus, turn).unwrap_or(0)
+        let head = &input[..PUBLISH_BYTES + first.subject.literal_bytes() + 1];
+        let Some(next) = input[bytes..].get(..head.len()) else { return 0 };
+        if first.reply.is_none() && input[0] == b'P' && swar::same(next, head) {
+            self.uniform_run(head, previous, input, bus, turn).unwrap_or(0)
+        } else if self.sender.may_mix() {
+            self.mixed_run(input, bus, turn)
+        } else {
+            0
+        }
     }
 
-    fn run_of(&mut self, head: &[u8], input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> Option<usize> {
-        let text = head.get(PUBLISH_BYTES..)?.strip_suffix(b" ")?;
-        // Verbose and pedantic clients need a reply per message.
-        let plain = !self.options.verbose && !self.options.pedantic;
-        let known = plain
-            && self.is_last(text, bus)
-            && !reserved::is_special(text)
-            && self.sender.may_publish(self.last_subject, bus, turn);
-        if !known
-            || bus.draining
-            || !turn.has_budget()
-            || !bus.may_take_run(self.sender.account, self.last_subject)
-        {
+    /// Verbose and pedantic clients need a reply per message.
+    fn may_run(&self, bus: &Bus) -> bool {
+        !(self.options.verbose || self.options.pedantic || bus.draining)
+    }
+
+    #[inline(never)]
+    fn uniform_run(
+        &mut self,
+        head: &[u8],
+        previous: &[u8],
+        input: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<usize> {
+        let text = &head[PUBLISH_BYTES..head.len() - 1];
+        // Only a single message shows whether the server intercepts such a subject, and pays for the fresh
+        // memory of large outboxes.
+        let is_plain = !may_be_intercepted(text) && !bus.sinks.delivery.pool.is_compact()
+            || self.is_last(text, bus) && text == previous && !reserved::is_special(text);
+        if !is_plain || !self.may_run(bus) {
+            return None;
+        }
+        let subject = self.look_up(text, bus, turn)?;
+        self.repeats_subject = true;
+        if !self.sender.may_publish(subject, bus, turn) || !bus.may_take_run(self.sender.account, subject) {
             return None;
         }
         let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
-        let input_bytes_max = bus.sinks.delivery.turns.of(bus.limits().outbox_segment_bytes / 2);
-        let mut spans = std::mem::take(&mut bus.sinks.delivery.spans);
-        scan_run(input, head, &self.limits, payload_bytes_max, input_bytes_max, &mut spans);
-        let run = Run::new(Form::Nats, input, &spans);
-        let common = self.publication(self.last_subject, bus);
-        let routed = if run.messages() > 0 { bus.publish_run(&common, run, turn) } else { run };
-        let end = routed.end();
-        if end.is_some() {
-            self.sender.count(routed.messages(), routed.payload_bytes, turn);
-        }
-        bus.sinks.delivery.spans = spans;
-        end.map(|end| end + SPAN_END_BYTES)
+        let input_bytes_max = bus.run_bytes_max();
+        let common = self.publication(subject, bus);
+        Some(self.sender.publish_run(&common, (Form::Nats, input), bus, turn, |spans| {
+            scan_run(input, head, &self.limits, payload_bytes_max, input_bytes_max, spans);
+        }))
     }
+
+    #[inline(never)]
+    fn mixed_run(&mut self, input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        if !self.may_run(bus) {
+            return 0;
+        }
+        let payload_bytes_max =
+            bus.limits().shared_payload_bytes_min.saturating_sub(1).min(self.limits.payload_bytes_max);
+        let limits = ParseLimits { payload_bytes_max, ..self.limits };
+        let common = self.publication(SubjectId::NONE, bus);
+        self.sender.publish_mixed(common, (Form::MixedNats, input), bus, turn, |rest| {
+            usual_publish(rest, &limits).filter(|(publish, bytes)| *bytes == shortest_bytes(publish))
+        })
+    }
+}
+
+/// Parses a `PUB` or `HPUB` as client libraries write it.
+#[inline(always)]
+pub(super) fn usual_publish<'i>(input: &'i [u8], limits: &ParseLimits) -> Option<(Publish<'i>, usize)> {
+    if input.starts_with(b"P") { fast_publish(input, limits) } else { fast_header_publish(input, limits) }
+}
+
+/// The length of a publish without leading zeros or empty headers, which a run would copy into deliveries.
+#[inline(always)]
+fn shortest_bytes(publish: &Publish<'_>) -> usize {
+    let digits = |size: usize| match size {
+        0..10 => 1,
+        10..100 => 2,
+        100..1000 => 3,
+        _ => size.ilog10() as usize + 1,
+    };
+    let subjects = publish.subject.literal_bytes() + publish.reply.map_or(0, |reply| reply.len() + 1);
+    let headers =
+        if publish.header_bytes > 0 { "H ".len() + digits(publish.header_bytes as usize) } else { 0 };
+    "PUB  \r\n\r\n".len() + subjects + headers + digits(publish.payload.len()) + publish.payload.len()
 }
 
 /// Removes server-owned headers and publishes the message. Flags and correlation id come from the headers.

@@ -1,7 +1,7 @@
 //! Splits NATS input into operations. Complete ones are read in place, and split ones are reassembled.
 
 use super::NatsClient;
-use super::publish::PUBLISH_BYTES;
+use super::publish::usual_publish;
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
@@ -11,7 +11,7 @@ use crate::event::turn::Turn;
 use crate::monitoring::incidents::Severity;
 use bytes::Bytes;
 use ringbolt_protocol::command::{Publish, SubjectRef};
-use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, encode, fast_publish, parse};
+use ringbolt_protocol::nats::{Command, ParseError, ParseLimits, Parsed, encode, parse};
 
 /// Bytes of invalid input that are logged.
 const SNIPPET_BYTES: usize = 32;
@@ -102,36 +102,25 @@ impl NatsClient {
         turn: &mut Turn<'_>,
     ) -> Result<&'i [u8], ParseError> {
         let mut limits = self.limits;
+        let mut previous: &[u8] = b"";
         while !input.is_empty() {
-            if self.sender.is_fast_path
-                && let Some((publish, consumed)) = fast_publish(input, &limits)
+            let usual = if self.sender.stage == Stage::Ready { usual_publish(input, &limits) } else { None };
+            if let Some((publish, consumed)) = &usual
+                && *consumed < input.len()
+                && let ran @ 1.. = self.run((publish, *consumed), previous, input, bus, turn)
             {
-                turn.charge(steps_of(consumed));
-                self.publish(&publish, None, bus, turn);
                 if !bus.sinks.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
-                let head_bytes = PUBLISH_BYTES + publish.subject.literal_bytes() + 1;
-                debug_assert!(head_bytes < consumed, "the prefix exceeds the operation");
-                debug_assert!(consumed <= input.len(), "invalid consumed length");
-                let (head, rest) = (&input[..head_bytes], &input[consumed..]);
-                let ran = if bus.sinks.may_have_block {
-                    self.blocks(rest, bus, turn)
-                } else {
-                    self.run(head, rest, bus, turn)
-                };
-                if ran > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
-                    return Ok(&[]);
-                }
-                debug_assert!(ran <= rest.len(), "invalid consumed length");
-                input = &rest[ran..];
+                previous = b"";
+                input = &input[ran..];
                 if turn.has_budget() {
                     continue;
                 }
                 break;
             }
             if !self.sender.is_fast_path {
-                match self.screen(input, &limits, bus, turn) {
+                match self.screen(input, (usual.as_ref(), &limits), bus, turn) {
                     Screened::Pass => {}
                     Screened::Wait => break,
                     Screened::Skip(bytes) if turn.has_budget() => {
@@ -141,17 +130,32 @@ impl NatsClient {
                     Screened::Skip(bytes) => return Ok(&input[bytes..]),
                 }
             }
-            let parsed = parse(input, &limits);
-            let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, input, bus, turn))?;
-            let Parsed::Command { command, consumed } = parsed else { break };
-            debug_assert!((1..=input.len()).contains(&consumed), "invalid consumed length");
-            if !self.operation(&command, consumed, None, bus, turn) {
-                return Ok(&[]);
+            if let Some((publish @ Publish { subject: SubjectRef::Literal(subject), .. }, consumed)) = &usual
+            {
+                turn.charge(steps_of(*consumed) + steps_of_text(publish.header_bytes as usize));
+                self.publish(publish, None, bus, turn);
+                if !bus.sinks.delivery.is_open(self.sender.id) {
+                    return Ok(&[]);
+                }
+                previous = if publish.header_bytes == 0 { subject } else { b"" };
+                input = &input[*consumed..];
+            } else {
+                let parsed = parse(input, &limits);
+                let parsed = parsed.inspect_err(|error| self.report_unparsed(*error, input, bus, turn))?;
+                let Parsed::Command { command, consumed } = parsed else { break };
+                debug_assert!((1..=input.len()).contains(&consumed), "invalid consumed length");
+                if !self.operation(&command, consumed, None, bus, turn) {
+                    return Ok(&[]);
+                }
+                limits = self.limits;
+                previous = b"";
+                input = &input[consumed..];
             }
-            limits = self.limits;
-            input = &input[consumed..];
             if bus.sinks.may_have_block {
                 input = &input[self.blocks(input, bus, turn)..];
+                if !bus.sinks.delivery.is_open(self.sender.id) {
+                    return Ok(&[]);
+                }
             }
             if !turn.has_budget() {
                 break;
@@ -209,7 +213,8 @@ impl NatsClient {
             input = rest;
         }
         if !self.sender.is_fast_path
-            && let screened @ (Screened::Wait | Screened::Skip(_)) = self.screen(&partial, &limits, bus, turn)
+            && let screened @ (Screened::Wait | Screened::Skip(_)) =
+                self.screen(&partial, (None, &limits), bus, turn)
         {
             return Ok(self.sender.set_aside(partial, screened, (received, input.len()), bus));
         }
@@ -243,10 +248,16 @@ impl NatsClient {
         }
     }
 
-    /// Screens the next operation of an unauthenticated or rate-limited client.
+    /// Screens the next operation of an unauthenticated or rate-limited client. It may be parsed already.
     #[cold]
     #[inline(never)]
-    fn screen(&mut self, input: &[u8], limits: &ParseLimits, bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
+    fn screen(
+        &mut self,
+        input: &[u8],
+        (usual, limits): (Option<&(Publish<'_>, usize)>, &ParseLimits),
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Screened {
         let all = Screened::Skip(input.len());
         let stage = self.sender.stage;
         match stage {
@@ -260,11 +271,16 @@ impl NatsClient {
             Stage::AwaitingHello if !self.admit_anonymous(bus, turn) => return all,
             Stage::AwaitingHello | Stage::Ready => {}
         }
-        let Ok(Parsed::Command { command, consumed }) = parse(input, limits) else { return Screened::Pass };
+        let parsed = match usual {
+            Some(&(publish, consumed)) => {
+                Ok(Parsed::Command { command: Command::Publish(publish), consumed })
+            }
+            None => parse(input, limits),
+        };
+        let Ok(Parsed::Command { command, consumed }) = parsed else { return Screened::Pass };
         let load = match &command {
             Command::Publish(Publish { subject: SubjectRef::Literal(text), .. })
-                if self.sender.is_denied(text, turn)
-                    && bus.accounts.mappings.of(self.sender.account).is_none() =>
+                if self.is_denied(text, bus, turn) =>
             {
                 return Screened::Pass;
             }

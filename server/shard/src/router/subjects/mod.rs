@@ -301,6 +301,15 @@ impl Subjects {
         (&entry.text, entry.hash, &entry.match_set)
     }
 
+    /// Whether a subject with a fresh match set has the recipients of `first`, which had this stamp.
+    #[inline]
+    pub fn continues(&self, id: SubjectId, (first, stamp): (SubjectId, u64)) -> bool {
+        let first = &self.entries[first.0];
+        first.stamp == stamp
+            && first.generation != NEVER
+            && self.entries[id.0].match_set.continues(&first.match_set)
+    }
+
     /// Invalidates the match set of one subject.
     pub fn invalidate(&mut self, subject: Subject<'_>) {
         if let Some(id) = self.find_by_text(self.hash(subject), subject.as_bytes()) {
