@@ -144,15 +144,20 @@ fn admin(matches: &ArgMatches, out: Output) -> Result<Admin> {
     let mut timeout = *matches.get_one("timeout").expect("it has a default");
     let is_default = context::apply_to_admin(matches, &mut flags, &mut timeout)?.is_none()
         && matches.value_source("admin") == Some(ValueSource::DefaultValue);
-    if is_default
-        && !locate::is_default_server(matches.get_one::<String>("server").expect("it has a default"))
-    {
+    let urls = matches.get_one::<String>("server").expect("it has a default");
+    let may_be_another_server = is_default && !locate::has_local_server(urls);
+    let only_reads = matches!(matches.subcommand_name(), None | Some("list" | "show" | "streams"));
+    if may_be_another_server && !only_reads {
         return Err(Status::Usage.because(
             "RINGBOLT_URL names a client port, and this command needs that server's admin listener: give \
              --admin HOST:PORT, or set RINGBOLT_ADMIN",
         ));
     }
-    locate::admin(flags, is_default, timeout, out)
+    let admin = locate::admin(&mut flags, is_default, timeout, out)?;
+    if may_be_another_server {
+        out.note(format!("Using {}. For the server in RINGBOLT_URL, give --admin HOST:PORT", flags.admin));
+    }
+    Ok(admin)
 }
 
 fn run(matches: &ArgMatches, out: Output) -> Result {

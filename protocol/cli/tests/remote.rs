@@ -30,16 +30,20 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
 }
 
 #[test]
-fn admin_commands_name_what_to_add_and_never_use_another_server_than_that_of_the_variable() {
+fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve
         prints 3 '--admin-token-file*`ringbolt-server dlq`' ringbolt dlq list
-        for url in localhost:7700 nats://127.0.0.1; do RINGBOLT_URL=$url ringbolt top; done
-        for url in 127.0.0.1:7701 127.0.0.2:7700; do
+        for url in LocalHost:7701 nats://127.0.0.1 127.0.0.2:7700 '[::1]:7700' {unix,shm}://$PWD/bus; do
             export RINGBOLT_URL=$url
-            for words in 'dlq purge --all' 'nodes list' top; do prints 2 RINGBOLT_ADMIN ringbolt $words; done
-            RINGBOLT_ADMIN=127.0.0.1:9090 ringbolt top
-        done"#,
+            ringbolt top 2>notes; [[ ! -s notes ]]
+            prints 3 --admin-token-file ringbolt dlq purge --all
+        done
+        export RINGBOLT_URL=bus.invalid:7700
+        prints 0 'Using 127.0.0.1:9090*--admin' ringbolt top
+        prints 3 'Using 127.0.0.1:9090*--admin-token-file' ringbolt dlq list
+        for words in 'dlq purge --all' 'nodes balance'; do prints 2 RINGBOLT_ADMIN ringbolt $words; done
+        RINGBOLT_ADMIN=127.0.0.1:9090 ringbolt top 2>notes; [[ ! -s notes ]]"#,
     );
 }
 

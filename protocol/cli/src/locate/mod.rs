@@ -7,11 +7,12 @@ pub mod probe;
 use crate::connection::Flags;
 use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
-use nats_port::{NATIVE_PORT, NATS_PORT, native_address};
+use nats_port::native_address;
 use ringbolt_cli::admin::{Admin, AdminFlags, DEFAULT_ADMIN};
 use ringbolt_client::{Client, Endpoint, Error, Event, Wait};
 use serde_json::Value;
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::time::Duration;
 
 const DEFAULT_NATS: (&str, u16) = ("127.0.0.1", 4222);
@@ -55,8 +56,8 @@ pub fn connect(flags: &Flags, is_default: bool, reconnects: bool, out: Output) -
     Ok(client)
 }
 
-/// Like [`connect`], for the admin API.
-pub fn admin(mut flags: AdminFlags, is_default: bool, timeout: Duration, out: Output) -> Result<Admin> {
+/// Like [`connect`], for the admin API. It leaves the chosen address in `flags`.
+pub fn admin(flags: &mut AdminFlags, is_default: bool, timeout: Duration, out: Output) -> Result<Admin> {
     let given = flags.client(timeout)?;
     let is_refused = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
     if !is_default || !probe::dial(DEFAULT_ADMIN, timeout).is_err_and(is_refused) {
@@ -71,11 +72,14 @@ pub fn admin(mut flags: AdminFlags, is_default: bool, timeout: Duration, out: Ou
     flags.client(timeout)
 }
 
-/// Whether one of these addresses is a default port of this host, and so goes with the default admin address.
-pub fn is_default_server(urls: &str) -> bool {
+/// Whether one of these addresses can only be on this host, and so goes with the default admin address.
+pub fn has_local_server(urls: &str) -> bool {
     nats_port::parse(urls).unwrap_or_default().iter().any(|(_, address)| match &address.endpoint {
-        Endpoint::Host(host, NATIVE_PORT | NATS_PORT) => matches!(&**host, "127.0.0.1" | "localhost" | "::1"),
-        _ => false,
+        Endpoint::Host(host, _) => match host.parse::<IpAddr>() {
+            Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
+            Err(_) => format!(".{}", host.trim_end_matches('.')).to_lowercase().ends_with(".localhost"),
+        },
+        Endpoint::Path(_) => true,
     })
 }
 
