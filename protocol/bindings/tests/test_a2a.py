@@ -18,6 +18,7 @@ import ringbolt.a2a
 from a2a_support import COMMAND, Agent, RpcError, message, request, serving
 from conftest import Server, guide_examples, reserved_port, run
 from ringbolt import Client, Job
+from ringbolt.a2a._settings import TOKEN_VARIABLE, parse_settings
 
 pytestmark = pytest.mark.both_wheels
 CARD = "/.well-known/agent-card.json"
@@ -204,6 +205,7 @@ def test_only_own_tasks_are_found_listed_and_canceled(client: Client, agent: Age
         canceled
     ]
     assert agent.call("ListTasks", status="TASK_STATE_COMPLETED", includeArtifacts=True)["tasks"] == [parent]
+    assert agent.call("ListTasks", status="UNRECOGNIZED") == agent.call("ListTasks")
 
 
 def test_malformed_requests_get_the_protocols_errors(client: Client, agent: Agent) -> None:
@@ -218,6 +220,11 @@ def test_malformed_requests_get_the_protocols_errors(client: Client, agent: Agen
         -32602: [
             send(),
             send({}),
+            send({"data": {"id": [1234567890123456789]}}),
+            send("a", metadata={"id": -(2**53)}),
+            send({"raw": "!!!"}),
+            request("ListTasks", status="failed"),
+            request("ListTasks", status=99),
             send("a", messageId=""),
             send("a", role="ROLE_AGENT"),
             send("a", contextId="é" * 30),
@@ -275,6 +282,19 @@ def test_token_guards_everything_but_the_card(unstarted: Server, tmp_path: Path)
         assert agent.call("CancelTask", id=id)["status"]["state"] == "TASK_STATE_CANCELED"
         agent.process.terminate()
         agent.process.wait(30)
+
+
+@pytest.mark.parametrize("host", ["agent.invalid", "localhost", "[::1]"])
+def test_public_url_without_a_token_warns(
+    host: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", f"--url=https://{host}/"])
+    monkeypatch.delenv(TOKEN_VARIABLE, raising=False)
+    parse_settings()
+    assert ("warning" in capsys.readouterr().err) == (host == "agent.invalid")
+    monkeypatch.setenv(TOKEN_VARIABLE, "secret")
+    parse_settings()
+    assert not capsys.readouterr().err
 
 
 def test_bad_flags_are_refused(server: Server) -> None:

@@ -4,30 +4,35 @@ import asyncio
 import hmac
 import json
 import math
+import re
 from contextlib import suppress
 from urllib.parse import urlsplit
 
+from a2a.types.a2a_pb2 import TaskState
 from a2a.utils.constants import AGENT_CARD_WELL_KNOWN_PATH
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from ._mapping import DEPTH_MAX, levels
+from ._mapping import DEPTH_MAX, INEXACT, levels
 from ._settings import is_loopback
 
 BODY_BYTES_MAX = 4 << 20
 BODY_SECONDS = 30
 # Converting a value to protobuf blocks the event loop for microseconds.
 VALUES_MAX = 100_000
+# protobuf accepts both alphabets, with or without padding.
+BASE64 = re.compile(r"[A-Za-z0-9+/_\r\n-]*+={0,2}[\r\n]*")
 
 # The error codes of JSON-RPC.
 PARSE_ERROR = -32700
 INVALID_REQUEST = -32600
+INVALID_PARAMS = -32602
 
 
 class Refusal(Exception):
-    def __init__(self, status: int, message: str, code: int = INVALID_REQUEST) -> None:
-        body = {"jsonrpc": "2.0", "id": None, "error": {"code": code, "message": message}}
+    def __init__(self, status: int, message: str, code: int = INVALID_REQUEST, id: object = None) -> None:
+        body = {"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": message}}
         self.response = JSONResponse(body, status, {"WWW-Authenticate": "Bearer"} if status == 401 else None)
 
 
@@ -100,10 +105,33 @@ async def _read_json(request: Request) -> bytes:
     except TimeoutError:
         raise Refusal(408, f"the body did not arrive within {BODY_SECONDS} seconds") from None
     try:
-        _check_values(json.loads(body))
+        document = json.loads(body)
+        _check_values(document)
     except (ValueError, RecursionError, OverflowError) as error:
         raise Refusal(200, f"invalid JSON: {error}", PARSE_ERROR) from None
+    if problem := _find_loss(document):
+        raise Refusal(200, problem, INVALID_PARAMS, _member(document, "id"))
     return bytes(body)
+
+
+def _member(value: object, name: str) -> object:
+    return value.get(name) if isinstance(value, dict) else None
+
+
+def _find_loss(document: object) -> str | None:
+    """Describes a parameter that the SDK would silently change or drop."""
+    params = _member(document, "params")
+    if any(isinstance(value, int) and abs(value) >= INEXACT for level in levels(params) for value in level):
+        return "an integer must be below 2^53 in size; send a larger one as a string"
+    parts = _member(_member(params, "message"), "parts")
+    for part in parts if isinstance(parts, list) else []:
+        if isinstance(raw := _member(part, "raw"), str) and not BASE64.fullmatch(raw):
+            return "a raw part must be base64"
+    # The official JavaScript client sends UNRECOGNIZED if its caller omits the status.
+    states = [None, "UNRECOGNIZED", *TaskState.keys(), *TaskState.values()]
+    if _member(document, "method") == "ListTasks" and _member(params, "status") not in states:
+        return "status must be a task state, such as TASK_STATE_FAILED"
+    return None
 
 
 def _check_values(document: object) -> None:

@@ -5,6 +5,7 @@ import codecs
 import ipaddress
 import os
 import re
+import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -70,6 +71,9 @@ def parse_settings() -> Settings:
         parser.error("the token must be one line of ASCII without spaces, and must not be empty")
     if not is_loopback(host) and not (token and flags.url):
         parser.error(f"other hosts can reach {host}: give --url, and --token-file or {TOKEN_VARIABLE}")
+    if flags.url and not token and not is_loopback(urlsplit(flags.url).hostname or ""):
+        warning = f"whoever reaches --url can run and read tasks: give --token-file or {TOKEN_VARIABLE}"
+        print(f"{parser.prog}: warning: {warning}", file=sys.stderr)
     return Settings(
         capability=flags.capability,
         name=flags.name or flags.capability,
