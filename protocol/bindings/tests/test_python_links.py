@@ -9,7 +9,7 @@ import pytest
 from conftest import Server
 from ringbolt import OutputStart, aio
 
-pytestmark = pytest.mark.portable_wheel
+pytestmark = pytest.mark.both_wheels
 
 
 class Proxy:
@@ -52,12 +52,22 @@ async def proxied(server: Server, bytes_per_second: float = math.inf) -> AsyncIt
             await asyncio.gather(*proxy.relays)
 
 
-@pytest.mark.parametrize("is_checkpoint", [False, True], ids=["result", "checkpoint"])
-def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, is_checkpoint: bool) -> None:
+@pytest.mark.parametrize("kind", ["result", "suspension", "checkpoint", "write", "spawn"])
+def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, kind: str) -> None:
     data = bytes(350_000)
 
-    async def handle(job: aio.Job) -> bytes | None:
-        return await job.checkpoint(data) if is_checkpoint else data
+    async def handle(job: aio.Job) -> object:
+        if kind == "suspension":
+            return job.suspend(data, signal="never")
+        if kind == "checkpoint":
+            await job.checkpoint(data)
+        elif kind == "write":
+            await job.write(data)
+            # The last chunk is repeated before the result.
+            await job.write("end")
+        elif kind == "spawn":
+            await job.spawn("other", data)
+        return data if kind == "result" else None
 
     async def main() -> None:
         async with (
@@ -66,8 +76,11 @@ def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, is_check
             await aio.connect(server.address, request_timeout=60) as bus,
         ):
             async with await far.tasks.work("work", handle):
-                await bus.tasks.call("work")
-            assert proxy.passed_bytes < 2 * len(data)
+                task = await bus.tasks.submit("work")
+                while (status := await task.status()).state != "completed" and not status.waiting:
+                    await asyncio.sleep(0.05)
+            await far.flush()
+            assert len(data) < proxy.passed_bytes < 2 * len(data)
 
     asyncio.run(main())
 

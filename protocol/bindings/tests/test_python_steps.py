@@ -305,7 +305,7 @@ def test_rate_limited_pauses_the_capability_and_uses_no_attempt(client: Client) 
     def handle(job: Job) -> int:
         if not limited.is_set():
             limited.set()
-            raise ringbolt.RateLimited(3600)
+            raise ringbolt.RateLimited(7 * 86_400)
         return job.attempt
 
     with client.tasks.work("work", handle, attempts=1):
@@ -315,6 +315,12 @@ def test_rate_limited_pauses_the_capability_and_uses_no_attempt(client: Client) 
             task.result(0.1)
         assert client.tasks.configure("work", pause=0).paused_until is None
         assert task.result_json() == 1
+
+
+def test_rate_limited_for_over_a_day_is_the_longest_pause() -> None:
+    assert [ringbolt.RateLimited(time).duration for time in (5, 86_401, float("inf"))] == [5, 86_400, 86_400]
+    with pytest.raises(ringbolt.InvalidError):
+        ringbolt.RateLimited(float("nan"))
 
 
 def test_limits_are_set_kept_and_removed(client: Client) -> None:
@@ -384,7 +390,6 @@ def test_duration_beyond_the_servers_limit_is_an_error(client: Client, seconds: 
         (partial(tasks.configure, "work"), ["pause"]),
         (endless.retry, ["deadline"]),
         (ringbolt.RetryTask, ["delay"]),
-        (ringbolt.RateLimited, ["duration"]),
     ]:
         for name in names:
             with pytest.raises(ringbolt.InvalidError, match=f"^{name} must"):

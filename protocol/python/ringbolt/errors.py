@@ -112,11 +112,14 @@ class RetryTask(Error):
 
 
 class RateLimited(Error):
-    """A handler raises this to pause its whole capability for `duration` seconds. It uses up no attempt."""
+    """A handler raises this to pause its capability for `duration` seconds, at most a day.
+
+    It uses up no attempt.
+    """
 
     def __init__(self, duration: float, description: str = "rate limited") -> None:
         super().__init__(duration, description)
-        self.duration = _time_left("duration", duration, _DAY)
+        self.duration = _time_left("duration", min(float(duration), _DAY), _DAY)
 
     def __str__(self) -> str:
         return str(self.args[1])

@@ -29,7 +29,7 @@ test("RateLimited pauses the capability, and uses no attempt", async (t) => {
   await bus.tasks.work(
     "a",
     (job) => {
-      if (++runs === 1) throw new RateLimited(3_600_000);
+      if (++runs === 1) throw new RateLimited(7 * 86_400_000);
       return String(job.attempt);
     },
     { attempts: 1 },
@@ -39,6 +39,7 @@ test("RateLimited pauses the capability, and uses no attempt", async (t) => {
   await assert.rejects(bus.tasks.call("a", "", { timeout: 300 }), { code: "timeout" });
   await bus.tasks.configure("a", { pause: 0 });
   assert.deepEqual([(await task.result({ timeout: 30_000 })).json(), errors], [1, []]);
+  assert.equal(new RateLimited(Infinity).delay, 86_400_000);
   assert.throws(() => new RateLimited(NaN), { code: "invalid" });
 });
 

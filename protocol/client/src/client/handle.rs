@@ -256,7 +256,7 @@ impl Client {
         });
     }
 
-    async fn with_room<T>(&self, mut action: impl FnMut(&mut Session) -> Result<T>) -> Result<T> {
+    pub(crate) async fn with_room<T>(&self, mut action: impl FnMut(&mut Session) -> Result<T>) -> Result<T> {
         let check = |state: &mut State| {
             if state.link.session.outbox().is_full() {
                 return state.link.session.check_open().err().map(Err);

@@ -14,6 +14,17 @@ impl Session {
         self.settled < self.outbox.next
     }
 
+    /// Asks the server to confirm the publishes so far, and returns the number of the next.
+    pub(crate) fn start_settling(&mut self) -> u64 {
+        self.ping();
+        self.outbox.next
+    }
+
+    /// Whether all publishes before `end` have an outcome.
+    pub(crate) fn has_settled(&self, end: u64) -> bool {
+        self.settled >= end
+    }
+
     /// Returns the failure that no flush has reported yet.
     pub fn take_failure(&mut self) -> Result<()> {
         self.failure.take().map_or(Ok(()), |(error, _)| Err(error))

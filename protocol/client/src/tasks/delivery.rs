@@ -10,6 +10,7 @@ use super::hold::{Delivery, Hold, Outcome, Stop, Terms};
 use super::names::{self, Name};
 use super::released::needs_upgrade;
 use super::request::GONE;
+use super::upload::await_answer;
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
@@ -260,6 +261,9 @@ impl Delivery {
     /// Makes one attempt, unless the outcome no longer concerns the server.
     async fn send_outcome(&self, crew: &Crew, outcome: &Outcome) -> Result<()> {
         let connection = crew.connection();
+        if !matches!(outcome, Outcome::Failure(_)) && self.is_overwritten(crew, connection).await? {
+            self.stop(crew, Stop::Ended);
+        }
         self.leave_connection(crew, connection);
         let (latest, is_held, stop) = {
             let hold = lock(&self.hold);
@@ -288,6 +292,23 @@ impl Delivery {
             }
         };
         confirm(crew, connection, publish, ATTEMPT_TIME).await
+    }
+
+    /// Repeats a write, to learn whether viewers follow a later run, which a result would cut short.
+    async fn is_overwritten(&self, crew: &Crew, connection: Option<u64>) -> Result<bool> {
+        let last_chunk = lock(&self.writer).last_chunk.clone();
+        let Some((number, chunk)) = last_chunk.filter(|_| !self.is_canceled(crew)) else { return Ok(false) };
+        let request = self.request(crew, "write", &self.message)?.payload(&chunk);
+        let request = request.with(names::CHUNK, &number.to_string())?;
+        let answer = Box::pin(confirm(crew, connection, request.to_publish(), ATTEMPT_TIME)).await;
+        let hold = lock(&self.hold);
+        // If the job has returned to this worker, no other run would finish it.
+        let has_returned = !Arc::ptr_eq(&hold.latest, &self.message) && hold.is_on(connection);
+        match answer {
+            Err(Error::Api { code: GONE, .. }) => Ok(!has_returned),
+            Err(Error::TimedOut) => Err(Error::TimedOut),
+            _ => Ok(false),
+        }
     }
 
     /// A result is worth waiting for a server, unless the program wants to exit or the queue is gone.
@@ -341,11 +362,12 @@ async fn confirm(crew: &Crew, connection: Option<u64>, publish: Publish<'_>, tim
     if crew.lacks_inbox.load(Relaxed) {
         return client.try_send(Publish { is_best_effort: true, ..publish }).map(drop);
     }
+    let payload = publish.payload;
     let request = async {
         let pending = client.start(|session| session.request_on(connection, publish)).await?;
         check_status(&pending.answer().await?.expect("only a reply completes a request"))
     };
-    match client.timeout(time, request).await? {
+    match await_answer(client, payload, names::CENTURY, time, request).await {
         // The request is sent nevertheless.
         Err(error) if error.is_inbox_refused() => {
             crew.lacks_inbox.store(true, Relaxed);

@@ -45,6 +45,7 @@ mod task;
 #[cfg_attr(not(feature = "opentelemetry"), path = "untraced.rs")]
 mod trace;
 mod turns;
+mod upload;
 mod wake;
 mod watch;
 mod worker;

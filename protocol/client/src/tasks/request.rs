@@ -3,6 +3,7 @@
 use super::names::{self, Name};
 use super::released::needs_upgrade;
 use super::setup::{Tasks, needs_streams};
+use super::upload::await_answer;
 use crate::api::{ATTEMPT_TIME, NO_RESPONDERS_MAX, RETRY_DELAY, parse_body};
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -85,6 +86,10 @@ impl<'a> Request<'a> {
         Request { payload, ..self }
     }
 
+    pub fn to_publish(&self) -> Publish<'_> {
+        Publish::new(&self.subject, self.payload).headers(&self.headers).priority(self.priority)
+    }
+
     pub fn waiting(self, wait: Duration) -> Result<Self> {
         Request { wait, ..self }.with(names::WAIT, &names::duration(wait))
     }
@@ -93,6 +98,15 @@ impl<'a> Request<'a> {
 impl Tasks {
     /// Repeats a request for up to the request timeout. `None` means that a server is older than 0.4.0.
     pub(super) async fn ask(&self, request: &Request<'_>) -> Result<Option<Message>> {
+        self.repeat(request, false).await
+    }
+
+    /// Like `ask`, but sending the payload may take any time. It is for callers that would ask again.
+    pub(super) async fn ask_patiently(&self, request: &Request<'_>) -> Result<Option<Message>> {
+        self.repeat(request, true).await
+    }
+
+    async fn repeat(&self, request: &Request<'_>, is_patient: bool) -> Result<Option<Message>> {
         let deadline = after(Instant::now(), self.client.request_timeout());
         let mut attempt_time = ATTEMPT_TIME;
         let mut delay = Duration::ZERO;
@@ -100,8 +114,12 @@ impl Tasks {
         let mut may_be_applied = false;
         loop {
             self.client.timeout(deadline - Instant::now(), self.client.connected()).await??;
-            let time = request.wait + attempt_time.min(deadline - Instant::now());
-            let error = match Box::pin(self.client.timeout(time, self.ask_once(request))).await.flatten() {
+            let left = deadline - Instant::now();
+            let time = request.wait + attempt_time.min(left);
+            let grace = if is_patient { names::CENTURY } else { left.saturating_sub(attempt_time) };
+            let attempt =
+                Box::pin(await_answer(&self.client, request.payload, grace, time, self.ask_once(request)));
+            let error = match attempt.await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error.naming(&request.subject),
             };
@@ -145,7 +163,7 @@ impl Tasks {
     /// Like `ask`, without a time limit.
     pub(super) async fn keep_asking(&self, request: &Request<'_>) -> Result<Option<Message>> {
         loop {
-            match self.ask(request).await {
+            match self.ask_patiently(request).await {
                 Err(error) => pause_after(&self.client, error).await?,
                 answer => return answer,
             }
@@ -158,8 +176,7 @@ impl Tasks {
         if self.has_older_server() {
             return Ok(None);
         }
-        let publish = Publish::new(&request.subject, request.payload);
-        let publish = publish.headers(&request.headers).priority(request.priority);
+        let publish = request.to_publish();
         let pending = self.client.start(|session| session.request_on(connection, publish)).await?;
         let answer = pending.answer().await?.expect("only a reply completes a request");
         self.was_answered.store(true, Relaxed);

@@ -58,8 +58,8 @@ impl Delivery {
         let mut unknown_since = None;
         loop {
             let latest = self.latest();
-            match crew.tasks.ask_for("this request of a job", &request(&latest)?).await {
-                Ok(answer) => return Ok(answer),
+            match crew.tasks.ask_patiently(&request(&latest)?).await {
+                Ok(answer) => return answer.ok_or_else(|| needs_upgrade("this request of a job")),
                 // The job has returned to this worker meanwhile.
                 Err(Error::Api { code: GONE, .. }) if self.latest().headers != latest.headers => {}
                 Err(Error::Api { code: GONE, .. }) => {

@@ -153,6 +153,7 @@ impl Task {
         generation: u64,
         deadline: Option<Duration>,
     ) -> Result<Message> {
+        let deadline = deadline.map(|deadline| deadline.min(names::CENTURY));
         let request = self
             .write("retry")?
             .with(names::GENERATION, &generation.to_string())?

@@ -107,6 +107,8 @@ impl Delivery {
                 Ok(answer) => {
                     writer.stored += batch.count;
                     writer.cut = Cut::of(&answer);
+                    let last_chunk = (writer.stored - 1, batch.into_last_chunk());
+                    writer.last_chunk = writer.cut.is_none().then_some(last_chunk);
                 }
                 Err(error) => writer.error = Some(error),
             }

@@ -41,6 +41,19 @@ fn rate_limited_handler_pauses_the_capability_and_keeps_its_attempt() {
 }
 
 #[test]
+fn endless_deadline_of_a_retry_and_endless_pause_are_the_longest() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    take(&worker).fail(Failure::reject("no")).done();
+    task.result().error();
+    assert_eq!(task.retry_with_deadline(Duration::MAX).done().generation, 2);
+    take(&worker).fail(RateLimited(Duration::MAX).into()).done();
+    let earliest = Some(SystemTime::now() + 23 * HOUR);
+    eventually(|| tasks.configure("work", &Limits::new()).done().paused_until > earliest);
+}
+
+#[test]
 fn schedule_submits_tasks_until_it_is_removed() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));

@@ -248,7 +248,7 @@ class Delivery:
         try:
             await self._exchange(request.subject, request.data, request.block)
         except Error as error:
-            if self.link.session is None:
+            if self.link.session is None or isinstance(error, TimeoutError):
                 raise
             # If the job has returned to this worker, no other run would finish it.
             has_returned = self._latest is not self.message and self._is_held()

@@ -47,10 +47,13 @@ export interface Subscriber {
 }
 
 /** A request that waits for its reply. */
+/** On a slow link, requests of this size can take longer to send than to answer. */
+const LARGE_BYTES = 4096;
+
 interface Pending extends Settler<Msg> {
   readonly number: number;
   readonly message: Outgoing;
-  readonly due: number;
+  due: number;
   readonly stopListening: (() => void) | undefined;
 }
 
@@ -146,15 +149,20 @@ export class Connection {
   }
 
   /** Sends a request once, and throws if the reply is a status. */
-  async request(message: Outgoing, limit: Limit): Promise<Msg> {
-    const reply = await this.exchange(message, limit);
+  async request(message: Outgoing, limit: Limit, answerTime = Infinity): Promise<Msg> {
+    const reply = await this.exchange(message, limit, answerTime);
     checkStatus(message.subject, reply);
     return reply;
   }
 
-  /** Sends a request once. It waits for a server first, because nats.js drops what is sent without one. */
-  exchange(message: Outgoing, limit: Limit): Promise<Msg> {
-    if (this.epoch === undefined) return this.connected(limit).then(() => this.exchange(message, limit));
+  /**
+   * Sends a request once. It waits for a server first, because nats.js drops what is sent without one.
+   * The `answerTime` of a large request counts from its arrival, since a repeat would only queue behind it.
+   */
+  exchange(message: Outgoing, limit: Limit, answerTime = Infinity): Promise<Msg> {
+    if (this.epoch === undefined) {
+      return this.connected(within(answerTime, limit)).then(() => this.exchange(message, limit, answerTime));
+    }
     return new Promise((resolve, reject) => {
       const { end: due = Infinity, signal } = limit;
       signal?.throwIfAborted();
@@ -163,8 +171,15 @@ export class Connection {
       this.#inbox ??= this.#openInbox();
       this.publish(message, `${this.#inbox}.${number}`);
       const stopListening = signal && onAbort(signal, () => this.#take(number)?.reject(signal.reason));
-      this.#requests.set(number, { number, message, due, stopListening, resolve, reject });
-      this.#timeouts.expect(due);
+      const request = { number, message, due, stopListening, resolve, reject };
+      this.#requests.set(number, request);
+      if (answerTime !== Infinity && (message.data?.length ?? 0) >= LARGE_BYTES) {
+        const onArrival = (): void => this.#expectAnswer(request, answerTime);
+        this.nc.flush().then(onArrival, onArrival);
+        this.#timeouts.expect(due);
+      } else {
+        this.#expectAnswer(request, answerTime);
+      }
     });
   }
 
@@ -250,6 +265,12 @@ export class Connection {
         if (event === "disconnected") reject(lost());
       },
     );
+  }
+
+  #expectAnswer(request: Pending, time: number): void {
+    if (!this.#requests.has(request.number)) return;
+    request.due = Math.min(request.due, performance.now() + time);
+    this.#timeouts.expect(request.due);
   }
 
   #take(number: number): Pending | undefined {

@@ -94,16 +94,16 @@ export const PAUSE_MAX = 86_400_000;
 
 /**
  * Thrown by a task's handler after a provider's 429. No worker starts a task of the capability for so many
- * milliseconds, and the task loses no attempt. In a work queue it acts as `Retry`.
+ * milliseconds, at most a day, and the task loses no attempt. In a work queue it acts as `Retry`.
  */
 export class RateLimited extends Retry {
   override name = "RateLimited";
 
   constructor(duration: number, options: { cause?: unknown } = {}) {
-    if (!(typeof duration === "number" && duration >= 0 && duration <= PAUSE_MAX)) {
-      throw invalid(`the duration of RateLimited must be from 0 to ${PAUSE_MAX} ms, not ${duration}`);
+    if (!(typeof duration === "number" && duration >= 0)) {
+      throw invalid(`the duration of RateLimited must be 0 or more milliseconds, not ${duration}`);
     }
-    super("rate limited", { ...options, delay: duration });
+    super("rate limited", { ...options, delay: Math.min(duration, PAUSE_MAX) });
   }
 }
 

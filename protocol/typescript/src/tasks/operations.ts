@@ -163,8 +163,9 @@ export class Operations {
 
   #send(verb: "submit" | "call", submission: Submission): Promise<Reply | undefined> {
     const { capability, data, limit } = submission;
+    const isPatient = submission.parent !== undefined;
     return this.requester.ask(
-      { verb, capability, headers: () => submission.prepare(), data, retry: "write" },
+      { verb, capability, headers: () => submission.prepare(), data, retry: "write", isPatient },
       limit,
     );
   }

@@ -5,15 +5,7 @@ import { NO_RESPONDERS_MAX, type Retry, uncertain } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
 import { API, isTransient, RingboltError } from "../core/errors.js";
 import { HeaderBlock, type OutgoingHeaders } from "../core/header-block.js";
-import {
-  ATTEMPT_TIME,
-  bounded,
-  type Limit,
-  REQUEST_TIMEOUT,
-  RETRY_DELAY,
-  timeLeft,
-  within,
-} from "../core/time.js";
+import { ATTEMPT_TIME, bounded, type Limit, REQUEST_TIMEOUT, RETRY_DELAY, timeLeft } from "../core/time.js";
 import { needsUpgrade } from "./released/steps.js";
 import { needsStreams, tooFewNodes } from "./storage.js";
 
@@ -54,6 +46,8 @@ export interface Request {
   headers(): OutgoingHeaders;
   data?: Uint8Array;
   retry: Retry;
+  /** Sending may take longer than the default timeout. It is for callers that would ask again. */
+  isPatient?: boolean;
 }
 
 export interface Reply {
@@ -101,7 +95,8 @@ export class Requester {
       const outgoing = { subject, data, headers: request.headers().putDuration("Task-Wait", waitTime) };
       let message: Msg;
       try {
-        message = await connection.exchange(outgoing, within(attemptTime + (waitTime ?? 0), limit));
+        const answerTime = Math.min(attemptTime + (waitTime ?? 0), timeLeft(limit));
+        message = await connection.exchange(outgoing, request.isPatient ? callerLimit : limit, answerTime);
       } catch (error) {
         limit.signal?.throwIfAborted();
         if (retry === "unapplied" || !isTransient(error) || timeLeft(limit) <= 0) throw error;

@@ -2,6 +2,7 @@
 
 import type { MsgHdrs } from "@nats-io/nats-core";
 import { checkOptions } from "../core/checks.js";
+import type { Outgoing } from "../core/connection.js";
 import { hasCode, hasStatus, invalid, isDenial, isTransient, type RingboltError } from "../core/errors.js";
 import { type HeaderBlock, OutgoingHeaders } from "../core/header-block.js";
 import { buildHeaders, parseHeaders, parsePriority } from "../core/headers.js";
@@ -92,6 +93,17 @@ export class Run {
     return refusal;
   }
 
+  /** The request that repeats the last stored chunk. */
+  lastWrite(): Outgoing | undefined {
+    const chunk = this.writer?.lastChunk;
+    if (!chunk) return undefined;
+    const headers = new OutgoingHeaders()
+      .put("Task-Id", this.task.id.token)
+      .put("Task-Run", this.delivery.assignment.runToken)
+      .put("Task-Chunk", String(chunk.number));
+    return { subject: `$TASKAPI.write.${this.task.capability}`, data: chunk.data, headers };
+  }
+
   /** Waits for the earlier requests, so that the state never claims more than is stored. */
   checkpoint(state: Uint8Array): Promise<Reply> {
     return this.#inOrder(async () => {
@@ -167,7 +179,7 @@ export class Run {
     const token = (): string | undefined =>
       (verb === "write" ? delivery.assignment : delivery.latest).runToken;
     const headers = (): OutgoingHeaders => given.put("Task-Id", id.token).put("Task-Run", token());
-    const request: Request = { verb, capability, headers, data, retry: "always" };
+    const request: Request = { verb, capability, headers, data, retry: "always", isPatient: true };
     for (;;) {
       try {
         return await this.#persist((limit) => this.operations.requester.require(feature, request, limit));

@@ -140,6 +140,7 @@ class TaskAssignment implements Assignment {
       throw error;
     }
     await run.finish();
+    run.delivery.lastWrite = run.lastWrite();
     if (answer instanceof Suspension) return Suspension.outcomeOf(answer);
     try {
       if (run.hasSuspension && answer === undefined) throw invalid("the handler must return job.suspend(…)");

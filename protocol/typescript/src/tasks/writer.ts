@@ -27,6 +27,8 @@ export class Writer {
   cut: "limit" | "full" | undefined;
   /** Settles when the chunks so far are stored. After a failure no later chunk is sent. */
   stored = ACCEPTED;
+  /** The last stored chunk, unless the output is cut. */
+  lastChunk: { number: number; data: Uint8Array | undefined } | undefined;
   /** The last write, until it is sent. */
   #open: Batch | undefined;
   #backlog = 0;
@@ -79,6 +81,7 @@ export class Writer {
       const reply = await this.send(headers, concat(chunks));
       this.cut = reply.headers.get("Task-Cut") as Writer["cut"];
       this.#confirmed += chunks.length;
+      this.lastChunk = this.cut ? undefined : { number: this.#confirmed - 1, data: chunks.at(-1) };
     }
     this.#backlog -= bytes;
   }

@@ -7,7 +7,7 @@
 // The server can stop the job of a task. Extensions then go on until the handler returns, which keeps the
 // slot taken.
 
-import type { Connection } from "../core/connection.js";
+import type { Connection, Outgoing } from "../core/connection.js";
 import {
   describe,
   hasCode,
@@ -70,6 +70,8 @@ export class Delivery {
   due: number;
   /** Replaces `assignment` when the job returns to this worker while it runs. */
   latest: Assignment;
+  /** Repeats the last chunk of the output that this run has stored. */
+  lastWrite: Outgoing | undefined;
   readonly #arrival = performance.now();
   readonly #context: Context;
   /** Receives the value of `Task-Stop`. */
@@ -170,7 +172,12 @@ export class Delivery {
       this.stop(this.#ack.delivery, "timeout");
       if (ack.delivery !== this.#ack.delivery) return false;
     }
-    if (this.isCanceled() || this.#isLost || this.#outcome?.isSuccess === false) {
+    if (
+      this.isCanceled() ||
+      this.#isLost ||
+      this.#replacement === STOPPED ||
+      this.#outcome?.isSuccess === false
+    ) {
       this.#lose("the job was delivered again");
       return false;
     }
@@ -212,7 +219,11 @@ export class Delivery {
       const { subject } = this.#ack;
       const { data, headers } = this.#replacement ?? outcome;
       try {
-        await connection.request({ subject, data, headers }, within(ATTEMPT_TIME));
+        if (outcome.isSuccess && this.lastWrite && !this.#replacement) {
+          await this.#giveWayIfOverwritten(this.lastWrite);
+          if (this.#isOutdated(subject)) continue;
+        }
+        await connection.request({ subject, data, headers }, {}, ATTEMPT_TIME);
         return;
       } catch (error) {
         if (hasStatus(error, GONE)) {
@@ -251,6 +262,25 @@ export class Delivery {
   dispose(): void {
     this.due = Infinity;
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+
+  /** Repeats a write, to learn whether viewers follow a later run, which a result would cut short. */
+  async #giveWayIfOverwritten(write: Outgoing): Promise<void> {
+    const { connection } = this.#context;
+    try {
+      await connection.request(write, {}, ATTEMPT_TIME);
+    } catch (error) {
+      if (connection.epoch === undefined || hasCode(error, "timeout")) throw error;
+      // If the job has returned to this worker, no other run would finish it.
+      const hasReturned = this.latest !== this.assignment && this.#isHeld();
+      if (hasStatus(error, GONE) && !hasReturned) this.#replacement = STOPPED;
+    }
+  }
+
+  /** Whether the handler's outcome must no longer go to this subject. */
+  #isOutdated(subject: string): boolean {
+    this.checkHold();
+    return this.#isLost || this.#replacement !== undefined || subject !== this.#ack.subject;
   }
 
   #hasTimedOut(): boolean {
