@@ -6,6 +6,7 @@ use ringbolt_shard::auth::Access;
 use ringbolt_shard::internal::mesh::{Read, Record};
 use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
+use ringbolt_shard::limits::rates::Rates;
 use ringbolt_shard::{
     ConnectionId, Dialect, Effects, Event, Nanos, Opening, ServerIdentity, Shard, ShardId, StreamsEvent,
 };
@@ -19,6 +20,7 @@ const CONNECT: &str =
 
 pub struct Server {
     shards: Vec<Shard>,
+    limits: Limits,
     /// Each client's shard and its unread output. A client's number is also its slot.
     clients: Vec<(usize, Vec<u8>)>,
     disk: Disk,
@@ -62,6 +64,7 @@ impl Server {
         };
         Server {
             shards: (0..shards as ShardId).map(shard).collect(),
+            limits,
             clients: Vec::new(),
             disk: Disk::default(),
             operations: VecDeque::new(),
@@ -79,6 +82,12 @@ impl Server {
         self.shards.iter_mut().zip(engines).for_each(|(shard, engine)| shard.start_streams(engine));
         self.settle();
         self
+    }
+
+    pub fn reload(&mut self, access: &Access, rates: Rates) {
+        let limits = Limits { rates, ..self.limits.clone() };
+        (0..self.shards.len()).for_each(|shard| self.handle(shard, Event::Settings(access, &limits)));
+        self.settle();
     }
 
     /// Cuts the power while the operations that wait are being written.

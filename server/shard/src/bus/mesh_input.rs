@@ -1,6 +1,7 @@
 //! Handles batches from other shards: messages, interest and flow control.
 
 use super::Bus;
+use super::stream_blocks::split_envelope;
 use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::{MEMBER_STEPS, RETAIN_STEPS, steps_of};
@@ -109,9 +110,14 @@ impl Bus {
             Record::Streams { bytes } | Record::Block { bytes } => {
                 // Charge more than streams need to process the record, so that their backlog does not grow.
                 let steps = steps_of(bytes.bytes().len());
-                turn.charge(
-                    MEMBER_STEPS + steps * if matches!(record, Record::Block { .. }) { 16 } else { 4 },
-                );
+                turn.charge(match record {
+                    Record::Block { .. } => MEMBER_STEPS + 16 * steps,
+                    _ => MEMBER_STEPS * split_envelope(bytes.bytes()).0 + 4 * steps,
+                });
+                self.sinks.mesh.push(self.sinks.own, record, turn);
+            }
+            Record::StreamMessage { head, whole } => {
+                turn.charge(MEMBER_STEPS + 4 * steps_of(head.len() + whole.len()));
                 self.sinks.mesh.push(self.sinks.own, record, turn);
             }
             Record::Pause { publisher } => self.sinks.delivery.pause(publisher, turn),

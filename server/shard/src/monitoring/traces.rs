@@ -16,19 +16,21 @@ impl TraceParent {
     /// Reads the first such header of a block. Its name may have any case.
     pub fn find(block: &[u8]) -> Option<TraceParent> {
         const NAME: &[u8] = b"traceparent:";
-        let value = block.split(|&byte| byte == b'\n').skip(1).find_map(|line| {
+        let value = ringbolt_protocol::headers::lines(block).skip(1).find_map(|line| {
             let (name, value) = line.split_at_checked(NAME.len())?;
             name.eq_ignore_ascii_case(NAME).then_some(value)
         })?;
-        let mut fields = str::from_utf8(value).ok()?.trim().split('-');
+        let mut rest = Some(str::from_utf8(value).ok()?.trim().as_bytes());
         let mut hex = |digits| {
-            let is_hex =
-                |text: &&str| text.len() == digits && text.bytes().all(|own| own.is_ascii_hexdigit());
-            u128::from_str_radix(fields.next().filter(is_hex)?, 16).ok()
+            let (field, after) = rest?.split_at_checked(digits)?;
+            rest = if after.is_empty() { None } else { Some(after.strip_prefix(b"-")?) };
+            let add =
+                |number: u128, &digit: &u8| Some(number << 4 | u128::from(char::from(digit).to_digit(16)?));
+            field.iter().try_fold(0, add)
         };
         let [version, trace_id, span_id, flags] = [hex(2)?, hex(32)?, hex(16)?, hex(2)?];
         // Later versions may add fields.
-        let is_known = version < 0xff && (version > 0 || fields.next().is_none());
+        let is_known = version < 0xff && (version > 0 || rest.is_none());
         (is_known && trace_id != 0 && span_id != 0 && flags & 1 == 1)
             .then_some(TraceParent { trace_id, span_id: span_id as u64 })
     }

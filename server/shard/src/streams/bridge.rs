@@ -1,13 +1,14 @@
 //! Drives a shard's streams engine: passes it queued messages and disk results, then lets it work.
 
 use super::dead_letters::{DEAD_LETTERS_STREAM, REPLAY_DEAD_LETTER};
-use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output};
+use super::envelope::{ADMINISTRATOR, Envelope, INTERNAL_INBOX, Output, publisher_of};
 use super::group_members::REPORTS_PER_TURN;
-use super::host::{Destination, HostState, Scope, ShardHost};
+use super::host::{Destination, HostState, InboxReceiver, Scope, ShardHost};
 use super::internal_client::{InternalClient, Request};
 use super::mqtt_store::{Dispatch, MqttStore};
 use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
+use super::outputs::Outputs;
 use super::tasks::regions::marked_creation;
 use super::tasks::request::Failure;
 use super::tasks::routes::{TaskRoutes, is_imported};
@@ -20,7 +21,7 @@ use crate::base::task_requests::{
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
-use crate::bus::stream_blocks::{asker_of, read_block};
+use crate::bus::stream_blocks::{asker_of, is_served_together, read_block, split_envelope};
 use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
 use crate::event::StreamsEvent;
@@ -34,8 +35,11 @@ use crate::message::mesh_batch::MeshBatch;
 use crate::message::mesh_batch::{MeshPublish, Read, Recipient, Record};
 use crate::message::{Payload, Publication};
 use crate::metrics::{Counter, Counters};
+use bytes::Bytes;
 use ringbolt_protocol::headers::{self, ServerHeaders};
-use ringbolt_streams::{Address, Asker, Clock, Done, Host, Incoming, NodeId, Reach, Streams};
+use ringbolt_streams::{
+    Address, Asker, Block, Clock, Done, Host, Incoming, NodeId, Reach, StreamId, Streams,
+};
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
@@ -172,6 +176,7 @@ impl Bridge {
             internal_client: &mut self.internal_client,
             clock,
         });
+        self.state.envelopes.flush(&mut bus.sinks, turn);
         while let Some(account) = self.state.changed_task_streams.pop_first() {
             announce_task_stream((account, &self.names[usize::from(account.0)]), &self.streams, bus, turn);
         }
@@ -404,9 +409,10 @@ impl Dispatcher<'_, '_> {
                     Read::Publish(publish) => self.ingest(&publish),
                     Read::Control(Record::Streams { bytes }) => self.open(bytes.bytes()),
                     Read::Control(Record::Block { bytes }) => self.dispatch_block(bytes),
+                    Read::Control(Record::StreamMessage { head, whole }) => self.open_shared(head, whole),
                     other => unreachable!("{other:?} is for another shard"),
                 }
-                false
+                self.host.state.outputs_done > 0
             });
             *unfinished = left.map(|more| (batch, done + more));
         }
@@ -503,6 +509,10 @@ impl Dispatcher<'_, '_> {
         let incoming = Incoming { account, asker, subject: &subject, reply, headers: &headers, payload };
         if is_for_jetstream {
             self.ingest_request((incoming, published), publication);
+        } else if let (StreamTarget::Stream(id), Payload::Shared(whole), Cow::Borrowed(_)) =
+            (target, publication.payload, &headers)
+        {
+            self.dispatch_shared(id, incoming, whole);
         } else if !is_for_tasks {
             self.dispatch(target, incoming);
         } else if asker.slot != ADMINISTRATOR.slot
@@ -529,15 +539,20 @@ impl Dispatcher<'_, '_> {
                 }
             }
         }
-        if incoming.subject.starts_with("$JS.API.") {
-            self.host.audit(&incoming);
-        } else if incoming.subject.starts_with(GROUP_ACKS) {
-            self.host.on_member_ack(&incoming);
-        }
+        self.note_request(&incoming);
         if has_other_clusters && published == GET_RECORD {
             return self.dispatch_task_request(publication.account, incoming);
         }
         self.dispatch(StreamTarget::Api, incoming);
+    }
+
+    /// Does what only the requester's shard can do for a request.
+    fn note_request(&mut self, incoming: &Incoming<'_>) {
+        if incoming.subject.starts_with("$JS.API.") {
+            self.host.audit(incoming);
+        } else if incoming.subject.starts_with(GROUP_ACKS) {
+            self.host.on_member_ack(incoming);
+        }
     }
 
     #[inline(never)]
@@ -596,15 +611,27 @@ impl Dispatcher<'_, '_> {
         let (target, block) = read_block(bytes.bytes());
         let own = self.host.bus.sinks.own;
         self.host.turn.charge(steps_of(0));
+        let first = block.first();
+        let is_whole = target != StreamTarget::Api || is_served_together(first.subject, first.reply);
         let shard = match target {
             _ if block.asker.shard != own => own,
-            StreamTarget::Api => self.host.route_request_block(&block, self.streams),
+            StreamTarget::Api if self.may_be_for_other_cluster(&first) => return self.ingest_each(block),
+            StreamTarget::Api => {
+                if !is_whole {
+                    self.host.turn.charge(block.count() * steps_of(0));
+                    block.messages().for_each(|incoming| self.note_request(&incoming));
+                }
+                self.host.route_request_block(&block, self.streams)
+            }
             StreamTarget::Stream(id) | StreamTarget::Inbox(id) => {
                 id.shard(self.host.bus.limits().shards as u16)
             }
         };
         if shard != own {
             return self.host.bus.sinks.mesh.push(shard, &Record::Block { bytes }, self.host.turn);
+        }
+        if !is_whole {
+            return block.messages().for_each(|incoming| self.submit(target, incoming));
         }
         self.host.turn.charge(block.count() + steps_of(block.bytes()));
         self.call(|streams, host, clock| match target {
@@ -613,6 +640,54 @@ impl Dispatcher<'_, '_> {
                 streams.publish_block(id, block, host, clock)
             }
         });
+    }
+
+    fn may_be_for_other_cluster(&self, request: &Incoming<'_>) -> bool {
+        !self.host.bus.sinks.links.remote_streams.is_empty()
+            && self.streams.unresolved(request.account, request.subject, request.payload).is_some()
+    }
+
+    /// Handles the requests of a block as if they had been published singly.
+    #[inline(never)]
+    fn ingest_each(&mut self, block: Block<'_>) {
+        let Some(&account) = self.host.state.accounts.get(block.account) else { return };
+        for incoming in block.messages() {
+            let publication = Publication {
+                publisher: publisher_of(incoming.asker),
+                account,
+                correlation_id: incoming.asker.correlation_id,
+                reply: Some(incoming.reply.as_bytes()).filter(|reply| !reply.is_empty()),
+                payload: Payload::Copied(incoming.payload),
+                ..Publication::EMPTY
+            };
+            self.ingest_request((incoming, incoming.subject), &publication);
+        }
+    }
+
+    /// Passes a message to its stream without a copy. `whole` consists of its headers and its payload.
+    #[inline(never)]
+    fn dispatch_shared(&mut self, id: StreamId, incoming: Incoming<'_>, whole: &Bytes) {
+        let shard = id.shard(self.host.bus.limits().shards as u16);
+        let sinks = &mut self.host.bus.sinks;
+        let text_bytes = incoming.subject.len() + incoming.headers.len();
+        self.host.turn.charge(steps_of(incoming.payload.len()) + steps_of_text(text_bytes));
+        if shard == sinks.own {
+            return self
+                .call(|streams, host, clock| streams.publish_shared(id, incoming, whole, host, clock));
+        }
+        if !sinks.mesh.can_pause(publisher_of(incoming.asker)) && !sinks.mesh.has_room_for_server(shard) {
+            return self.host.turn.counters.add(Counter::DropsMeshFull, 1);
+        }
+        let head = (id, incoming.headers.len(), Incoming { headers: b"", payload: b"", ..incoming });
+        let head = postcard::to_io(&head, Vec::new()).expect("writing to a vector cannot fail");
+        sinks.mesh.push(shard, &Record::StreamMessage { head: &head, whole }, self.host.turn);
+    }
+
+    #[inline(never)]
+    fn open_shared(&mut self, head: &[u8], whole: &Bytes) {
+        let (id, header_bytes, incoming) = postcard::from_bytes(head).expect("a shard wrote the head");
+        let (headers, payload) = whole.split_at(header_bytes);
+        self.dispatch_shared(id, Incoming { headers, payload, ..incoming }, whole);
     }
 
     fn submit(&mut self, target: StreamTarget, incoming: Incoming<'_>) {
@@ -631,7 +706,7 @@ impl Dispatcher<'_, '_> {
 
     fn open(&mut self, bytes: &[u8]) {
         self.host.turn.charge(steps_of(bytes.len()));
-        match postcard::from_bytes(bytes).expect("a shard wrote the envelope") {
+        match postcard::from_bytes(split_envelope(bytes).1).expect("a shard wrote the envelope") {
             Envelope::Incoming(target, incoming) => self.submit(target, incoming),
             Envelope::Probe { from, key, bytes } => self.host.on_probe(from, key, bytes, self.streams),
             Envelope::ProbeReturned { key, bytes } => {
@@ -640,22 +715,10 @@ impl Dispatcher<'_, '_> {
             Envelope::MemberClosed(number) => self.host.members().set_closed(number),
             Envelope::Finished => self.host.state.finished_shards += 1,
             Envelope::Note(note) => self.call(|streams, host, clock| streams.note(note, host, clock)),
-            Envelope::Reply { from, output: Output { to, message, content } } => {
-                self.host.send_typed(to, message, content);
-                self.watch(from, to);
-            }
+            Envelope::Reply { from, output } => self.receive_output(from, &output, Scope::AllShards),
+            Envelope::Routed { from, output } => self.receive_output(from, &output, Scope::ThisShard),
+            Envelope::Outputs { from, outputs } => self.receive_outputs(from, outputs),
             Envelope::PubAcks(acks) => self.host.send_pub_acks(acks),
-            Envelope::Routed { from, output } => {
-                let to = Address { asker: None, ..output.to };
-                // The general path gives the message its requester's lane and correlation id.
-                let is_plain =
-                    output.to.asker.is_none_or(|asker| asker.flags == 0 && asker.correlation_id == 0);
-                if !(is_plain && self.host.send_to_inbox(to, output.message)) {
-                    let Some(found) = self.host.resolve(to) else { return };
-                    self.host.fan_out(&found, &output, &OnceCell::new(), Scope::ThisShard);
-                }
-                self.watch(from, to);
-            }
             stored @ Envelope::DeadLetterStored { account, reply } => {
                 let Some(account) = self.names.get(usize::from(account.0)) else { return };
                 match self.streams.shard_of(account, reply) {
@@ -673,12 +736,51 @@ impl Dispatcher<'_, '_> {
         }
     }
 
+    /// Sends at least one message. If the turn has no time for all, the envelope is opened again in the next.
+    #[inline(never)]
+    fn receive_outputs(&mut self, from: ShardId, mut outputs: Outputs<'_>) {
+        let steps = i64::from(self.host.bus.limits().turn_steps);
+        let mut done = std::mem::take(&mut self.host.state.outputs_done);
+        for _ in 0..done {
+            outputs.pop();
+        }
+        loop {
+            let output = &outputs.pop();
+            let scope = if output.to.asker.is_some() { Scope::AllShards } else { Scope::ThisShard };
+            self.receive_output(from, output, scope);
+            done += 1;
+            if outputs.is_empty() {
+                return;
+            }
+            if self.host.turn.taken() >= steps {
+                self.host.state.outputs_done = done;
+                return;
+            }
+        }
+    }
+
+    /// Sends the output of another shard's stream.
+    #[inline(always)]
+    fn receive_output(&mut self, from: ShardId, output: &Output<'_>, scope: Scope) {
+        match self.host.direct_receiver(output) {
+            Some(found @ (_, receiver @ InboxReceiver::Subscription { .. })) => {
+                self.host.send_to_inbox(found, output);
+                if self.host.is_ready(receiver) {
+                    return;
+                }
+            }
+            _ if scope == Scope::AllShards => self.host.send_typed(output.to, output.message, output.content),
+            _ => {
+                let Some(found) = self.host.resolve(Address { asker: None, ..output.to }) else { return };
+                self.host.fan_out(&found, output, &OnceCell::new(), scope);
+            }
+        }
+        self.watch(from, output.to);
+    }
+
     /// Reports to the stream's shard if all local subscribers of the address have full outboxes.
     fn watch(&mut self, from: ShardId, to: Address<'_>) {
         debug_assert_ne!(from, self.host.bus.sinks.own, "expected another shard");
-        if self.host.is_inbox_ready(to) {
-            return;
-        }
         let Some(found) = self.host.resolve(Address { asker: None, ..to }) else { return };
         if self.host.reach_of(&found, to.group).0 == Reach::Full
             && self.host.state.watched.len() < WATCHED_MAX

@@ -246,7 +246,7 @@ impl ShardHost<'_, '_> {
     fn deliver_to_member(&mut self, account: AccountId, target: Target, output: &Output<'_>) {
         let message = StreamMessage {
             account,
-            output: Output { to: Address { asker: None, ..output.to }, ..*output },
+            output: &Output { to: Address { asker: None, ..output.to }, ..*output },
             shared: &OnceCell::new(),
             inboxes: &self.bus.stream_hooks.as_ref().expect("streams are enabled").inboxes,
             envelopes: &self.state.envelopes,

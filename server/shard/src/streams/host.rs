@@ -81,6 +81,8 @@ pub struct HostState {
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     pub envelopes: EnvelopeWriter,
+    /// The messages of an [`Envelope::Outputs`] that were sent before a turn ran out of time.
+    pub outputs_done: usize,
 }
 
 impl HostState {
@@ -94,11 +96,21 @@ impl HostState {
 /// The last address that had one receiver. It is valid until interest or permissions change.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    pub receiver: Option<(AccountId, Target)>,
-    pub asker: Option<Asker>,
+    pub receiver: Option<(AccountId, InboxReceiver)>,
+    pub requester: Option<PublisherId>,
     pub account: String,
     pub subject: String,
     pub alike: Alike,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum InboxReceiver {
+    Subscription {
+        target: Target,
+        is_native: bool,
+    },
+    /// Another shard, which has plain subscriptions.
+    Shard(ShardId),
 }
 
 /// Probes that wait for a backlogged stream.
@@ -217,7 +229,7 @@ impl ShardHost<'_, '_> {
     /// The same subject in the accounts that import it as a stream.
     pub fn importers(&mut self, found: &Destination<'_>) -> Vec<Destination<'static>> {
         if found.only.is_some()
-            || !self.bus.accounts.imports.involves(found.account)
+            || !self.bus.accounts.is_exported(found.account, &*found.subject)
             || found.subject.starts_with(GROUPS)
         {
             return Vec::new();
@@ -342,7 +354,7 @@ impl ShardHost<'_, '_> {
             }
             _ => {}
         }
-        if !is_delivery && found.only.is_none() && self.needs_publish(found.account, to.asker) {
+        if !is_delivery && found.only.is_none() && self.needs_publish(to.asker) {
             self.bus.publish_as_server(
                 &found.subject,
                 &output.publication(found.account, &output.header_options(true)),
@@ -388,7 +400,7 @@ impl ShardHost<'_, '_> {
 
     /// Whether the current route needs what only a regular publish does: storing in streams, ack groups,
     /// service imports or a large fan-out. A regular publish cannot serve a native inbox.
-    fn needs_publish(&self, account: AccountId, asker: Option<Asker>) -> bool {
+    fn needs_publish(&self, asker: Option<Asker>) -> bool {
         let match_set = &self.state.match_set;
         let is_inbox = |target: &Target| {
             asker.is_some_and(|asker| asker.slot == target.slot)
@@ -400,7 +412,7 @@ impl ShardHost<'_, '_> {
         };
         let is_simple =
             match_set.groups.is_empty() && match_set.streams().is_empty() && !match_set.has_many_alike();
-        (!is_simple || self.bus.accounts.imports.involves(account)) && !match_set.plain.iter().any(is_inbox)
+        (!is_simple || match_set.is_exported) && !match_set.plain.iter().any(is_inbox)
     }
 
     pub fn fan_out(
@@ -417,7 +429,7 @@ impl ShardHost<'_, '_> {
         let Some(account) = self.bus.accounts.access().account(found.account.0) else { return };
         let to = Address { account: &account.name, subject: &found.subject, ..output.to };
         let inboxes = &self.bus.stream_hooks.as_ref().expect("streams are enabled").inboxes;
-        let output = Output { to, ..*output };
+        let output = &Output { to, ..*output };
         let message = &StreamMessage { account: found.account, output, shared, inboxes, envelopes };
         // No further hops: if no member takes a message, its consumer redelivers it.
         let fan_out =
@@ -469,7 +481,7 @@ impl Host for ShardHost<'_, '_> {
         let (from, output) = (self.bus.sinks.own, Output { to, message, content });
         match to.asker {
             Some(asker) if asker.shard != from => {
-                self.send_envelope(asker.shard, &Envelope::Reply { from, output });
+                self.state.envelopes.send_output(asker.shard, &output, &mut self.bus.sinks, self.turn);
             }
             Some(asker) if asker == Asker::relay(from) => {
                 self.send_typed(Address { asker: None, ..to }, message, content);
@@ -492,16 +504,8 @@ impl Host for ShardHost<'_, '_> {
                 }
             }
             asker => {
-                let is_plain = match content {
-                    Content::Delivery(_) | Content::Stored { .. } | Content::PubAck { .. } => true,
-                    // The answers to task requests have headers, unlike those that are audited.
-                    Content::Response(Response { status: 0, .. }) => {
-                        asker.is_some() && message.header_bytes > 0
-                    }
-                    _ => false,
-                };
-                if is_plain && self.send_to_inbox(to, message) {
-                    return;
+                if let Some(receiver) = self.direct_receiver(&output) {
+                    return self.send_to_inbox(receiver, &output);
                 }
                 if !self.state.audits.is_empty() {
                     self.audit_response(&output);
@@ -525,11 +529,12 @@ impl Host for ShardHost<'_, '_> {
         if acks.asker.shard != self.bus.sinks.own {
             return self.send_envelope(acks.asker.shard, &Envelope::PubAcks(acks));
         }
-        let is_client = acks.asker.slot != ADMINISTRATOR.slot;
         let mut buffer = std::mem::take(&mut self.state.pub_ack);
         acks.for_each(&mut buffer, |to, message, content| {
-            if !(is_client && self.send_to_inbox(to, message)) {
-                self.send_typed(to, message, content);
+            let output = &Output { to, message, content };
+            match self.direct_receiver(output) {
+                Some(receiver) => self.send_to_inbox(receiver, output),
+                None => self.send_typed(to, message, content),
             }
         });
         self.state.pub_ack = buffer;
@@ -579,7 +584,7 @@ impl Host for ShardHost<'_, '_> {
 
     fn may_be_received(&mut self, account: &str, subject: &str, with_streams: bool) -> bool {
         let Some(&account) = self.state.accounts.get(account) else { return false };
-        if self.bus.accounts.imports.involves(account) || !self.match_subject(account, subject) {
+        if self.bus.accounts.is_exported(account, subject) || !self.match_subject(account, subject) {
             return true;
         }
         let found = &self.state.match_set;
@@ -620,7 +625,7 @@ impl Host for ShardHost<'_, '_> {
             {
                 return Reach::Full;
             }
-            _ if self.is_inbox_ready(to) => return Reach::Ready,
+            _ if self.is_inbox_ready(&to) => return Reach::Ready,
             _ => {}
         }
         let Some(found) = self.resolve(to) else { return Reach::Nobody };

@@ -1,21 +1,42 @@
-//! Sends acknowledgements, deliveries and stored messages straight to the one NATS subscription that takes
-//! them. The address is resolved once for all the subjects of an inbox.
+//! Sends acknowledgements, deliveries and stored messages straight to the one subscription or other shard
+//! that takes them. The address is resolved once for all the subjects of an inbox.
 
-use super::host::ShardHost;
+use super::envelope::{ADMINISTRATOR, Output, publisher_of};
+use super::host::{InboxReceiver, ShardHost};
+use super::output::StreamMessage;
 use crate::base::ids::AccountId;
 use crate::budget::steps::BYTES_PER_STEP;
-use crate::message::{HeaderOptions, Message, Payload, Publication};
+use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
+use crate::message::{HeaderOptions, Message};
 use crate::router::Target;
 use ringbolt_protocol::swar;
-use ringbolt_streams::{Address, Asker, Outgoing};
+use ringbolt_streams::{Address, Content, Response};
+use std::cell::OnceCell;
 
 impl ShardHost<'_, '_> {
-    /// The subscription that alone receives output for the address, if it needs no further routing.
+    /// The only receiver of this output, unless the server must see it too.
     #[inline]
-    pub fn sole_receiver(&mut self, to: Address<'_>) -> Option<(AccountId, Target)> {
+    pub fn direct_receiver(&mut self, output: &Output<'_>) -> Option<(AccountId, InboxReceiver)> {
+        let Output { to, message, content } = output;
+        let is_plain = match content {
+            Content::Delivery(_) | Content::Stored { .. } | Content::PubAck { .. } => true,
+            // The answers to task requests have headers, unlike those that are audited.
+            Content::Response(Response { status: 0, .. }) => {
+                to.asker.is_some() && (message.header_bytes > 0 || self.state.audits.is_empty())
+            }
+            _ => false,
+        };
+        // All of the server's own requesters have that slot.
+        let is_for_client = to.asker.is_none_or(|asker| asker.slot != ADMINISTRATOR.slot);
+        if is_plain && is_for_client { self.sole_receiver(to) } else { None }
+    }
+
+    /// The only receiver of output for the address, if that needs no further routing.
+    #[inline]
+    fn sole_receiver(&mut self, to: &Address<'_>) -> Option<(AccountId, InboxReceiver)> {
         let inbox = &self.state.inbox;
         if let Some(receiver @ (account, _)) = inbox.receiver
-            && inbox.asker == to.asker
+            && inbox.requester == to.asker.map(publisher_of)
             && to.group.is_empty()
             && swar::same(inbox.account.as_bytes(), to.account.as_bytes())
             && (swar::same(inbox.subject.as_bytes(), to.subject.as_bytes())
@@ -31,37 +52,60 @@ impl ShardHost<'_, '_> {
     }
 
     #[inline(never)]
-    fn resolve_inbox(&mut self, to: Address<'_>) -> Option<(AccountId, Target)> {
-        let own = self.bus.sinks.own;
-        let is_plain = |asker: Asker| asker.shard == own && asker.flags == 0 && asker.correlation_id == 0;
+    fn resolve_inbox(&mut self, to: &Address<'_>) -> Option<(AccountId, InboxReceiver)> {
         // Reserved subjects, service replies and the replies of private requests begin like this.
         let is_special = matches!(to.subject.as_bytes(), [b'$' | b' ', ..] | [b'_', b'R' | b'G', ..]);
-        if is_special || !to.group.is_empty() || !to.asker.is_none_or(is_plain) {
+        if is_special || !to.group.is_empty() {
             return None;
         }
-        let account = self.resolve(to)?.account;
-        if self.bus.accounts.imports.involves(account) || !self.match_subject(account, to.subject) {
+        let account = self.resolve(*to)?.account;
+        if !self.match_subject(account, to.subject) || self.state.match_set.is_exported {
             return None;
         }
-        // The requester's permissions restrict only what other clients receive.
-        let target = self.state.match_set.only_plain()?;
-        let is_requester = to.asker.is_none_or(|asker| asker.slot == target.slot);
-        if !is_requester || self.bus.sinks.delivery.is_native(target) {
-            return None;
-        }
+        let receiver = self.matched_receiver(to)?;
         let inbox = &mut self.state.inbox;
         inbox.alike = self.state.alike;
-        inbox.asker = to.asker;
+        inbox.requester = to.asker.map(publisher_of);
         to.account.clone_into(&mut inbox.account);
         to.subject.clone_into(&mut inbox.subject);
-        inbox.receiver = Some((account, target));
+        inbox.receiver = Some((account, receiver));
         inbox.receiver
+    }
+
+    /// The only receiver in the current match set. A requester's permissions restrict what other clients
+    /// receive, so it must be the requester, or the shard that knows those permissions.
+    fn matched_receiver(&mut self, to: &Address<'_>) -> Option<InboxReceiver> {
+        let found = &self.state.match_set;
+        let sinks = &mut self.bus.sinks;
+        if let Some(target) = found.only_plain() {
+            let is_requester =
+                to.asker.is_none_or(|asker| asker.shard == sinks.own && asker.slot == target.slot);
+            let is_native = sinks.delivery.is_native(target);
+            return is_requester.then_some(InboxReceiver::Subscription { target, is_native });
+        }
+        let shard = found.remote.iter().next()?;
+        let is_alone = found.remote.len() == 1
+            && found.plain.is_empty()
+            && found.groups.is_empty()
+            && found.peers.is_empty()
+            && found.streams().is_empty();
+        (is_alone && to.asker.is_none_or(|asker| asker.shard == shard)).then_some(InboxReceiver::Shard(shard))
     }
 
     /// Whether the address has one receiver, which can take more.
     #[inline]
-    pub fn is_inbox_ready(&mut self, to: Address<'_>) -> bool {
-        let Some((_, target)) = self.sole_receiver(to) else { return false };
+    pub fn is_inbox_ready(&mut self, to: &Address<'_>) -> bool {
+        self.sole_receiver(to).is_some_and(|(_, receiver)| self.is_ready(receiver))
+    }
+
+    #[inline]
+    pub fn is_ready(&mut self, receiver: InboxReceiver) -> bool {
+        let target = match receiver {
+            InboxReceiver::Subscription { target, .. } => target,
+            InboxReceiver::Shard(shard) => {
+                return self.state.congested.is_empty() && !self.bus.sinks.mesh.is_half_full(shard);
+            }
+        };
         let most = self.queued_bytes_max();
         let delivery = &mut self.bus.sinks.delivery;
         delivery.subscriptions.at(target.subscription).left > 0
@@ -71,31 +115,53 @@ impl ShardHost<'_, '_> {
                 .is_some_and(|own| own.open && own.outbox.queued_bytes() <= most)
     }
 
-    /// Returns false, and sends nothing, if the message needs routing.
+    /// Sends output to its [direct receiver](ShardHost::direct_receiver).
     #[inline]
-    pub fn send_to_inbox(&mut self, to: Address<'_>, message: Outgoing<'_>) -> bool {
-        if message.whole.len() >= self.bus.limits().shared_payload_bytes_min {
-            return false;
-        }
-        let Some((account, target)) = self.sole_receiver(to) else { return false };
-        let header_options = &HeaderOptions { permission_subject: Some(to.subject), ..HeaderOptions::PLAIN };
-        let publication = &Publication {
-            account,
-            reply: Some(message.reply).filter(|reply| !reply.is_empty()),
-            header_options,
-            header_bytes: message.header_bytes as u32,
-            payload: Payload::Copied(message.whole),
-            ..Publication::EMPTY
-        };
-        let names_subject = !message.shown.is_empty() && message.shown != to.subject;
-        let subject = if names_subject { message.shown } else { to.subject };
+    pub fn send_to_inbox(&mut self, (account, receiver): (AccountId, InboxReceiver), output: &Output<'_>) {
+        let Output { to, message, .. } = output;
         let sinks = &mut self.bus.sinks;
-        self.turn.charge(2 + message.whole.len() / BYTES_PER_STEP);
-        let delivered = &Message { subject, publication };
-        sinks.delivery.deliver_from_stream(target, delivered, names_subject, &mut sinks.memory, self.turn);
-        if let (Some(asker), false) = (to.asker, message.reply.is_empty()) {
-            sinks.check_reader(asker.slot, account, to.subject);
+        let (target, is_native) = match receiver {
+            InboxReceiver::Subscription { target, is_native } => (target, is_native),
+            InboxReceiver::Shard(shard) => {
+                self.state.envelopes.send_output(shard, output, sinks, self.turn);
+                return;
+            }
+        };
+        let is_plain = !is_native
+            && message.whole.len() < sinks.limits.shared_payload_bytes_min
+            && to.asker.is_none_or(|asker| asker.flags == 0 && asker.correlation_id == 0);
+        if is_plain {
+            let header_options =
+                HeaderOptions { permission_subject: Some(to.subject), ..HeaderOptions::PLAIN };
+            let names_subject = !message.shown.is_empty() && message.shown != to.subject;
+            let subject = if names_subject { message.shown } else { to.subject };
+            let delivered = &Message { subject, publication: &output.publication(account, &header_options) };
+            self.turn.charge(2 + message.whole.len() / BYTES_PER_STEP);
+            sinks.delivery.deliver_from_stream(
+                target,
+                delivered,
+                names_subject,
+                &mut sinks.memory,
+                self.turn,
+            );
+        } else {
+            self.encode_for(account, target, output);
         }
-        true
+        if let (Some(asker), false) = (to.asker, message.reply.is_empty()) {
+            self.bus.sinks.check_reader(asker.slot, account, to.subject);
+        }
+    }
+
+    #[inline(never)]
+    fn encode_for(&mut self, account: AccountId, target: Target, output: &Output<'_>) {
+        let inboxes = &self.bus.stream_hooks.as_ref().expect("streams are enabled").inboxes;
+        let envelopes = &self.state.envelopes;
+        let message = StreamMessage { account, output, shared: &OnceCell::new(), inboxes, envelopes };
+        let sinks = &mut self.bus.sinks;
+        message.deliver(
+            &mut FanOut { sinks, subject_hash: 0, hops: HOPS_MAX, foreign: false },
+            target,
+            self.turn,
+        );
     }
 }

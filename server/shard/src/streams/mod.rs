@@ -3,8 +3,9 @@
 //! The router lists streams beside subscriptions and queue groups, and the fan-out queues their messages on
 //! the shard's link to itself. Once per turn `bridge` drains that link into the local engine, or into an
 //! `envelope` for the shard that owns the stream. The engine acts through `host`, which passes its `output`
-//! back to the fan-out, or through `inbox` straight to its only subscriber. A NATS client queues consecutive
-//! messages for one stream as one block, which takes the same path.
+//! back to the fan-out, or through `inbox` straight to its only subscriber. A client queues consecutive
+//! messages for one stream as one block, which takes the same path. Consecutive `outputs` for another shard
+//! share an envelope.
 
 mod api_audit;
 mod audit_output;
@@ -27,6 +28,7 @@ mod orphans;
 mod other_clusters;
 mod outcomes;
 mod output;
+mod outputs;
 mod own_streams;
 mod probes;
 mod tasks;

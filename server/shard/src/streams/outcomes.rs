@@ -148,7 +148,7 @@ impl ShardHost<'_, '_> {
         }
         let match_set = &self.state.match_set;
         let has_groups = !match_set.groups.is_empty() || match_set.peers.has_groups();
-        if has_groups || self.bus.accounts.imports.involves(found.account) {
+        if has_groups || self.bus.accounts.is_exported(found.account, &*found.subject) {
             let options = HeaderOptions { is_stored, ..output.header_options(true) };
             self.bus.publish_as_server(to.subject, &output.publication(found.account, &options), self.turn);
         } else {

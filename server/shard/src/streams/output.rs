@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 /// Output whose address is resolved to a subject in one account.
 pub struct StreamMessage<'a> {
     pub account: AccountId,
-    pub output: Output<'a>,
+    pub output: &'a Output<'a>,
     /// The one copy of a large payload that all receivers share.
     pub shared: &'a OnceCell<Bytes>,
     /// The native subscriptions that receive a [`StreamAnswer`], with the lane of pushed messages.
@@ -39,7 +39,7 @@ impl Deliverable for StreamMessage<'_> {
 
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
         let Sinks { delivery, memory, limits, .. } = &mut *fan_out.sinks;
-        let Output { to, message, .. } = self.output;
+        let Output { to, message, .. } = *self.output;
         turn.charge(steps_of(self.shared.get().map_or(message.whole.len(), |_| message.header_bytes)));
         let subscription = delivery.subscriptions.at(target.subscription);
         let (mut header_options, lane) =
@@ -97,8 +97,11 @@ impl Deliverable for StreamMessage<'_> {
         turn: &mut Turn<'_>,
     ) -> bool {
         let to = Address { group: group.unwrap_or_default(), ..self.output.to };
-        let envelope = Envelope::Routed { from: fan_out.sinks.own, output: Output { to, ..self.output } };
-        self.envelopes.send(shard, &envelope, fan_out.sinks, turn)
+        let output = Output { to, ..*self.output };
+        if to.asker.is_none() {
+            return self.envelopes.send_output(shard, &output, fan_out.sinks, turn);
+        }
+        self.envelopes.send(shard, &Envelope::Routed { from: fan_out.sinks.own, output }, fan_out.sinks, turn)
     }
 }
 
@@ -106,7 +109,7 @@ impl StreamMessage<'_> {
     /// Sends a delivery to the mirrors and sources that listen at its address.
     #[inline(never)]
     pub fn copy(&self, fan_out: &mut FanOut<'_>, match_set: &MatchSet, turn: &mut Turn<'_>) {
-        let Output { to, message, .. } = self.output;
+        let Output { to, message, .. } = *self.output;
         let reply = [message.reply, b"@", message.shown.as_bytes()].concat();
         let publication = &Publication {
             publisher: PublisherId { shard: fan_out.sinks.own, connection: ConnectionId::COPIER },
@@ -125,7 +128,7 @@ impl StreamMessage<'_> {
         (source, only): (&Source<'_>, Option<ConnectionId>),
         turn: &mut Turn<'_>,
     ) {
-        let Output { to, message, .. } = self.output;
+        let Output { to, message, .. } = *self.output;
         turn.charge(steps_of(message.whole.len()));
         let header_options = HeaderOptions { source: Some(source), ..self.output.header_options(false) };
         let mut publication = self.output.publication(self.account, &header_options);
@@ -154,7 +157,11 @@ impl<'a> Output<'a> {
     pub fn header_options(&self, with_compression: bool) -> HeaderOptions<'a> {
         let (asker, block) =
             (self.to.asker.unwrap_or_default(), &self.message.whole[..self.message.header_bytes]);
-        let stored = if with_compression { ServerHeaders::read(block).flags } else { Flags::default() };
+        let stored = if with_compression && !block.is_empty() {
+            ServerHeaders::read(block).flags
+        } else {
+            Flags::default()
+        };
         let lane =
             if with_compression && self.to.subject.starts_with(GROUPS) { stored } else { Flags(asker.flags) };
         let flags = Flags::new(lane.priority(), stored.compression());

@@ -1,14 +1,16 @@
 //! Blocks: consecutive messages of one client for one stream, which pass through the server together.
 
 use super::host::{Incoming, Requester};
-use super::subject_list::{SubjectList, SubjectQueue, encode_length, take_length};
+use super::subject_list::{IdStep, SubjectList, SubjectQueue, encode_length, take_length};
 use serde::{Deserialize, Serialize};
 
 /// One or more messages or requests of one client.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Block<'a> {
     pub account: &'a str,
+    /// The requester of the first message.
     pub asker: Requester,
+    id_step: IdStep,
     /// Each message's subject, then its reply subject.
     #[serde(borrow)]
     subjects: SubjectList<'a>,
@@ -42,9 +44,11 @@ impl<'a> Block<'a> {
     #[inline]
     pub fn messages(mut self) -> impl Iterator<Item = Incoming<'a>> {
         std::iter::from_fn(move || {
+            let asker = self.asker;
+            self.asker.correlation_id = self.id_step.after(asker.correlation_id, 1);
             Some(Incoming {
                 account: self.account,
-                asker: self.asker,
+                asker,
                 subject: self.subjects.pop()?,
                 reply: self.subjects.pop()?,
                 headers: self.bodies.split_off(..take_length(&mut self.lengths)?)?,
@@ -57,6 +61,9 @@ impl<'a> Block<'a> {
 /// The reused buffers in which a host collects a [`Block`].
 #[derive(Debug, Default)]
 pub struct BlockWriter {
+    count: usize,
+    first_id: u64,
+    id_step: IdStep,
     subjects: SubjectQueue,
     lengths: Vec<u8>,
     bodies: Vec<u8>,
@@ -64,14 +71,25 @@ pub struct BlockWriter {
 
 impl BlockWriter {
     pub fn clear(&mut self) {
+        self.count = 0;
         self.subjects.clear();
         self.lengths.clear();
         self.bodies.clear();
     }
 
+    /// Sets the correlation id of the next message. Returns false if that message must begin another block.
+    #[inline]
+    pub fn correlate(&mut self, id: u64) -> bool {
+        if self.count == 0 {
+            self.first_id = id;
+        }
+        self.id_step.continues(self.first_id, self.count, id)
+    }
+
     /// Adds a message. `whole` is a header block of `header_bytes`, followed by the payload.
     #[inline]
     pub fn push(&mut self, subject: &str, reply: &str, header_bytes: usize, whole: &[u8]) {
+        self.count += 1;
         self.subjects.push(subject);
         self.subjects.push(reply);
         let lengths = [header_bytes, whole.len() - header_bytes].map(encode_length);
@@ -81,6 +99,14 @@ impl BlockWriter {
 
     pub fn block<'a>(&'a self, account: &'a str, asker: Requester) -> Block<'a> {
         debug_assert!(!self.lengths.is_empty(), "a block has a message");
-        Block { account, asker, subjects: self.subjects.all(), lengths: &self.lengths, bodies: &self.bodies }
+        let asker = Requester { correlation_id: self.first_id, ..asker };
+        Block {
+            account,
+            asker,
+            id_step: self.id_step,
+            subjects: self.subjects.all(),
+            lengths: &self.lengths,
+            bodies: &self.bodies,
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The [`Host`] trait, through which streams use their shard, and the types that pass through it.
 
 use super::content::Content;
-use super::subject_list::SubjectList;
+use super::subject_list::ReplyList;
 use crate::base::disk::Operation;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
@@ -107,9 +107,8 @@ pub struct PubAcks<'a> {
     pub(crate) head: &'a str,
     /// The sequence of the first message.
     pub(crate) first: u64,
-    /// Each message's reply subject, which is empty if it needs no acknowledgement.
     #[serde(borrow)]
-    pub(crate) replies: SubjectList<'a>,
+    pub(crate) replies: ReplyList<'a>,
 }
 
 impl<'a> PubAcks<'a> {
@@ -123,10 +122,14 @@ impl<'a> PubAcks<'a> {
         let PubAcks { account, asker, stream, head, first, replies } = self;
         buffer.clear();
         buffer.extend_from_slice(head.as_bytes());
-        for (sequence, subject) in (first..).zip(replies.iter()).filter(|(_, reply)| !reply.is_empty()) {
+        for (sequence, subject) in
+            (first..).zip(replies.subjects.iter()).filter(|(_, reply)| !reply.is_empty())
+        {
             buffer.truncate(head.len());
             decimal::put(buffer, sequence);
             buffer.push(b'}');
+            let correlation_id = replies.id_step.after(asker.correlation_id, (sequence - first) as usize);
+            let asker = Requester { correlation_id, ..asker };
             send(
                 Address { asker: Some(asker), ..Address::new(account, subject) },
                 Outgoing { whole: buffer, ..Outgoing::default() },

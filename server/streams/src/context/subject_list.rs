@@ -49,6 +49,44 @@ impl<'a> SubjectList<'a> {
     }
 }
 
+/// How the correlation ids of consecutive messages follow from the first. NATS clients have none, and native
+/// clients count their requests.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct IdStep(u64);
+
+impl IdStep {
+    /// Whether `id` continues `count` ids that begin with `first`. The second id sets the step.
+    #[inline]
+    pub fn continues(&mut self, first: u64, count: usize, id: u64) -> bool {
+        if count == 1 {
+            self.0 = id.wrapping_sub(first);
+        }
+        id == self.after(first, count)
+    }
+
+    /// The id that comes `count` messages after `first`.
+    #[inline]
+    pub fn after(self, first: u64, count: usize) -> u64 {
+        first.wrapping_add(self.0.wrapping_mul(count as u64))
+    }
+}
+
+/// Where the replies to consecutive messages of one client go.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ReplyList<'a> {
+    /// Each message's reply subject, which is empty if it needs no reply.
+    #[serde(borrow)]
+    pub subjects: SubjectList<'a>,
+    pub id_step: IdStep,
+}
+
+impl ReplyList<'_> {
+    /// The total length of the subjects.
+    pub fn bytes(&self) -> usize {
+        self.subjects.bytes()
+    }
+}
+
 /// A queue of subjects. Those that were taken keep their memory until the queue is dropped.
 #[derive(Debug, Default)]
 pub struct SubjectQueue {

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use crate::context::host::Requester;
 use crate::context::reply::{Client, Reply};
-use crate::context::subject_list::{SubjectList, SubjectQueue};
+use crate::context::subject_list::{IdStep, ReplyList, SubjectQueue};
 
 /// The receiver of a command's outcome.
 #[derive(Debug)]
@@ -85,6 +86,7 @@ enum Slot {
     Publishes {
         client: Client,
         count: usize,
+        id_step: IdStep,
     },
 }
 
@@ -128,7 +130,7 @@ impl Waiters {
     /// The client of the first command and its number of consecutive publishes, if that is a publish.
     pub fn leading_publishes(&self) -> Option<(Client, usize)> {
         match *self.slots.front()? {
-            (_, Slot::Publishes { client, count }) => Some((client, count)),
+            (_, Slot::Publishes { client, count, .. }) => Some((client, count)),
             (_, Slot::One(_)) => None,
         }
     }
@@ -141,13 +143,15 @@ impl Waiters {
     #[inline]
     pub fn push_publisher(&mut self, number: u64, client: Client, reply: &str) {
         self.replies.push(reply);
-        match self.slots.back_mut() {
-            Some((first, Slot::Publishes { client: last, count }))
-                if *last == client && *first + *count as u64 == number =>
-            {
-                *count += 1;
-            }
-            _ => self.slots.push_back((number, Slot::Publishes { client, count: 1 })),
+        if let Some((first, Slot::Publishes { client: leading, count, id_step })) = self.slots.back_mut()
+            && *first + *count as u64 == number
+            && let correlation_id = leading.requester.correlation_id
+            && *leading == (Client { requester: Requester { correlation_id, ..client.requester }, ..client })
+            && id_step.continues(correlation_id, *count, client.requester.correlation_id)
+        {
+            *count += 1;
+        } else {
+            self.slots.push_back((number, Slot::Publishes { client, count: 1, id_step: IdStep::default() }));
         }
     }
 
@@ -160,7 +164,7 @@ impl Waiters {
     pub fn pop(&mut self) -> Option<(u64, Waiter)> {
         match *self.slots.front()? {
             (number, Slot::Publishes { client, .. }) => {
-                let subject = self.take_replies(1).iter().next()?.into();
+                let subject = self.take_replies(1).subjects.iter().next()?.into();
                 Some((number, Waiter::Publisher(Reply { client, subject })))
             }
             (_, Slot::One(_)) => match self.slots.pop_front()? {
@@ -171,16 +175,18 @@ impl Waiters {
     }
 
     /// Takes some of the [leading publishes](Waiters::leading_publishes), and returns their reply subjects.
-    pub fn take_replies(&mut self, taken: usize) -> SubjectList<'_> {
-        let Some((first, Slot::Publishes { count, .. })) = self.slots.front_mut() else {
+    pub fn take_replies(&mut self, taken: usize) -> ReplyList<'_> {
+        let Some((first, Slot::Publishes { client, count, id_step })) = self.slots.front_mut() else {
             panic!("the first command is not a publish")
         };
+        let id_step = *id_step;
         *first += taken as u64;
+        client.requester.correlation_id = id_step.after(client.requester.correlation_id, taken);
         *count -= taken;
         if *count == 0 {
             self.slots.pop_front();
         }
-        self.replies.take(taken)
+        ReplyList { subjects: self.replies.take(taken), id_step }
     }
 
     /// Drops the waiters of API calls, mirrors and sources.

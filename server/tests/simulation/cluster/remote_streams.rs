@@ -88,6 +88,36 @@ fn error_of(answer: &Value) -> u64 {
 }
 
 #[test]
+fn pipelined_gets_pulls_and_acks_reach_their_stream_from_any_cluster() {
+    const COUNT: usize = 8;
+    for mut world in World::each(1) {
+        world.start_regions();
+        world.add_stream(&EAST, &json!({ "name": "ORDERS", "subjects": ["orders.*"], "allow_direct": true }));
+        let config = json!({ "durable_name": "C", "ack_policy": "explicit" });
+        world.api(&EAST, "CONSUMER.CREATE.ORDERS.C", &json!({ "stream_name": "ORDERS", "config": config }));
+        world.run(SECOND);
+        for host in [EAST[0], WEST[0]] {
+            let client = world.client(host, "", &format!("SUB in.{host} 1\r\n"));
+            let mut ask = |subject: &str, body: &str| {
+                world.say(client, &publish(&format!("{subject} in.{host}"), "", body).repeat(COUNT));
+                world.exactly(COUNT, client)
+            };
+            ask("orders.new", "order");
+            assert!(ask("$JS.API.DIRECT.GET.ORDERS.orders.new", "").iter().all(|got| got.body == "order"));
+            let stored = ask("$JS.API.STREAM.MSG.GET.ORDERS", r#"{"seq":1}"#);
+            assert!(stored.iter().all(|got| got.body.contains("orders.new")));
+            let deliveries = ask("$JS.API.CONSUMER.MSG.NEXT.ORDERS.C", "1");
+            let acks: String =
+                deliveries.iter().map(|delivery| publish(&delivery.reply, "", "+ACK")).collect();
+            world.say(client, &acks);
+        }
+        world.run(SECOND);
+        let info = world.api(&EAST, "CONSUMER.INFO.ORDERS.C", &json!({}));
+        assert_eq!(info["ack_floor"]["stream_seq"], 2 * COUNT);
+    }
+}
+
+#[test]
 fn every_server_uses_a_stream_by_its_name() {
     for mut world in World::each(2) {
         world.start_regions();

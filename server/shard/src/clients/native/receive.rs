@@ -4,16 +4,19 @@ use super::NativeClient;
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{REFUSAL_STEPS, steps_of};
 use crate::bus::Bus;
+use crate::clients::blocks::Candidate;
 use crate::clients::rate_limit::{Load, Metered};
 use crate::clients::sender::{Screened, Stage};
 use crate::event::turn::Turn;
 use bytes::Bytes;
+use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::error::DecodeError;
 use ringbolt_protocol::limits::HEADER_BYTES;
 use ringbolt_protocol::native::control::{Control, RefusalCode};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
 use ringbolt_protocol::native::notices::{Notices, position};
+use ringbolt_protocol::subject::Subject;
 
 /// Whether reassembled input has the length that its header announces.
 fn is_whole(partial: &[u8]) -> bool {
@@ -108,7 +111,11 @@ impl NativeClient {
                     let (first, rest) = input.split_at(consumed);
                     input = rest;
                     if let (Frame::Publish(publish), false) = (&frame, rest.is_empty()) {
-                        let ran = self.run(publish, first, input, bus, turn);
+                        let ran = if bus.sinks.may_have_block {
+                            self.blocks(input, bus, turn)
+                        } else {
+                            self.run(publish, first, input, bus, turn)
+                        };
                         debug_assert!(ran <= input.len(), "invalid consumed length");
                         if ran > 0 && !bus.sinks.delivery.is_open(self.sender.id) {
                             return Ok(&[]);
@@ -129,6 +136,26 @@ impl NativeClient {
             }
         }
         Ok(input)
+    }
+
+    /// Queues the blocks at the start of `input`. Returns the bytes consumed.
+    #[inline(never)]
+    fn blocks<'i>(&mut self, input: &'i [u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        bus.sinks.may_have_block = false;
+        let limits = &self.limits;
+        let payload_bytes_max = self.advertised.payload_bytes_max as usize;
+        let read = |input: &'i [u8]| {
+            let Ok(Decoded::Frame { frame: Frame::Publish(publish), consumed }) = decode_frame(input, limits)
+            else {
+                return None;
+            };
+            let reply = publish.reply.map(Subject::new).transpose().ok()?.map_or("", |reply| reply.as_str());
+            // A stream stores flags as headers.
+            let is_plain = publish.flags.without_layout_bits() == Flags::default()
+                && publish.payload.len() <= payload_bytes_max;
+            is_plain.then_some(Candidate { publish, reply, bytes: consumed })
+        };
+        self.sender.queue_blocks(input, (read, Subject::new), bus, turn)
     }
 
     /// Completes and handles the frame begun earlier. Returns the input after it, or `None` when all input is

@@ -50,8 +50,7 @@ impl NativeClient {
             && found.remote.is_empty()
             && found.groups.is_empty()
             && found.peers.is_empty()
-            && !bus.accounts.imports.involves(account)
-            && bus.accounts.mappings.of(account).is_none()
+            && !found.has_rules()
     }
 
     /// Builds the PUBLISH frame, and registers the inbox for typed answers.
