@@ -4,7 +4,6 @@ use std::io;
 
 /// Clock ticks a second in /proc/PID/stat: USER_HZ is 100 on every Linux that runs io_uring.
 const TICKS_A_SECOND: f64 = 100.0;
-const PAGE_BYTES: u64 = 4096;
 
 /// CPU time and memory of a process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,7 +60,7 @@ fn parse(stat: &str) -> Option<ProcessUsage> {
     let number = |place: usize| fields.get(place)?.parse::<u64>().ok();
     let (user, system, pages) = (number(11)?, number(12)?, number(21)?);
     let cpu_seconds = (user + system) as f64 / TICKS_A_SECOND;
-    Some(ProcessUsage { cpu_seconds, resident_bytes: pages * PAGE_BYTES })
+    Some(ProcessUsage { cpu_seconds, resident_bytes: pages * rustix::param::page_size() as u64 })
 }
 
 impl Activity {
@@ -92,7 +91,7 @@ mod tests {
         let stat = "42 (a b) c) S 1 1 1 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 3 0 100 1000 25 1 1";
         let usage = parse(stat).expect("a stat line");
         assert!((usage.cpu_seconds - 2.0).abs() < 1e-9);
-        assert_eq!(usage.resident_bytes, 25 * 4096);
+        assert_eq!(usage.resident_bytes, 25 * rustix::param::page_size() as u64);
     }
 
     #[test]
