@@ -412,7 +412,7 @@ impl Dispatcher<'_, '_> {
                     Read::Control(Record::StreamMessage { head, whole }) => self.open_shared(head, whole),
                     other => unreachable!("{other:?} is for another shard"),
                 }
-                self.host.state.outputs_done > 0
+                self.host.state.messages_done > 0
             });
             *unfinished = left.map(|more| (batch, done + more));
         }
@@ -615,7 +615,11 @@ impl Dispatcher<'_, '_> {
         let is_whole = target != StreamTarget::Api || is_served_together(first.subject, first.reply);
         let shard = match target {
             _ if block.asker.shard != own => own,
-            StreamTarget::Api if self.may_be_for_other_cluster(&first) => return self.ingest_each(block),
+            StreamTarget::Api
+                if self.host.state.messages_done > 0 || self.may_be_for_other_cluster(&first) =>
+            {
+                return self.ingest_each(block);
+            }
             StreamTarget::Api => {
                 if !is_whole {
                     self.host.turn.charge(block.count() * steps_of(0));
@@ -647,11 +651,18 @@ impl Dispatcher<'_, '_> {
             && self.streams.unresolved(request.account, request.subject, request.payload).is_some()
     }
 
-    /// Handles the requests of a block as if they had been published singly.
+    /// Handles the requests of a block as if they had been published singly. If the turn has no time for all,
+    /// the next one continues here, even if the stream has appeared in this cluster since.
     #[inline(never)]
     fn ingest_each(&mut self, block: Block<'_>) {
+        let steps = i64::from(self.host.bus.limits().turn_steps);
+        let done = std::mem::take(&mut self.host.state.messages_done);
         let Some(&account) = self.host.state.accounts.get(block.account) else { return };
-        for incoming in block.messages() {
+        for (number, incoming) in block.messages().enumerate().skip(done) {
+            if number > done && self.host.turn.taken() >= steps {
+                self.host.state.messages_done = number;
+                return;
+            }
             let publication = Publication {
                 publisher: publisher_of(incoming.asker),
                 account,
@@ -740,7 +751,7 @@ impl Dispatcher<'_, '_> {
     #[inline(never)]
     fn receive_outputs(&mut self, from: ShardId, mut outputs: Outputs<'_>) {
         let steps = i64::from(self.host.bus.limits().turn_steps);
-        let mut done = std::mem::take(&mut self.host.state.outputs_done);
+        let mut done = std::mem::take(&mut self.host.state.messages_done);
         for _ in 0..done {
             outputs.pop();
         }
@@ -753,7 +764,7 @@ impl Dispatcher<'_, '_> {
                 return;
             }
             if self.host.turn.taken() >= steps {
-                self.host.state.outputs_done = done;
+                self.host.state.messages_done = done;
                 return;
             }
         }

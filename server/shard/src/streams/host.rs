@@ -81,8 +81,8 @@ pub struct HostState {
     /// When each kind of incident may be logged again.
     lines_due: [Nanos; 3],
     pub envelopes: EnvelopeWriter,
-    /// The messages of an [`Envelope::Outputs`] that were sent before a turn ran out of time.
-    pub outputs_done: usize,
+    /// The messages of a block or an [`Envelope::Outputs`] that were handled before a turn ran out of time.
+    pub messages_done: usize,
 }
 
 impl HostState {

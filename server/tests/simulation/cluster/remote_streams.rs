@@ -89,8 +89,9 @@ fn error_of(answer: &Value) -> u64 {
 
 #[test]
 fn pipelined_gets_pulls_and_acks_reach_their_stream_from_any_cluster() {
-    const COUNT: usize = 8;
-    for mut world in World::each(1) {
+    /// More than a short turn passes on.
+    const COUNT: usize = 200;
+    for mut world in World::each(2) {
         world.start_regions();
         world.add_stream(&EAST, &json!({ "name": "ORDERS", "subjects": ["orders.*"], "allow_direct": true }));
         let config = json!({ "durable_name": "C", "ack_policy": "explicit" });
