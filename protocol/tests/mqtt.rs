@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use ringbolt_protocol::mqtt::decode::{self, Frame, Publish};
 use ringbolt_protocol::mqtt::properties::{self, Properties, Value};
 use ringbolt_protocol::mqtt::topic::{Filter, subject_of, topic_of};
-use ringbolt_protocol::mqtt::{Qos, Reason, Version};
+use ringbolt_protocol::mqtt::{Qos, Reason, Version, sparkplug};
 
 fn message<'a>(properties: &'a [u8], payload: &'a [u8]) -> Publish<'a> {
     Publish {
@@ -108,6 +108,29 @@ fn malformed_packets_get_the_reason_code_of_the_standard() {
     }
     assert!(decode::connect(b"\0\x04MQTT\x05\x42\0\0\0\0\0\0\x01p").is_ok(), "a password alone in version 5");
     assert!(decode::frame(b"\x30\xff\xff\xff\xff").is_err());
+}
+
+#[test]
+fn version_3_1_allows_repeated_packets_and_missing_credentials() {
+    for packet in [&b"\x8a\0\x01\0\x01a\0"[..], b"\xaa\0\x01\0\x01a", b"\x6a\0\x01", b"\x60\0\x01"] {
+        assert!(decode::packet(packet[0], &packet[1..], Version::V3_1).is_ok());
+        assert!(decode::packet(packet[0], &packet[1..], Version::V3_1_1).is_err());
+    }
+    let connect = decode::connect(b"\0\x06MQIsdp\x83\xcb\0\0\0\x01c").unwrap();
+    assert_eq!((connect.is_bridge, connect.client_id, connect.user), (true, "c", None));
+    for name in [&b"\0\x06MQIsdp\x04"[..], b"\0\x04MQTT\x03"] {
+        assert_eq!(decode::version(name).unwrap_err().reason, Reason::UNSUPPORTED_VERSION);
+    }
+}
+
+#[test]
+fn a_death_gets_a_timestamp_and_keeps_its_other_fields() {
+    let stamp = |payload: &[u8]| sparkplug::with_timestamp(payload, 300);
+    assert_eq!(stamp(b"\x08\x01\x12\x02\x08\x01").unwrap(), b"\x08\xac\x02\x12\x02\x08\x01");
+    assert_eq!(stamp(b"\x18\x07").unwrap(), b"\x18\x07\x08\xac\x02");
+    for payload in [&b"{}"[..], b"\x08", b"\x12\x05a", b"\0\0", &[0xff; 12]] {
+        assert_eq!(stamp(payload), None);
+    }
 }
 
 #[test]

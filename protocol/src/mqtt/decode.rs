@@ -10,6 +10,10 @@ use crate::nats::Span;
 pub const CONNECT: u8 = 0x10;
 /// The first byte of a PUBLISH packet with QoS 0 and without the retain flag.
 pub const PLAIN_PUBLISH: u8 = 0x30;
+/// The flag in the first byte of a packet that is sent again.
+pub const DUPLICATE: u8 = 0x08;
+/// The flag in the protocol level by which a bridge identifies itself to Mosquitto.
+const BRIDGE: u8 = 0x80;
 
 /// The extent of a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +56,8 @@ pub struct Publish<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Connect<'a> {
+    /// The client is a broker that cannot ask for No Local and Retain As Published, but needs both.
+    pub is_bridge: bool,
     pub clean_start: bool,
     pub keep_alive_seconds: u16,
     pub properties: Properties<'a>,
@@ -129,11 +135,12 @@ impl<'a> Iterator for Filters<'a> {
 /// The version that the body of a CONNECT packet names.
 pub fn version(body: &[u8]) -> Result<Version, Violation> {
     let mut reader = Reader(body);
-    match (reader.binary()?, reader.byte()?) {
+    match (reader.binary()?, reader.byte()? & !BRIDGE) {
+        (b"MQIsdp", 3) => Ok(Version::V3_1),
         (b"MQTT", 4) => Ok(Version::V3_1_1),
         (b"MQTT", 5) => Ok(Version::V5),
         (b"MQTT" | b"MQIsdp", _) => {
-            Err(Violation::new(Reason::UNSUPPORTED_VERSION, "only MQTT 3.1.1 and 5 are supported"))
+            Err(Violation::new(Reason::UNSUPPORTED_VERSION, "only MQTT 3.1, 3.1.1 and 5 are supported"))
         }
         _ => Err(Violation::malformed("the protocol name is not MQTT")),
     }
@@ -142,16 +149,19 @@ pub fn version(body: &[u8]) -> Result<Version, Violation> {
 /// Decodes the body of a CONNECT packet.
 pub fn connect(body: &[u8]) -> Result<Connect<'_>, Violation> {
     let (version, mut reader) = (version(body)?, Reader(body));
-    reader.take(b"..MQTT.".len())?;
+    reader.binary()?;
+    let is_bridge = reader.byte()? & BRIDGE != 0 && version != Version::V5;
+    // Version 3.1 ignores unused flags, and lets the packet end before its user name or password.
+    let is_strict = version != Version::V3_1;
     let (flags, keep_alive_seconds) = (reader.byte()?, reader.short()?);
     let [is_reserved, clean_start, has_will, retain, has_password, has_user] =
         [0, 1, 2, 5, 6, 7].map(|bit| flags >> bit & 1 == 1);
     let qos = Qos::of(flags >> 3 & 3).ok_or(Violation::malformed("the will has QoS 3"))?;
-    Violation::malformed("the reserved flag is set").when(is_reserved)?;
+    Violation::malformed("the reserved flag is set").when(is_strict && is_reserved)?;
     Violation::malformed("will flags are set without a will")
-        .when(!has_will && (retain || qos != Qos::AtMostOnce))?;
+        .when(is_strict && !has_will && (retain || qos != Qos::AtMostOnce))?;
     Violation::malformed("a password needs a user name")
-        .when(version == Version::V3_1_1 && has_password && !has_user)?;
+        .when(version != Version::V5 && has_password && !has_user)?;
     let properties = properties_of(&mut reader, version, Allowed::CONNECT)?;
     Violation::protocol("authentication data needs a method").when(
         properties.get(AUTHENTICATION_DATA).is_some() && properties.get(AUTHENTICATION_METHOD).is_none(),
@@ -169,10 +179,12 @@ pub fn connect(body: &[u8]) -> Result<Connect<'_>, Violation> {
             payload: reader.binary()?,
         });
     }
+    let has_user = has_user && (is_strict || !reader.0.is_empty());
     let user = has_user.then(|| reader.text()).transpose()?;
+    let has_password = has_password && (is_strict || !reader.0.is_empty());
     let password = has_password.then(|| reader.binary()).transpose()?;
     reader.finish()?;
-    Ok(Connect { clean_start, keep_alive_seconds, properties, client_id, will, user, password })
+    Ok(Connect { is_bridge, clean_start, keep_alive_seconds, properties, client_id, will, user, password })
 }
 
 /// Decodes a packet that follows the CONNECT, from its first byte and its body.
@@ -183,7 +195,8 @@ pub fn packet(first: u8, body: &[u8], version: Version) -> Result<Packet<'_>, Vi
         return other(first, reader, version);
     }
     let qos = Qos::of(first >> 1 & 3).ok_or(Violation::malformed("a message has QoS 3"))?;
-    Violation::malformed("a message with QoS 0 has the DUP flag").when(first & 0x0e == 0x08)?;
+    Violation::malformed("a message with QoS 0 has the DUP flag")
+        .when(first & 0x0e == DUPLICATE && version != Version::V3_1)?;
     let topic = reader.binary()?;
     let id = if qos == Qos::AtMostOnce { 0 } else { reader.packet_id()? };
     let properties = properties_of(&mut reader, version, Allowed::PUBLISH)?;
@@ -193,6 +206,12 @@ pub fn packet(first: u8, body: &[u8], version: Version) -> Result<Packet<'_>, Vi
 }
 
 fn other(first: u8, mut reader: Reader<'_>, version: Version) -> Result<Packet<'_>, Violation> {
+    // Version 3.1 prescribes no flags. Its clients set DUP on any packet that they repeat.
+    let first = match (version, first & 0xf0) {
+        (Version::V3_1, kind @ (0x60 | 0x80 | 0xa0)) => kind | 2,
+        (Version::V3_1, kind) => kind,
+        _ => first,
+    };
     let acks = [AckKind::PubAck, AckKind::PubRec, AckKind::PubRel, AckKind::PubComp];
     if let Some(kind) = acks.into_iter().find(|&kind| kind as u8 == first) {
         let id = reader.packet_id()?;

@@ -17,7 +17,7 @@ pub struct PublishHead<'a> {
     pub id: u16,
     /// Shorter than 64 KiB.
     pub topic: &'a [u8],
-    /// Unused in version 3.1.1.
+    /// Unused before version 5.
     pub properties: &'a [u8],
 }
 
@@ -33,7 +33,7 @@ impl PublishHead<'_> {
     fn body_bytes(&self) -> usize {
         let id = if self.qos == Qos::AtMostOnce { 0 } else { 2 };
         let properties = match self.version {
-            Version::V3_1_1 => 0,
+            Version::V3_1 | Version::V3_1_1 => 0,
             Version::V5 => varint_bytes(self.properties.len()) + self.properties.len(),
         };
         2 + self.topic.len() + id + properties
@@ -68,7 +68,7 @@ pub fn packet(first: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
     }
 }
 
-/// The properties with their length, or nothing in version 3.1.1.
+/// The properties with their length, or nothing before version 5.
 pub fn with_length(version: Version, properties: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     if version == Version::V5 {
@@ -78,7 +78,7 @@ pub fn with_length(version: Version, properties: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Appends nothing if version 3.1.1 has no code for the reason, and the connection just closes.
+/// Appends nothing if an older version has no code for the reason, and the connection just closes.
 pub fn connack(version: Version, has_session: bool, reason: Reason, properties: &[u8], out: &mut Vec<u8>) {
     let code = match reason {
         _ if version == Version::V5 => reason.0,
@@ -90,6 +90,7 @@ pub fn connack(version: Version, has_session: bool, reason: Reason, properties: 
         Reason::NOT_AUTHORIZED => 5,
         _ => 3,
     };
+    let has_session = has_session && version != Version::V3_1;
     packet(0x20, &[&[has_session.into(), code], &with_length(version, properties)], out);
 }
 

@@ -1,14 +1,16 @@
-//! The server's side of MQTT 3.1.1 and 5. Numbers such as 3.3.2-6 name statements of the OASIS MQTT 5
+//! The server's side of MQTT 3.1, 3.1.1 and 5. Numbers such as 3.3.2-6 name statements of the OASIS MQTT 5
 //! standard.
 //!
 //! - [`decode`], [`encode`], [`properties`]: packets.
 //! - [`topic`]: topics and filters as subjects and patterns.
 //! - [`message`]: the flags and properties of a message as headers.
+//! - [`sparkplug`]: the births and deaths of Sparkplug B.
 
 pub mod decode;
 pub mod encode;
 pub mod message;
 pub mod properties;
+pub mod sparkplug;
 pub mod topic;
 mod wire;
 
@@ -20,6 +22,7 @@ pub const PACKET_BYTES_MAX: usize = 5 + VARINT_MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {
+    V3_1,
     V3_1_1,
     V5,
 }
@@ -27,6 +30,7 @@ pub enum Version {
 impl Version {
     pub fn name(self) -> &'static str {
         match self {
+            Version::V3_1 => "3.1",
             Version::V3_1_1 => "3.1.1",
             Version::V5 => "5.0",
         }

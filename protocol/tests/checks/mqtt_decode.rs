@@ -1,12 +1,12 @@
 //! Properties of the MQTT decoder and of the mappings to subjects and headers that hold for any input.
 
 use ringbolt_protocol::headers;
-use ringbolt_protocol::mqtt::decode::{self, Frame, Packet, Publish};
+use ringbolt_protocol::mqtt::decode::{self, Connect, Frame, Packet, Publish};
 use ringbolt_protocol::mqtt::encode::PublishHead;
 use ringbolt_protocol::mqtt::message::{DeliveryHeaders, write_block, write_properties};
 use ringbolt_protocol::mqtt::properties::{self, Properties};
 use ringbolt_protocol::mqtt::topic::{Filter, subject_of, topic_of};
-use ringbolt_protocol::mqtt::{Qos, Version};
+use ringbolt_protocol::mqtt::{Qos, Version, sparkplug};
 use ringbolt_protocol::subject::{Pattern, Subject, is_literal};
 
 pub fn check(input: &[u8]) {
@@ -16,11 +16,14 @@ pub fn check(input: &[u8]) {
     if let Ok(filter) = str::from_utf8(input) {
         check_filter(filter);
     }
-    if let Ok(connect) = decode::connect(&[b"\0\x04MQTT", input].concat()) {
-        connect.will.iter().for_each(check_message);
-    }
+    check_connect(b"\0\x04MQTT", input);
+    check_connect(b"\0\x06MQIsdp", input);
+    check_death(input);
     let Some((&first, body)) = input.split_first() else { return };
-    for version in [Version::V3_1_1, Version::V5] {
+    if let Ok(packet) = decode::packet(first, body, Version::V3_1_1) {
+        assert_eq!(decode::packet(first, body, Version::V3_1), Ok(packet));
+    }
+    for version in [Version::V3_1, Version::V3_1_1, Version::V5] {
         match decode::packet(first, body, version) {
             Ok(Packet::Publish(publish)) => {
                 check_message(&publish);
@@ -34,6 +37,26 @@ pub fn check(input: &[u8]) {
             _ => {}
         }
     }
+}
+
+/// The flag of a bridge changes nothing else.
+fn check_connect(name: &[u8], input: &[u8]) {
+    let Some((&level, rest)) = input.split_first() else { return };
+    let [plain, flagged] = [level & 0x7f, level | 0x80].map(|level| [name, &[level], rest].concat());
+    let connect = decode::connect(&plain);
+    let is_bridge = decode::version(&plain) != Ok(Version::V5);
+    assert_eq!(decode::connect(&flagged), connect.map(|connect| Connect { is_bridge, ..connect }));
+    if let Ok(connect) = connect {
+        assert!(!connect.is_bridge);
+        connect.will.iter().for_each(check_message);
+    }
+}
+
+/// A payload stays valid with a new timestamp, and the next one leaves no trace of it.
+fn check_death(payload: &[u8]) {
+    let Some(stamped) = sparkplug::with_timestamp(payload, u64::MAX) else { return };
+    assert!(stamped.len() <= payload.len() + 11);
+    assert_eq!(sparkplug::with_timestamp(&stamped, 1), sparkplug::with_timestamp(payload, 1));
 }
 
 pub fn encoded(publish: &Publish<'_>, version: Version, is_duplicate: bool) -> Vec<u8> {

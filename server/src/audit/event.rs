@@ -1,11 +1,11 @@
 //! The events of the audit log.
 
 use crate::auth::omit_empty;
-use ringbolt_shard::auth::Method;
+use ringbolt_shard::CloseReason;
+use ringbolt_shard::auth::{Method, Protocol};
 use ringbolt_shard::control::ConnectionEvent;
 use ringbolt_shard::internal::timestamp;
 use ringbolt_shard::monitoring::connections::ConnectionReport;
-use ringbolt_shard::{CloseReason, Dialect};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
@@ -64,10 +64,10 @@ impl Event {
         (data["account"], data["method"], data["issuer"]) =
             (json!(client.account), json!(client.method), json!(client.issuer));
         let tls = client.secured.as_ref();
-        let dialect = match client.dialect {
-            _ if client.is_mqtt => "mqtt",
-            Dialect::Nats => "nats",
-            Dialect::Native => "native",
+        let dialect = match client.protocol() {
+            Protocol::Mqtt => "mqtt",
+            Protocol::Nats => "nats",
+            Protocol::Native => "native",
         };
         data[CONNECTION] = json!({
             "cid": client.number, "port": client.peer.map(|peer| peer.port()), "name": client.name,

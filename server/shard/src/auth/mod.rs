@@ -15,7 +15,7 @@ mod verification;
 pub use account_links::{AccountLink, LinkKind, Mapping};
 pub use grant::{ClientInfo, Delegation, Denial, Grant, Login, Method};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
-pub use transport::{ConnectionType, Dialect, Transport, Transports, source};
+pub use transport::{ConnectionType, Dialect, Protocol, Transport, Transports, source};
 pub use verification::{UserMatch, Verdict, Verification};
 
 use account_policy::AccountPolicy;

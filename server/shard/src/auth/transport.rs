@@ -75,6 +75,33 @@ pub enum Dialect {
     Nats,
 }
 
+/// What a connection speaks. The public [`Dialect`] counts MQTT as NATS.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Protocol {
+    Native,
+    Nats,
+    Mqtt,
+}
+
+impl Protocol {
+    pub fn dialect(self) -> Dialect {
+        match self {
+            Protocol::Native => Dialect::Native,
+            Protocol::Nats | Protocol::Mqtt => Dialect::Nats,
+        }
+    }
+}
+
+impl From<Dialect> for Protocol {
+    fn from(dialect: Dialect) -> Protocol {
+        match dialect {
+            Dialect::Native => Protocol::Native,
+            Dialect::Nats => Protocol::Nats,
+        }
+    }
+}
+
 /// Groups IPv6 addresses by /64, because one host controls the whole prefix.
 pub fn source(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {

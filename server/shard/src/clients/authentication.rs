@@ -2,7 +2,7 @@
 
 use super::principal::PendingAuth;
 use super::sender::{Sender, Stage};
-use crate::auth::{ClientInfo, Denial, Dialect, Grant, Login, Method, Permissions, UserMatch, Verification};
+use crate::auth::{ClientInfo, Denial, Grant, Login, Method, Permissions, Protocol, UserMatch, Verification};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, Nanos, PublisherId};
 use crate::budget::memory_accounting::{MemoryKind, may_have};
@@ -65,13 +65,16 @@ impl Sender {
             ..PendingAuth::default()
         }));
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
-        if self.dialect == Dialect::Native && is_in_clear && shown.are_replayable() && !access.auth_plaintext
+        if self.protocol == Protocol::Native
+            && is_in_clear
+            && shown.are_replayable()
+            && !access.auth_plaintext
         {
             return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
         let claim = access.claim(shown, request.challenge, names, how);
         // A capture blanks the secrets of a PROOF, so its replay needs the verdict as an event.
-        let verification = match if self.dialect == Dialect::Nats { claim.compared() } else { claim } {
+        let verification = match if self.protocol == Protocol::Native { claim } else { claim.compared() } {
             UserMatch::Nobody(why) => return Some(Err(why.into())),
             UserMatch::User(user) => {
                 let identity = Identity::Listed(user);
@@ -91,7 +94,7 @@ impl Sender {
                 challenge: request.challenge.to_vec(),
                 program: (request.program)(),
                 is_leaf: false,
-                is_mqtt: self.is_mqtt,
+                is_mqtt: self.protocol == Protocol::Mqtt,
             })),
         };
         turn.effects.verify.push((self.id, verification));
@@ -237,7 +240,7 @@ impl Sender {
         if is_same {
             return Ok(());
         }
-        let renews = self.dialect == Dialect::Native && self.stage == Stage::Ready;
+        let renews = self.protocol == Protocol::Native && self.stage == Stage::Ready;
         if renews && account != self.account {
             return Err("a renewal cannot change the account".into());
         }

@@ -20,7 +20,6 @@ pub mod sender;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::ConnectionId;
 use crate::bus::Bus;
-use crate::event::Dialect;
 use crate::event::turn::Turn;
 use link::LinkClient;
 use mqtt::MqttClient;
@@ -72,10 +71,6 @@ impl Client {
 
     pub fn is_link(&self) -> bool {
         matches!(self, Client::Link(_))
-    }
-
-    pub fn dialect(&self) -> Dialect {
-        self.sender().dialect
     }
 
     /// Closes gracefully: sends the queued output, then the reason in the client's dialect.

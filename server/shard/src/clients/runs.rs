@@ -2,12 +2,12 @@
 
 use super::rate_limit::{Allowance, Load};
 use super::sender::{Sender, Stage};
+use crate::auth::Protocol;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::runs::{MIXED_MESSAGES_MIN, Recipients, SINGLES_AFTER_MISS};
 use crate::delivery::run::{Form, Run};
-use crate::event::Dialect;
 use crate::event::turn::Turn;
 use crate::message::Publication;
 use ringbolt_protocol::command::{Publish, SubjectRef};
@@ -161,7 +161,7 @@ impl Sender {
                 return false;
             }
             // Native clients can neither send nor receive a reply subject that is valid only in NATS.
-            let is_strict = self.dialect == Dialect::Native || bus.sinks.delivery.receivers.has_natives();
+            let is_strict = self.protocol == Protocol::Native || bus.sinks.delivery.receivers.has_natives();
             if is_strict
                 && recipients.checked_reply.replace(reply) != Some(reply)
                 && Subject::new(reply).is_err()

@@ -1,13 +1,13 @@
 //! The input state of a connection, independent of dialect.
 
 use super::principal::Principal;
-use crate::auth::ConnectionType;
 use crate::auth::tls::{Tls, TlsInfo};
+use crate::auth::{ConnectionType, Protocol};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind, Ticket};
 use crate::bus::Bus;
 use crate::event::turn::Turn;
-use crate::event::{Dialect, Opening, Transport};
+use crate::event::{Opening, Transport};
 use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::LogLimiter;
@@ -51,9 +51,7 @@ pub struct Sender {
     pub id: ConnectionId,
     /// The connection id shown to clients and in monitoring.
     pub number: u64,
-    /// An MQTT client logs in like a NATS client, and has that dialect.
-    pub dialect: Dialect,
-    pub is_mqtt: bool,
+    pub protocol: Protocol,
     /// Changed only by [`Sender::admit`], or while no partial input is buffered.
     pub stage: Stage,
     /// The client is authenticated and has no rate limits, so its operations are not screened.
@@ -108,8 +106,7 @@ impl Sender {
             id,
             stage,
             number,
-            dialect: opening.dialect,
-            is_mqtt: false,
+            protocol: opening.dialect.into(),
             is_fast_path: false,
             singles_left: 0,
             principal: Principal::default(),
@@ -137,7 +134,7 @@ impl Sender {
     }
 
     pub fn connection_type(&self) -> ConnectionType {
-        ConnectionType { transport: self.transport, is_mqtt: self.is_mqtt }
+        ConnectionType { transport: self.transport, is_mqtt: self.protocol == Protocol::Mqtt }
     }
 
     pub fn is_in(&self, account: AccountId) -> bool {

@@ -3,11 +3,11 @@
 use super::receiver::Receiver;
 use super::subscription::Subscription;
 use super::{Delivery, write_native, write_nats};
+use crate::auth::Protocol;
 use crate::base::ids::{ConnectionId, Nanos, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::budget::step_check;
 use crate::budget::steps::DEADLINE_STEPS;
-use crate::event::Dialect;
 use crate::event::turn::Turn;
 use crate::message::Message;
 use crate::metrics::Counter;
@@ -111,7 +111,7 @@ impl Delivery {
         } else {
             write_nats::write_line(receiver, subscription, message, pool.segment_bytes, pool)
         };
-        debug_assert!(written > payload_bytes || receiver.outbox.dialect() == Dialect::Nats);
+        debug_assert!(written > payload_bytes || receiver.outbox.protocol() == Protocol::Nats);
         self.outbox_bytes += written;
         let notify = match deadline {
             None => receiver.outbox.wrote_in(lane, written),

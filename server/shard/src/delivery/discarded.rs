@@ -1,10 +1,10 @@
 //! Unsent output of closed connections. It can be large, so it is counted and freed incrementally.
 
 use super::buffer_pool::BufferPool;
-use super::frame_scan::Framing;
 use super::frame_scan::count_deliveries;
 use super::outbox::Outbox;
 use super::segment::Segment;
+use crate::auth::Protocol;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -13,7 +13,7 @@ const SEGMENT_STEPS: usize = 2;
 
 /// The output of one connection.
 struct Backlog {
-    framing: Framing,
+    protocol: Protocol,
     segments: Box<dyn Iterator<Item = Segment>>,
 }
 
@@ -31,7 +31,7 @@ impl Discarded {
             return outbox.discard(pool).for_each(|segment| pool.give_segment(segment));
         }
         self.bytes += outbox.queued_bytes();
-        self.of.push_back(Backlog { framing: outbox.framing(), segments: Box::new(outbox.discard(pool)) });
+        self.of.push_back(Backlog { protocol: outbox.protocol(), segments: Box::new(outbox.discard(pool)) });
     }
 
     pub fn is_empty(&self) -> bool {
@@ -53,7 +53,7 @@ impl Discarded {
                 debug_assert!(self.bytes == 0 || !self.of.is_empty(), "discarded bytes");
                 continue;
             };
-            let (counted, counting_steps) = count_deliveries(one.framing, segment.frames());
+            let (counted, counting_steps) = count_deliveries(one.protocol, segment.frames());
             deliveries += counted;
             steps += SEGMENT_STEPS + counting_steps;
             self.bytes -= segment.bytes().len();

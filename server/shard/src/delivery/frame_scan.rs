@@ -2,6 +2,7 @@
 
 use super::buffer_pool::BufferPool;
 use super::segment::Segment;
+use crate::auth::Protocol;
 use crate::budget::step_check;
 use crate::budget::steps::BYTES_PER_STEP;
 use ringbolt_protocol::mqtt;
@@ -11,14 +12,6 @@ use std::collections::VecDeque;
 
 /// Frames scanned per step. A reply can be as short as six bytes.
 const FRAMES_PER_STEP: usize = 2;
-
-/// The format of an outbox's frames.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Framing {
-    Native,
-    Nats,
-    Mqtt,
-}
 
 /// The contents of a lane's first segment.
 pub struct First {
@@ -30,7 +23,7 @@ pub struct First {
 }
 
 /// Takes the first segment that starts with a frame, and the continuations of its last frame.
-pub fn take_first(queue: &mut VecDeque<Segment>, framing: Framing, pool: &mut BufferPool) -> Option<First> {
+pub fn take_first(queue: &mut VecDeque<Segment>, protocol: Protocol, pool: &mut BufferPool) -> Option<First> {
     // The last send may have ended within a frame.
     let place = queue.iter().position(|segment| !matches!(segment, Segment::Shared(_)))?;
     let segment = queue.remove(place)?;
@@ -38,7 +31,7 @@ pub fn take_first(queue: &mut VecDeque<Segment>, framing: Framing, pool: &mut Bu
     let mut first = First { deliveries: 0, answers: pool.take(), bytes: frames.len(), steps: 0 };
     let (mut offset, mut looked_at) = (0, 0);
     while offset < frames.len() {
-        let (deliveries, frame_bytes) = peek(framing, &frames[offset..]);
+        let (deliveries, frame_bytes) = peek(protocol, &frames[offset..]);
         let end = (offset + frame_bytes).min(frames.len());
         if deliveries == 0 {
             first.answers.extend_from_slice(&frames[offset..end]);
@@ -57,12 +50,12 @@ pub fn take_first(queue: &mut VecDeque<Segment>, framing: Framing, pool: &mut Bu
 }
 
 /// The number of deliveries in the first frame, and its length.
-fn peek(framing: Framing, frames: &[u8]) -> (u64, usize) {
-    let peeked = match framing {
-        Framing::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
-        Framing::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
+fn peek(protocol: Protocol, frames: &[u8]) -> (u64, usize) {
+    let peeked = match protocol {
+        Protocol::Native => native::peek_frame(frames).map(|(_, bytes)| (native::deliveries(frames), bytes)),
+        Protocol::Nats => nats::peek_frame(frames).map(|(is, bytes)| (u64::from(is), bytes)),
         // A message with a packet id is kept like a reply.
-        Framing::Mqtt => {
+        Protocol::Mqtt => {
             let frame = mqtt::decode::frame(frames).ok().flatten();
             frame.map(|frame| (u64::from(frames[0] & !1 == mqtt::decode::PLAIN_PUBLISH), frame.end))
         }
@@ -73,10 +66,10 @@ fn peek(framing: Framing, frames: &[u8]) -> (u64, usize) {
 }
 
 /// The number of deliveries in `frames`, and the cost of counting them.
-pub fn count_deliveries(framing: Framing, frames: &[u8]) -> (u64, usize) {
+pub fn count_deliveries(protocol: Protocol, frames: &[u8]) -> (u64, usize) {
     let (mut deliveries, mut looked_at, mut rest) = (0, 0, frames);
     while !rest.is_empty() {
-        let (count, frame_bytes) = peek(framing, rest);
+        let (count, frame_bytes) = peek(protocol, rest);
         deliveries += count;
         looked_at += 1;
         // The last frame's payload may be a separate segment.

@@ -6,15 +6,15 @@
 
 use super::buffer_pool::{BufferPool, LONG_QUEUE_SEGMENTS, lent_bytes_of};
 use super::deadline_queue::Frame;
-use super::frame_scan::{Framing, take_first};
+use super::frame_scan::take_first;
 use super::priority_queues::PriorityQueues;
 use super::segment::{SEND_BYTES_MAX, SEND_SEGMENTS_MAX, Segment};
 use super::shared_frames::SharedFrames;
+use crate::auth::Protocol;
 use crate::base::ids::{Nanos, PublisherId};
 use crate::base::lanes::{LANES, Lane};
 use crate::budget::steps::BYTES_PER_STEP;
 use crate::collections::segmented_map::shrink_queue;
-use crate::event::Dialect;
 use crate::limits::Shares;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -28,7 +28,7 @@ const DROP_TIMED_STEPS: usize = 8;
 /// `queued_bytes` counts the queues, and `flight_bytes` the send in flight.
 #[derive(Debug)]
 pub struct Outbox {
-    framing: Framing,
+    protocol: Protocol,
     queue: VecDeque<Segment>,
     /// The other lanes. Kept until they and the normal lane are empty.
     priority_queues: Option<Box<PriorityQueues>>,
@@ -50,9 +50,9 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(dialect: Dialect) -> Outbox {
+    pub fn new(protocol: impl Into<Protocol>) -> Outbox {
         Outbox {
-            framing: if dialect == Dialect::Native { Framing::Native } else { Framing::Nats },
+            protocol: protocol.into(),
             queue: VecDeque::new(),
             priority_queues: None,
             queued_bytes: 0,
@@ -352,7 +352,7 @@ impl Outbox {
                 (_, Some(priority_queues)) => priority_queues.queue(other),
                 (_, None) => continue,
             };
-            if let Some(first) = take_first(queue, self.framing, pool) {
+            if let Some(first) = take_first(queue, self.protocol, pool) {
                 let priority_queues = self.priority_queues();
                 priority_queues.left(other, first.bytes);
                 let dropped_bytes = first.bytes - first.answers.len();
@@ -389,16 +389,8 @@ impl Outbox {
         lent_bytes_of(&self.queue)
     }
 
-    pub fn dialect(&self) -> Dialect {
-        if self.framing == Framing::Native { Dialect::Native } else { Dialect::Nats }
-    }
-
-    pub(super) fn framing(&self) -> Framing {
-        self.framing
-    }
-
-    pub(crate) fn use_mqtt(&mut self) {
-        self.framing = Framing::Mqtt;
+    pub(super) fn protocol(&self) -> Protocol {
+        self.protocol
     }
 
     #[inline]

@@ -4,12 +4,11 @@ use super::mqtt_output::MqttOutput;
 use super::outbox::Outbox;
 use super::response_permissions::ResponsePermissions;
 use super::subscription::Subscription;
-use crate::auth::Permissions;
+use crate::auth::{Permissions, Protocol};
 use crate::base::ids::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
 use crate::budget::step_check;
 use crate::collections::segmented_map::SpillMap;
 use crate::collections::slot_map::Key;
-use crate::event::Dialect;
 use crate::router::subjects::SubjectId;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -170,8 +169,8 @@ impl Subscriptions {
 }
 
 impl Receiver {
-    pub fn new(id: ConnectionId, dialect: Dialect) -> Receiver {
-        let native = dialect == Dialect::Native;
+    pub fn new(id: ConnectionId, protocol: Protocol) -> Receiver {
+        let native = protocol == Protocol::Native;
         Receiver {
             id,
             open: true,
@@ -186,7 +185,7 @@ impl Receiver {
             deferred: false,
             received_since: Nanos(0),
             answers: PendingReplies::default(),
-            outbox: Outbox::new(dialect),
+            outbox: Outbox::new(protocol),
             interest_bytes: 0,
             subscriptions: if native { Subscriptions::Native(None) } else { Subscriptions::Nats(None) },
             names: None,
@@ -255,13 +254,13 @@ impl Receivers {
             self.slots.resize_with(slot + 1, || None);
         }
         assert!(self.slots[slot].is_none(), "the slot was reused before its close was reported");
-        self.natives += usize::from(receiver.outbox.dialect() == Dialect::Native);
+        self.natives += usize::from(receiver.outbox.protocol() == Protocol::Native);
         self.slots[slot] = Some(Box::new(receiver));
         self.count += 1;
     }
 
     pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Receiver>> {
-        let native = self.get(id)?.outbox.dialect() == Dialect::Native;
+        let native = self.get(id)?.outbox.protocol() == Protocol::Native;
         debug_assert!(self.count > 0 && self.natives >= usize::from(native), "count underflow");
         self.natives -= usize::from(native);
         self.count -= 1;
@@ -314,7 +313,7 @@ impl Receivers {
     /// Verifies the running totals and indexes by recounting.
     pub fn check(&self) {
         assert_eq!(self.count, self.iter().count(), "connections");
-        let natives = self.iter().filter(|receiver| receiver.outbox.dialect() == Dialect::Native);
+        let natives = self.iter().filter(|receiver| receiver.outbox.protocol() == Protocol::Native);
         assert_eq!(self.natives, natives.count(), "native connections");
         let in_place = |(slot, receiver): (usize, &Option<Box<Receiver>>)| {
             receiver.as_ref().is_none_or(|receiver| receiver.id.slot as usize == slot)

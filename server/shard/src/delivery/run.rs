@@ -348,7 +348,7 @@ impl Shape {
             && !options.no_local
             && options.identifier == 0
             && run.bytes_to(common.subject) + HEAD_BYTES_MAX <= output.packet_bytes_max
-            && (output.version == Version::V3_1_1 || !run.needs_headers(common.publication))
+            && (output.version != Version::V5 || !run.needs_headers(common.publication))
             && has_topic(common.subject.as_bytes());
         is_plain.then_some(Shape::Packets(output.version))
     }

@@ -1,7 +1,7 @@
 //! Connection, subscription and agent snapshots for monitoring.
 
 use crate::auth::tls::TlsInfo;
-use crate::auth::{Dialect, Method, Transport};
+use crate::auth::{Dialect, Method, Protocol, Transport};
 use crate::base::ids::{ConnectionId, PublisherId};
 use compact_str::CompactString;
 use core::net::SocketAddr;
@@ -46,11 +46,16 @@ pub struct ConnectionReport {
 pub const TEXT_BYTES_MAX: usize = 256;
 
 impl ConnectionReport {
+    #[doc(hidden)]
+    pub fn protocol(&self) -> Protocol {
+        if self.is_mqtt { Protocol::Mqtt } else { self.dialect.into() }
+    }
+
     /// The `type` field in monitoring pages.
     pub fn kind(&self) -> &'static str {
-        match (self.dialect, self.transport) {
-            _ if self.is_mqtt => "mqtt",
-            (Dialect::Native, _) => "native",
+        match (self.protocol(), self.transport) {
+            (Protocol::Mqtt, _) => "mqtt",
+            (Protocol::Native, _) => "native",
             (_, Transport::WebSocket) => "websocket",
             _ => "nats",
         }

@@ -1,6 +1,7 @@
 //! The timer tick: pings, timeouts and periodic cleanup.
 
 use super::ShardState;
+use crate::auth::Protocol;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, TICK_NANOS};
 use crate::clients::Client;
@@ -83,7 +84,7 @@ impl ShardState {
             return Some(Liveness::Stalled(SlowConsumerCause::Stalled { time_max, pending_bytes }));
         }
         let own = |nanos: Option<u64>| nanos.filter(|_| sender.transport == Transport::WebSocket);
-        let of_mqtt = limits.mqtt.hello_timeout_nanos.filter(|_| sender.is_mqtt);
+        let of_mqtt = limits.mqtt.hello_timeout_nanos.filter(|_| sender.protocol == Protocol::Mqtt);
         let hello_timeout =
             of_mqtt.or(own(limits.websocket_hello_timeout_nanos)).unwrap_or(limits.hello_timeout_nanos);
         let ping_interval = own(limits.websocket_ping_interval_nanos).unwrap_or(limits.ping_interval_nanos);

@@ -1,7 +1,7 @@
 //! Events and reports of links to other servers, and the coordinator's connection to the shards.
 
 use super::{Shard, ShardState};
-use crate::auth::Delegation;
+use crate::auth::{Delegation, Protocol};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::budget::memory_accounting::MemoryKind;
@@ -211,7 +211,7 @@ impl ShardState {
         // Clients and leaf nodes must not be able to keep a server out of its cluster.
         let is_full = how == LinkOpening::AcceptedLeaf
             && bus.sinks.delivery.receivers.len() >= bus.limits().connections_max;
-        bus.sinks.delivery.receivers.insert(Receiver::new(id, Dialect::Nats));
+        bus.sinks.delivery.receivers.insert(Receiver::new(id, Protocol::Nats));
         bus.sinks.links.connections.insert(id);
         let mut link = Box::new(LinkClient::new(sender, attempt, opening.nonce));
         link.is_gateway = is_gateway;

@@ -22,8 +22,8 @@ mod traces;
 mod turn_budget;
 
 use crate::ack_groups::dead_letters::DeadLetterReport;
-use crate::auth::Access;
 use crate::auth::tls::TlsInfo;
+use crate::auth::{Access, Protocol};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, HashSeed, Nanos, ShardId};
 use crate::base::random::Random;
@@ -41,7 +41,7 @@ use crate::delivery::Segment;
 use crate::delivery::receiver::Receiver;
 use crate::event::follow_up::{FollowUp, FollowUps};
 use crate::event::turn::Turn;
-use crate::event::{Capacity, Departure, Dialect, Effects, Event, Opening, StreamsEvent};
+use crate::event::{Capacity, Departure, Effects, Event, Opening, StreamsEvent};
 use crate::limits::Limits;
 use crate::message::mesh_batch::MeshBatch;
 use crate::metrics::{Counter, Counters};
@@ -146,7 +146,7 @@ impl Shard {
         }
     }
 
-    /// Declares that the next [`Event::Opened`], which must name [`Dialect::Nats`], is that of an MQTT
+    /// Declares that the next [`Event::Opened`], which must name the NATS dialect, is that of an MQTT
     /// client.
     #[doc(hidden)]
     pub fn expect_mqtt(&mut self) {
@@ -530,22 +530,19 @@ impl ShardState {
         let (number, bus) = (self.next_number(), &mut self.bus);
         let full =
             opening.room == Capacity::Full || bus.sinks.delivery.receivers.len() >= limits.connections_max;
-        let (mut receiver, is_mqtt) =
-            (Receiver::new(id, opening.dialect), std::mem::take(&mut self.expects_mqtt));
-        if is_mqtt {
-            receiver.outbox.use_mqtt();
-            bus.mqtt.connections += 1;
-        }
-        bus.sinks.delivery.receivers.insert(receiver);
+        let protocol =
+            if std::mem::take(&mut self.expects_mqtt) { Protocol::Mqtt } else { opening.dialect.into() };
+        bus.sinks.delivery.receivers.insert(Receiver::new(id, protocol));
         // The login timeout runs from the accept.
         let accepted = Nanos(turn.now.0.saturating_sub(opening.age_nanos));
         turn.counters.add(Counter::ConnectionsOpened, 1);
-        let mut client = match opening.dialect {
-            Dialect::Native => Client::Native(Box::new(NativeClient::new(id, number, opening, accepted))),
-            Dialect::Nats if is_mqtt => {
+        let mut client = match protocol {
+            Protocol::Native => Client::Native(Box::new(NativeClient::new(id, number, opening, accepted))),
+            Protocol::Mqtt => {
+                bus.mqtt.connections += 1;
                 Client::Mqtt(Box::new(MqttClient::new(id, number, opening, accepted)))
             }
-            Dialect::Nats => {
+            Protocol::Nats => {
                 let client = NatsClient::new(id, number, opening, bus, accepted);
                 client.send_info(false, bus, turn);
                 Client::Nats(Box::new(client))
@@ -560,7 +557,7 @@ impl ShardState {
             turn.counters.add(Counter::ConnectionsRefused, 1);
             client.close(reason, bus, turn);
         }
-        debug_assert_eq!(client.dialect(), opening.dialect, "wrong dialect");
+        debug_assert_eq!(client.sender().protocol, protocol, "wrong protocol");
         self.bus.sinks.memory.add(MemoryKind::Connections, client.own_bytes());
         client.sender_mut().change_rates(&mut self.bus, turn);
         self.clients.insert(client);

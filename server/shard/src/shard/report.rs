@@ -2,6 +2,7 @@
 
 use super::{Shard, ShardState};
 use crate::ack_groups::report::GroupCursor;
+use crate::auth::Protocol;
 use crate::auth::tls::TlsInfo;
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{ConnectionId, Nanos, PublisherId};
@@ -13,7 +14,6 @@ use crate::clients::sender::Stage;
 use crate::collections::slot_map::Key;
 use crate::control::{ConnectionEvent, ControlEvent, Request, Service, SystemMessage};
 use crate::delivery::subscription::Subscription;
-use crate::event::Dialect;
 use crate::event::turn::Turn;
 use crate::limits::{LANES, Limits};
 use crate::metrics::subject_counts::SubjectCounts;
@@ -150,8 +150,11 @@ impl ShardState {
         connection: ConnectionId,
         subscription: &Subscription,
     ) -> Option<PatternReport> {
-        let sender =
-            self.clients.get(connection).map(Client::sender).filter(|own| own.dialect == Dialect::Nats)?;
+        let sender = self
+            .clients
+            .get(connection)
+            .map(Client::sender)
+            .filter(|own| own.protocol != Protocol::Native)?;
         let account = self.bus.accounts.access().account(subscription.details.account.0);
         Some(PatternReport {
             connection,
@@ -197,10 +200,10 @@ impl ShardState {
         Some(ConnectionReport {
             at: PublisherId { shard: self.bus.sinks.own, connection: id },
             number: sender.number,
-            dialect: client.dialect(),
+            dialect: sender.protocol.dialect(),
             transport: sender.transport,
             uses_shm: sender.uses_shm,
-            is_mqtt: sender.is_mqtt,
+            is_mqtt: sender.protocol == Protocol::Mqtt,
             peer: sender.peer,
             opened: epoch + sender.opened_at.0,
             heard: epoch + sender.received_at.0,
@@ -270,7 +273,7 @@ impl ShardState {
             self.closed.count(client.sender().account, &report.traffic, is_slow);
         }
         let most = self.bus.limits().closed_connections_max;
-        if most == 0 || report.dialect != Dialect::Nats {
+        if most == 0 || report.protocol() == Protocol::Native {
             return;
         }
         let unix_nanos = self.bus.sinks.delivery.system_epoch_nanos() + now.0;

@@ -10,10 +10,9 @@ use crate::io::transport::connection_limiter::{ConnectionLimiter, Limit};
 use crate::io::transport::layer::Layer;
 use ringbolt_protocol::proxy;
 use ringbolt_ring::{AcceptOutcome, Slot};
+use ringbolt_shard::auth::Protocol;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{
-    Capacity, CloseReason, ConnectionId, Departure, Dialect, Event, Nanos, Opening, Transport,
-};
+use ringbolt_shard::{Capacity, CloseReason, ConnectionId, Departure, Event, Nanos, Opening, Transport};
 use serde_json::json;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -34,7 +33,6 @@ impl<P: Platform> ShardLoop<P> {
                 self.closed(slot);
                 let kind = self.listeners.spec(listener).kind;
                 let connection = self.connections.open(slot, Some(listener as u8), kind, now);
-                connection.is_mqtt = self.listeners.spec(listener).is_mqtt;
                 match kind.transport {
                     Transport::Tcp | Transport::WebSocket => {
                         connection.looking_up = true;
@@ -260,10 +258,10 @@ impl<P: Platform> ShardLoop<P> {
     pub(super) fn announce(&mut self, now: Nanos, slot: Slot, peer: Option<SocketAddr>) -> io::Result<()> {
         let Some(connection) = self.connections.at(slot) else { return Ok(()) };
         let (id, age_nanos) = (connection.id, now.since(connection.accepted));
-        let ConnectionKind { dialect, transport } = connection.kind;
+        let ConnectionKind { protocol, transport } = connection.kind;
         let link = self.links.opening.take().or(self.listeners.link_of(connection).map(|link| link.opening));
-        let is_counted = dialect == Dialect::Nats && link.is_none();
-        if connection.is_mqtt {
+        let is_counted = protocol != Protocol::Native && link.is_none();
+        if protocol == Protocol::Mqtt {
             self.shard.expect_mqtt();
         }
         let tls = self.layers.tls(id);
@@ -275,6 +273,7 @@ impl<P: Platform> ShardLoop<P> {
         if let Some(connection) = self.connections.at(slot) {
             (connection.announced, connection.ticket) = (true, ticket);
         }
+        let dialect = protocol.dialect();
         let opening = Opening { dialect, transport, peer, age_nanos, nonce, room: capacity, tls };
         self.handle(
             now,

@@ -99,8 +99,7 @@ impl<P: Platform> ShardLoop<P> {
         layered.packed.append(&mut unpacked.answer);
         layered.secured = unpacked.secured.take().or(layered.secured.take());
         let (answers, secured) = (layered.packed.len(), layered.secured.take_if(|_| is_open));
-        connection.kind.dialect = unpacked.dialect.take().unwrap_or(connection.kind.dialect);
-        connection.is_mqtt |= std::mem::take(&mut unpacked.is_mqtt);
+        connection.kind.protocol = unpacked.protocol.take().unwrap_or(connection.kind.protocol);
         let is_nats = connection.speaks_nats();
         let is_unadmitted = !layered.admitted;
         if is_open && !connection.announced {

@@ -17,8 +17,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringbolt_protocol::nats::link::CompressionLevel;
 use ringbolt_ring::AcceptOutcome;
+use ringbolt_shard::auth::Protocol;
 use ringbolt_shard::cluster::{LinkEffect, LinkEvent, LinkOpening};
-use ringbolt_shard::{ConnectionId, Dialect, Event, Nanos};
+use ringbolt_shard::{ConnectionId, Event, Nanos};
 use std::io;
 
 impl<P: Platform> ShardLoop<P> {
@@ -123,7 +124,7 @@ impl<P: Platform> ShardLoop<P> {
         };
         self.links.opening = Some(LinkOpening::Dialled(ticket));
         let id =
-            self.attach_at(now, slot, ConnectionKind { dialect: Dialect::Nats, transport }, layer, peer)?;
+            self.attach_at(now, slot, ConnectionKind { protocol: Protocol::Nats, transport }, layer, peer)?;
         self.links.signers.extend(signer.map(|signer| (id, signer)));
         if let Some(secured) = received.secured {
             self.handle(now, Event::Secured(id, &secured))?;

@@ -12,7 +12,8 @@ use crate::io::workers::verification_pool;
 use ringbolt_ring::{
     BufferRingConfig, Chunk, Completion, Doorbell, FileOutcome, ReceiveOutcome, RingConfig, Slot, Wait,
 };
-use ringbolt_shard::{Dialect, Nanos, ServerIdentity, Shard};
+use ringbolt_shard::auth::Protocol;
+use ringbolt_shard::{Nanos, ServerIdentity, Shard};
 use ringbolt_streams::{Done, Operation};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -23,7 +24,7 @@ const DIALLED: Slot = Slot(7);
 /// The first slot outside the ring's table.
 const PIPE: Slot = Slot(8);
 const NATS: ConnectionKind =
-    ConnectionKind { dialect: Dialect::Nats, transport: ringbolt_shard::Transport::Tcp };
+    ConnectionKind { protocol: Protocol::Nats, transport: ringbolt_shard::Transport::Tcp };
 const CONNECT: &str = "CONNECT {\"verbose\":false}\r\n";
 
 enum Buffer {
@@ -221,13 +222,7 @@ fn start(listener: TcpListener, dialled: TcpStream) -> io::Result<ShardLoop<Test
         offload: verification_pool::start(&mesh.wakers, |_| Some(false))?.remove(0),
         mesh,
         control: control::connect(1, |_| {}).1.remove(0),
-        listeners: vec![ListenerSpec {
-            kind: NATS,
-            wrap: None,
-            proxied: false,
-            is_local: true,
-            is_mqtt: false,
-        }],
+        listeners: vec![ListenerSpec { kind: NATS, wrap: None, proxied: false, is_local: true }],
         limiter: Default::default(),
         acceptors: Default::default(),
         handshakes: None,

@@ -2,7 +2,8 @@
 
 use super::layer::LayerFactory;
 use ringbolt_ring::Slot;
-use ringbolt_shard::{ConnectionId, Departure, Dialect, Nanos, Transport};
+use ringbolt_shard::auth::Protocol;
+use ringbolt_shard::{ConnectionId, Departure, Nanos, Transport};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ pub const INPUT_GRACE_TIME: Duration = Duration::from_secs(1);
 /// A peer that still sends this long after our shutdown is ignoring it.
 pub const CLOSE_NOTICE_TIME: Duration = Duration::from_millis(100);
 
-/// The dialect and transport of a connection.
+/// The protocol and transport of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConnectionKind {
-    pub dialect: Dialect,
+    pub protocol: Protocol,
     pub transport: Transport,
 }
 
@@ -35,8 +36,6 @@ pub struct ListenerSpec {
     pub proxied: bool,
     /// Only this host can reach the listener.
     pub is_local: bool,
-    /// Its clients speak MQTT, although `kind` names the NATS dialect.
-    pub is_mqtt: bool,
 }
 
 /// What the connection limiter is waiting for.
@@ -80,7 +79,6 @@ pub enum CloseState {
 pub struct Connection {
     pub id: ConnectionId,
     pub kind: ConnectionKind,
-    pub is_mqtt: bool,
     /// The number of the listener that accepted it; `None` if it was attached.
     pub listener: Option<u8>,
     pub admission: AdmissionState,
@@ -125,14 +123,13 @@ const _: () = assert!(size_of::<Option<Connection>>() <= 64);
 impl Connection {
     /// Whether its bytes are NATS protocol lines, which a trace can show without their secrets.
     pub fn speaks_nats(&self) -> bool {
-        self.kind.dialect == Dialect::Nats && !self.is_mqtt
+        self.kind.protocol == Protocol::Nats
     }
 
     pub fn new(id: ConnectionId, listener: Option<u8>, kind: ConnectionKind, accepted: Nanos) -> Connection {
         Connection {
             id,
             kind,
-            is_mqtt: false,
             listener,
             admission: AdmissionState::Done,
             accepted,

@@ -2,7 +2,8 @@
 //! bytes and time, and the core sees only plaintext. `shard_loop/layered.rs` drives them.
 
 use ringbolt_protocol::nats::link::CompressionLevel;
-use ringbolt_shard::{CloseReason, Dialect, Nanos, Tls, TlsInfo};
+use ringbolt_shard::auth::Protocol;
+use ringbolt_shard::{CloseReason, Nanos, Tls, TlsInfo};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -88,12 +89,10 @@ pub struct Unpacked {
     pub plain: Vec<u8>,
     /// Encoded bytes for the peer, sent before anything that is packed later.
     pub answer: Vec<u8>,
-    /// The dialect, if the peer chose one. Set before the layer opens.
-    pub dialect: Option<Dialect>,
+    /// The protocol, if the peer chose one. Set before the layer opens.
+    pub protocol: Option<Protocol>,
     /// The peer is a leaf node. Set before the layer opens.
     pub is_leaf: bool,
-    /// The peer speaks MQTT. Set before the layer opens.
-    pub is_mqtt: bool,
     /// The forwarded addresses that the peer claims, nearest first. Set before the layer opens.
     pub hops: Vec<IpAddr>,
     /// Set when the TLS handshake has completed.

@@ -8,8 +8,9 @@ use super::tls::TlsAcceptors;
 use super::websocket;
 use crate::config::{Config, Links, Listener};
 use crate::io::error::{RunError, failed};
+use ringbolt_shard::Transport;
+use ringbolt_shard::auth::Protocol;
 use ringbolt_shard::cluster::{Endpoint, LinkOpening};
-use ringbolt_shard::{Dialect, Transport};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -127,8 +128,8 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
     if let Some(path) = &config.native_unix {
         let sockets = sockets::bind_unix(path, config.native_unix_mode, shards)
             .map_err(|error| failed(&format!("listening on {}", path.display()), &error))?;
-        let kind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
-        add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true, is_mqtt: false }, sockets);
+        let kind = ConnectionKind { protocol: Protocol::Native, transport: Transport::Unix };
+        add(ListenerSpec { kind, wrap: None, proxied: false, is_local: true }, sockets);
     }
     let kinds = [
         (Listener::Cluster, LinkOpening::AcceptedRoute),
@@ -171,12 +172,15 @@ fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerS
     });
     let transport = if frames.is_some() { Transport::WebSocket } else { Transport::Tcp };
     // A WebSocket client overrides this with its subprotocol.
-    let dialect = if which == Listener::Native { Dialect::Native } else { Dialect::Nats };
+    let protocol = match which {
+        Listener::Native => Protocol::Native,
+        Listener::Mqtt => Protocol::Mqtt,
+        _ => Protocol::Nats,
+    };
     ListenerSpec {
-        kind: ConnectionKind { dialect, transport },
+        kind: ConnectionKind { protocol, transport },
         wrap: acceptors.wrap(which).into_iter().chain(frames).reduce(stack),
         proxied: config.security.gate.proxy_protocol.contains(&which),
         is_local: config.exposed(which).is_none(),
-        is_mqtt: which == Listener::Mqtt,
     }
 }

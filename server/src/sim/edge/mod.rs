@@ -20,11 +20,11 @@ use crate::io::{
     Commands, ConnectionKind, LayerFactory, ListenerSpec, LoopSetup, ReloadedSettings, ShardLoop, Step,
 };
 use ringbolt_ring::{Completion, FileOutcome};
-use ringbolt_shard::auth::{Access, Verdict, Verification};
+use ringbolt_shard::auth::{Access, Protocol, Verdict, Verification};
 use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Dialect, Nanos, ServerIdentity, ShardId, Transport, TurnLength};
+use ringbolt_shard::{Nanos, ServerIdentity, ShardId, Transport, TurnLength};
 use ringbolt_streams::sim::Disk;
 use ringbolt_streams::{Done, Files, Operation, Settings};
 use std::cell::{Cell, RefCell};
@@ -33,10 +33,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-pub const NATIVE: ConnectionKind = ConnectionKind { dialect: Dialect::Native, transport: Transport::Tcp };
-pub const NATS: ConnectionKind = ConnectionKind { dialect: Dialect::Nats, transport: Transport::Tcp };
+pub const NATIVE: ConnectionKind = ConnectionKind { protocol: Protocol::Native, transport: Transport::Tcp };
+pub const NATS: ConnectionKind = ConnectionKind { protocol: Protocol::Nats, transport: Transport::Tcp };
 pub const NATIVE_UNIX: ConnectionKind =
-    ConnectionKind { dialect: Dialect::Native, transport: Transport::Unix };
+    ConnectionKind { protocol: Protocol::Native, transport: Transport::Unix };
 /// By number.
 pub const LISTENERS: [ConnectionKind; 3] = [NATIVE, NATS, NATIVE_UNIX];
 
@@ -140,13 +140,8 @@ impl Server {
         capture: impl Fn(Header) -> Option<Box<Recorder>>,
     ) -> Server {
         let Shape { limits, access, wait, turns, slots, proofs_waiting_max, seed } = shape;
-        let entrance = |listening| ListenerSpec {
-            kind: listening,
-            wrap: wrap.clone(),
-            proxied: false,
-            is_local: false,
-            is_mqtt: false,
-        };
+        let entrance =
+            |listening| ListenerSpec { kind: listening, wrap: wrap.clone(), proxied: false, is_local: false };
         let limiter = Arc::default();
         let bell = || Ok(SimBell::default());
         // There is no office: only leases are answered.

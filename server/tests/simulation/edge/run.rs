@@ -278,7 +278,7 @@ impl Run {
     /// A client of everybody's account that keeps up comes and greets.
     pub(super) fn greet(&mut self, shard: u16, listener: ConnectionKind) {
         let wire = self.server.connect(shard, listener);
-        let speaker = match listener.dialect {
+        let speaker = match listener.protocol.dialect() {
             Dialect::Native => Speaker::Native(SimClient::default()),
             Dialect::Nats => Speaker::Nats(NatsClient::default()),
         };

@@ -3,6 +3,7 @@
 use super::id_set::IdSet;
 use super::record::Subscriber;
 use super::state::{Change, Defining, Member, Pipeline, Replays, Session, Step};
+use crate::auth::Protocol;
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
@@ -112,7 +113,7 @@ pub struct MqttClient {
 impl MqttClient {
     pub fn new(id: ConnectionId, number: u64, opening: &Opening, now: Nanos) -> MqttClient {
         let mut sender = Sender::new(id, number, Stage::AwaitingHello, opening, now);
-        sender.is_mqtt = true;
+        sender.protocol = Protocol::Mqtt;
         MqttClient {
             sender,
             client_id: Rc::default(),

@@ -72,7 +72,7 @@ impl MqttClient {
 
     fn read_connect(&mut self, connect: &Connect<'_>) -> Result<(), Violation> {
         let Connect { clean_start, client_id, properties, .. } = *connect;
-        let is_old = self.version == Version::V3_1_1;
+        let is_old = self.version != Version::V5;
         Violation::new(Reason::BAD_AUTHENTICATION_METHOD, "enhanced authentication is not supported")
             .when(properties.get(property::AUTHENTICATION_METHOD).is_some())?;
         Violation::new(Reason::INVALID_CLIENT_ID, "a persistent session needs a client id")

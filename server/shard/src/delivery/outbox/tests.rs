@@ -1,7 +1,7 @@
 //! Tests of queueing, sending and dropping in an outbox.
 
 use super::*;
-use crate::delivery::frame_scan::{Framing, count_deliveries};
+use crate::delivery::frame_scan::count_deliveries;
 use crate::delivery::shared_frames::Overcount;
 use ringbolt_protocol::command::{Deliver, Flags, SubjectRef};
 use ringbolt_protocol::native::control::{Control, Pong};
@@ -31,7 +31,7 @@ fn push(outbox: &mut Outbox, pool: &mut BufferPool, write: impl Fn(&mut Vec<u8>)
 
 #[test]
 fn a_subscriber_keeps_up_only_while_its_sends_are_fast() {
-    let (mut outbox, mut pool) = (Outbox::new(Dialect::Native), BufferPool::new(8, SEGMENT));
+    let (mut outbox, mut pool) = (Outbox::new(Protocol::Native), BufferPool::new(8, SEGMENT));
     let mut now = 0;
     for (nanos, keeps_up) in [(1, true), (1, true), (KEEPS_UP_NANOS, false), (1, true)] {
         let was_slow = outbox.was_slow;
@@ -49,7 +49,7 @@ fn a_subscriber_keeps_up_only_while_its_sends_are_fast() {
 
 #[test]
 fn one_send_is_in_flight_and_the_next_gathers_behind_it() {
-    let (mut outbox, mut pool) = (Outbox::new(Dialect::Native), BufferPool::new(8, SEGMENT));
+    let (mut outbox, mut pool) = (Outbox::new(Protocol::Native), BufferPool::new(8, SEGMENT));
     assert!(push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(b"one"))));
     assert!(!push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(b"two"))));
     let mut segments = Vec::new();
@@ -68,7 +68,7 @@ fn one_send_is_in_flight_and_the_next_gathers_behind_it() {
 
 #[test]
 fn dropping_the_oldest_keeps_control_frames_and_whole_frames() {
-    let (mut outbox, mut pool) = (Outbox::new(Dialect::Native), BufferPool::new(8, SEGMENT));
+    let (mut outbox, mut pool) = (Outbox::new(Protocol::Native), BufferPool::new(8, SEGMENT));
     let mut notify = push(&mut outbox, &mut pool, |out| encode::deliver(out, &deliver(&[1; 60])));
     let pong = Control::Pong(Pong { correlation_id: 7 });
     notify |= push(&mut outbox, &mut pool, |out| encode_control(&pong, out));
@@ -97,7 +97,7 @@ fn dropping_the_oldest_keeps_control_frames_and_whole_frames() {
 
 #[test]
 fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
-    let (mut outbox, mut pool) = (Outbox::new(Dialect::Nats), BufferPool::new(8, SEGMENT));
+    let (mut outbox, mut pool) = (Outbox::new(Protocol::Nats), BufferPool::new(8, SEGMENT));
     let overcount = Overcount::default();
     let common = Bytes::from_static(b"MSG a 1 1\r\nx\r\nMSG a 1 1\r\ny\r\n");
     for _ in 0..2 {
@@ -107,14 +107,14 @@ fn frames_that_others_get_too_are_dropped_and_counted_like_its_own() {
     assert_eq!(outbox.drop_oldest(Lane::Normal, true, &mut pool).0, 2);
     assert_eq!(outbox.queued_bytes(), common.len());
     let deliveries =
-        outbox.discard(&mut pool).map(|segment| count_deliveries(Framing::Nats, segment.frames()).0);
+        outbox.discard(&mut pool).map(|segment| count_deliveries(Protocol::Nats, segment.frames()).0);
     assert_eq!(deliveries.sum::<u64>(), 2);
     assert_eq!((outbox.queued_bytes(), &common[..3]), (0, &b"MSG"[..]), "other outboxes are unaffected");
 }
 
 #[test]
 fn dropping_the_oldest_keeps_the_answers_of_a_nats_client() {
-    let (mut outbox, mut pool) = (Outbox::new(Dialect::Nats), BufferPool::new(8, SEGMENT));
+    let (mut outbox, mut pool) = (Outbox::new(Protocol::Nats), BufferPool::new(8, SEGMENT));
     let put = |outbox: &mut Outbox, pool: &mut BufferPool, text: &[u8]| {
         push(outbox, pool, |out| out.extend_from_slice(text));
     };
@@ -135,7 +135,7 @@ fn dropping_the_oldest_keeps_the_answers_of_a_nats_client() {
 fn long_queues_that_fill_alike_do_not_grow_with_the_same_message() {
     for parts in [0, 2] {
         let mut pool = BufferPool::new(2, SEGMENT);
-        let mut outboxes: Vec<Outbox> = (0..200).map(|_| Outbox::new(Dialect::Nats)).collect();
+        let mut outboxes: Vec<Outbox> = (0..200).map(|_| Outbox::new(Protocol::Nats)).collect();
         for message in 0..1100 {
             let mut moved = 0;
             for outbox in &mut outboxes {

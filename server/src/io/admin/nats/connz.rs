@@ -5,8 +5,8 @@ use super::layout::render;
 use super::time;
 use crate::io::admin::query::Query;
 use crate::io::admin::state::{AdminState, Response, TEXT};
-use ringbolt_shard::auth::GLOBAL_ACCOUNT;
 use ringbolt_shard::auth::tls::PeerCertificate;
+use ringbolt_shard::auth::{GLOBAL_ACCOUNT, Protocol};
 use ringbolt_shard::monitoring::connections::{ConnectionReport, PatternReport};
 use serde::Serialize;
 use std::cmp::{Ordering, Reverse};
@@ -167,7 +167,8 @@ impl Options {
 
     fn takes(&self, report: &ConnectionReport) -> bool {
         let is_user = self.user.as_ref().is_none_or(|user| *user == report.user);
-        let is_client = self.mqtt.as_ref().is_none_or(|id| report.is_mqtt && *id == report.name);
+        let is_client =
+            self.mqtt.as_ref().is_none_or(|id| report.protocol() == Protocol::Mqtt && *id == report.name);
         (self.number == 0 || self.number == report.number) && is_user && is_client
     }
 }
@@ -237,7 +238,7 @@ fn connection<'r>(
         out_bytes: report.traffic.bytes_out,
         subscriptions: report.subscriptions,
         name: &report.name,
-        mqtt_client: if report.is_mqtt { &report.name } else { "" },
+        mqtt_client: if report.protocol() == Protocol::Mqtt { &report.name } else { "" },
         lang: &report.lang,
         version: &report.version,
         tls_version: secured.map_or("", |secured| &secured.version),

@@ -5,6 +5,7 @@ use super::table::{Layout, Table};
 use crate::io::admin::nats::connections;
 use crate::io::admin::state::{AdminState, Response};
 use crate::io::os::clock::unix_nanos;
+use ringbolt_shard::auth::Protocol;
 use ringbolt_shard::monitoring::connections::ConnectionReport;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -98,7 +99,7 @@ fn seconds(from: u64, to: u64) -> u64 {
 }
 
 fn describe(state: &AdminState, one: &ConnectionReport, now: u64) -> Value {
-    let lang = if one.is_mqtt { String::new() } else { format!(" {}", one.lang) };
+    let lang = if one.protocol() == Protocol::Mqtt { String::new() } else { format!(" {}", one.lang) };
     let (traffic, client) = (&one.traffic, format!("{}{lang} {}", one.kind(), one.version));
     json!({
         "cid": one.number, "name": one.name.as_str(), "pending_bytes": one.pending_bytes,

@@ -12,7 +12,8 @@ use ringbolt_protocol::websocket::upgrade::{
     HeadEnd, REQUEST_BYTES_MAX, Refusal, Request, Rules, Subprotocol,
 };
 use ringbolt_protocol::websocket::{Channel, Deflate, End, close};
-use ringbolt_shard::{CloseReason, Dialect, Nanos};
+use ringbolt_shard::auth::Protocol;
+use ringbolt_shard::{CloseReason, Nanos};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -141,16 +142,18 @@ impl WebSocket {
             return Err(Refusal::Early);
         }
         upgrade.answer(&self.options.rules, &mut into.answer);
-        let (dialect, credentials) = match upgrade.subprotocol {
-            _ if is_leaf || is_mqtt => (Dialect::Nats, None),
+        let (protocol, credentials) = match upgrade.subprotocol {
+            _ if is_mqtt => (Protocol::Mqtt, None),
+            _ if is_leaf => (Protocol::Nats, None),
             Subprotocol::Nats => (
-                Dialect::Nats,
+                Protocol::Nats,
                 CookieCredentials::new(&self.options.cookies, &request, self.options.line_bytes_max),
             ),
-            Subprotocol::Native => (Dialect::Native, None),
+            Subprotocol::Native => (Protocol::Native, None),
         };
-        (into.dialect, into.hops) = (Some(dialect), request.forwarded_for());
-        (into.is_leaf, into.is_mqtt) = (is_leaf && !is_mqtt, is_mqtt);
+        into.protocol = Some(protocol);
+        into.hops = request.forwarded_for();
+        into.is_leaf = is_leaf && !is_mqtt;
         let channel = Channel::new(&upgrade);
         self.stage = Stage::Open(Open { channel, credentials, rest: Vec::new() });
         Ok(Next::Peer)

@@ -36,7 +36,7 @@ fn a_malformed_packet_closes_only_its_connection_with_the_reason_of_the_standard
         }
         bystander.finish(world);
         let mut old = Device::open(world, 0, Login::new(VERSIONS[0], ""));
-        old.written = [b"\x10\x0f\0\x06MQIsdp\x03\x02\0\0\0\x01a".to_vec()].into();
+        old.written = [b"\x10\x0f\0\x06MQIsdp\x02\x02\0\0\0\x01a".to_vec()].into();
         assert_eq!(old.ending(world), Some(1));
         assert_eq!(
             Device::refusal(world, v5("").with(property::AUTHENTICATION_METHOD, Value::Text("SCRAM"))),
