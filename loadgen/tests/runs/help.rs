@@ -3,32 +3,24 @@
 use super::support::loadgen;
 use clap::Command;
 use ringbolt_loadgen::cli::command;
+use ringbolt_testkit::reference::{CommandPage, check_page};
 
 #[test]
 fn cli_reference_page_is_current() {
-    const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
-    const START: &str = "<!-- generated from ringbolt-loadgen -->\n";
-    const END: &str = "\n<!-- end of ringbolt-loadgen -->";
     let mut root = command().term_width(110).disable_help_subcommand(true).after_help(None);
     root.build();
-    let mut expected = section(&root.clone().mut_args(|flag| flag.hide_short_help(false)), "##");
-    expected.extend(root.get_subcommands().map(|subcommand| section(subcommand, "###")));
-    let page = std::fs::read_to_string(PATH).expect("the page exists");
-    let (head, rest) = page.split_once(START).expect("a start marker");
-    let (found, tail) = rest.split_once(END).expect("an end marker");
-    if std::env::var_os("RINGBOLT_BLESS").is_some() {
-        std::fs::write(PATH, [head, START, &expected, END, tail].concat()).expect("docs are writable");
-    } else {
-        assert!(found == expected, "cli.md is stale: run RINGBOLT_BLESS=1 cargo test reference_page");
+    let mut page = CommandPage::new(&["-h, --help"]);
+    add_help(&mut page, &root.clone().mut_args(|flag| flag.hide_short_help(false)));
+    for subcommand in root.get_subcommands() {
+        add_help(&mut page, subcommand);
     }
+    check_page("cli.md", "ringbolt-loadgen", &page.markdown());
 }
 
-fn section(command: &Command, level: &str) -> String {
+fn add_help(page: &mut CommandPage, command: &Command) {
     let about = command.get_long_about().or(command.get_about()).expect("a description");
     let help = command.clone().about(about.clone()).render_help().to_string();
-    let help = help.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
-    let name = command.get_bin_name().unwrap_or(command.get_name());
-    format!("\n{level} {name}\n\n```text\n{help}\n```\n")
+    page.add(command.get_bin_name().unwrap_or(command.get_name()), &help);
 }
 
 #[test]

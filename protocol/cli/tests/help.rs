@@ -1,6 +1,7 @@
 //! The help, the man page, completions and the generated reference page.
 
 use crate::support::PROGRAM;
+use ringbolt_testkit::reference::{CommandPage, check_page};
 use std::process::Command;
 
 fn run(words: &str) -> String {
@@ -10,28 +11,22 @@ fn run(words: &str) -> String {
     String::from_utf8(output.unwrap().stdout).unwrap()
 }
 
-fn sections(command: &str) -> String {
+fn add_help(page: &mut CommandPage, command: &str) {
     let help = run(&format!("{command} --help"));
-    let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
-    let rows = lines.iter().skip_while(|line| **line != "Commands:").skip(1);
-    let names = rows.map_while(|row| row.split_whitespace().next()).filter(|name| *name != "help");
-    let level = if command.split(' ').count() > 2 { "###" } else { "##" };
-    let mut text = format!("\n{level} {command}\n\n```text\n{}\n```\n", lines.join("\n"));
-    text.extend(names.map(|name| sections(&format!("{command} {name}"))));
-    text
+    assert!(!help.contains("hidden"), "the help of {command} shows a secret");
+    page.add(command, &help);
+    let rows = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for name in rows.map_while(|row| row.split_whitespace().next()).filter(|name| *name != "help") {
+        add_help(page, &format!("{command} {name}"));
+    }
 }
 
 #[test]
 fn command_reference_page_is_current() {
-    const MARKER: &str = "<!-- generated from ringbolt -->\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/ringbolt.md");
-    let (page, expected) = (std::fs::read_to_string(path).unwrap(), sections("ringbolt"));
-    let (head, found) = page.split_once(MARKER).unwrap();
-    assert!(!expected.contains("hidden"), "the help shows a secret");
-    if std::env::var_os("RINGBOLT_BLESS").is_some() {
-        return std::fs::write(path, [head, MARKER, &expected].concat()).unwrap();
-    }
-    assert!(found == expected, "{path} is stale: run RINGBOLT_BLESS=1 cargo test reference_page");
+    let mut page =
+        CommandPage::new(&["-h, --help", "--json", "For the connection flags", "For the admin flags"]);
+    add_help(&mut page, "ringbolt");
+    check_page("ringbolt.md", "ringbolt", &page.markdown());
 }
 
 #[test]

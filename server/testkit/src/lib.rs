@@ -1,6 +1,7 @@
 //! Support for the tests of all packages: test tiers, seeds, visible skips and third-party tools.
 
 mod programs;
+pub mod reference;
 pub mod released;
 mod seccomp;
 pub mod seeds;

@@ -12,44 +12,32 @@ use ringbolt_server::io::metrics::ShardCollector;
 use ringbolt_server::io::tls::{LoadedTls, TlsAcceptors};
 use ringbolt_shard::metrics::{Counter, Kind};
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
+use ringbolt_testkit::reference::{CommandPage, check_page};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
-
-/// Compares the generated part of a page with `expected`, or replaces it.
-fn check_page(name: &str, expected: &str) {
-    const START: &str = "<!-- generated from ringbolt-server -->\n";
-    const END: &str = "\n<!-- end of ringbolt-server -->";
-    let path = format!("{DOCS}/reference/{name}");
-    let page = fs::read_to_string(&path).expect("the page exists");
-    let (head, rest) = page.split_once(START).expect("a start marker");
-    let (found, tail) = rest.split_once(END).expect("an end marker");
-    if std::env::var_os("RINGBOLT_BLESS").is_some() {
-        // Other tests read the page at the same time.
-        let temporary = format!("{path}.new");
-        fs::write(&temporary, [head, START, expected, END, tail].concat()).expect("docs are writable");
-        fs::rename(temporary, path).expect("docs are writable");
-    } else {
-        assert!(found == expected, "{name} is stale: run RINGBOLT_BLESS=1 cargo test reference_page");
-    }
-}
+const PROGRAM: &str = "ringbolt-server";
 
 fn row(cells: &[&str]) -> String {
     cells.iter().map(|cell| format!("| {} ", cell.replace('|', "\\|"))).collect::<String>() + "|\n"
 }
 
-fn table(heading: &str, columns: &[&str]) -> String {
-    format!("\n{heading}\n\n{}{}|\n", row(columns), "|---".repeat(columns.len()))
+fn table(columns: &[&str]) -> String {
+    format!("\n{}{}|\n", row(columns), "|---".repeat(columns.len()))
+}
+
+fn section(title: &str, columns: &[&str]) -> String {
+    format!("\n## {title}\n{}", table(columns))
 }
 
 fn code(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
-fn settings_table<'s>(title: &str, settings: impl Iterator<Item = &'s Setting>) -> String {
-    let mut text = table(&format!("## {title}"), &["Setting", "Value", "Default", "Reload", "Description"]);
+fn settings_table(title: &str, settings: &[Setting]) -> String {
+    let mut text = section(title, &["Setting", "Value", "Default", "Reload", "Description"]);
     for setting in settings {
         let reload = if setting.is_reloadable() { "yes" } else { "" };
         let mark = if setting.rank == Rank::Internal { "*Internal.* " } else { "" };
@@ -62,11 +50,12 @@ fn settings_table<'s>(title: &str, settings: impl Iterator<Item = &'s Setting>) 
 #[test]
 fn settings_reference_page_is_current() {
     let common = SETTINGS.iter().filter(|setting| setting.rank == Rank::Common);
-    let mut text = settings_table("Common settings", common);
+    let names: Vec<String> = common.map(|setting| code(setting.key)).collect();
+    let mut text = format!("\nThe most common settings are {}.\n", names.join(", "));
     for topic in TOPICS {
-        text += &settings_table(topic.title, topic.settings.iter());
+        text += &settings_table(topic.title, topic.settings);
     }
-    check_page("settings.md", &text);
+    check_page("settings.md", PROGRAM, &text);
 }
 
 #[test]
@@ -80,15 +69,15 @@ fn limits_that_a_shard_reloads_are_marked_as_reloadable() {
 fn metrics_reference_page_is_current() {
     let mut text = String::new();
     for topic in Counter::ALL.chunk_by(|a, b| a.topic() == b.topic()) {
-        text += &table(&format!("## {}", topic[0].topic()), &["Metric", "Type", "Description"]);
+        text += &section(topic[0].topic(), &["Metric", "Description"]);
         let mut reasons = String::new();
         for family in topic.chunk_by(|a, b| a.description().name == b.description().name) {
             let metric = family[0].description();
             let kind = if metric.kind == Kind::Counter { "counter" } else { "gauge" };
             let name = code(&sample_name(metric.name, kind));
-            text += &row(&[&name, kind, metric.help]);
+            text += &row(&[&name, metric.help]);
             if metric.reason.is_some() {
-                reasons += &table(&format!("Labels of {name}:"), &["`reason`", "Meaning"]);
+                reasons += &table(&[&format!("`reason` of {name}"), "Meaning"]);
             }
             for (reason, help) in
                 family.iter().filter_map(|one| one.description().reason.zip(one.reason_help()))
@@ -98,7 +87,7 @@ fn metrics_reference_page_is_current() {
         }
         text += &reasons;
     }
-    check_page("metrics.md", &(text + &other_metrics()));
+    check_page("metrics.md", PROGRAM, &(text + &other_metrics()));
 }
 
 fn sample_name(family: &str, kind: &str) -> String {
@@ -107,7 +96,7 @@ fn sample_name(family: &str, kind: &str) -> String {
 
 /// The metrics of a scrape that are not in the shard's table.
 fn other_metrics() -> String {
-    let mut text = table("## Other metrics", &["Metric", "Type", "Labels", "Description"]);
+    let mut text = section("Other metrics", &["Metric", "Labels", "Description"]);
     for family in scrape().split("# HELP ringbolt_").skip(1) {
         let lines: Vec<&str> = family.lines().collect();
         let (name, help) = lines[0].split_once(' ').expect("a description");
@@ -115,7 +104,8 @@ fn other_metrics() -> String {
             let kind = lines[1].rsplit(' ').next().expect("a type");
             let labels = lines[2].split(['{', ',']).filter_map(|pair| Some(code(pair.split_once('=')?.0)));
             let labels = labels.collect::<Vec<_>>().join(", ");
-            text += &row(&[&code(&sample_name(name, kind)), kind, &labels, &format!("{help}.")]);
+            let mark = if kind == "histogram" { "*Histogram.* " } else { "" };
+            text += &row(&[&code(&sample_name(name, kind)), &labels, &format!("{mark}{help}.")]);
         }
     }
     text
@@ -125,20 +115,21 @@ fn other_metrics() -> String {
 fn cli_reference_page_is_current() {
     let mut command = ringbolt_server::cli::command().term_width(100).disable_help_subcommand(true);
     command.build();
-    check_page("cli.md", &help_sections(&mut command, "##"));
+    let mut page = CommandPage::new(&["-h, --help"]);
+    add_help(&mut page, &mut command);
+    check_page("cli.md", PROGRAM, &page.markdown());
 }
 
-fn help_sections(command: &mut Command, level: &str) -> String {
+fn add_help(page: &mut CommandPage, command: &mut Command) {
     let help = match command.get_name() {
         // Its last paragraph repeats the names of all settings.
         "nats" => flags::help().rsplit_once("\n\n").expect("several paragraphs").0.to_owned(),
         _ => command.render_help().to_string(),
     };
-    let help = help.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
-    let name = command.get_bin_name().unwrap_or(command.get_name());
-    let mut text = format!("\n{level} {name}\n\n```text\n{help}\n```\n");
-    text.extend(command.get_subcommands_mut().map(|subcommand| help_sections(subcommand, "###")));
-    text
+    page.add(command.get_bin_name().unwrap_or(command.get_name()), &help);
+    for subcommand in command.get_subcommands_mut() {
+        add_help(page, subcommand);
+    }
 }
 
 #[test]
