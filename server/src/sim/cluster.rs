@@ -112,6 +112,8 @@ pub struct Network {
     pub stored_bytes_max: Option<u64>,
     /// From their next start on, the streams of these hosts advertise no version and no features.
     pub older_hosts: BTreeSet<Host>,
+    /// The versions that hosts announce on their links, if not the current one.
+    pub versions: BTreeMap<Host, &'static str>,
     /// The answers to [`Network::administer`], by ticket.
     pub answers: BTreeMap<u64, Vec<u8>>,
     /// The number of sends, mesh batches and disk operations so far.
@@ -155,6 +157,7 @@ impl Network {
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
             older_hosts: BTreeSet::new(),
+            versions: BTreeMap::new(),
             answers: BTreeMap::new(),
             transfers: 0,
             disk_faults_hit: 0,
@@ -183,7 +186,7 @@ impl Network {
         let identity = ServerIdentity {
             server_id: format!("N{seed:016X}"),
             server_name: format!("n{host}"),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: self.versions.get(&host).copied().unwrap_or(env!("CARGO_PKG_VERSION")).to_owned(),
             reply_key: [seed; 4],
             unix_epoch_nanos: self.epoch_of(host),
             nats: None,

@@ -63,6 +63,8 @@ pub enum Note {
         pattern: String,
         weight: u32,
     },
+    /// The stored wills of the account may have been published or removed. This too is sent without links.
+    MqttLeaseLapse(AccountId),
 }
 
 /// A new MQTT connection wants its client id for itself. Routes carry this type, so its fields keep their

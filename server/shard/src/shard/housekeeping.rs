@@ -56,6 +56,7 @@ impl ShardState {
         self.continue_lame_duck(turn);
         self.tick_links(turn);
         self.bus.tick_registry(turn);
+        self.tick_leases(turn);
         if let Some(bridge) = &mut self.streams {
             bridge.report_problems(&self.clients, &mut self.bus, turn);
         }

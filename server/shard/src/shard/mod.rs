@@ -31,7 +31,7 @@ use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::step_check;
 use crate::bus::stream_hooks::StreamHooks;
 use crate::bus::{Bus, ServerIdentity};
-use crate::clients::mqtt::{MqttClient, Withdrawals};
+use crate::clients::mqtt::{Leases, MqttClient, Orphans, Withdrawals};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -86,6 +86,8 @@ pub(crate) struct ShardState {
     closed: ClosedConnections,
     departed: Departed,
     withdrawals: Withdrawals,
+    leases: Leases,
+    orphans: Orphans,
     /// The next connection that opens speaks MQTT.
     expects_mqtt: bool,
     /// Most handshakes have equal results, which their connections share.
@@ -124,6 +126,8 @@ impl Shard {
                 closed: ClosedConnections::default(),
                 departed: Departed::default(),
                 withdrawals: Withdrawals::default(),
+                leases: Leases::default(),
+                orphans: Orphans::default(),
                 expects_mqtt: false,
                 last_tls: Rc::default(),
                 scanned_at: Nanos(0),

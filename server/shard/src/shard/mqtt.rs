@@ -1,12 +1,12 @@
 //! Runs MQTT clients outside their input: for the answers of the store, for timers, and after their close.
 
 use super::ShardState;
-use crate::base::ids::ConnectionId;
+use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, PullEvent, Settlement, StoreAnswer, StoreRequest};
 use crate::clients::Client;
-use crate::clients::mqtt::{MqttClient, Withdrawals};
+use crate::clients::mqtt::{Leases, MqttClient, Orphans, Withdrawals};
 use crate::control::ControlCommand;
 use crate::event::turn::{Turn, UNBOUNDED};
 
@@ -36,6 +36,7 @@ impl ShardState {
             if let Some((_, answer)) = answer.take_if(|_| id == Withdrawals::CLIENT) {
                 self.withdrawals.on_store_answer(answer, &mut self.bus, turn);
             }
+            self.serve_wills(id, &mut answer, turn);
             self.with_mqtt_client(id, turn, |client, bus, turn| {
                 if let Some((_, answer)) = answer.take() {
                     client.on_store_answer(answer, bus, turn);
@@ -53,6 +54,59 @@ impl ShardState {
             self.budget.spend(2 + turn.taken());
         }
         turn.allow(UNBOUNDED);
+    }
+
+    /// Takes the answer if it concerns a stored will or a lease.
+    fn serve_wills(
+        &mut self,
+        id: ConnectionId,
+        answer: &mut Option<(AccountId, StoreAnswer)>,
+        turn: &mut Turn<'_>,
+    ) {
+        if let Some(id) = MqttClient::of_will_request(id)
+            && let Some((_, answer)) = answer.take()
+        {
+            self.with_mqtt_client(id, turn, |client, bus, turn| {
+                client.on_will_answer(answer, bus, turn);
+                client.advance(bus, turn);
+            });
+        } else if let Some((account, answer)) = answer.take_if(|_| id == Leases::CLIENT) {
+            if self.leases.on_store_answer(account, answer, &mut self.bus, turn) {
+                self.orphans.add_account(account);
+                self.adopt_orphans(turn);
+            }
+        } else if id == Orphans::CLIENT {
+            if let Some((_, answer)) = answer.take() {
+                self.orphans.on_store_answer(answer);
+            }
+            self.adopt_orphans(turn);
+        }
+    }
+
+    fn adopt_orphans(&mut self, turn: &mut Turn<'_>) {
+        if self.bus.draining || self.drain.finishing.is_some() || self.drain.leaving.is_some() {
+            return;
+        }
+        while let Some(client) = self.orphans.next(&mut self.leases, &mut self.bus, turn) {
+            let bytes = client.own_bytes();
+            self.departed.bytes += bytes;
+            self.departed.clients.insert(client.sender.id, (client, bytes));
+        }
+    }
+
+    pub(super) fn tick_leases(&mut self, turn: &mut Turn<'_>) {
+        if self.bus.sinks.own == 0 && !self.bus.draining {
+            self.leases.tick(&mut self.bus, turn);
+        }
+    }
+
+    /// Whether a shutdown would lose a will that is being published, or leave one that a DISCONNECT has ended.
+    pub(super) fn is_settling_wills(&self, turn: &Turn<'_>) -> bool {
+        self.departed.clients.values().any(|(client, _)| client.is_settling_will(turn.now))
+            || self
+                .clients
+                .iter()
+                .any(|client| matches!(client, Client::Mqtt(own) if own.is_settling_will(turn.now)))
     }
 
     pub(super) fn with_mqtt_client(
@@ -73,6 +127,7 @@ impl ShardState {
             self.departed.bytes -= bytes;
             self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
             client.release(&mut self.bus);
+            self.orphans.on_finished(id, &mut self.bus);
         }
     }
 

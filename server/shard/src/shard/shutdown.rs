@@ -188,6 +188,7 @@ impl ShardState {
             .is_some_and(|bridge| bridge.has_input(&self.bus) || bridge.streams.is_busy());
         if !unpublished
             && !is_storing
+            && !self.is_settling_wills(turn)
             && !self.bus.registry.has_pending()
             && !self.is_behind()
             && !self.clients.iter().any(|client| client.sender().is_deferred())
@@ -250,7 +251,7 @@ impl ShardState {
         let due: Vec<ConnectionId> = heard.map(Client::id).take(due).collect();
         due.into_iter().for_each(|id| self.close_client(id, CloseReason::Shutdown, turn));
         // Retained messages may still move to other shards, which is impossible after the fence.
-        let is_done = open == 0 && self.bus.sinks.ack_groups.counts().0 == 0;
+        let is_done = open == 0 && self.bus.sinks.ack_groups.counts().0 == 0 && !self.is_settling_wills(turn);
         if (is_done || is_over) && self.release_links(turn) {
             // Still process mesh traffic and deferred input.
             self.finish(turn);

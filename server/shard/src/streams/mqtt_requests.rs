@@ -5,8 +5,9 @@ use super::mqtt_output::StoreOutput;
 use crate::base::ids::AccountId;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
+use ringbolt_streams::codes;
 use ringbolt_streams::mqtt_protocol::{
-    KEEPER, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
+    KEEPER, LIMITS_QUEUES, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
 };
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ const PAGE_MESSAGES: usize = 256;
 pub type ApiRequest = (String, Vec<u8>);
 
 fn request(subject: String, body: &Value) -> ApiRequest {
-    (subject, body.to_string().into_bytes())
+    (subject, serde_json::to_vec(body).expect("a value is JSON"))
 }
 
 /// `nodes` is the size of the cluster.
@@ -36,7 +37,7 @@ pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>)
     let config = json!({
         "name": STREAM, "description": "MQTT sessions and retained messages", "subjects": [SUBJECT],
         "storage": "file", "retention": "interest", "discard": "new", "max_bytes": bytes_max,
-        "num_replicas": replicas,
+        "num_replicas": replicas, "metadata": { LIMITS_QUEUES: "1" },
         "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true, "allow_atomic": true,
         "duplicate_window": host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND,
     });
@@ -45,7 +46,8 @@ pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>)
 
 fn create_consumer(name: &str, mut config: Value, action: &str) -> ApiRequest {
     config["durable_name"] = name.into();
-    let body = json!({ "stream_name": STREAM, "config": config, "action": action });
+    let mut body = json!({ "stream_name": STREAM, "action": action });
+    body["config"] = config;
     request(format!("$JS.API.CONSUMER.CREATE.{STREAM}.{name}"), &body)
 }
 
@@ -87,8 +89,8 @@ pub fn read_record(key: &str) -> ApiRequest {
     (format!("$JS.API.DIRECT.GET.{STREAM}.{RECORDS}{key}"), Vec::new())
 }
 
-pub fn read_retained(pattern: &str, from: u64) -> ApiRequest {
-    let subject = format!("{RETAINED}{pattern}");
+pub fn read_page(prefix: &str, pattern: &str, from: u64) -> ApiRequest {
+    let subject = format!("{prefix}{pattern}");
     let body =
         json!({ "seq": from, "next_by_subj": subject, "batch": PAGE_MESSAGES, "max_bytes": PULL_BYTES });
     request(format!("$JS.API.DIRECT.GET.{STREAM}"), &body)
@@ -145,11 +147,13 @@ pub fn problem_of(output: &StoreOutput) -> Option<(Problem, &str)> {
         _ => return None,
     };
     let problem = match (status, error) {
-        (_, 10014 | 10149) => Problem::NoConsumer,
-        (_, 10071 | 10164) => Problem::WrongSequence,
-        (_, 10201) => Problem::Duplicate,
+        (_, codes::NO_CONSUMER | codes::NO_CONSUMER_TO_UPDATE) => Problem::NoConsumer,
+        (_, codes::WRONG_SEQUENCE | codes::SEQUENCE_CONFLICT) => Problem::WrongSequence,
+        (_, codes::ATOMIC_DUPLICATE) => Problem::Duplicate,
         // The cluster lacks nodes or a leader, or the stream is being created or deleted.
-        (_, 10005 | 10008 | 10058 | 10059 | 10118) | (429, _) | (503, 0) => Problem::Passing,
+        (_, codes::NO_PEERS | codes::NO_LEADER | codes::NAME_IN_USE | codes::NO_STREAM | codes::OFFLINE)
+        | (429, _)
+        | (503, 0) => Problem::Passing,
         _ => Problem::Lasting,
     };
     Some((problem, description))

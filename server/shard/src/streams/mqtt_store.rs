@@ -11,13 +11,14 @@ use crate::bus::mqtt::store_requests::{
     FailedRequest, Failure, GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest,
 };
 use crate::metrics::Counter;
-use ringbolt_streams::mqtt_protocol::STREAM;
+use ringbolt_streams::codes::texts;
+use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED, STREAM};
 use ringbolt_streams::{Host, Incident, StreamId, Streams};
 use std::collections::VecDeque;
 
 const RETRY_NANOS: u64 = 200_000_000;
-/// A stream handles API calls one at a time, so further ones wait here, where they cannot time out.
-const CALLS_MAX: usize = 16;
+/// So many API calls can share a sync. Further ones wait here, where they cannot time out.
+const CALLS_MAX: usize = 128;
 /// Limit on the reads and writes that are under way, each of which counts as at least `REQUEST_BYTES`.
 const BYTES_MAX: usize = 8 << 20;
 const REQUEST_BYTES: usize = 4 << 10;
@@ -217,7 +218,10 @@ impl MqttStore {
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((key, _)), .. })
             | (_, StoreRequest::ReadRecord(key)) => Some(requests::read_record(key)),
             (_, StoreRequest::ReadRetained { pattern, from }) => {
-                Some(requests::read_retained(pattern, *from))
+                Some(requests::read_page(RETAINED, pattern, *from))
+            }
+            (_, StoreRequest::ReadRecords { pattern, from }) => {
+                Some(requests::read_page(RECORDS, pattern, *from))
             }
             (_, StoreRequest::Define { key, patterns, must_exist, record_sequence }) => {
                 Some(requests::define(key, patterns, *must_exist, *record_sequence, limits))
@@ -256,8 +260,12 @@ impl MqttStore {
         }
         let answer = match &entry.request {
             StoreRequest::ReadRecord(_) => StoreAnswer::Record(0, Vec::new()),
-            StoreRequest::ReadRetained { .. } => StoreAnswer::Retained(Page::default()),
+            StoreRequest::ReadRetained { .. } | StoreRequest::ReadRecords { .. } => {
+                StoreAnswer::Retained(Page::default())
+            }
             StoreRequest::Pull(pull) => StoreAnswer::Missing(pull.key.clone()),
+            // The server's own upkeep must not create a store that a restore has just deleted.
+            _ if entry.client.slot == ConnectionId::NOBODY.slot => StoreAnswer::Conflict,
             _ => return self.queue(Entry { stage: Stage::CreateStream, ..entry }),
         };
         reply(&entry, answer, host);
@@ -277,7 +285,8 @@ impl MqttStore {
 
     fn on_output(&mut self, ticket: u64, output: StoreOutput, host: &mut ShardHost<'_, '_>) {
         let Some(entry) = self.sent.get_mut(ticket) else { return };
-        let is_page = matches!(entry.request, StoreRequest::ReadRetained { .. });
+        let is_page =
+            matches!(entry.request, StoreRequest::ReadRetained { .. } | StoreRequest::ReadRecords { .. });
         let last = entry.page.messages.back().map_or(0, |last| last.sequence);
         match output {
             StoreOutput::Stored { delivery, previous } if is_page && previous == last => {
@@ -306,7 +315,9 @@ impl MqttStore {
                 let entry = self.take(ticket).expect("the request is under way");
                 match (entry.stage, &entry.request) {
                     (Stage::Own, StoreRequest::Pull(_)) => self.on_pull_end(entry, &output, host),
-                    (Stage::Own, StoreRequest::ReadRetained { .. }) => self.on_page_end(entry, &output, host),
+                    (Stage::Own, StoreRequest::ReadRetained { .. } | StoreRequest::ReadRecords { .. }) => {
+                        self.on_page_end(entry, &output, host);
+                    }
                     _ => self.on_reply(entry, output, host),
                 }
             }
@@ -319,9 +330,9 @@ impl MqttStore {
         };
         let end = match (status, &**description) {
             (404, _) => PullEnd::Drained,
-            (408, "Request Timeout") => PullEnd::Expired,
-            (409, "Replaced") => PullEnd::Replaced,
-            (409, "Message Size Exceeds MaxBytes") if entry.pulled.0 == 0 => {
+            (408, texts::PULL_EXPIRED) => PullEnd::Expired,
+            (409, texts::PULL_REPLACED) => PullEnd::Replaced,
+            (409, texts::PULL_TOO_SMALL) if entry.pulled.0 == 0 => {
                 if let StoreRequest::Pull(pull) = &mut entry.request {
                     (pull.rewinds, pull.waits) = (false, false);
                     if entry.bytes_max == PULL_BYTES {
@@ -331,7 +342,7 @@ impl MqttStore {
                 let bytes_max = if entry.bytes_max < PULL_BYTES { PULL_BYTES } else { 0 };
                 return self.queue(Entry { bytes_max, is_widened: true, ..entry });
             }
-            (409, "Message Size Exceeds MaxBytes") => PullEnd::Full,
+            (409, texts::PULL_TOO_SMALL) => PullEnd::Full,
             _ => PullEnd::Interrupted,
         };
         pulled(&entry, PullEvent::Ended(end), host);

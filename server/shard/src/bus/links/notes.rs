@@ -96,6 +96,7 @@ impl Bus {
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
             Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
+            Note::MqttLeaseLapse(account) => self.on_lease_lapse(account, turn),
             Note::MqttClaimAnswer(answer) => turn.follow_ups.push(FollowUp::MqttClaimAnswer(answer)),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {

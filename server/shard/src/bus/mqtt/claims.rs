@@ -33,9 +33,18 @@ impl Bus {
         self.mqtt.last_token
     }
 
+    pub fn note_claim_token(&mut self, token: u64) {
+        self.mqtt.last_token = self.mqtt.last_token.max(token.min(u64::MAX / 2));
+    }
+
     /// Makes a connection the owner of its client id on this shard.
     pub fn own_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
         self.mqtt.owners.insert((account, Rc::clone(client_id)), id);
+    }
+
+    /// The same, unless the id has an owner.
+    pub fn own_free_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
+        self.mqtt.owners.entry((account, Rc::clone(client_id))).or_insert(id);
     }
 
     pub fn release_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
@@ -93,7 +102,7 @@ impl Bus {
 
     /// Tells this shard's owner of the client id, or answers if there is none.
     pub fn apply_claim(&mut self, account: AccountId, claim: Box<MqttClaim>, turn: &mut Turn<'_>) {
-        self.mqtt.last_token = self.mqtt.last_token.max(claim.token.min(u64::MAX / 2));
+        self.note_claim_token(claim.token);
         match self.mqtt.owners.get(&(account, claim.client_id.as_str().into())) {
             Some(&owner) => turn.follow_ups.push(FollowUp::MqttClaim(owner, claim)),
             None => self.answer_claim(&claim, turn),

@@ -1,5 +1,6 @@
 //! The state that the bus keeps for MQTT clients, and the way between them and their stores.
 
+use super::leases::LeaseHistory;
 use super::store_requests::{StoreAnswer, StoreRequest};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,6 +13,7 @@ pub struct Mqtt {
     pub(super) last_token: u64,
     /// The accounts whose store exists.
     pub stores: BTreeSet<AccountId>,
+    pub(super) leases: BTreeMap<AccountId, LeaseHistory>,
     pub requests: VecDeque<(ConnectionId, AccountId, StoreRequest)>,
     /// Work for clients: an answer of the store, or just a reason to continue.
     pub ready: VecDeque<(ConnectionId, Option<(AccountId, StoreAnswer)>)>,

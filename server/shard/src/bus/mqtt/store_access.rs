@@ -28,6 +28,7 @@ impl Bus {
         if exists {
             self.mqtt.stores.insert(account);
         } else if self.mqtt.stores.remove(&account) {
+            self.mqtt.leases.entry(account).or_default().deletions += 1;
             let owners = self.mqtt.owners.range((account, Rc::default())..);
             for (_, &id) in owners.take_while(|((own, _), _)| *own == account) {
                 turn.charge(1);

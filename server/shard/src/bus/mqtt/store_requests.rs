@@ -23,6 +23,11 @@ pub enum StoreRequest {
         pattern: String,
         from: u64,
     },
+    /// The same for the records whose keys match a pattern.
+    ReadRecords {
+        pattern: String,
+        from: u64,
+    },
     /// Creates or changes a consumer. Without patterns, deletes it.
     Define {
         key: StoreKey,

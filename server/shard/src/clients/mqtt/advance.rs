@@ -1,6 +1,7 @@
 //! Takes the answers of the store, and does whatever a client's state allows.
 
 use super::client::{MqttClient, Phase};
+use super::refusals::REFUSED;
 use super::state::{ChangeStage, Defining};
 use crate::base::ids::Nanos;
 use crate::budget::memory_accounting::MemoryKind;
@@ -11,10 +12,6 @@ use ringbolt_protocol::mqtt::{Reason, Violation};
 
 const UNAVAILABLE: Violation =
     Violation::new(Reason::UNAVAILABLE, "the store of sessions and messages does not answer");
-const REFUSED: Violation = Violation::new(
-    Reason::QUOTA_EXCEEDED,
-    "the store of sessions and messages is full, or refuses the request",
-);
 
 impl MqttClient {
     pub fn on_store_answer(&mut self, answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -84,6 +81,9 @@ impl MqttClient {
         match request {
             // Only a session that resumes can empty a full store.
             FailedRequest::Write if is_refusal && is_resuming => return self.pipeline.writing = None,
+            FailedRequest::Write if is_refusal && self.outlasts_refusal() => {
+                return self.set_write_aside(turn);
+            }
             FailedRequest::Write => self.abandon_steps(bus),
             FailedRequest::Define => self.defining = None,
             FailedRequest::Read => {}
@@ -108,13 +108,16 @@ impl MqttClient {
             return self.recount(bus);
         }
         if !bus.accounts.has(self.sender.account) {
+            self.will_slot = None;
             (self.will, self.session, self.defining, self.members) = (None, None, None, Vec::new());
             self.answer_successor(bus, turn);
             return self.discard_steps(bus);
         }
         self.retry_at = None;
         self.run_timers(bus, turn);
+        self.review_refusal(bus, turn);
         let mut has_more = self.run_steps(bus, turn);
+        self.advance_will_slot(bus, turn);
         let is_open = bus.sinks.delivery.is_open(self.sender.id);
         if is_open {
             self.greet(bus, turn);
@@ -146,6 +149,7 @@ impl MqttClient {
     fn run_timers(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.publish_due_will(bus, turn);
         self.expire_claim(turn.now);
+        bus.sinks.delivery.resend_due(self.sender.id, turn);
         if self.refresh_due(bus).is_some_and(|at| at <= turn.now)
             && let Some(session) = &mut self.session
         {
@@ -209,9 +213,11 @@ impl MqttClient {
             self.session.as_deref().filter(|session| self.phase != Phase::Closed && !session.is_lost);
         let dues = [
             self.retry_at,
+            self.pipeline.refusal.as_ref().map(|refusal| refusal.retry_at),
             self.will.as_ref().and_then(|will| will.due).filter(|_| self.phase == Phase::Closed),
             self.login_deadline(bus),
             self.awaits_answers_until(),
+            bus.sinks.delivery.next_resend(self.sender.id),
             session.and_then(|_| self.refresh_due(bus)),
             session.filter(|session| !session.wanted.is_empty()).and_then(|session| session.queue.retry_at),
         ];
@@ -241,6 +247,7 @@ impl MqttClient {
             .will
             .as_ref()
             .map_or(0, |will| 128 + will.topic.len() + will.properties.len() + will.payload.len());
+        let will = will + self.will_slot.as_ref().map_or(0, |slot| slot.bytes());
         let session = self.session.as_deref().map_or(0, |own| {
             let entries = own.queue.open.len() + 2 * own.record.released.len();
             size_of_val(own) + 2 * self.client_id.len() + own.bytes + own.queue.inbox.bytes + 32 * entries

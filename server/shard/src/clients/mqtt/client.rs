@@ -3,6 +3,7 @@
 use super::id_set::IdSet;
 use super::record::Subscriber;
 use super::state::{Change, Defining, Member, Pipeline, Replays, Session, Step};
+use super::will_slot::WillSlot;
 use crate::auth::Protocol;
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;
@@ -58,7 +59,7 @@ pub(super) struct Will {
     pub properties: Vec<u8>,
     pub payload: Vec<u8>,
     pub delay_seconds: u32,
-    /// Set when the connection has closed.
+    /// Set from the close of the connection until the delay has passed.
     pub due: Option<Nanos>,
 }
 
@@ -69,6 +70,7 @@ pub struct MqttClient {
     pub client_id: Rc<str>,
     pub version: Version,
     pub keep_alive_seconds: u16,
+    pub(super) is_bridge: bool,
     /// The user name of a login that has not succeeded.
     pub claimed_user: Box<str>,
     pub(super) phase: Phase,
@@ -82,6 +84,7 @@ pub struct MqttClient {
     pub(super) nonce: u64,
     pub(super) store_id: u64,
     pub(super) will: Option<Box<Will>>,
+    pub(super) will_slot: Option<Box<WillSlot>>,
     /// The auth service keeps the grant of this closed connection under review, for its delayed will.
     pub(super) is_will_reviewed: bool,
     /// The topics by alias, from 1.
@@ -119,6 +122,7 @@ impl MqttClient {
             client_id: Rc::default(),
             version: Version::V3_1_1,
             keep_alive_seconds: 0,
+            is_bridge: false,
             claimed_user: Box::default(),
             phase: Phase::Connecting,
             login: None,
@@ -129,6 +133,7 @@ impl MqttClient {
             nonce: opening.nonce as u64,
             store_id: 0,
             will: None,
+            will_slot: None,
             is_will_reviewed: false,
             aliases: Vec::new(),
             last_subject: SubjectId::NONE,
@@ -155,8 +160,9 @@ impl MqttClient {
 
     /// Recounts the memory of the pipeline, and returns it.
     pub fn check(&self, bus: &Bus) -> usize {
-        let Pipeline { steps, done, writing, bytes } = &self.pipeline;
-        assert_eq!(*bytes, steps.iter().map(Step::bytes).sum::<usize>(), "bytes of an MQTT pipeline");
+        let Pipeline { steps, done, writing, refusal, bytes } = &self.pipeline;
+        let all = steps.iter().chain(refusal.iter().flat_map(|refusal| &refusal.steps));
+        assert_eq!(*bytes, all.map(Step::bytes).sum::<usize>(), "bytes of an MQTT pipeline");
         assert!(
             done + writing.map_or(0, |writing| writing.steps) <= steps.len(),
             "steps of an MQTT pipeline"

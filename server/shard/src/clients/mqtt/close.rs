@@ -59,11 +59,10 @@ impl MqttClient {
             return;
         };
         let bytes_max = receiver.mqtt.as_ref().map(|output| output.packet_bytes_max);
+        let bytes_max =
+            bytes_max.or(self.login.as_ref().map(|login| login.packet_bytes_max)).unwrap_or(usize::MAX);
         let (mut details, mut packet) = (Vec::new(), Vec::new());
-        if bytes_max
-            .or(self.login.as_ref().map(|login| login.packet_bytes_max))
-            .is_none_or(|most| why.text.len() + ENDING_BYTES <= most)
-        {
+        if why.text.len() + ENDING_BYTES <= bytes_max {
             properties::put(properties::REASON_STRING, Value::Text(why.text), &mut details);
         }
         match (self.phase, why.reason) {
@@ -87,7 +86,7 @@ impl MqttClient {
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);
-        if !packet.is_empty() {
+        if (1..=bytes_max).contains(&packet.len()) {
             bus.sinks.delivery.send_reply(id, &packet, turn);
         }
         bus.end(id, reason, turn);
@@ -135,6 +134,7 @@ impl MqttClient {
             turn.effects.notices.push(ControlEvent::DelayedWill { id: self.sender.id, is_waiting: true });
         }
         self.change = None;
+        self.review_refusal(bus, turn);
         self.leave_all_groups(bus);
         self.close_session(was_online, bus, turn);
         if !self.is_finished() {
@@ -156,8 +156,12 @@ impl MqttClient {
         self.wake(bus);
     }
 
-    /// Gives a delayed will the permissions and the expiry of a changed grant.
+    /// Gives a stored or delayed will the permissions and the expiry of a changed grant.
     pub fn amend_will(&mut self, grant: &Grant, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if let Some(slot) = &mut self.will_slot {
+            slot.is_outdated = true;
+            self.wake(bus);
+        }
         let Some(will) = self.will.as_mut().filter(|_| self.is_will_reviewed) else { return };
         if let Some((expiry, _)) = grant.expiry {
             will.due = will.due.min(Some(Nanos(expiry.saturating_sub(bus.identity.unix_epoch_nanos))));
@@ -183,9 +187,17 @@ impl MqttClient {
         }
     }
 
+    /// A stored will is only marked as due. Its slot publishes it.
     pub(super) fn publish_due_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let is_closed = self.phase == Phase::Closed;
-        let Some(will) = self.will.take_if(|will| is_closed && will.due <= Some(turn.now)) else { return };
+        let Some(will) = self.will.as_mut().filter(|_| self.phase == Phase::Closed) else { return };
+        will.due.take_if(|due| *due <= turn.now);
+        if will.due.is_none() && self.will_slot.is_none() {
+            self.publish_will(bus, turn);
+        }
+    }
+
+    pub(super) fn publish_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(will) = self.will.take() else { return };
         if will.topic.starts_with(b"$TASKAPI/") {
             return self.report(|| "the will is not published: it is a task request".to_owned(), bus, turn);
         }
@@ -204,7 +216,7 @@ impl MqttClient {
     }
 
     pub(super) fn has_published_all(&self) -> bool {
-        self.will.is_none() && self.pipeline.steps.is_empty() && self.is_stored()
+        self.will.is_none() && self.will_slot.is_none() && self.pipeline.steps.is_empty() && self.is_stored()
     }
 
     /// Removes a finished client from the bus.

@@ -7,6 +7,7 @@ use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::clients::authentication::{AuthRequest, AuthResult};
 use crate::delivery::mqtt_output::MqttOutput;
+use crate::delivery::mqtt_resends::Resends;
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::decode::{self, Connect, Publish};
 use ringbolt_protocol::mqtt::properties::{self as property, Value};
@@ -29,6 +30,8 @@ const NO_SESSIONS: Violation = Violation::new(
     Reason::IMPLEMENTATION_SPECIFIC,
     "persistent sessions need streams: set streams_directory, and enable them for the account",
 );
+pub(super) const ANSWER_TOO_LARGE: Violation =
+    Violation::new(Reason::TOO_LARGE, "the answer to a packet exceeds the client's Maximum Packet Size");
 pub(super) const NO_QOS2: Violation =
     Violation::new(Reason::QOS_NOT_SUPPORTED, "messages with QoS 2 are turned off by mqtt_qos2");
 
@@ -73,10 +76,28 @@ impl MqttClient {
     fn read_connect(&mut self, connect: &Connect<'_>) -> Result<(), Violation> {
         let Connect { clean_start, client_id, properties, .. } = *connect;
         let is_old = self.version != Version::V5;
+        // A refusal obeys the Maximum Packet Size too.
+        self.login = Some(Box::new(Login {
+            receive_max: properties.number(property::RECEIVE_MAXIMUM).map_or(u16::MAX, |most| most as u16),
+            packet_bytes_max: properties
+                .number(property::MAXIMUM_PACKET_SIZE)
+                .map_or(PACKET_BYTES_MAX, |most| PACKET_BYTES_MAX.min(most as usize)),
+            expiry_seconds: if is_old && !clean_start {
+                u32::MAX
+            } else {
+                properties.number(property::SESSION_EXPIRY).unwrap_or(0)
+            },
+            is_id_assigned: client_id.is_empty(),
+            has_session: false,
+            conflicts: 0,
+            awaited_shares: 0,
+        }));
         Violation::new(Reason::BAD_AUTHENTICATION_METHOD, "enhanced authentication is not supported")
             .when(properties.get(property::AUTHENTICATION_METHOD).is_some())?;
         Violation::new(Reason::INVALID_CLIENT_ID, "a persistent session needs a client id")
             .when(is_old && client_id.is_empty() && !clean_start)?;
+        Violation::new(Reason::INVALID_CLIENT_ID, "MQTT 3.1 needs a client id")
+            .when(self.version == Version::V3_1 && client_id.is_empty())?;
         Violation::new(Reason::INVALID_CLIENT_ID, "the client id exceeds 1024 bytes")
             .when(client_id.len() > CLIENT_ID_BYTES_MAX)?;
         if let Some(Publish { qos, retain, topic, properties, payload, .. }) = connect.will {
@@ -95,21 +116,7 @@ impl MqttClient {
             _ => client_id.into(),
         };
         (self.keep_alive_seconds, self.starts_clean) = (connect.keep_alive_seconds, clean_start);
-        self.login = Some(Box::new(Login {
-            receive_max: properties.number(property::RECEIVE_MAXIMUM).map_or(u16::MAX, |most| most as u16),
-            packet_bytes_max: properties
-                .number(property::MAXIMUM_PACKET_SIZE)
-                .map_or(PACKET_BYTES_MAX, |most| PACKET_BYTES_MAX.min(most as usize)),
-            expiry_seconds: if is_old && !clean_start {
-                u32::MAX
-            } else {
-                properties.number(property::SESSION_EXPIRY).unwrap_or(0)
-            },
-            is_id_assigned: client_id.is_empty(),
-            has_session: false,
-            conflicts: 0,
-            awaited_shares: 0,
-        }));
+        self.is_bridge = connect.is_bridge;
         Ok(())
     }
 
@@ -139,7 +146,8 @@ impl MqttClient {
         Violation::new(Reason::UNAVAILABLE, "the server is shutting down").when(bus.draining)?;
         self.store_id = bus.mqtt_store_id(account);
         let window = login.receive_max.min(limits.in_flight_max).into();
-        let output = MqttOutput::new(self.version, login.packet_bytes_max, window, self.store_id);
+        let mut output = MqttOutput::new(self.version, login.packet_bytes_max, window, self.store_id);
+        output.resends = Resends::new(self.version, bus.limits(), turn.now);
         if let Some(receiver) = bus.sinks.delivery.receivers.get_mut(id) {
             receiver.mqtt = Some(Box::new(output));
         }
@@ -150,6 +158,7 @@ impl MqttClient {
             self.claim_everywhere(bus, turn);
         }
         bus.own_client_id(id, account, &self.client_id);
+        self.open_will_slot(may_exist, bus);
         self.phase = Phase::Claiming;
         if needs_record {
             self.subscriber = self.describe_subscriber(bus, turn);
@@ -168,6 +177,7 @@ impl MqttClient {
         let is_claimed = self.session.as_ref().is_none_or(|session| session.is_claimed());
         if self.phase != Phase::Claiming
             || self.awaits_answers_until().is_some()
+            || self.awaits_will_slot(bus, turn.now)
             || !is_claimed
             || !self.is_stored()
             || !self.sender.may_stay(bus)
@@ -177,12 +187,6 @@ impl MqttClient {
         let login = self.login.take().expect("the CONNECT is not answered yet");
         let (mut properties, limits) = (Vec::new(), &bus.limits().mqtt);
         let mut put = |id, value| property::put(id, value, &mut properties);
-        let bytes_max = self.payload_bytes_max(bus);
-        put(
-            property::MAXIMUM_PACKET_SIZE,
-            Value::Long((bytes_max - HEADERS_BYTES.min(bytes_max / 2)).max(1) as u32),
-        );
-        put(property::TOPIC_ALIAS_MAXIMUM, Value::Short(ALIASES_MAX));
         if login.is_id_assigned {
             put(property::ASSIGNED_CLIENT_ID, Value::Text(&self.client_id));
         }
@@ -196,17 +200,35 @@ impl MqttClient {
         if !bus.may_store_mqtt(self.sender.account) {
             put(property::RETAIN_AVAILABLE, Value::Flag(0));
         }
+        let Some(connack) = self.encode_connack(&login, &properties, bus) else {
+            return self.refuse(ANSWER_TOO_LARGE, bus, turn);
+        };
         // The session may fail to fit the limits, so it is restored before the client is told of it.
         if let Err(violation) = self.restore_subscriptions(bus, turn) {
             return self.refuse(violation, bus, turn);
         }
-        self.send(
-            |out| encode::connack(self.version, login.has_session, Reason::SUCCESS, &properties, out),
-            bus,
-            turn,
-        );
+        bus.sinks.delivery.send_reply(self.sender.id, &connack, turn);
         self.phase = Phase::Online;
         self.repeat_releases(bus, turn);
+    }
+
+    /// Adds the server's limits to the `required` properties if they fit the client's Maximum Packet Size.
+    /// Returns `None` if the packet is too large even without them.
+    fn encode_connack(&self, login: &Login, required: &[u8], bus: &Bus) -> Option<Vec<u8>> {
+        let mut all = Vec::new();
+        let mut put = |id, value| property::put(id, value, &mut all);
+        let bytes_max = self.payload_bytes_max(bus);
+        put(
+            property::MAXIMUM_PACKET_SIZE,
+            Value::Long((bytes_max - HEADERS_BYTES.min(bytes_max / 2)).max(1) as u32),
+        );
+        put(property::TOPIC_ALIAS_MAXIMUM, Value::Short(ALIASES_MAX));
+        all.extend_from_slice(required);
+        [&all, required].into_iter().find_map(|properties| {
+            let mut packet = Vec::new();
+            encode::connack(self.version, login.has_session, Reason::SUCCESS, properties, &mut packet);
+            (packet.len() <= login.packet_bytes_max).then_some(packet)
+        })
     }
 }
 

@@ -66,13 +66,17 @@ impl Batch {
 impl MqttClient {
     /// Appends a packet to the pipeline, or carries it out if nothing needs to be stored first.
     pub(super) fn push(&mut self, mut step: Step, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let is_stored = matches!(&step, Step::Publish(message) if message.is_queued || message.is_retained);
-        if self.pipeline.steps.is_empty() && !is_stored && !self.changes_record(&step) {
+        let is_held = self.pipeline.refusal.as_ref().is_some_and(|refusal| refusal.is_holding())
+            && step.follows_refused();
+        if self.pipeline.steps.is_empty() && !step.is_stored() && !is_held && !self.changes_record(&step) {
             self.track_id(&mut step);
             return self.carry_out(step, bus, turn);
         }
         self.pipeline.bytes += step.bytes();
         bus.mqtt.pending_bytes += step.bytes();
+        if let Some(refusal) = self.pipeline.refusal.as_mut().filter(|_| is_held) {
+            return refusal.steps.push(step);
+        }
         self.pipeline.steps.push_back(step);
         if self.is_pipeline_full(bus) {
             self.set_paused(true, bus, turn);
@@ -114,13 +118,15 @@ impl MqttClient {
             Step::Publish(message) => {
                 turn.charge(steps_of(message.bytes.len()));
                 let subject = self.look_up(message.subject(), bus, turn);
-                self.publish_live(
-                    subject,
-                    message.reply.as_deref(),
-                    (message.whole(), message.header_bytes),
-                    bus,
-                    turn,
-                );
+                if !self.offer_to_registry(subject, &message, bus, turn) {
+                    self.publish_live(
+                        subject,
+                        message.reply.as_deref(),
+                        (message.whole(), message.header_bytes),
+                        bus,
+                        turn,
+                    );
+                }
                 // During shutdown the subscribers have not got the message, so the client must send it again.
                 if message.id > 0 && !bus.draining {
                     let kind =
@@ -159,7 +165,7 @@ impl MqttClient {
         self.pipeline.done > 0
     }
 
-    fn forget_step(&mut self, step: &Step, bus: &mut Bus) {
+    pub(super) fn forget_step(&mut self, step: &Step, bus: &mut Bus) {
         self.pipeline.bytes -= step.bytes();
         bus.mqtt.pending_bytes -= step.bytes();
     }
@@ -217,6 +223,7 @@ impl MqttClient {
             batch.conditions = self.cluster_conditions();
         }
         self.add_messages(first..end, &mut batch);
+        self.renew_lease_after(first..end, &mut batch, bus);
         let record = has_record.then(|| self.add_record(&mut batch, turn));
         turn.charge(4 * (end - first) + steps_of(batch.bytes.len()));
         if batch.bytes.is_empty() {
@@ -239,9 +246,9 @@ impl MqttClient {
         lines
     }
 
-    fn add_messages(&self, range: std::ops::Range<usize>, batch: &mut Batch) {
+    pub(super) fn add_messages(&self, range: std::ops::Range<usize>, batch: &mut Batch) {
         let (publisher, mut body) = (self.publisher_hash(), Vec::new());
-        let encode = |message: &Accepted, body: &mut Vec<u8>| {
+        let encode = |message: &Accepted, publisher: u64, body: &mut Vec<u8>| {
             let (reply, header_bytes) = (message.reply.as_deref(), message.header_bytes as u32);
             body.clear();
             record::encode(&StoredMessage { publisher, reply, header_bytes, whole: message.whole() }, body);
@@ -251,7 +258,7 @@ impl MqttClient {
         for step in self.pipeline.steps.range(range) {
             let Step::Publish(message) = step else { continue };
             if message.is_queued {
-                encode(message, &mut body);
+                encode(message, publisher, &mut body);
                 // A QoS 2 delivery that has started must outlast the message's expiry.
                 let seconds = if message.qos == Qos::ExactlyOnce { 0 } else { message.expiry_seconds };
                 batch.add((QUEUED, message.subject()), "", seconds, &body);
@@ -261,7 +268,7 @@ impl MqttClient {
             }
         }
         for (subject, message) in retained {
-            encode(message, &mut body);
+            encode(message, if message.is_will { record::WILL_PUBLISHER } else { publisher }, &mut body);
             body.extend_from_slice(&message.author);
             let has_payload = message.whole().len() > message.header_bytes;
             batch.replace(
@@ -278,6 +285,7 @@ impl MqttClient {
     }
 
     pub(super) fn on_written(&mut self, sequence: u64, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.end_refusal();
         let Some(Writing { steps, has_record }) = self.pipeline.writing.take() else { return };
         self.pipeline.done += steps;
         if has_record {

@@ -17,6 +17,14 @@ const FORMAT: u8 = 1;
 /// Stands for the sequence of the record that contains it, which is known only after the write.
 pub const OWN_SEQUENCE: u64 = u64::MAX;
 
+/// Stands for the publisher of a retained will.
+pub const WILL_PUBLISHER: u64 = 0;
+pub const WILL_KEYS: &str = "w.";
+
+pub fn will_key(client_id: &str) -> StoreKey {
+    key(WILL_KEYS, client_id)
+}
+
 pub fn session_key(client_id: &str) -> StoreKey {
     key('s', client_id)
 }
@@ -25,7 +33,7 @@ pub fn group_key(group: &str) -> StoreKey {
     key(GROUP_KEY, group)
 }
 
-fn key(kind: char, name: &str) -> StoreKey {
+fn key(kind: impl std::fmt::Display, name: &str) -> StoreKey {
     format!("{kind}{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(name))).into()
 }
 
@@ -39,7 +47,7 @@ pub fn append(value: &impl Serialize, out: &mut Vec<u8>) {
 }
 
 /// Returns a value, and the optional one that follows it.
-fn decode<'a, T: Deserialize<'a>, U: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Option<U>)> {
+pub fn decode<'a, T: Deserialize<'a>, U: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Option<U>)> {
     let (value, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
     Some((value, postcard::from_bytes(rest).ok()))
 }

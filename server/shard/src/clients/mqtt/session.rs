@@ -263,6 +263,7 @@ impl MqttClient {
     /// Closes a connection whose session was in a store that is deleted. Its will would create the store
     /// again, where a restore is about to.
     pub(super) fn on_store_deleted(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.on_will_deleted(bus, turn);
         let Some(session) = &mut self.session else { return };
         session.is_lost = true;
         self.will = None;

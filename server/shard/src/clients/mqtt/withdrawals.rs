@@ -12,6 +12,7 @@ use crate::budget::steps::{steps_of, steps_of_rules};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::{Page, StoreAnswer, StoreRequest};
 use crate::event::turn::Turn;
+use ringbolt_protocol::mqtt::sparkplug::birth_of;
 use ringbolt_streams::mqtt_protocol::RETAINED;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +22,25 @@ impl MqttClient {
         let user = self.sender.principal.user.and_then(|number| bus.accounts.access().user(number));
         let mut bytes = Vec::new();
         if let Some(user) = user.filter(|user| !user.name.is_empty()) {
-            let is_response = !self.sender.may_publish_to(subject.as_bytes(), turn);
+            let is_response =
+                !permitting(subject).any(|subject| self.sender.may_publish_to(subject.as_bytes(), turn));
             record::append(&Author { user: &user.name, is_response }, &mut bytes);
         }
         bytes.into()
     }
 }
 
-fn find_user<'b>(account: AccountId, name: &str, bus: &'b mut Bus, turn: &mut Turn<'_>) -> Option<&'b User> {
+/// The subjects of which a user needs one to retain a message on this subject.
+fn permitting(subject: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(subject).chain(birth_of(subject))
+}
+
+pub(super) fn find_user<'b>(
+    account: AccountId,
+    name: &str,
+    bus: &'b mut Bus,
+    turn: &mut Turn<'_>,
+) -> Option<&'b User> {
     let users = bus.accounts.access().users();
     let places = &mut bus.mqtt.users_by_name;
     let key = |&place: &usize| (users[place].account, users[place].name.as_str());
@@ -56,7 +68,8 @@ pub(super) fn is_withdrawn(
     let Some(user) = find_user(account, author.user, bus, turn) else { return true };
     let Some(permissions) = &user.permissions else { return false };
     turn.charge(steps_of_rules(permissions.publish.count(), subject.len()));
-    !(permissions.may_publish(subject) || author.is_response && permissions.responses.is_some())
+    !(permitting(subject).any(|subject| permissions.may_publish(subject))
+        || author.is_response && permissions.responses.is_some())
 }
 
 /// Deletes withdrawn messages, one page of one account at a time.

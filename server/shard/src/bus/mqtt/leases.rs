@@ -1,0 +1,78 @@
+//! The name under which a run of a server stores its clients' wills.
+
+use crate::base::ids::AccountId;
+use crate::base::random::stable_hash;
+use crate::bus::Bus;
+use crate::event::turn::Turn;
+use serde::{Deserialize, Serialize};
+use std::rc::Rc;
+
+/// Names a record that a server keeps rewriting, to show that it is alive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Lease {
+    /// The servers that may publish the wills, because they have the same users and links. 0 stands for those
+    /// that hold the store.
+    pub site: u64,
+    pub run: u64,
+}
+
+impl Lease {
+    pub fn key(self) -> String {
+        format!("n.{:x}.{:x}", self.site, self.run)
+    }
+
+    pub fn from_key(key: &str) -> Option<Lease> {
+        let (site, run) = key.strip_prefix("n.")?.split_once('.')?;
+        Some(Lease { site: u64::from_str_radix(site, 16).ok()?, run: u64::from_str_radix(run, 16).ok()? })
+    }
+
+    /// Matches the keys of all leases of the same site.
+    pub fn site_pattern(self) -> String {
+        format!("n.{:x}.*", self.site)
+    }
+}
+
+/// What has happened to this server's lease in one account.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct LeaseHistory {
+    /// Each deletion of the store starts a new run, because a restore brings back wills without connections.
+    pub deletions: u64,
+    /// How often the stored wills may have been published or removed by others.
+    pub lapses: u32,
+}
+
+impl Bus {
+    pub fn lease_history(&self, account: AccountId) -> LeaseHistory {
+        self.mqtt.leases.get(&account).copied().unwrap_or_default()
+    }
+
+    pub fn own_lease(&self, account: AccountId) -> Lease {
+        let identity = &self.identity;
+        let run = stable_hash(self.lease_history(account).deletions, identity.server_id.as_bytes());
+        if !self.is_mqtt_store_remote(account) {
+            return Lease { site: 0, run };
+        }
+        // A server without a name has its id instead, which its next run would not know.
+        let names = [&self.sinks.links.settings.cluster_name, &identity.server_name];
+        let name = names.into_iter().find(|&name| !name.is_empty() && *name != identity.server_id);
+        Lease { site: stable_hash(0, name.map_or(b"", |name| name.as_bytes())) | 1, run }
+    }
+
+    /// Has the account's clients check that their wills are still stored.
+    pub fn on_lease_lapse(&mut self, account: AccountId, turn: &mut Turn<'_>) {
+        self.mqtt.leases.entry(account).or_default().lapses += 1;
+        let owners = self.mqtt.owners.range((account, Rc::default())..);
+        for (_, &id) in owners.take_while(|((own, _), _)| *own == account) {
+            turn.charge(1);
+            self.mqtt.ready.push_back((id, None));
+        }
+    }
+
+    pub fn is_mqtt_store_remote(&self, _account: AccountId) -> bool {
+        false
+    }
+
+    pub fn accounts_with_remote_mqtt_store(&self) -> Vec<AccountId> {
+        Vec::new()
+    }
+}
