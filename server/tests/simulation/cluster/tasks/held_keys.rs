@@ -157,3 +157,22 @@ fn purging_the_records_frees_their_keys() {
         worker.gets(&mut fleet, 5, ["next"]);
     }
 }
+
+#[test]
+fn tasks_that_join_a_held_key_outlast_the_default_deadline() {
+    for mut fleet in Fleet::each(1) {
+        let worker = suspend_holder(&mut fleet);
+        fleet.update("TASKS", &[("max_age", 10 * SECOND), ("duplicate_window", SECOND)]);
+        fleet.submit("next", &[KEY], "");
+        fleet.submit("delayed", &[KEY, "Task-Delay: 1s"], "");
+        worker.gets(&mut fleet, 12, []);
+        fleet.verb("signal", "holder", &[], "");
+        for id in ["holder", "next", "delayed"] {
+            let [job] = worker.gets(&mut fleet, 1, [id]);
+            worker.answers(&mut fleet, &job, "", "+ACK");
+            fleet.ends(id, "completed");
+        }
+        fleet.submit("unanswered", &[KEY], "");
+        assert_eq!(fleet.ends("unanswered", "failed")["reason"], "expired");
+    }
+}

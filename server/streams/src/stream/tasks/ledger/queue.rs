@@ -93,6 +93,8 @@ pub struct Queue {
     pub reviving: BTreeMap<u64, Reviving>,
     /// The key that each task has kept through a suspension.
     pub held_keys: BTreeMap<u64, u64>,
+    /// The same pairs, with the key first.
+    pub holders: BTreeSet<(u64, u64)>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -114,6 +116,10 @@ pub struct Queue {
 impl Queue {
     pub fn is_needed(&self) -> bool {
         !self.tasks.is_empty() || !self.held.is_empty() || self.proposed > 0
+    }
+
+    pub fn is_key_held(&self, key: Option<u64>) -> bool {
+        key.is_some_and(|key| self.holders.range((key, 0)..=(key, u64::MAX)).next().is_some())
     }
 
     pub fn job_of(&self, task: &Task) -> Option<u64> {
@@ -144,6 +150,7 @@ impl Queue {
             && !self.held_keys.contains_key(&position)
         {
             self.held_keys.insert(position, key);
+            self.holders.insert((key, position));
             self.order(Order::HoldKey { key, task: position });
         }
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
@@ -183,6 +190,7 @@ impl Queue {
         self.reviews.remove(&position);
         self.reviving.remove(&position);
         if let Some(key) = self.held_keys.remove(&position) {
+            self.holders.remove(&(key, position));
             self.order(Order::ReleaseKey { key, task: position });
         }
         Some(task)

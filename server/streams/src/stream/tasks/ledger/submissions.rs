@@ -40,8 +40,8 @@ pub(super) struct Start {
 
 impl Ledger {
     pub(super) fn start(&mut self, request: Box<Request>, mut start: Start, site: &mut Site<'_, '_>) {
-        let deadline = match deadline_of(&request, site) {
-            Ok(deadline) => deadline,
+        let (begin, fixed_deadline) = match times_of(&request, site) {
+            Ok(times) => times,
             Err(refusal) => return self.refuse(&request, &refusal, site),
         };
         let key = self.wake_queue(&request.capability);
@@ -57,6 +57,8 @@ impl Ledger {
                 None => (&request.headers, &request.input),
             };
         let submission = self.submission_for(&request, &start, block, site);
+        let lifetime = default_lifetime(queue.is_key_held(submission.key), site);
+        let deadline = fixed_deadline.unwrap_or(begin.saturating_add(lifetime));
         let (job, header_bytes) = submission.job(id, deadline, (block, payload));
         let room = check_room(queue, limits, job.len() as u64, site)
             .and_then(|()| check_share(queue, limits, &submission));
@@ -135,18 +137,21 @@ pub fn agreed_time(site: &Site<'_, '_>) -> Result<u64, Refusal> {
 }
 
 /// The time that a step has by default. The records that a client writes for it outlast that.
-pub fn default_lifetime(site: &Site<'_, '_>) -> u64 {
+/// A step that `awaits_key` gets the most, because the key's holder may stay suspended for any time.
+pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
     let age = site.machine.config.max_age;
-    if age > 0 { CENTURY.min(age as u64 / 2) } else { CENTURY }
+    if age > 0 && !awaits_key { CENTURY.min(age as u64 / 2) } else { CENTURY }
 }
 
-/// The deadline as Unix time.
-fn deadline_of(request: &Request, site: &Site<'_, '_>) -> Result<u64, Refusal> {
+/// The Unix times of the earliest start, and of the caller's deadline.
+fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
     let unix = agreed_time(site)?;
     let start = unix.max(request.start.unwrap_or(0));
     match request.lifetime {
-        None => Ok(start.saturating_add(default_lifetime(site))),
-        Some(lifetime) if lifetime > start - unix && lifetime <= CENTURY => Ok(unix.saturating_add(lifetime)),
+        None => Ok((start, None)),
+        Some(lifetime) if lifetime > start - unix && lifetime <= CENTURY => {
+            Ok((start, Some(unix.saturating_add(lifetime))))
+        }
         Some(_) => Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years")),
     }
 }

@@ -10,7 +10,7 @@ use crate::stream::tasks::step::Step;
 /// A task's entries in both maps and among the timers, without a long id.
 const TASK_BYTES: usize = 232;
 /// [`Ties`], with an entry among the children or the holders of keys.
-const TIES_BYTES: usize = 128;
+const TIES_BYTES: usize = 160;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {

@@ -18,7 +18,8 @@ const STEPS: i64 = 4096;
 impl Ledger {
     /// Ends the wait of a step if its condition holds. Returns whether it did.
     pub(super) fn wake(&self, place: Place, step: &mut Step, unix: u64, site: &Site<'_, '_>) -> bool {
-        step.wake(self.has_open_children(place), unix, default_lifetime(site))
+        let awaits_key = step.key.is_none() && self.queues[place.queue].is_key_held(self.task(place).key());
+        step.wake(self.has_open_children(place), unix, default_lifetime(awaits_key, site))
     }
 
     /// Returns the monotonic time of the queue's next review. That is within a second, because the wall clock
