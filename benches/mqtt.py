@@ -1,4 +1,7 @@
-"""The section `mqtt` of benches/measure: ringbolt beside Mosquitto and nats-server, each on one core."""
+"""The section `mqtt` of benches/measure: ringbolt beside Mosquitto and nats-server, each on one core.
+
+`python3 benches/mqtt.py target/dist` compares only the creation of sessions with Mosquitto, in about a minute.
+"""
 
 import argparse
 import json
@@ -7,8 +10,11 @@ import resource
 import selectors
 import shutil
 import socket
+import statistics
 import struct
 import subprocess
+import sys
+import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -125,10 +131,14 @@ def measure_sessions(server: Server, figures: Figures) -> None:
         time.sleep(2)
 
 
-def measure(options: argparse.Namespace, folder: Path) -> bool:
-    """Writes figures.json. Returns whether ringbolt completed every run."""
+def raise_file_limit() -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+
+
+def measure(options: argparse.Namespace, folder: Path) -> bool:
+    """Writes figures.json. Returns whether ringbolt completed every run."""
+    raise_file_limit()
     folder = folder.resolve()
     figures: dict[str, Figures] = {system: defaultdict(list) for system in SYSTEMS}
     times = f"--warm-up {options.seconds * 400:.0f}ms --duration {options.seconds * 1000:.0f}ms"
@@ -150,3 +160,29 @@ def measure(options: argparse.Namespace, folder: Path) -> bool:
     (folder / "figures.json").write_text(json.dumps({"figures": figures, "notes": [note]}))
     counts = [sum(map(len, figures[system].values())) for system in SYSTEMS if system.startswith("ringbolt")]
     return bool(min(counts) == 2 * len(WORKLOADS) * options.rounds + 3)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Times new and resumed sessions on ringbolt and Mosquitto.")
+    parser.add_argument("binaries", type=Path, help="the directory of ringbolt-server, which also gets the store")
+    parser.add_argument("--rounds", type=int, default=3, help="runs per server (default: 3)")
+    options = parser.parse_args()
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    raise_file_limit()
+    figures: dict[str, Figures] = {system: defaultdict(list) for system in ("Mosquitto", "ringbolt")}
+    # A temporary directory may be in memory, where a sync costs nothing.
+    with tempfile.TemporaryDirectory(dir=options.binaries.resolve()) as folder:
+        for number in range(1, options.rounds + 1):
+            for system, rows in figures.items():
+                with serving(options, system, Path(folder) / system) as server:
+                    measure_sessions(server, rows)
+                if sum(map(len, rows.values())) < 2 * number:
+                    sys.exit(f"{system} refused a session, or took more than {PATIENCE_SECONDS} s")
+    for system, rows in figures.items():
+        for title, runs in rows.items():
+            print(f"{system:9} {title}: {statistics.median(runs):.2f} ({min(runs):.2f} to {max(runs):.2f})")
+
+
+if __name__ == "__main__":
+    main()

@@ -54,7 +54,7 @@ pub use base::node::{ClusterGauges, ClusterSettings, FRAME_BYTES_MAX, Lane, Node
 pub use base::settings::{AccountLimits, BatchLimits, Settings, Sizes, SyncPolicy};
 pub use base::time::{Clock, Time, parse_duration};
 #[doc(hidden)]
-pub use base::{balance, breaker, group_protocol, mqtt_protocol, task_protocol, time::duration_text};
+pub use base::{balance, breaker, codes, group_protocol, mqtt_protocol, task_protocol, time::duration_text};
 #[doc(hidden)]
 pub use config::group_options::{GroupOptions, OrderedBy};
 pub use config::native::NativeBody;
@@ -73,7 +73,7 @@ pub use context::host::{PubAcks, Requester};
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 #[doc(hidden)]
-pub use engine::{Refusal, TaskReport, Unresolved};
+pub use engine::{Refusal, TaskReport, Unresolved, WantedNodes};
 pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};

@@ -23,6 +23,7 @@ use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::queue_groups::options::base_name;
 use crate::router::Target;
+use ringbolt_streams::codes;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -158,7 +159,9 @@ impl Sinks {
             Some(number) => words["seq"] = number.into(),
             None => {
                 let description = format!("the group {group} is full");
-                words = json!({ "error": { "code": 503, "err_code": 10077, "description": description } });
+                let error =
+                    json!({ "code": 503, "err_code": codes::STORE_FAILED, "description": description });
+                words = json!({ "error": error });
             }
         }
         if duplicate {

@@ -11,6 +11,7 @@ use crate::message::{HeaderOptions, Payload, Publication};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, PUBLISHER, REASON, REPLY, UNROUTABLE};
+use ringbolt_streams::codes;
 use ringbolt_streams::{Host, Incident, Incoming, without_headers};
 use serde_json::{Value, json};
 
@@ -44,7 +45,7 @@ pub fn provision(info: &Value, limits: &Limits, replicas: u8) -> Option<(String,
 
 /// The request for a smaller stream, if the account or the server had no room to create this one.
 pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<(String, Value)> {
-    const NO_ROOM: [u64; 2] = [10047, 10122];
+    const NO_ROOM: [u64; 2] = [codes::STORAGE_LIMIT as u64, codes::STREAM_BYTES_LIMIT as u64];
     const BYTES_MIN: u64 = 32 << 10;
     let (code, bytes) = (answer["error"]["err_code"].as_u64()?, config["max_bytes"].as_u64()? / 8);
     // A dead letter that does not fit must be refused. Otherwise it would be confirmed and discarded at once.
@@ -57,7 +58,7 @@ pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<
 
 /// A conflict is no failure: the account already has a stream for dead letters.
 pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
-    const CONFLICTS: [u64; 2] = [10058, 10065];
+    const CONFLICTS: [u64; 2] = [codes::NAME_IN_USE as u64, codes::SUBJECTS_OVERLAP as u64];
     let error = &answer["error"];
     if let Some(why) =
         error["description"].as_str().filter(|_| CONFLICTS.iter().all(|&code| error["err_code"] != code))

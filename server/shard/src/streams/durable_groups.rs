@@ -6,20 +6,21 @@ use crate::bus::stream_hooks::DurableJoin;
 use crate::bus::subscriptions::address_of;
 use crate::limits::Limits;
 use crate::queue_groups::options::{AckOptions, base_name};
+use ringbolt_streams::codes;
 use ringbolt_streams::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
 use ringbolt_streams::task_protocol::JOBS;
 use serde_json::{Value, json};
 
 /// JetStream error codes.
-pub const NO_CONSUMER: u64 = 10014;
-pub const NAME_IN_USE: u64 = 10058;
-pub const NO_STREAM: u64 = 10059;
-const OVERLAP: u64 = 10065;
+pub const NO_CONSUMER: u64 = codes::NO_CONSUMER as u64;
+pub const NAME_IN_USE: u64 = codes::NAME_IN_USE as u64;
+pub const NO_STREAM: u64 = codes::NO_STREAM as u64;
+const OVERLAP: u64 = codes::SUBJECTS_OVERLAP as u64;
 /// Among other failures, a stream that is being restored refuses requests with this code.
-const STORE_FAILED: u64 = 10077;
-pub const CONSUMER_EXISTS: u64 = 10148;
+const STORE_FAILED: u64 = codes::STORE_FAILED as u64;
+pub const CONSUMER_EXISTS: u64 = codes::CONSUMER_EXISTS as u64;
 /// A stream without a leader, and one whose nodes are all down.
-pub const NO_LEADER: [u64; 2] = [10008, 10118];
+pub const NO_LEADER: [u64; 2] = [codes::NO_LEADER as u64, codes::OFFLINE as u64];
 
 /// The group is looked up first. If it is missing, its parts are created in this order.
 #[derive(Clone, Copy, Debug)]

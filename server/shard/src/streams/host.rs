@@ -722,6 +722,14 @@ impl Host for ShardHost<'_, '_> {
         self.turn.effects.disk.push(operation);
     }
 
+    fn mqtt_queued_percent(&self) -> Option<u8> {
+        self.bus.limits().mqtt.queued_percent
+    }
+
+    fn count_mqtt_drops(&mut self, count: u64) {
+        self.turn.counters.add(Counter::DropsMqttQueue, count);
+    }
+
     fn pauses_publishers(&self) -> bool {
         true
     }

@@ -10,6 +10,7 @@ use crate::cluster::link::LinkId;
 use crate::message::origin::Requester;
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use ringbolt_protocol::subject::matches;
+use ringbolt_streams::codes::{ACCOUNT_FULL, texts};
 use ringbolt_streams::group_protocol::{
     GROUP_CONSUMER, GROUP_REQUESTS, GroupRequest, OUTCOME_REPLIES, REMOTE_OUTCOME_REPLIES, StoreAnswer,
 };
@@ -19,15 +20,14 @@ use std::cell::OnceCell;
 
 /// A publish acknowledgement is much shorter.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
-/// The JetStream error of an account that has reached its limits. Unlike others with status 400, it can pass.
-const ACCOUNT_FULL: u16 = 10002;
 
 fn store_answer(content: Content<'_>) -> StoreAnswer {
     match content {
         Content::PubAck { sequence: 0, duplicate: true, .. } => StoreAnswer::Preceded,
         Content::PubAck { .. } | Content::Response(Response { status: 0, .. }) => StoreAnswer::Stored,
         Content::Response(Response { status, error, description, .. }) => {
-            if status == 400 && error != ACCOUNT_FULL || description == "message too large" {
+            // Unlike other errors with status 400, that of a full account can pass.
+            if status == 400 && error != ACCOUNT_FULL || description == texts::MESSAGE_TOO_LARGE {
                 StoreAnswer::Refused(description.to_owned())
             } else {
                 StoreAnswer::Unavailable(description.to_owned())

@@ -9,11 +9,11 @@ use crate::base::error::{
     BAD_REQUEST, Error, NOT_CLUSTERED, REPLICAS_NEED_CLUSTER, Result, STREAM_NAME_MISMATCH, refuse,
 };
 use crate::base::json::{self, parse, parse_optional};
-use crate::base::mqtt_protocol;
 use crate::base::time::Time;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::native::NativeBody;
 use crate::config::stream::{Placement, SEQUENCE_MAX, StreamConfig};
+use crate::config::traits::Traits;
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::{Common, Turn};
 use crate::machine::command::Purge;
@@ -246,7 +246,7 @@ impl Call {
         let text = &self.payload;
         let is_empty = json::is_empty(text);
         let has_no_body = matches!(self.verb, Verb::Delete | Verb::ConsumerInfo)
-            || self.verb == Verb::Dismiss && self.stream != mqtt_protocol::STREAM;
+            || self.verb == Verb::Dismiss && !Traits::of(&self.stream).has_sessions;
         refuse! { has_no_body && !is_empty => 10038, "expected an empty request payload"; }
         BAD_REQUEST.when(is_empty && matches!(self.verb, Verb::Get | Verb::Remove | Verb::Snapshot))?;
         Ok(match self.verb {

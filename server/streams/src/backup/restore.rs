@@ -7,9 +7,10 @@ use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
-use crate::base::mqtt_protocol::{self, QUEUED, RETAINED};
+use crate::base::mqtt_protocol::{QUEUED, RETAINED};
 use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention, StreamConfig};
+use crate::config::traits::Traits;
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
 use serde_json::{Value, json};
@@ -148,7 +149,7 @@ fn is_restoring(info: &Value) -> bool {
 /// Whether a stream has stored no message. MQTT sessions without messages do not count, because their clients
 /// reconnect.
 fn is_unused(server: &mut dyn Server, section: &Section) -> Result<bool, String> {
-    if section.name != mqtt_protocol::STREAM {
+    if !Traits::of(&section.name).has_sessions {
         return Ok(api_request(server, INFO, section, &json!({}))?["state"]["last_seq"] == 0);
     }
     for prefix in [QUEUED, RETAINED] {

@@ -1,5 +1,6 @@
-//! The values of `err_code` that more than one place uses. The numbers are those of nats-server.
+//! The values of `err_code`, and the texts, that more than one place uses. The numbers are nats-server's.
 
+pub const ACCOUNT_FULL: u16 = 10002;
 pub const BAD_REQUEST: u16 = 10003;
 /// No server is suitable for a replica or as the leader.
 pub const NO_PEERS: u16 = 10005;
@@ -28,6 +29,7 @@ pub const NAME_IN_USE: u16 = 10058;
 pub const NO_STREAM: u16 = 10059;
 pub const RESTORE_FAILED: u16 = 10062;
 pub const SNAPSHOT_FAILED: u16 = 10064;
+pub const SUBJECTS_OVERLAP: u16 = 10065;
 pub const UPDATE_FAILED: u16 = 10069;
 /// The expected last sequence is wrong. The text contains the actual one.
 pub const WRONG_SEQUENCE: u16 = 10071;
@@ -44,7 +46,11 @@ pub const ROLLUP_FAILED: u16 = 10111;
 pub const DETAILS_TOO_LARGE: u16 = 10117;
 /// No node that has the stream is reachable.
 pub const OFFLINE: u16 = 10118;
+pub const ACK_PENDING_LIMIT: u16 = 10121;
+pub const STREAM_BYTES_LIMIT: u16 = 10122;
 pub const NEGATIVE_REPLICAS: u16 = 10133;
+pub const CONSUMER_EXISTS: u16 = 10148;
+pub const NO_CONSUMER_TO_UPDATE: u16 = 10149;
 /// Pedantic mode refuses a value that would otherwise be adjusted.
 pub const PEDANTIC: u16 = 10157;
 /// The expected last sequence of a message in a batch is wrong. The text contains no sequence.
@@ -58,8 +64,17 @@ pub const API_LEVEL_UNSUPPORTED: u16 = 10185;
 pub const SCHEDULE_ROLLUP_INVALID: u16 = 10192;
 pub const ATOMIC_TOO_LARGE: u16 = 10199;
 pub const ATOMIC_COMMIT_INVALID: u16 = 10200;
+pub const ATOMIC_DUPLICATE: u16 = 10201;
 pub const INVALID_RESET: u16 = 10204;
 pub const ATOMIC_LIMIT: u16 = 10210;
 pub const FAST_BATCH_LIMIT: u16 = 10211;
 pub const SCHEDULE_ZONE_INVALID: u16 = 10223;
 pub const STREAM_IDENTITY: u16 = 10225;
+
+/// Descriptions that tell apart errors or statuses with the same number.
+pub mod texts {
+    pub const MESSAGE_TOO_LARGE: &str = "message too large";
+    pub const PULL_EXPIRED: &str = "Request Timeout";
+    pub const PULL_REPLACED: &str = "Replaced";
+    pub const PULL_TOO_SMALL: &str = "Message Size Exceeds MaxBytes";
+}

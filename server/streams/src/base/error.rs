@@ -15,7 +15,7 @@ pub struct Error {
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-pub const ACCOUNT_FULL: Error = constant(10002, "resource limits exceeded for account");
+pub const ACCOUNT_FULL: Error = constant(codes::ACCOUNT_FULL, "resource limits exceeded for account");
 pub const BAD_REQUEST: Error = constant(codes::BAD_REQUEST, "bad request");
 pub const NO_LEADER: Error = constant(
     codes::NO_LEADER,
@@ -35,6 +35,8 @@ pub const DISK_FULL: Error = constant(codes::STORE_FAILED, "no space left on dev
 pub const READ_ONLY: Error = constant(codes::STORE_FAILED, "the store is read-only after a disk fault");
 pub const LOST: Error = constant(codes::STORE_FAILED, "the message cannot be read from disk");
 pub const RESTORING: Error = constant(codes::STORE_FAILED, "the stream is being restored");
+pub const TOO_LARGE_TO_STORE: Error = constant(codes::STORE_FAILED, codes::texts::MESSAGE_TOO_LARGE);
+pub const SUBJECT_FULL: Error = constant(codes::STORE_FAILED, "maximum messages per subject exceeded");
 pub const SEALED: Error = constant(10109, "invalid operation on sealed stream");
 pub const TOO_MANY_REQUESTS: Error = constant(codes::TOO_MANY_REQUESTS, "too many requests");
 

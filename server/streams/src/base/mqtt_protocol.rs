@@ -23,6 +23,9 @@ pub const QUEUED_MAX: &str = "ringbolt.queued_max";
 /// The metadata key of the sequence that a session's record must have for its consumer to be changed. The
 /// body of a deletion is that sequence too.
 pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
+/// A key in the stream's metadata, which a store of version 0.3.0 lacks. It selects the default share of the
+/// queues.
+pub const LIMITS_QUEUES: &str = "ringbolt.limits_queues";
 
 /// After a forward step of the time, nothing expires for this long, so that connected clients can renew their
 /// records.
@@ -37,7 +40,8 @@ pub const BATCH: &str = "batch";
 pub const BATCH_HEADERS: &[u8] = b"NATS/1.0\r\nNats-Batch-Id: packed\r\n\r\n";
 
 /// The start of a pull that replaces all waiting pulls and has the unacknowledged messages sent again. The
-/// consumer replies with a heartbeat first, whose numbers the deliveries continue.
+/// consumer replies with a heartbeat first, whose numbers the deliveries continue. Version 0.3.0 finds the
+/// field only in this place.
 pub const REWIND: &str = r#"{"rewind":true,"#;
 
 /// The reply subject of the requests to the stream. Their correlation ids tell them apart.
@@ -45,6 +49,16 @@ pub const INBOX: &str = "$MQTT.inbox";
 /// That of a session's waiting pull. The leader keeps such a pull while its node seems to be down, because
 /// the node may only be stalled, and would not learn that the pull was dropped.
 pub const SESSION_INBOX: &str = "$MQTT.inbox.session";
+
+/// Whether the server itself receives the replies to this subject, without a subscription.
+pub fn is_inbox(reply: &str) -> bool {
+    matches!(reply, INBOX | SESSION_INBOX)
+}
+
+/// The client id in a session's record, which follows the format byte.
+pub fn client_id_of(record: &[u8]) -> Option<&str> {
+    postcard::from_bytes(record.get(1..)?).ok()
+}
 
 /// Appends a message to the payload of a [`BATCH`].
 pub fn pack(subject: &str, headers: &[u8], payload: &[u8], batch: &mut Vec<u8>) {

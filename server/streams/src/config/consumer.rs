@@ -160,7 +160,8 @@ impl ConsumerConfig {
         let limit = duration_text(idle_max.max(0) as u64);
         refuse! {
             self.max_ack_pending > pending_max
-                => 10121, "consumer max ack pending exceeds system limit of {pending_max}";
+                => codes::ACK_PENDING_LIMIT,
+                "consumer max ack pending exceeds system limit of {pending_max}";
             idle_max > 0 && self.inactive_threshold > idle_max
                 => 10153, "consumer inactive threshold exceeds system limit of {limit}";
         }

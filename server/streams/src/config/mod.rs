@@ -11,3 +11,4 @@ pub mod source;
 pub mod stream;
 pub mod task_limits;
 mod tasks;
+pub mod traits;

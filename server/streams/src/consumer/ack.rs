@@ -4,8 +4,8 @@ use super::delivery::StreamView;
 use super::progress::{Death, Next, Pair, Standing};
 use super::pull::Pull;
 use super::state::Consumer;
+use crate::base::codes::texts;
 use crate::base::delivery::Delivery;
-use crate::base::mqtt_protocol::{self, REWIND};
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
 use crate::context::input::Input;
@@ -140,7 +140,7 @@ impl Consumer {
     /// Ends the waiting pulls, and queues all pending messages for redelivery in their order.
     #[cold]
     fn rewind(&mut self, account: &str, turn: &mut Turn<'_>) {
-        self.pulls.end_if(|_| true, &Status::new(409, "Replaced"), account, turn);
+        self.pulls.end_if(|_| true, &Status::new(409, texts::PULL_REPLACED), account, turn);
         let pending: Vec<u64> = self.progress.pending.keys().collect();
         turn.budget.charge(4 * pending.len());
         for sequence in pending {
@@ -168,8 +168,8 @@ impl Consumer {
             return pull.end(&Status::new(409, "Server Shutdown"), origin.account, turn);
         }
         self.times.active = Some(turn.clock.now);
-        if origin.name == mqtt_protocol::STREAM {
-            if payload.starts_with(REWIND.as_bytes()) {
+        if origin.traits.has_rewinding_pulls {
+            if pull.rewinds {
                 self.rewind(origin.account, turn);
                 turn.status_with(to, &Status::HEARTBEAT, format_args!("{}", self.heartbeat_headers()));
             } else if self.config.ack_policy == AckPolicy::All && !self.is_rewound {

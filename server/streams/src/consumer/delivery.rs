@@ -7,11 +7,13 @@ use super::flow_control::Window;
 use super::progress::{Next, Pending, Standing};
 use super::pull::{Pull, Supply};
 use super::state::{Consumer, Replayed};
+use crate::base::codes::texts;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::consumer::{AckPolicy, PriorityPolicy, ReplayPolicy};
 use crate::config::stream::StreamConfig;
+use crate::config::traits::Traits;
 use crate::context::content::{Content, DeliveryInfo, Status};
 use crate::context::host::{Outgoing, Reach};
 use crate::context::turn::Turn;
@@ -31,6 +33,7 @@ pub struct StreamView<'a> {
     pub account: &'a str,
     pub name: &'a str,
     pub config: &'a StreamConfig,
+    pub traits: &'a Traits,
     pub messages: &'a mut Messages,
     /// The stream's next sequence.
     pub end: u64,
@@ -510,7 +513,7 @@ impl Consumer {
             return true;
         };
         if pull.bytes_left.is_some_and(|left| left < bytes) {
-            pull.end(&Status::new(409, "Message Size Exceeds MaxBytes"), account, turn);
+            pull.end(&Status::new(409, texts::PULL_TOO_SMALL), account, turn);
             return false;
         }
         if self.config.priority_policy == PriorityPolicy::PinnedClient {

@@ -1,6 +1,7 @@
 //! Pull requests: parsing, and the queue of requests that wait for messages.
 
 use super::priority_options::PriorityOptions;
+use crate::base::codes::texts;
 use crate::base::json;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, duration_text};
@@ -30,6 +31,8 @@ struct PullBody {
     id: String,
     group: String,
     priority: i64,
+    /// Of any type, because other streams ignore it as an unknown member.
+    rewind: serde_json::Value,
 }
 
 /// Whether a consumer has messages for its waiting pull requests.
@@ -48,6 +51,8 @@ pub struct Pull {
     pub messages_left: u64,
     pub bytes_left: Option<usize>,
     pub no_wait: bool,
+    /// The request asks to replace all others, and to start at the first unacknowledged message.
+    pub rewinds: bool,
     /// The monotonic time at which the request times out.
     pub expires: Option<u64>,
     /// The heartbeat interval in nanoseconds.
@@ -107,6 +112,7 @@ impl Pull {
             messages_left: body.batch.max(1) as u64,
             bytes_left: positive(body.max_bytes).map(|bytes| bytes as usize),
             no_wait: body.no_wait,
+            rewinds: body.rewind == true,
             expires: (body.expires != 0).then(|| now.saturating_add_signed(body.expires)),
             heartbeat: positive(body.idle_heartbeat).map(|nanos| nanos.max(MILLISECOND)),
             last_sent: now,
@@ -260,7 +266,7 @@ impl Pulls {
             let is_due = pull.due().is_some_and(|due| due <= now);
             let has_no_messages = supply == Supply::Empty || (supply == Supply::Blocked && is_due);
             if pull.expires.is_some_and(|expires| expires <= now) {
-                pull.end(&Status::new(408, "Request Timeout"), account, turn);
+                pull.end(&Status::new(408, texts::PULL_EXPIRED), account, turn);
             } else if has_no_messages && pull.no_wait && (pull.has_received || pull.expires.is_none()) {
                 turn.status(to, &Status::new(404, "No Messages"));
             } else if turn.reach(to) != Reach::Nobody {

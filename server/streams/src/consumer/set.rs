@@ -183,8 +183,7 @@ impl Consumers {
     /// mirrors and sources count; without it, only the others.
     pub fn need(&self, entry: Entry, copiers: bool, messages: &Messages, budget: &mut Budget) -> bool {
         let needs = |consumer: &Consumer| {
-            consumer.config.feeds_mirror_or_source() == copiers
-                && (consumer.backlog.contains(entry) || consumer.progress.is_open(entry.sequence))
+            consumer.config.feeds_mirror_or_source() == copiers && consumer.needs(entry)
         };
         self.filters.any(messages.subject(entry), budget, |key| needs(&self.all[key]))
     }

@@ -74,6 +74,8 @@ pub struct Consumer {
     pub is_held: bool,
     /// An MQTT session has rewound this working copy. A former leader's rewind may not have been committed.
     pub(super) is_rewound: bool,
+    /// The messages that this node has dropped from a session's queue, and has yet to report in its log.
+    pub unlogged_drops: u64,
     /// The deliver subject has a subscriber.
     pub is_bound: bool,
     /// An ordered consumer delivers through its creator's node, so that its info cannot overtake its
@@ -163,6 +165,7 @@ impl Consumer {
             is_paused: false,
             is_held: false,
             is_rewound: false,
+            unlogged_drops: 0,
             is_bound: false,
             relay: None,
             has_progress_changed: false,
@@ -321,6 +324,12 @@ impl Consumer {
             group: &self.config.deliver_group,
             ..Destination::new(account, &self.config.deliver_subject)
         }
+    }
+
+    /// Whether the consumer has yet to acknowledge a message that its filter matches.
+    #[inline]
+    pub fn needs(&self, entry: Entry) -> bool {
+        self.backlog.contains(entry) || self.progress.is_open(entry.sequence)
     }
 
     /// Call this before a message that the filter matches is removed.

@@ -235,6 +235,16 @@ pub trait Host {
         false
     }
 
+    /// The configured share of the store that the queues of MQTT sessions may take.
+    #[doc(hidden)]
+    fn mqtt_queued_percent(&self) -> Option<u8> {
+        None
+    }
+
+    /// Counts messages that MQTT sessions have lost from their queues.
+    #[doc(hidden)]
+    fn count_mqtt_drops(&mut self, _count: u64) {}
+
     /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
     fn lane_shares(&self) -> [u16; 5] {
         [0; 5]

@@ -16,7 +16,7 @@ use crate::context::tiers::{Tier, TierLimits};
 use crate::context::turn::{Common, Turn};
 use crate::shard_message::Footprint;
 use crate::store::headroom::Shortage;
-use crate::stream::conditions::{Conditions, Overrun};
+use crate::stream::conditions::{Conditions, Overrun, Space};
 use crate::stream::state::Stream;
 use ringbolt_protocol::headers;
 
@@ -165,6 +165,9 @@ impl Engine {
             && !stream.is_for_tasks
             && (!stream.releases.settled.is_empty() || stream.log.is_deferring())
             && self.check_capacity(id, RELEASE_MARGIN_BYTES, turn).is_ok();
+        if stream.machine.traits.has_sessions {
+            conditions.space = self.space_for(id, turn);
+        }
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
             conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);
@@ -209,6 +212,42 @@ impl Engine {
         conditions
     }
 
+    #[inline(never)]
+    fn space_for(&self, id: StreamId, turn: &mut Turn<'_>) -> Space {
+        let (stream, amounts) = &self.streams[&id];
+        let config = &stream.machine.config;
+        let kind = config.storage as usize;
+        let own = amounts.stored()[kind];
+        let accounts = self.usage.accounts.len().max(1) as u64;
+        // A stream without a limit has -1.
+        let mut available = config.max_bytes as u64;
+        let mut nominal = available;
+        if let Some(limit) = turn.common.settings.stored_bytes_max[kind] {
+            available = available.min(limit.saturating_sub(self.usage.all.stored()[kind] - own));
+            nominal = nominal.min(limit / accounts);
+        }
+        let tier = Tier::of(config.num_replicas);
+        if let Ok(applicable) = TierLimits::of(stream.account(), tier, turn)
+            && let Some(limit) = applicable.bytes_max(kind)
+        {
+            let replicas = u64::from(tier.replicas());
+            let used = self.usage.stored_by(stream.account(), applicable.tier, kind).unwrap_or(0);
+            available = available.min(limit.saturating_sub(used.saturating_sub(own * replicas)) / replicas);
+            nominal = nominal.min(limit / replicas);
+        }
+        let permitted = available;
+        if let Some(usable) = self.volumes[&id.volume].headroom.usable_bytes().filter(|_| stream.is_on_disk())
+        {
+            // The logs, and removed messages that await compaction, need the rest.
+            let usable = usable / 4 * 3;
+            available = available.min(usable.saturating_sub(self.usage.all.here.stored()[kind] - own));
+            // The size of a checkpoint reflects the disk at the start, before other files may have filled it.
+            let size = usable.max(turn.common.settings.sizes.checkpoint_bytes.saturating_mul(32));
+            nominal = nominal.min(size / accounts);
+        }
+        Space { permitted, available, nominal }
+    }
+
     /// Whether a stream takes no new messages, because unfinished tasks need the rest of the disk.
     fn keeps_headroom(&self, stream: &Stream) -> bool {
         let is_refused = match self.volumes[&stream.id.volume].headroom.shortage {
@@ -236,7 +275,7 @@ impl Engine {
             is_known && !input.has_stored_subject && headers::find(input.headers, "Nats-Msg-Id").is_none();
         let admitted = self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn);
         if admitted.is_err()
-            && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_mqtt_upkeep(&input, turn))
+            && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_exempt_upkeep(&input, turn))
         {
             return self.admit_to_memory_and_disk(id, 0, true, turn);
         }

@@ -301,7 +301,7 @@ impl Catalogue {
     ) -> Poll<Result<()>> {
         let check = |is_taken: bool, is_cycle: bool| {
             refuse! {
-                is_taken => 10065, "subjects overlap with an existing stream";
+                is_taken => codes::SUBJECTS_OVERLAP, "subjects overlap with an existing stream";
                 is_cycle => codes::STREAM_INVALID, "detected cycle";
             }
             Ok(())
@@ -373,7 +373,7 @@ impl Catalogue {
             limits.max_bytes_required && listing.reserved == 0
                 => 10113, "account requires a stream config to have max bytes set";
             stream_max > 0 && listing.reserved / u64::from(listing.tier.replicas()) > stream_max as u64
-                => 10122, "stream max bytes exceeds account limit max stream bytes";
+                => codes::STREAM_BYTES_LIMIT, "stream max bytes exceeds account limit max stream bytes";
             is_over && listing.storage == Storage::Memory
                 => codes::MEMORY_LIMIT, "insufficient memory resources available";
             is_over => codes::STORAGE_LIMIT, "insufficient storage resources available";

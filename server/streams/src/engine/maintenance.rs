@@ -56,10 +56,12 @@ impl Engine {
         }
     }
 
-    /// Keeps space for the unfinished tasks, on the disk and in a volume's log.
+    /// Keeps space for the unfinished tasks, on the disk and in a volume's log. The queues of sessions need
+    /// the same measurement.
     fn review_headroom(&mut self, number: u16, turn: &mut Turn<'_>) {
         let here = &self.usage.all.here;
         let has_task_streams = here[Amount::TaskStreams] > 0;
+        let has_sessions = here[Amount::SessionStreams] > 0;
         let tasks = here[Amount::OpenTasks].max(here[Amount::TaskJobs] + self.usage.others.task_jobs);
         let pending_bytes = (here.pending() + self.usage.others.pending) as u64;
         let volume = self.volume(number);
@@ -75,6 +77,9 @@ impl Engine {
             volume.measure_space(turn.clock.now);
         } else {
             volume.headroom.shortage = Shortage::None;
+        }
+        if has_sessions && !turn.common.is_stopping {
+            volume.measure_space(turn.clock.now);
         }
         let shortage = volume.headroom.shortage;
         volume.wal.avoids_growth = shortage > Shortage::None;

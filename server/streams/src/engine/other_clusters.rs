@@ -8,11 +8,15 @@ use crate::base::error::Error;
 use crate::base::filter::{is_valid, overlap};
 use crate::base::json::REQUEST_BYTES_MAX;
 use crate::base::time::Clock;
+use crate::config::metadata_records::satisfies;
 use crate::config::native::NativeBody;
 use crate::config::stream::SUBJECTS_MAX;
 use crate::context::host::{Host, Incoming};
 use crate::context::input::Input;
 use serde_json::Value;
+
+/// A placement with more tags is left to this cluster.
+const TAGS_MAX: usize = 64;
 
 /// What a request needs that this cluster does not have.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,9 +30,24 @@ pub enum Unresolved<'a> {
         new_stream: Option<&'a str>,
         /// The cluster in its placement, or empty.
         cluster: String,
+        nodes: WantedNodes,
         /// The subjects that it does not have yet.
         subjects: Vec<String>,
     },
+}
+
+/// The nodes that a stream's configuration asks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WantedNodes {
+    pub tags: Vec<String>,
+    count: usize,
+}
+
+impl WantedNodes {
+    /// Whether a cluster whose nodes have these tags can hold the stream.
+    pub fn are_among(&self, nodes: &[Vec<String>]) -> bool {
+        nodes.iter().filter(|tags| satisfies(tags, &self.tags)).count() >= self.count
+    }
 }
 
 /// Why no cluster carries out a request.
@@ -42,8 +61,8 @@ pub enum Refusal {
     SubjectsOverlap,
 }
 
-/// The cluster and the subjects in a configuration. The catalogue refuses an invalid one later.
-fn placement_and_subjects(name: &str, payload: &[u8]) -> (String, Vec<String>) {
+/// The cluster, the nodes and the subjects in a configuration. The catalogue refuses an invalid one later.
+fn placement_and_subjects(name: &str, payload: &[u8]) -> (String, WantedNodes, Vec<String>) {
     let body = match NativeBody::read(payload) {
         Some(body) => body.to_json(),
         None => serde_json::from_slice(payload).unwrap_or(Value::Null),
@@ -56,7 +75,12 @@ fn placement_and_subjects(name: &str, payload: &[u8]) -> (String, Vec<String>) {
     if subjects.is_empty() && config["mirror"].is_null() && config["sources"][0].is_null() {
         subjects.push(name.to_owned());
     }
-    (config["placement"]["cluster"].as_str().unwrap_or_default().to_owned(), subjects)
+    let tags = config["placement"]["tags"].as_array().filter(|tags| tags.len() <= TAGS_MAX);
+    let nodes = WantedNodes {
+        tags: tags.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect(),
+        count: config["num_replicas"].as_u64().unwrap_or(1).max(1) as usize,
+    };
+    (config["placement"]["cluster"].as_str().unwrap_or_default().to_owned(), nodes, subjects)
 }
 
 impl Streams {
@@ -76,17 +100,31 @@ impl Streams {
             }
             (RequestKind::Call(Verb::Create, _), None)
             | (RequestKind::Call(Verb::Update, "stream_update"), Some(_)) => {
-                let (cluster, mut subjects) = placement_and_subjects(target.stream, payload);
+                let (cluster, nodes, mut subjects) = placement_and_subjects(target.stream, payload);
                 subjects.retain(|subject| known.is_none_or(|listing| !listing.subjects.contains(subject)));
                 Some(Unresolved::Change {
                     new_stream: known.is_none().then_some(target.stream),
                     cluster,
+                    nodes,
                     subjects,
                 })
             }
             (_, None) if !target.stream.is_empty() => Some(Unresolved::Stream(target.stream)),
             _ => None,
         }
+    }
+
+    /// The tags of each member of this cluster, or `None` on a standalone server. Call this on shard 0.
+    #[doc(hidden)]
+    pub fn member_tags(&self) -> Option<Vec<Vec<String>>> {
+        let tags = self.engine.cluster.metadata.members().map(|(_, record)| record.profile.tags.clone());
+        self.common.network.is_enabled.then(|| tags.collect())
+    }
+
+    /// Sets whether this node may form a cluster without any other. Call this on shard 0.
+    #[doc(hidden)]
+    pub fn set_alone(&mut self, is_alone: bool) {
+        self.common.network.is_alone = is_alone;
     }
 
     /// Whether the stream exists, and is not marked as this cluster's own.
@@ -122,7 +160,9 @@ impl Streams {
             ),
             Refusal::NameInUse => Error::new(10058, "stream name already in use in another cluster"),
             Refusal::Move => Error::new(10052, "a stream cannot move to another cluster: mirror it there"),
-            Refusal::SubjectsOverlap => Error::new(10065, "subjects overlap with an existing stream"),
+            Refusal::SubjectsOverlap => {
+                Error::new(codes::SUBJECTS_OVERLAP, "subjects overlap with an existing stream")
+            }
         };
         let input = Input::from(request);
         self.enter(host, clock, INTAKE_STEPS, |_, turn| match subjects::response_kind(input.subject) {

@@ -38,6 +38,8 @@ pub enum Amount {
     TaskJobs,
     /// The unfinished tasks whose records this node serves. Their jobs may be on other nodes.
     OpenTasks,
+    /// The streams that hold the queues of MQTT sessions.
+    SessionStreams,
     /// The streams that have unanswered writes or requests.
     Busy,
 }
@@ -80,6 +82,7 @@ impl Amounts {
             set(proposed, stream.log.bytes as u64);
             set(Amount::Messages, machine.messages.count);
             set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
+            set(Amount::SessionStreams, machine.traits.has_sessions.into());
             set(Amount::Lost, machine.lost());
             set(Amount::Unwritten, if stream.is_on_disk() { (unwritten + spare) as u64 } else { 0 });
             if stream.is_for_tasks && stream.is_on_disk() {
@@ -117,7 +120,7 @@ impl Amounts {
     }
 
     /// The stored bytes in memory and in files. They include proposed bytes, which can no longer be refused.
-    fn stored(&self) -> [u64; 2] {
+    pub fn stored(&self) -> [u64; 2] {
         STORED.map(|(stored, proposed)| self[stored] + self[proposed])
     }
 }
@@ -253,18 +256,19 @@ impl Usage {
         account_max: Option<u64>,
     ) -> Result<()> {
         SERVER_FULL.when(server_max.is_some_and(|limit| self.all.stored()[kind] + bytes > limit))?;
-        let Some((limit, usage)) = account_max.and_then(|limit| Some((limit, self.accounts.get(account)?)))
-        else {
-            return Ok(());
-        };
+        let Some(limit) = account_max else { return Ok(()) };
+        let added = bytes * u64::from(tier.unwrap_or_default().replicas());
+        let stored = self.stored_by(account, tier, kind);
+        ACCOUNT_FULL.when(stored.is_some_and(|stored| stored.saturating_add(added) > limit))
+    }
+
+    /// The bytes of an account on all nodes, in one tier or in all. `None` if this node has not counted any.
+    pub fn stored_by(&self, account: &str, tier: Option<Tier>, kind: usize) -> Option<u64> {
+        let usage = self.accounts.get(account)?;
         let others = self.on_other_nodes.get(account).copied().unwrap_or_default().map(|tier| tier[kind]);
-        let needed = match tier {
-            Some(tier) => {
-                let here = usage.stored_by_tier()[tier.index()][kind] + bytes * u64::from(tier.replicas());
-                here.saturating_add(others[tier.index()])
-            }
-            None => others.into_iter().fold(usage.stored()[kind] + bytes, u64::saturating_add),
-        };
-        ACCOUNT_FULL.when(needed > limit)
+        Some(match tier {
+            Some(tier) => usage.stored_by_tier()[tier.index()][kind].saturating_add(others[tier.index()]),
+            None => others.into_iter().fold(usage.stored()[kind], u64::saturating_add),
+        })
     }
 }

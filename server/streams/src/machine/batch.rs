@@ -5,7 +5,7 @@ use super::publish::HeaderOptions;
 use super::state::{BatchProgress, Machine};
 use crate::base::budget::Budget;
 use crate::base::codes;
-use crate::base::error::{Error, Result, refuse};
+use crate::base::error::{Error, Result, SUBJECT_FULL, refuse};
 use crate::base::mqtt_protocol;
 use crate::base::time::SECOND;
 use crate::config::stream::Discard;
@@ -103,7 +103,7 @@ impl Machine {
         let is_first = progress.checked_bytes == 0;
         refuse! {
             is_duplicate || options.id.is_some_and(|id| !progress.ids.insert(id.to_vec()))
-                => 10201, "atomic publish batch contains duplicate message id";
+                => codes::ATOMIC_DUPLICATE, "atomic publish batch contains duplicate message id";
             options.rolls_up(b"sub") && earlier > 0 => codes::ROLLUP_FAILED, "batch rollup sub invalid";
             options.rolls_up(b"all") && !is_first => codes::ROLLUP_FAILED, "batch rollup all invalid";
         }
@@ -112,13 +112,12 @@ impl Machine {
             progress.totals.insert(subject.to_owned(), Some(counted.total.clone()));
             progress.counted.push(counted);
         }
-        if config.discard == Discard::New && !self.is_mqtt_upkeep(message) {
+        if config.discard == Discard::New && !self.is_exempt_upkeep(message) {
             let replaces = self.messages.count_of(subject) + earlier >= config.max_msgs_per_subject as u64;
             progress.added += u64::from(!replaces);
             progress.added_bytes += self.messages.size(subject, true, headers.len() + payload.len());
+            SUBJECT_FULL.when(replaces && config.discard_new_per_subject && options.rollup.is_none())?;
             refuse! {
-                replaces && config.discard_new_per_subject && options.rollup.is_none()
-                    => codes::STORE_FAILED, "maximum messages per subject exceeded";
                 !replaces && self.messages.count + progress.added > config.max_msgs as u64
                     => codes::STORE_FAILED, "maximum messages exceeded";
                 self.messages.bytes + progress.added_bytes > config.max_bytes as u64
@@ -130,13 +129,13 @@ impl Machine {
 
     /// Whether a message deletes MQTT state, or notes a session's progress. A full store takes it, because no
     /// client could empty the store otherwise.
-    pub fn is_mqtt_upkeep(&self, Message { subject, headers: block, payload }: Message<'_>) -> bool {
+    pub fn is_exempt_upkeep(&self, Message { subject, headers: block, payload }: Message<'_>) -> bool {
         let notes_progress = || {
             subject.starts_with(mqtt_protocol::RECORDS)
                 && self.messages.count_of(subject) > 0
                 && headers::find(block, mqtt_protocol::GROWS).is_none()
         };
-        self.config.name == mqtt_protocol::STREAM && (payload.is_empty() || notes_progress())
+        self.traits.exempts_upkeep && (payload.is_empty() || notes_progress())
     }
 
     /// Stores a message of a fast batch. When a message is refused, later ones may be in the log already, so

@@ -5,7 +5,7 @@ use super::ages::CLOCK_STEP_MAX;
 use super::command::{Message, Outcome, Position};
 use super::state::{Cleanup, Machine};
 use crate::base::budget::Budget;
-use crate::base::error::{Result, SEALED, refuse};
+use crate::base::error::{Result, SEALED, SUBJECT_FULL, refuse};
 use crate::base::filter::Filter;
 use crate::base::headers::{put_headers, without_headers};
 use crate::base::time::{SECOND, parse_duration};
@@ -274,7 +274,7 @@ impl Machine {
         if config.discard == Discard::Old
             || !is_limited
             || self.has_no_interest(message.subject, budget)
-            || self.is_mqtt_upkeep(message)
+            || self.is_exempt_upkeep(message)
         {
             return Poll::Ready(Ok(()));
         }
@@ -303,9 +303,8 @@ impl Machine {
             !message.headers.is_empty(),
             message.headers.len() + message.payload.len(),
         );
+        SUBJECT_FULL.when(replaces && config.discard_new_per_subject && options.rollup.is_none())?;
         refuse! {
-            replaces && config.discard_new_per_subject && options.rollup.is_none()
-                => codes::STORE_FAILED, "maximum messages per subject exceeded";
             !replaces && messages.count >= config.max_msgs as u64
                 => codes::STORE_FAILED, "maximum messages exceeded";
             freed < size && messages.bytes + size > config.max_bytes as u64

@@ -15,6 +15,7 @@ use crate::base::json::without_empty;
 use crate::base::members::Replication;
 use crate::base::time::Time;
 use crate::config::stream::StreamConfig;
+use crate::config::traits::Traits;
 use crate::consumer::set::Consumers;
 use crate::index::chunk::UNWRITTEN;
 use crate::index::duplicates::Duplicates;
@@ -130,6 +131,7 @@ pub struct Machine {
     pub config: StreamConfig,
     /// `config` as JSON.
     pub config_text: String,
+    pub traits: Traits,
     pub counters: Counters,
     /// The value of [`Counters::index`] that a checkpoint last saved.
     pub saved_index: u64,
@@ -181,6 +183,7 @@ impl Machine {
             duplicates: Duplicates::new(birth.seed),
             consumers: Consumers::default(),
             config_text: config_text.to_owned(),
+            traits: Traits::of(&config.name),
             is_deleted: false,
             is_restoring: config.is_restoring(),
             removals: Removals::default(),

@@ -1,6 +1,7 @@
 //! Keeps disk space free for the tasks that the server has accepted. Ending a task writes more than it
 //! removes at first, so a disk that is full of waiting tasks could never empty.
 
+use super::segments::Segments;
 use crate::base::settings::Sizes;
 use crate::base::time::SECOND;
 
@@ -36,6 +37,8 @@ pub struct Headroom {
     pub shortage: Shortage,
     /// `None` until the file system has reported its free space.
     free_bytes: Option<u64>,
+    /// The size of the volume's segments at that time.
+    segment_bytes: u64,
     /// The monotonic time from which the space may be measured again.
     measure_at: u64,
     /// The number of the volume's flushes at the last measurement.
@@ -44,10 +47,16 @@ pub struct Headroom {
 
 impl Headroom {
     /// Takes the result of a sync of the directory.
-    pub fn on_measured(&mut self, result: &[u8]) {
+    pub fn on_measured(&mut self, result: &[u8], segments: &Segments) {
         if let Ok(bytes) = result.try_into() {
             self.free_bytes = Some(u64::from_le_bytes(bytes));
+            self.segment_bytes = segments.bytes();
         }
+    }
+
+    /// The space that the volume's segments have or could take.
+    pub fn usable_bytes(&self) -> Option<u64> {
+        self.free_bytes.map(|free| free.saturating_add(self.segment_bytes))
     }
 
     /// Returns whether a measurement should start now.

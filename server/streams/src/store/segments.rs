@@ -27,6 +27,10 @@ impl Segments {
         self.0.entry(number).or_default().bytes = bytes;
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.0.values().map(|segment| segment.bytes).sum()
+    }
+
     pub fn apply(&mut self, changes: UsageChanges) {
         for (number, change) in changes {
             let segment = self.0.entry(number).or_default();
@@ -46,7 +50,7 @@ impl Segments {
         let should_merge = self.0.values().filter(|segment| is_small(segment)).count() > SMALL_SEGMENTS_MAX;
         // While little is wasted, waiting is cheaper: the oldest segment of a stream at its limit empties
         // itself.
-        let bytes: u64 = self.0.values().map(|segment| segment.bytes).sum();
+        let bytes = self.bytes();
         let live: u64 = self.0.values().map(|segment| segment.live).sum();
         let should_reclaim = 4 * bytes > 5 * live;
         let is_candidate = |segment: &Segment| {

@@ -362,7 +362,7 @@ impl Volume {
             }
             Ok(_) if job == Job::Root => return Ok(self.on_root_written(sizes)),
             Ok(measured) => {
-                self.headroom.on_measured(&measured);
+                self.headroom.on_measured(&measured, &self.segments);
                 return Ok(None);
             }
             Err(failure) => failure,

@@ -66,10 +66,15 @@ impl Stream {
         match step {
             Step::Logged => unreachable!("it waits for its outcome"),
             Step::Waiting => {
-                if self.is_mqtt() {
-                    ready!(self.check_record_sequence(turn))?;
+                if self.await_session_calls(!self.is_session_call(turn)) {
+                    return Poll::Ready(Ok(()));
                 }
-                self.begin_call(conditions, turn)?;
+                turn.budget.charge(json::steps(self.first_call().payload.len()));
+                let request = self.first_call().read(turn.common)?;
+                if self.machine.traits.has_sessions {
+                    ready!(self.check_record_sequence(&request, turn))?;
+                }
+                self.begin_call(request, conditions, turn)?;
             }
             Step::FindingStart(define, range) => {
                 ready!(self.find_consumer_start(&define.config, range, conditions, turn))?;
@@ -97,11 +102,9 @@ impl Stream {
         Poll::Ready(Ok(()))
     }
 
-    fn begin_call(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
+    fn begin_call(&mut self, request: Request, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
         let call = self.first_call();
         let config = &self.machine.config;
-        turn.budget.charge(json::steps(call.payload.len()));
-        let request = call.read(turn.common)?;
         let consumer = self.machine.consumers.find(&call.rest);
         NO_STREAM.when(self.machine.is_deleted)?;
         if call.kind == FINISH_KIND && call.verb == Verb::Update {
@@ -167,6 +170,10 @@ impl Stream {
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL
             .when(conditions.is_wal_reserve_low && !matches!(command, Command::Purge(_) | Command::Delete))?;
+        if self.is_session_call(turn) {
+            self.propose_session_call(command, turn);
+            return Ok(());
+        }
         self.log.propose(turn.clock.unix, command, Waiter::Caller);
         self.step = Step::Logged;
         Ok(())

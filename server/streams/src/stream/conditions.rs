@@ -15,6 +15,17 @@ pub enum Overrun {
     Allowed,
 }
 
+/// The size that one replica may reach under the limits of its server, its account and its stream.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Space {
+    /// Beside the data that other streams have now.
+    pub permitted: u64,
+    /// The part of that which the disk can hold.
+    pub available: u64,
+    /// As the account's only stream, if all accounts had equal shares of the server.
+    pub nominal: u64,
+}
+
 /// The engine measures these before it gives a stream a turn, a replica's message or imported records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conditions {
@@ -32,6 +43,8 @@ pub struct Conditions {
     /// In a cluster: this node's disk or memory is too full for more messages, or it exceeds its limit.
     pub is_node_full: bool,
     pub overrun: Overrun,
+    /// Only measured for a stream with sessions.
+    pub space: Space,
     /// In a cluster: the streams with this kind of storage exceed the node's limit.
     pub exceeds_storage_limit: bool,
     /// In a cluster: the disk is full, and an entry that does not fit blocks the write-ahead log.

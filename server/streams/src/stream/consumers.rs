@@ -71,9 +71,18 @@ impl Stream {
                 && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let shapes = consumers.filters.new_shapes(&Filter::new(config.patterns()));
+        // The limits must count the consumers that are still in the log.
+        let logged = self.sessions.as_ref().map_or(0, |sessions| sessions.calls.count());
+        let may_exceed = (consumers.all.len() + logged) as i64 >= consumers_max || !shapes.is_empty();
+        let old = old.map(|(key, _)| key);
+        if may_exceed && self.await_session_calls(true) {
+            return Ok(());
+        }
+        let consumers = &self.machine.consumers;
         refuse! {
-            differs && define.action == Action::Create => 10148, "consumer already exists";
-            old.is_none() && define.action == Action::Update => 10149, "consumer does not exist";
+            differs && define.action == Action::Create => codes::CONSUMER_EXISTS, "consumer already exists";
+            old.is_none() && define.action == Action::Update
+                => codes::NO_CONSUMER_TO_UPDATE, "consumer does not exist";
             old.is_none() && is_full => codes::CONSUMER_LIMIT, "maximum consumers limit reached";
             consumers.filters.shape_bytes + shapes.iter().map(String::len).sum::<usize>() > SHAPE_BYTES_MAX
                 => codes::CONSUMER_LIMIT, "the consumers of this stream have too many filters with wildcards";
@@ -85,10 +94,11 @@ impl Stream {
         if self.machine.config.retention == Retention::WorkQueue && !config.feeds_mirror_or_source() {
             self.check_work_queue_consumer(config, old.is_none(), turn)?;
         }
-        let Some((key, old)) = old else {
+        let Some(key) = old else {
             self.step = Step::FindingStart(define, 0..self.machine.end());
             return Ok(());
         };
+        let old = &consumers.all[key];
         config.check_update(&old.config)?;
         turn.budget.charge(8 * old.progress.pending.len());
         let changes_subject = config.deliver_subject != old.config.deliver_subject;
@@ -225,8 +235,7 @@ impl Stream {
             consumer.times.looked == 0
         });
         if is_new && self.first_call().verb != Verb::Reset {
-            self.advise_consumer_action(&self.machine.consumers.all[key], "CREATED", "create", turn);
-            self.advise_consumer_leader(key, turn);
+            self.advise_new_consumer(key, turn);
         } else {
             self.releases.restart_sweep();
         }
@@ -236,6 +245,11 @@ impl Stream {
             self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
         }
         self.step = Step::ConsumerInfo(key);
+    }
+
+    pub(super) fn advise_new_consumer(&self, key: usize, turn: &mut Turn<'_>) {
+        self.advise_consumer_action(&self.machine.consumers.all[key], "CREATED", "create", turn);
+        self.advise_consumer_leader(key, turn);
     }
 
     fn advise_consumer_action(&self, consumer: &Consumer, event: &str, action: &str, turn: &mut Turn<'_>) {

@@ -87,7 +87,9 @@ impl Stream {
         // The wait is at most a minute, because the wall clock may be set in the meantime.
         let expiry = self.machine.expiry().filter(|_| may_expire);
         let mut not_before = self.expiry_proposed_at + EXPIRY_NANOS;
-        if let Some(step) = turn.common.wall_clock.stepped_forward_at().filter(|_| self.is_mqtt()) {
+        if self.machine.traits.has_renewed_records
+            && let Some(step) = turn.common.wall_clock.stepped_forward_at()
+        {
             not_before = not_before.max(step + RENEWAL_NANOS);
         }
         let mut expiry =

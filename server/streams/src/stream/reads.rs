@@ -7,7 +7,6 @@ use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY_REQUESTS};
 use crate::base::filter::{Filter, is_literal};
 use crate::base::headers::{open_headers, put};
 use crate::base::json::without_empty;
-use crate::base::mqtt_protocol;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::Time;
@@ -206,7 +205,7 @@ impl Read {
         // atomic batches.
         let config = &machine.config;
         let is_pinned = config.allow_atomic && config.max_msgs_per_subject < 0 && !config.allow_rollup_hdrs;
-        let is_page = get.batch > 0 && get.multi_last.is_empty() && config.name == mqtt_protocol::STREAM;
+        let is_page = get.batch > 0 && get.multi_last.is_empty() && machine.traits.has_paged_reads;
         let (filter, end, search) = if !get.multi_last.is_empty() {
             let end = if get.up_to_seq > 0 { get.up_to_seq.saturating_add(1) } else { machine.visible_end() };
             (

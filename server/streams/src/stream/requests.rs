@@ -32,9 +32,8 @@ impl Stream {
         let Some(key) = self.machine.consumers.find(name) else { return false };
         let consumer = &self.machine.consumers.all[key];
         let is_logged = consumer.is_logged && self.is_on_disk();
-        // Many users may publish to all ack subjects, which would let them read and delete MQTT sessions.
         let takes_acks = consumer.config.ack_policy != AckPolicy::None
-            && (!self.is_mqtt() || turn.is_internal(input.client));
+            && (!self.machine.traits.has_private_acks || turn.is_internal(input.client));
         match target.kind {
             RequestKind::Acknowledge(delivery) if takes_acks => {
                 let is_known = self.with_consumer(key, |consumer, origin| {
@@ -78,7 +77,10 @@ impl Stream {
         let consumers = &self.machine.consumers;
         let Some(key) = consumers.find(name).filter(|_| !self.machine.is_restoring) else { return false };
         let consumer = &consumers.all[key];
-        if consumer.config.ack_policy == AckPolicy::None || consumer.has_lanes() || self.is_mqtt() {
+        if consumer.config.ack_policy == AckPolicy::None
+            || consumer.has_lanes()
+            || self.machine.traits.has_private_acks
+        {
             return false;
         }
         self.with_consumer(key, |consumer, origin| {

@@ -12,6 +12,10 @@ use super::details::DetailsScan;
 use super::interest_retention::Releases;
 use super::log::Log;
 use super::mirrors::copies::Copies;
+use super::mqtt::calls::LoggedCalls;
+use super::mqtt::ceiling::Ceiling;
+use super::mqtt::losses::Losses;
+use super::mqtt::overflow::Overflow;
 use super::publishing::state::Publishing;
 use super::reads::Reads;
 use super::replica::clustered::Clustered;
@@ -86,6 +90,15 @@ pub(super) struct QueuedCall {
     pub call: Call,
 }
 
+/// The state of a stream whose consumers are the queues of sessions.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    pub calls: LoggedCalls,
+    pub ceiling: Ceiling,
+    pub overflow: Overflow,
+    pub losses: Losses,
+}
+
 /// One stream on one shard. A command number counts the commands proposed on this node, as `Log::proposed`
 /// does. An index counts the entries of this replica's log, and is not a Raft index.
 #[derive(Debug)]
@@ -115,6 +128,7 @@ pub struct Stream {
     /// The stream holds records, jobs, output or schedules of tasks, or has yet to give up that role.
     pub is_for_tasks: bool,
     pub(super) tasks: Option<Role>,
+    pub(super) sessions: Option<Box<Sessions>>,
     /// The backup in ringbolt's format that a client is pulling.
     pub(super) export: Option<Box<ExportSession>>,
     /// The `STREAM.SNAPSHOT` transfers in progress.
@@ -178,6 +192,7 @@ impl Stream {
             publishing: None,
             is_for_tasks: false,
             tasks: None,
+            sessions: machine.traits.has_sessions.then(Box::default),
             export: None,
             snapshots: Vec::new(),
             restore: None,
@@ -278,11 +293,12 @@ impl Stream {
         let end = self.machine.end();
         let is_clearing = self.machine.is_clearing();
         let settled = &mut self.releases.settled;
-        let Machine { birth, config, messages, consumers, .. } = &mut self.machine;
+        let Machine { birth, config, traits, messages, consumers, .. } = &mut self.machine;
         let mut origin = StreamView {
             account: &birth.account,
             name: &config.name,
             config,
+            traits,
             messages,
             end,
             is_clearing,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::api::requests::Call;
 use crate::context::host::Requester;
 use crate::context::reply::{Client, Reply};
 use crate::context::subject_list::{IdStep, ReplyList, SubjectQueue};
@@ -18,6 +19,11 @@ pub enum Waiter {
     Acknowledger(Reply),
     /// The API call that the stream is executing.
     Caller,
+    /// The server's call that creates (`is_new`), changes or deletes the consumer of a session.
+    Session {
+        call: Box<Call>,
+        is_new: bool,
+    },
     /// A client that imports backup records.
     Importer(Reply),
     /// The stream itself, which adapts to its new assignment.

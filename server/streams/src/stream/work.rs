@@ -37,10 +37,13 @@ impl Stream {
         // Each turn decides again whether releases may wait.
         self.log.resume();
         let awaits_ledger = self.is_for_tasks && self.awaits_ledger();
-        let mut can_apply_more =
-            !awaits_ledger && self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
+        let mut can_apply_more = !awaits_ledger && self.apply_share(turn);
         if self.machine.is_storing_batch() {
             return can_apply_more.then_some(0);
+        }
+        let mut queues_due = None;
+        if self.sessions.is_some() {
+            queues_due = turn.share(SHARE_STEPS / 4, |turn| self.limit_queues(conditions, turn));
         }
         let mut tasks_due = None;
         if self.is_for_tasks {
@@ -68,7 +71,7 @@ impl Stream {
             reads_due = earliest([reads_due, publishing_due]);
         }
         if !self.is_serving() {
-            return earliest([(can_apply_more || self.has_ready_work()).then_some(0), reads_due]);
+            return earliest([(can_apply_more || self.has_ready_work()).then_some(0), reads_due, queues_due]);
         }
         let can_sort_more = self.needs_sorted_subjects()
             && turn
@@ -87,6 +90,7 @@ impl Stream {
             reads_due,
             maintenance_due,
             export_due,
+            queues_due,
             tasks_due,
             self.machine.consumers.scheduler.due(),
         ])
@@ -103,13 +107,29 @@ impl Stream {
     /// Whether many searches for wildcard filters are expected.
     fn needs_sorted_subjects(&self) -> bool {
         let consumers = &self.machine.consumers;
-        consumers.all.len() > FEW_CONSUMERS && consumers.filters.has_wildcards() || self.is_mqtt()
+        consumers.all.len() > FEW_CONSUMERS && consumers.filters.has_wildcards()
+            || self.machine.traits.has_paged_reads
+            || self.machine.traits.has_sessions
     }
 
     /// Whether a call can start, or a memory stream has proposed commands to apply.
     fn has_ready_work(&self) -> bool {
         self.has_runnable_call() && matches!(self.step, Step::Waiting)
             || !self.is_on_disk() && self.log.offered().is_some() && !self.is_paused_by_export()
+    }
+
+    /// Applies a turn's share of the log. Returns whether more can follow at once.
+    fn apply_share(&mut self, turn: &mut Turn<'_>) -> bool {
+        let is_delayed = self.sessions.as_ref().is_some_and(|sessions| sessions.overflow.delays_log());
+        if is_delayed && !self.machine.is_storing_batch() {
+            return true;
+        }
+        let steps = turn.budget.0;
+        let has_more = self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.apply(turn)));
+        if let Some(sessions) = &mut self.sessions {
+            sessions.overflow.on_applied(steps - turn.budget.0);
+        }
+        has_more
     }
 
     /// Applies the committed entries. A memory stream has no flush, so its entries count as written at once.
@@ -321,6 +341,9 @@ impl Stream {
                 }
             }
             (Waiter::Tasks { number, .. }, outcome) => self.on_task_outcome(number, outcome, turn),
+            (Waiter::Session { call, is_new }, outcome) => {
+                self.on_session_outcome(&call, is_new, outcome, turn);
+            }
             (Waiter::Caller, outcome) => self.on_call_outcome(outcome, turn),
             _ => {}
         }
@@ -406,7 +429,7 @@ impl Stream {
                 Poll::Pending => Some(now),
                 _ if consumer.is_held || turn.common.is_shutting_down => None,
                 _ if consumer.expires().is_some_and(|due| due <= now) => {
-                    if self.keeps_mqtt_consumer(key, turn) {
+                    if self.machine.traits.has_sessions && self.keeps_session_consumer(key, turn) {
                         let consumer = &mut self.machine.consumers.all[key];
                         consumer.times.active = Some(now);
                         consumer.expires()

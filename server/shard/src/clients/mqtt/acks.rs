@@ -48,7 +48,13 @@ impl MqttClient {
             }
             _ => return Ok(()),
         };
-        self.set_flight(id, origin, next, bus);
+        // After a gap, only a new connection can publish again, so the client's progress does not delay that.
+        if let Some(refusal) = self.pipeline.refusal.as_mut().filter(|refusal| !refusal.has_gap)
+            && origin != Origin::Live
+        {
+            refusal.active_at = turn.now;
+        }
+        self.set_flight(id, origin, next, bus, turn);
         if next.is_none() {
             self.finish(origin, bus);
         }
@@ -61,10 +67,22 @@ impl MqttClient {
         })?
     }
 
-    fn set_flight(&self, id: u16, origin: Origin, awaits: Option<Awaits>, bus: &mut Bus) {
-        bus.sinks.delivery.change_mqtt(self.sender.id, |output| match awaits {
-            Some(awaits) => output.in_flight.insert(id, Flight { origin, awaits }),
-            None => output.in_flight.remove(&id),
+    fn set_flight(
+        &self,
+        id: u16,
+        origin: Origin,
+        awaits: Option<Awaits>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        bus.sinks.delivery.change_mqtt(self.sender.id, |output| {
+            if let Some(resends) = &mut output.resends {
+                resends.on_progress(id, awaits == Some(Awaits::PubComp), turn);
+            }
+            match awaits {
+                Some(awaits) => output.in_flight.insert(id, Flight { origin, awaits }),
+                None => output.in_flight.remove(&id),
+            }
         });
     }
 
@@ -81,12 +99,12 @@ impl MqttClient {
     pub(super) fn on_saved(&mut self, id: u16, bus: &mut Bus, turn: &mut Turn<'_>) {
         match self.flight(id, bus, turn) {
             Some(Flight { origin, awaits: Awaits::SavedRelease }) => {
-                self.set_flight(id, origin, Some(Awaits::PubComp), bus);
+                self.set_flight(id, origin, Some(Awaits::PubComp), bus, turn);
                 self.send_ack(AckKind::PubRel, id, Reason::SUCCESS, bus, turn);
                 self.finish(origin, bus);
             }
             Some(Flight { origin, awaits: Awaits::SavedCompletion }) => {
-                self.set_flight(id, origin, None, bus);
+                self.set_flight(id, origin, None, bus, turn);
             }
             _ => {}
         }
@@ -97,7 +115,7 @@ impl MqttClient {
         let released = self.session.iter().flat_map(|session| &session.record.released);
         for (&origin, &id) in released.filter(|&(_, &id)| id > 0) {
             turn.charge(4);
-            self.set_flight(id, origin, Some(Awaits::PubComp), bus);
+            self.set_flight(id, origin, Some(Awaits::PubComp), bus, turn);
             self.send_ack(AckKind::PubRel, id, Reason::SUCCESS, bus, turn);
         }
     }

@@ -167,10 +167,12 @@ impl MqttClient {
             .change
             .as_ref()
             .is_some_and(|change| change.stage != ChangeStage::Waiting || !change.reasons.is_empty());
-        let has_stored = self.session.is_some() || !self.replays.all.is_empty() || !self.members.is_empty();
+        let has_others = !self.replays.all.is_empty() || !self.members.is_empty();
+        let mut may_send = self.session.is_some() || has_others;
         // A client whose user was removed would drop all messages as denied until it is disconnected.
-        if has_stored && !is_changing && self.sender.may_stay(bus) {
-            self.send_queued(bus, turn);
+        if may_send && !is_changing && self.sender.may_stay(bus) {
+            let awaits_client = self.send_queued(bus, turn);
+            may_send = has_others || !awaits_client;
             while self.send_retained(bus, turn) {
                 self.send_queued(bus, turn);
             }
@@ -178,8 +180,7 @@ impl MqttClient {
         }
         let is_holding = is_changing || self.is_replaying();
         bus.sinks.delivery.change_mqtt(id, |output| output.is_holding = is_holding);
-        bus.sinks.delivery.send_waiting(id, turn)
-            || !turn.has_budget() && (has_stored || self.change.is_some())
+        bus.sinks.delivery.send_waiting(id, turn) || !turn.has_budget() && (may_send || self.change.is_some())
     }
 
     fn store(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {

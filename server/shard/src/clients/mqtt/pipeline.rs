@@ -219,7 +219,7 @@ impl MqttClient {
         }
         let has_record = is_dirty(self);
         let mut batch = Batch::default();
-        if !has_record && bus.sinks.links.channels.node.is_some() {
+        if !has_record && (bus.sinks.links.channels.node.is_some() || bus.is_mqtt_store_remote()) {
             batch.conditions = self.cluster_conditions();
         }
         self.add_messages(first..end, &mut batch);
@@ -296,6 +296,7 @@ impl MqttClient {
     /// Gives up storing. The client sends again what is not acknowledged, and other messages are still
     /// published.
     pub(super) fn abandon_steps(&mut self, bus: &mut Bus) {
+        self.unmark_will(bus);
         self.pipeline.writing = None;
         for index in self.pipeline.done..self.pipeline.steps.len() {
             self.change_step(index, bus, |_, step| {

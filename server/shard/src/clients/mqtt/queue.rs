@@ -103,8 +103,10 @@ impl Session {
 }
 
 impl MqttClient {
-    /// Sends the queued messages that precede the next replay of retained ones.
-    pub(super) fn send_queued(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+    /// Sends the queued messages that precede the next replay of retained ones. Returns whether the next one
+    /// waits for the client.
+    pub(super) fn send_queued(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let mut awaits_client = false;
         let until = self.replays.current().map_or(u64::MAX, |replay| replay.range.until);
         while turn.has_budget()
             && let Some(session) = &self.session
@@ -126,6 +128,7 @@ impl MqttClient {
                 self.offer(first, origin, (matching.map(|own| &own.options), None), bus, turn)
             };
             if !self.is_taken(offered, turn) {
+                awaits_client = true;
                 break;
             }
             let session = self.session.as_mut().expect("it had a message");
@@ -137,6 +140,12 @@ impl MqttClient {
                 _ => session.finish(sequence),
             }
         }
+        self.review_queue(bus, turn);
+        awaits_client
+    }
+
+    /// Ends a connection whose queue is blocked, and the subscriptions whose last messages are finished.
+    fn review_queue(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.session.as_ref().is_some_and(|session| session.queue.is_blocked()) {
             return self.refuse(BLOCKED, bus, turn);
         }

@@ -1,7 +1,7 @@
 //! Offers a message from the store to the client.
 
 use super::client::MqttClient;
-use super::record::StoredMessage;
+use super::record::{COPIED, StoredMessage};
 use super::withdrawals::is_withdrawn;
 use crate::base::ids::Nanos;
 use crate::budget::steps::{steps_of, steps_of_text};
@@ -32,7 +32,7 @@ impl MqttClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Offered {
-        turn.charge(8 + steps_of(delivery.bytes.len()));
+        turn.charge(8);
         let Some((stored, author)) = StoredMessage::decode(&delivery.bytes) else { return Offered::Done };
         if author
             .is_some_and(|author| is_withdrawn(self.sender.account, &delivery.subject, author, bus, turn))
@@ -40,6 +40,10 @@ impl MqttClient {
             return Offered::Done;
         }
         let StoredMessage { publisher, reply, header_bytes, whole } = stored;
+        // One member in all regions has got the live message.
+        if publisher == COPIED && group.is_some() {
+            return Offered::Done;
+        }
         let (subject, header_bytes, is_retained) =
             (&*delivery.subject, header_bytes as usize, matches!(origin, Origin::Retained(..)));
         let (mut qos, mut keeps_flag, mut identifiers) = (None, false, SmallVec::<[u32; 4]>::new());
@@ -65,7 +69,12 @@ impl MqttClient {
             is_duplicate: *is_duplicate && qos > Qos::AtMostOnce,
             identifiers: &identifiers,
         };
-        bus.sinks.delivery.offer_stored(self.sender.id, &message, origin, turn)
+        let offered = bus.sinks.delivery.offer_stored(self.sender.id, &message, origin, turn);
+        // A large message that has to wait must not spend the budget, which would wake the client again.
+        if matches!(offered, Offered::InFlight | Offered::Done) {
+            turn.charge(steps_of(delivery.bytes.len()));
+        }
+        offered
     }
 
     /// Whether an offered message has left its inbox. If not, the client continues when that may change.

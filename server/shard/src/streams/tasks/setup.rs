@@ -10,6 +10,7 @@ use crate::streams::durable_groups::{
     is_being_restored, stream_creation,
 };
 use crate::streams::host::ShardHost;
+use ringbolt_streams::codes;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use ringbolt_streams::task_protocol::{
     JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM, queue_stream,
@@ -33,10 +34,10 @@ const OUTPUT_DIVISOR: i64 = 8;
 const OUTPUT_BYTES_MIN: i64 = 64 << 10;
 
 /// JetStream error codes.
-const NO_PEERS: u64 = 10005;
-const NO_STORAGE: u64 = 10047;
-const ACK_PENDING_LIMIT: u64 = 10121;
-const TOO_MANY_REQUESTS: u64 = 10167;
+const NO_PEERS: u64 = codes::NO_PEERS as u64;
+const NO_STORAGE: u64 = codes::STORAGE_LIMIT as u64;
+const ACK_PENDING_LIMIT: u64 = codes::ACK_PENDING_LIMIT as u64;
+const TOO_MANY_REQUESTS: u64 = codes::TOO_MANY_REQUESTS as u64;
 
 #[derive(Debug)]
 enum Stage {

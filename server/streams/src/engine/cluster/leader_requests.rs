@@ -120,7 +120,8 @@ impl Engine {
     ) {
         // The server itself pulls for MQTT sessions, without a subscription.
         let pulls = matches!(&request, Request::Direct(input)
-            if !matches!(input.reply, "" | mqtt_protocol::INBOX | mqtt_protocol::SESSION_INBOX)
+            if !input.reply.is_empty()
+                && !mqtt_protocol::is_inbox(input.reply)
                 && !matches!(request_kind(input), Some(RequestKind::Direct)));
         let ingress = Ingress { node, interest_due: if pulls { turn.clock.now + INTEREST_NANOS } else { 0 } };
         let client = match &mut request {

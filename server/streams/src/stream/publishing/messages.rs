@@ -1,7 +1,6 @@
 //! Proposes a published message, and acknowledges or refuses it.
 
-use crate::base::codes;
-use crate::base::error::{Error, RESTORING, Result, TOO_MANY_REQUESTS};
+use crate::base::error::{Error, RESTORING, Result, SUBJECT_FULL, TOO_LARGE_TO_STORE, TOO_MANY_REQUESTS};
 use crate::base::group_protocol::is_outcome_reply;
 use crate::base::headers::{put, without_headers};
 use crate::base::shared_buffer;
@@ -62,8 +61,7 @@ impl Stream {
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
         }
-        let fits =
-            Error::new(codes::STORE_FAILED, "message too large").when(input.bytes() >= MESSAGE_BYTES_MAX);
+        let fits = TOO_LARGE_TO_STORE.when(input.bytes() >= MESSAGE_BYTES_MAX);
         if let Err(error) = fits.and(room) {
             let error = turn.report_refusal(self.account(), &self.machine.config.name, error);
             return self.publish_with_features(&input, Err(error), turn);
@@ -139,7 +137,7 @@ impl Stream {
     fn has_earlier_outcome(&self, reply: &Reply, error: &Error) -> bool {
         is_outcome_reply(&reply.subject)
             && self.machine.config.max_msgs_per_subject == 1
-            && error.description == "maximum messages per subject exceeded"
+            && *error == SUBJECT_FULL
     }
 
     /// Sends the publish ack. Some clients' parsers depend on exactly these bytes.

@@ -243,12 +243,13 @@ impl Feed {
     fn drop_job(&mut self, sequence: u64, has_outcome: bool, site: &mut Site<'_, '_>) {
         let end = site.machine.end();
         let is_clearing = site.machine.is_clearing();
-        let Machine { birth, config, messages, consumers, .. } = site.machine;
+        let Machine { birth, config, traits, messages, consumers, .. } = site.machine;
         let settled = &mut self.settled;
         let origin = &mut StreamView {
             account: &birth.account,
             name: &config.name,
             config,
+            traits,
             messages,
             end,
             is_clearing,

@@ -1,0 +1,53 @@
+//! Takes a whole atomic batch in one publish.
+
+use crate::base::error::{NO_CONSUMER, Result, SERVER_FULL};
+use crate::base::mqtt_protocol::{BATCH, BATCH_HEADERS, KEEPER, RECORDS};
+use crate::context::input::Input;
+use crate::context::turn::Turn;
+use crate::machine::command::{Command, Message};
+use crate::stream::state::Stream;
+use crate::stream::waiters::{Committer, Waiter};
+
+fn unpack(batch: &[u8]) -> impl Iterator<Item = Message<'_>> {
+    std::iter::successors(Message::take(batch), |(_, rest)| Message::take(rest)).map(|(message, _)| message)
+}
+
+impl Stream {
+    /// Whether the server has packed a publish's payload. Any client can create a stream with this name and
+    /// subject. The server also publishes outcomes and dead letters for clients, but never with these
+    /// headers.
+    pub fn is_packed_batch(&self, input: &Input<'_>, turn: &Turn<'_>) -> bool {
+        input.subject == BATCH
+            && input.headers == BATCH_HEADERS
+            && self.machine.traits.takes_packed_batches
+            && turn.is_internal(input.client)
+    }
+
+    /// Whether a publish is a batch that a full store takes. Deleting a retained message that does not exist
+    /// would only add a marker, under a subject of the client's choice.
+    pub fn is_exempt_upkeep(&self, input: &Input<'_>, turn: &Turn<'_>) -> bool {
+        let is_upkeep = |message: Message<'_>| {
+            self.machine.is_exempt_upkeep(message)
+                && (message.subject.starts_with(RECORDS)
+                    || self.machine.messages.subjects.number(message.subject).is_some())
+        };
+        self.is_packed_batch(input, turn) && unpack(input.payload).all(is_upkeep)
+    }
+
+    pub fn publish_packed(&mut self, input: &Input<'_>, admitted: Result<Message<'_>>, turn: &mut Turn<'_>) {
+        let reply = self.reply_to(input);
+        // Without that consumer, the stream would acknowledge a record and drop it.
+        let has_keeper = NO_CONSUMER.when(self.machine.consumers.find(KEEPER).is_none());
+        let bytes = self.machine.messages.bytes;
+        let is_overdrawn = self.sessions.as_ref().is_some_and(|sessions| sessions.ceiling.is_exceeded(bytes))
+            && unpack(input.payload).any(|message| !message.payload.is_empty());
+        match admitted.and(has_keeper).and(SERVER_FULL.when(is_overdrawn)) {
+            Ok(()) => {
+                let waiter = Waiter::Committer(Box::new(Committer { reply, id: String::new(), count: 0 }));
+                turn.budget.charge_bytes(input.payload.len());
+                self.log.propose(turn.clock.unix, &Command::Batch(input.payload.into()), waiter);
+            }
+            Err(error) => self.confirm(&reply, 0, &Err(error), turn),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What the stream of MQTT state does beyond others. See [`crate::base::mqtt_protocol`].
+
+mod batches;
+pub mod calls;
+pub mod ceiling;
+pub mod losses;
+pub mod overflow;
+mod sessions;

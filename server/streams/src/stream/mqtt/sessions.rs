@@ -1,0 +1,128 @@
+//! Changes, keeps and limits the consumers of sessions.
+
+use std::task::{Poll, ready};
+
+use ringbolt_protocol::decimal;
+use serde_json::json;
+
+use super::ceiling::Ceiling;
+use super::losses::describe;
+use super::overflow::Overflow;
+use crate::api::requests::{Call, Request};
+use crate::api::subjects::Verb;
+use crate::base::codes;
+use crate::base::error::{Error, Result};
+use crate::base::mqtt_protocol::{self, KEEPER, QUEUED_MAX, RECORD_SEQUENCE, RECORDS};
+use crate::base::scheduler::earliest;
+use crate::context::turn::Turn;
+use crate::machine::command::{Command, Outcome};
+use crate::stream::conditions::Conditions;
+use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
+
+impl Stream {
+    /// Whether the first call is the server's own change of a session's consumer. Those of different sessions
+    /// are independent, and need no info in their answers.
+    pub fn is_session_call(&self, turn: &Turn<'_>) -> bool {
+        let Call { verb, kind, reply, .. } = self.first_call();
+        self.machine.traits.has_sessions
+            && matches!(verb, Verb::Define | Verb::Dismiss)
+            && (kind.is_empty() || mqtt_protocol::is_inbox(&reply.subject) && turn.is_internal(reply.client))
+    }
+
+    /// Makes the first call wait for the logged session calls: for all, or for that of its own consumer.
+    /// Returns whether there are any.
+    pub fn await_session_calls(&mut self, awaits_all: bool) -> bool {
+        let Some(sessions) = &self.sessions else { return false };
+        let first = &mut self.calls[0];
+        let consumer = (!awaits_all).then_some(first.call.rest.as_str());
+        let Some(command) = sessions.calls.unapplied(consumer, &self.log) else { return false };
+        first.after_command = command;
+        true
+    }
+
+    /// Proposes the first call's command, and lets the next call start.
+    pub fn propose_session_call(&mut self, command: &Command<'_>, turn: &Turn<'_>) {
+        let call = Box::new(Call { payload: Vec::new(), ..self.take_call() });
+        let name = call.rest.clone();
+        let is_new = self.machine.consumers.find(&name).is_none();
+        let number = self.log.propose(turn.clock.unix, command, Waiter::Session { call, is_new });
+        self.sessions.as_mut().expect("the stream has sessions").calls.add(&name, number, &self.log);
+    }
+
+    pub fn on_session_outcome(&mut self, call: &Call, is_new: bool, outcome: Outcome, turn: &mut Turn<'_>) {
+        self.sessions.as_mut().expect("the stream has sessions").calls.remove(&call.rest);
+        let mut result = Ok(json!({ "success": true }));
+        match outcome {
+            Outcome::Refused(error) => result = Err(error),
+            Outcome::Defined(key) if is_new => self.advise_new_consumer(key, turn),
+            Outcome::Dismissed(mut consumer) => self.on_consumer_deleted(&mut consumer, turn),
+            _ => self.releases.restart_sweep(),
+        }
+        if !call.kind.is_empty() {
+            call.answer(result, turn);
+        }
+    }
+
+    /// Refuses the first call if it changes a session's consumer for a connection that has lost the session.
+    pub fn check_record_sequence(&self, request: &Request, turn: &mut Turn<'_>) -> Poll<Result<()>> {
+        let call = self.first_call();
+        let expected = match request {
+            Request::Define(define) => {
+                define.config.metadata.get(RECORD_SEQUENCE).and_then(|text| text.parse().ok())
+            }
+            Request::Dismiss => decimal::parse(&call.payload, 19),
+            _ => None,
+        };
+        let Some(expected) = expected else { return Poll::Ready(Ok(())) };
+        let subject = format!("{RECORDS}{}", call.rest);
+        let last = ready!(self.machine.messages.last_of(&subject, &mut turn.budget)).unwrap_or(0);
+        Poll::Ready(Error::new(codes::WRONG_SEQUENCE, "wrong last sequence").when(last != expected))
+    }
+
+    /// Whether a consumer stays although it has been inactive for its threshold.
+    pub fn keeps_session_consumer(&mut self, key: usize, turn: &mut Turn<'_>) -> bool {
+        let consumer = &self.machine.consumers.all[key];
+        let Some(queued_max) = consumer.config.metadata.get(QUEUED_MAX) else { return false };
+        let queued_max = queued_max.parse().unwrap_or(u64::MAX);
+        let Some(subjects) = self.machine.messages.subjects.sorted() else { return true };
+        let name = &consumer.config.name;
+        turn.budget.charge(16);
+        let has_record = subjects.starting_with(&format!("{RECORDS}{name}")).next().is_some();
+        let queued = consumer.backlog.count() + consumer.progress.pending.len() as u64;
+        if !has_record || queued <= queued_max {
+            return has_record;
+        }
+        let mut queue = format!("the MQTT queue {name} in account {:?}", self.account());
+        if let Poll::Ready(with_client_id) = describe(key, &mut self.machine, &mut turn.budget) {
+            queue = with_client_id;
+        }
+        turn.host.count_mqtt_drops(queued);
+        turn.host.log(true, format_args!("{queue} is deleted with {queued} messages: see mqtt_queued_max"));
+        false
+    }
+
+    /// Drops messages of the longest queues if they take too much space. Returns when to run again.
+    #[inline(never)]
+    pub fn limit_queues(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
+        // Any client can create a stream with this name, but the server stores nothing without the keeper.
+        let may_drop = self.is_serving()
+            && !self.is_read_only
+            && !self.machine.is_restoring
+            && !self.machine.is_deleted
+            && !conditions.is_disk_full
+            && !turn.common.is_shutting_down
+            && self.machine.consumers.find(KEEPER).is_some();
+        let Stream { sessions, machine, log, .. } = self;
+        let sessions = sessions.as_deref_mut()?;
+        let mut has_more = false;
+        if may_drop {
+            sessions.ceiling.review(machine.messages.bytes, conditions.space.permitted);
+            has_more = sessions.overflow.work(conditions.space, machine, log, &mut sessions.losses, turn);
+        } else {
+            sessions.ceiling = Ceiling::default();
+            sessions.overflow = Overflow::default();
+        }
+        earliest([has_more.then_some(0), sessions.losses.log(machine, turn)])
+    }
+}
