@@ -176,6 +176,10 @@ counters! {
                 "The message cannot be represented in the subscriber's native protocol.",
             DropsMqttLimits by "mqtt_limits":
                 "The subject is not valid as an MQTT topic, or the packet exceeds the client's limit.",
+            DropsMqttQueue by "mqtt_queue":
+                "An MQTT session lost a stored message at `mqtt_queued_percent` or `mqtt_queued_max`.",
+            DropsMqttCopies by "mqtt_copies":
+                "The MQTT store of another server refused an acknowledged message, or stayed unreachable.",
             DropsStreamReceivers by "stream_receivers":
                 "A consumer's delivery subject matched more than 256 subscriptions on one shard.",
             DropsNoQueueMember by "no_queue_member":
@@ -184,7 +188,7 @@ counters! {
                 "A link to a server closed, or its permissions, accounts or limits excluded the message.",
             DropsMapping by "mapping": "A subject mapping simulated loss, or its result was not usable.",
             DropsExpired by "expired": "The message's deadline passed.",
-            DropsWorkFull by "work_full": "Ack groups reached `work_bytes_max`.",
+            DropsWorkFull by "work_full": "Ack groups reached `pending` or `work_bytes_max`.",
             DropsEmergency by "emergency": "The shard was under memory pressure.",
             DropsAccountRemoved by "account_removed": "The message's account was removed.",
             DropsRate by "rate": "The publisher exceeded a rate limit with the `drop` policy.",

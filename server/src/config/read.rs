@@ -37,6 +37,7 @@ impl Config {
         let mqtt = read.mqtt();
         let ([native, nats, admin], native_unix, websocket, mut links, tls) =
             listeners(read, sources, mqtt.address);
+        read.check_mqtt_domain(&mqtt, !links.settings.leaf_remotes.is_empty());
         let labels = read.labels();
         links.settings.zone.clone_from(&labels.zone);
         let memory_bytes_max = read.memory("memory_bytes_max", 1 << 20, 1 << 44);

@@ -409,7 +409,7 @@ settings! {
     }
     "MQTT" {
         mqtt: "ADDR|off" = "off", Common Restart Public,
-            "Listen address for clients of MQTT 3.1.1 and 5. Port 0 picks a free port. It also enables the \
+            "Listen address for MQTT clients. Port 0 picks a free port. It also enables the \
              path /mqtt on the WebSocket listener.";
         mqtt_in_flight_max: "COUNT" = "1000", Normal Restart Public,
             "Maximum unacknowledged QoS 1 and 2 deliveries per client, up to 16000. A version 5 client can \
@@ -417,15 +417,24 @@ settings! {
         mqtt_queued_max: "COUNT" = "10000000", Normal Restart Public,
             "Maximum stored messages that wait for an offline session or an unused shared subscription. \
              Beyond that, it is deleted.";
+        mqtt_queued_percent: "PERCENT|auto" = "auto", Normal Restart Public,
+            "Share of the available storage that an account's queued messages may take. Beyond that, the \
+             longest queues lose messages. 100 refuses publishers instead. auto is 50, or 90 for a store \
+             that version 0.3.0 created.";
         mqtt_session_expiry_max: "TIME" = "8760h", Normal Restart Public,
             "Longest time that a session is kept after its connection has closed. It is also the lifetime \
              of persistent 3.1.1 sessions.";
         mqtt_replicas: "COUNT|auto" = "auto", Normal Restart Public,
             "Replicas of an account's stream `$MQTT` when it is created. `auto` is 3 in a cluster.";
+        mqtt_domain: "NAME" = "", Normal Restart Public,
+            "JetStream domain of the hub that keeps the MQTT sessions of this leaf node.";
         mqtt_store_timeout: "TIME" = "30s", Normal Restart Public,
             "Time that an MQTT client waits for an unavailable stream before it is disconnected.";
         mqtt_hello_timeout: "TIME" = "", Normal Restart Public,
             "Overrides `hello_timeout` for MQTT clients.";
+        mqtt_ack_wait: "TIME" = "", Normal Restart Public,
+            "Time after which a connected MQTT 3.1 or 3.1.1 client gets an unacknowledged message again. \
+             Without it, and in version 5, that happens only after a reconnect.";
         mqtt_qos2: "yes|no|publish|subscribe" = "yes", Normal Restart Public,
             "Where QoS 2 is allowed. Otherwise a publish closes the connection, and a subscription is \
              granted QoS 1.";

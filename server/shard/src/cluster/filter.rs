@@ -2,15 +2,16 @@
 
 use super::reports::Role;
 use crate::auth::{Rule, Rules};
-use crate::base::reserved::{LOOP_PREFIX, denies_subject_or_original};
+use crate::base::reserved::{LOOP_PREFIX, MQTT_PEERS, denies_subject_or_original};
 use crate::base::task_requests::is_task_request;
 use ringbolt_protocol::nats::link::SubjectPermission;
 use ringbolt_protocol::subject::{covers, matches, overlap};
 use serde::{Deserialize, Serialize};
 
-/// Replies that servers generate, which permissions cannot name.
-const EXEMPT_SUBJECTS: [&str; 4] = ["_R_.", "$JS.ACK.", "_GR_.", "$GR."];
-const EXEMPT_INTEREST: [&str; 3] = [LOOP_PREFIX, "_GR_.", "$GR."];
+/// Replies that servers generate, which permissions cannot name. The rules apply to the messages in the
+/// frames of MQTT stores.
+const EXEMPT_SUBJECTS: [&str; 5] = ["_R_.", "$JS.ACK.", "_GR_.", "$GR.", MQTT_PEERS];
+const EXEMPT_INTEREST: [&str; 4] = [LOOP_PREFIX, "_GR_.", "$GR.", MQTT_PEERS];
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Filter(pub Rules);
@@ -33,6 +34,10 @@ impl Filter {
     pub fn denying(mut self, patterns: &[String]) -> Filter {
         self.0.deny.extend(parse(patterns));
         self
+    }
+
+    pub fn has_rules(&self) -> bool {
+        self.0.allow.is_some() || !self.0.deny.is_empty()
     }
 
     /// The cost of a check.

@@ -36,6 +36,9 @@ pub const REPLY_GROUP: &str = "$RB.reply.";
 /// Followed by the name of a cluster, this group tells other nodes of its streams. It receives no messages.
 pub const REMOTE_GROUP: &str = "$RB.remote.";
 
+/// The group in which MQTT stores are announced, and in which their frames are sent.
+pub const MQTT_STORE_GROUP: &str = "$RB.mqtt.store";
+
 /// The prefix of a [`CapacityName`].
 const CAPACITY_GROUP: &str = "$RB.capacity.";
 
@@ -142,6 +145,19 @@ pub struct Link {
     /// The outbox is so full that stream consumers wait.
     pub is_congested: Cell<bool>,
     pub gateway: GatewayState,
+    pub leaf: LeafState,
+}
+
+/// What MQTT stores need to know of a leaf link.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct LeafState {
+    /// The first configured address of a dialled peer, and its JetStream domain.
+    pub remote: String,
+    pub domain: String,
+    /// The user of an accepted peer, if it has permissions.
+    pub restricted_user: Option<String>,
+    /// The payload limit of that user.
+    pub payload_bytes_max: usize,
 }
 
 impl PartialEq for Link {
@@ -185,6 +201,7 @@ impl Link {
             is_up: Cell::new(true),
             is_congested: Cell::new(false),
             gateway: GatewayState::default(),
+            leaf: LeafState::default(),
         }
     }
 
@@ -237,9 +254,20 @@ impl Link {
         self.role != Role::Spoke && (self.shares_guards || !self.is_ringbolt)
     }
 
+    /// Whether this server may use the MQTT stores behind the link. A hub uses none of its leaf nodes.
+    pub fn leads_to_mqtt_stores(&self) -> bool {
+        self.shares_guards && self.is_trusted && self.role != Role::Hub
+    }
+
+    /// Whether the peer may use this server's MQTT stores. A leaf node uses only a hub that it has dialled.
+    pub fn offers_mqtt_stores(&self) -> bool {
+        self.shares_guards && (!self.is_leaf() || self.role == Role::Hub && !self.is_trusted)
+    }
+
     /// Whether the peer is told of local interest.
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
         (self.shares_streams || group != Some(SLOW_GROUP))
+            && (group != Some(MQTT_STORE_GROUP) || self.offers_mqtt_stores())
             && (self.shares_work || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
             && (self.shares_remote_streams() || !group.is_some_and(|name| name.starts_with(REMOTE_GROUP)))
             && !(self.is_gateway() && group == Some(STREAMS_GROUP) && stays_in_cluster(pattern))

@@ -10,6 +10,7 @@ pub struct IncidentLog {
     left_out: u64,
     /// The second in which suppressed lines were last reported.
     caught_up: u64,
+    warned: Option<u64>,
 }
 
 impl IncidentLog {
@@ -28,6 +29,18 @@ impl IncidentLog {
             turn.effects.incidents.push(Incident { connection: Some(connection), severity, words });
         } else {
             self.left_out += 1;
+        }
+    }
+
+    /// Logs a warning that concerns no single connection, at most once per second.
+    pub fn warn(&mut self, words: impl FnOnce() -> String, turn: &mut Turn<'_>) {
+        let second = turn.now.0 / 1_000_000_000;
+        if self.warned.replace(second) != Some(second) {
+            turn.effects.incidents.push(Incident {
+                connection: None,
+                severity: Severity::Warning,
+                words: words(),
+            });
         }
     }
 

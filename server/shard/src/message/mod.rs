@@ -19,6 +19,7 @@ use bytes::Bytes;
 use origin::Requester;
 use ringbolt_protocol::command::{Flags, Publish};
 use ringbolt_protocol::headers::{self, CONFIRMING, DEAD_LETTER, ServerHeaders};
+use ringbolt_streams::mqtt_protocol;
 use source::Source;
 use std::borrow::Cow;
 
@@ -57,6 +58,8 @@ pub struct HeaderOptions<'a> {
     pub gather: u32,
     /// The ack group that must confirm the message to its publisher. Empty selects every group.
     pub confirm: Option<&'a [u8]>,
+    /// The publisher expects the stream `$MQTT` to store the message.
+    pub is_for_mqtt_store: bool,
     /// The message becomes a dead letter if it has no subscriber.
     pub dead_letter_if_unroutable: bool,
     /// A nats-server trace-only message, which is not delivered.
@@ -82,6 +85,7 @@ impl HeaderOptions<'static> {
         message_id: None,
         gather: 0,
         confirm: None,
+        is_for_mqtt_store: false,
         dead_letter_if_unroutable: false,
         is_trace: false,
         has_trace_header: false,
@@ -107,6 +111,7 @@ impl<'a> HeaderOptions<'a> {
             message_id: parsed.message_id.filter(|id| !id.is_empty()),
             gather: gather.unwrap_or(0),
             confirm: parsed.expected_stream.and_then(confirming_group),
+            is_for_mqtt_store: parsed.expected_stream == Some(mqtt_protocol::STREAM.as_bytes()),
             dead_letter_if_unroutable: parsed.unroutable == Some(DEAD_LETTER),
             has_trace_header: parsed.trace_destination.is_some(),
             is_trace: parsed.trace_destination.is_some_and(|to| !to.is_empty() && to != TRACE_DISABLED)

@@ -34,6 +34,7 @@ impl ShardState {
         self.bus.sinks.tick(turn);
         self.bus.requests.tick(turn);
         self.bus.expire_traces(turn);
+        self.bus.review_mqtt_stores(turn);
         self.bus.prune_shared_index(turn);
         self.bus.traffic.tick();
         self.bus.sinks.delivery.latency.tick(turn.now);

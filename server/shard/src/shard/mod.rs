@@ -31,7 +31,7 @@ use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::step_check;
 use crate::bus::stream_hooks::StreamHooks;
 use crate::bus::{Bus, ServerIdentity};
-use crate::clients::mqtt::{Leases, MqttClient, Orphans, Withdrawals};
+use crate::clients::mqtt::{Leases, MqttClient, Orphans, Relay, Withdrawals};
 use crate::clients::native::NativeClient;
 use crate::clients::nats::NatsClient;
 use crate::clients::sender::{Sender, Stage};
@@ -86,6 +86,7 @@ pub(crate) struct ShardState {
     closed: ClosedConnections,
     departed: Departed,
     withdrawals: Withdrawals,
+    mqtt_relay: Box<Relay>,
     leases: Leases,
     orphans: Orphans,
     /// The next connection that opens speaks MQTT.
@@ -126,6 +127,7 @@ impl Shard {
                 closed: ClosedConnections::default(),
                 departed: Departed::default(),
                 withdrawals: Withdrawals::default(),
+                mqtt_relay: Box::default(),
                 leases: Leases::default(),
                 orphans: Orphans::default(),
                 expects_mqtt: false,

@@ -201,6 +201,7 @@ impl ShardState {
         if self.bus.draining {
             return;
         }
+        self.mqtt_relay.flush(&mut self.bus, turn);
         self.bus.draining = true;
         while self.bus.has_dead_letters_to_publish() {
             self.bus.publish_dead_letters(usize::MAX, turn);
@@ -251,7 +252,10 @@ impl ShardState {
         let due: Vec<ConnectionId> = heard.map(Client::id).take(due).collect();
         due.into_iter().for_each(|id| self.close_client(id, CloseReason::Shutdown, turn));
         // Retained messages may still move to other shards, which is impossible after the fence.
-        let is_done = open == 0 && self.bus.sinks.ack_groups.counts().0 == 0 && !self.is_settling_wills(turn);
+        let is_done = open == 0
+            && self.bus.sinks.ack_groups.counts().0 == 0
+            && !self.is_settling_wills(turn)
+            && !self.mqtt_relay.is_busy(&mut self.bus);
         if (is_done || is_over) && self.release_links(turn) {
             // Still process mesh traffic and deferred input.
             self.finish(turn);
@@ -312,6 +316,7 @@ impl ShardState {
         if self.streams.as_mut().is_some_and(|bridge| !bridge.finish(&self.clients, &mut self.bus, turn)) {
             return;
         }
+        self.mqtt_relay.flush(&mut self.bus, turn);
         self.drain.closing = true;
         self.log_lost_messages(turn);
         let everyone: Vec<ConnectionId> = self.clients.ids().collect();

@@ -7,9 +7,9 @@ use super::mqtt_requests::{self as requests, ApiRequest, PULL_BYTES, PULL_NANOS,
 use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
-use crate::bus::mqtt::store_requests::{
-    FailedRequest, Failure, GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest,
-};
+use crate::bus::mqtt::leases::Lease;
+use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, is_relay};
+use crate::bus::mqtt::store_requests::{GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest};
 use crate::metrics::Counter;
 use ringbolt_streams::codes::texts;
 use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED, STREAM};
@@ -190,6 +190,7 @@ impl MqttStore {
         let stream =
             host.bus.accounts.access().account(account.0).and_then(|own| streams.find(&own.name, STREAM));
         if let StoreRequest::Settle(key, sequence, settlement) = &entry.request {
+            host.bus.on_mqtt_settlement(entry.client, account);
             return stream
                 .map(|_| (0, account, Dispatch::Api(requests::settle(key, *sequence, *settlement))));
         }
@@ -266,6 +267,7 @@ impl MqttStore {
             StoreRequest::Pull(pull) => StoreAnswer::Missing(pull.key.clone()),
             // The server's own upkeep must not create a store that a restore has just deleted.
             _ if entry.client.slot == ConnectionId::NOBODY.slot => StoreAnswer::Conflict,
+            StoreRequest::Write { record: Some((key, _)), .. } if Lease::is_key(key) => StoreAnswer::Conflict,
             _ => return self.queue(Entry { stage: Stage::CreateStream, ..entry }),
         };
         reply(&entry, answer, host);
@@ -377,7 +379,7 @@ impl MqttStore {
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((_, own)), .. }) if *own != bytes => {
                 StoreAnswer::Conflict
             }
-            (_, StoreRequest::Write { .. }) => StoreAnswer::Written(sequence),
+            (_, StoreRequest::Write { .. }) => return written(entry, sequence, host),
             (_, StoreRequest::ReadRecord(_)) => StoreAnswer::Record(sequence, bytes),
             _ => StoreAnswer::Defined,
         };
@@ -396,10 +398,15 @@ impl MqttStore {
             }
             (Problem::NoConsumer, StoreRequest::Define { .. }) => StoreAnswer::Undefined,
             (Problem::NoConsumer, StoreRequest::Pull(pull)) => StoreAnswer::Missing(pull.key.clone()),
-            (Problem::WrongSequence, StoreRequest::Write { record: Some(_), .. }) if entry.is_repeated => {
+            // A leaf node repeats its writes itself.
+            (Problem::WrongSequence, StoreRequest::Write { record: Some(_), .. })
+                if entry.is_repeated || entry.client.slot == LEAF_SLOT =>
+            {
                 return self.queue(Entry { stage: Stage::VerifyWrite, ..entry });
             }
             (Problem::WrongSequence, _) => StoreAnswer::Conflict,
+            (Problem::Duplicate, _) if entry.is_repeated => return written(entry, 0, host),
+            (Problem::Duplicate, _) if is_relay(entry.client) => StoreAnswer::Written(DUPLICATE),
             (Problem::Duplicate, _) => StoreAnswer::Written(0),
             _ => return fail(&entry, true, why, host),
         };
@@ -422,6 +429,11 @@ fn reply(entry: &Entry, answer: StoreAnswer, host: &mut ShardHost<'_, '_>) {
     host.bus.mqtt.ready.push_back((entry.client, Some((entry.account, answer))));
 }
 
+fn written(entry: Entry, sequence: u64, host: &mut ShardHost<'_, '_>) {
+    reply(&entry, StoreAnswer::Written(sequence), host);
+    host.bus.copy_mqtt_write(entry.client, entry.account, entry.request);
+}
+
 fn pulled(entry: &Entry, event: PullEvent, host: &mut ShardHost<'_, '_>) {
     if let StoreRequest::Pull(pull) = &entry.request {
         reply(entry, StoreAnswer::Pulled(pull.key.clone(), pull.serial, event), host);
@@ -436,10 +448,5 @@ fn fail(entry: &Entry, is_refusal: bool, why: &str, host: &mut ShardHost<'_, '_>
         Incident::Refused,
         format_args!("cannot {action} stream {STREAM} of account {account:?}: {why}"),
     );
-    let request = match entry.request {
-        StoreRequest::Write { .. } => FailedRequest::Write,
-        StoreRequest::Define { .. } => FailedRequest::Define,
-        _ => FailedRequest::Read,
-    };
-    reply(entry, StoreAnswer::Failed(Failure { request, is_refusal }), host);
+    reply(entry, entry.request.failure(is_refusal), host);
 }

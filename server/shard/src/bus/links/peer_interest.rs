@@ -8,8 +8,8 @@ use crate::bus::subscriptions::address_of;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{
-    CapacityName, Link, LinkId, Place, REGISTRY_GROUP, REMOTE_GROUP, REPLY_GROUP, RESERVED_GROUPS,
-    SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
+    CapacityName, Link, LinkId, MQTT_STORE_GROUP, Place, REGISTRY_GROUP, REMOTE_GROUP, REPLY_GROUP,
+    RESERVED_GROUPS, SLOW_GROUP, STREAMS_GROUP, is_streams_group, permitted_group,
 };
 use crate::cluster::notes::Note;
 use crate::control::ControlEvent;
@@ -176,6 +176,9 @@ impl Bus {
         if let Some(name) = group.and_then(CapacityName::parse) {
             return self.apply_peer_capacity(link, (account, pattern), name, weight, turn);
         }
+        if group == Some(MQTT_STORE_GROUP) {
+            return self.apply_peer_store(link, (account, pattern), weight > 0, turn);
+        }
         if let Some(cluster) = group.and_then(|name| name.strip_prefix(REMOTE_GROUP)) {
             return self.apply_remembered_stream(&link, (account, pattern, cluster), weight > 0, turn);
         }
@@ -208,6 +211,7 @@ fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
         && !is_streams_group(queue)
         && queue != SLOW_GROUP
         && queue != REGISTRY_GROUP
+        && !(queue == MQTT_STORE_GROUP && link.leads_to_mqtt_stores())
         && !(link.shares_remote_streams() && queue.starts_with(REMOTE_GROUP))
         && !(link.shares_work && CapacityName::parse(queue).is_some())
         // A leaf cluster appends its name.

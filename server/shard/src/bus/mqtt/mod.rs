@@ -1,7 +1,11 @@
 //! What MQTT clients share on a shard.
 
+pub mod certificates;
 mod claims;
 pub mod leases;
 pub mod state;
 mod store_access;
+mod store_marks;
+pub mod store_peers;
+pub mod store_relay;
 pub mod store_requests;

@@ -1,6 +1,9 @@
 //! The state that the bus keeps for MQTT clients, and the way between them and their stores.
 
+use super::certificates::Certificates;
 use super::leases::LeaseHistory;
+use super::store_peers::PeerStores;
+use super::store_relay::RelayInput;
 use super::store_requests::{StoreAnswer, StoreRequest};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,6 +17,10 @@ pub struct Mqtt {
     /// The accounts whose store exists.
     pub stores: BTreeSet<AccountId>,
     pub(super) leases: BTreeMap<AccountId, LeaseHistory>,
+    pub certificates: Certificates,
+    pub peers: PeerStores,
+    pub relay: RelayInput,
+    /// The requests for this server's own stores. Clients call `Bus::ask_mqtt_store`.
     pub requests: VecDeque<(ConnectionId, AccountId, StoreRequest)>,
     /// Work for clients: an answer of the store, or just a reason to continue.
     pub ready: VecDeque<(ConnectionId, Option<(AccountId, StoreAnswer)>)>,

@@ -4,27 +4,75 @@ use super::store_requests::StoreAnswer;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::base::random::stable_hash;
 use crate::bus::Bus;
+use crate::cluster::link::{Link, Place};
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::SlowConsumerCause;
 use std::borrow::Cow;
 use std::rc::Rc;
 
+/// `place` names a cluster, a single server or a domain.
+pub(super) fn store_id(place: &str, account: &str) -> u64 {
+    stable_hash(stable_hash(0, place.as_bytes()), account.as_bytes())
+}
+
 impl Bus {
-    /// Whether the account may have a store. The first write creates it.
+    /// Whether a hub keeps this server's sessions.
+    #[inline]
+    pub fn is_mqtt_store_remote(&self) -> bool {
+        !self.limits().mqtt.domain.is_empty()
+    }
+
+    pub fn accounts_with_remote_mqtt_store(&self) -> Vec<AccountId> {
+        let hubs = self.mqtt.peers.hubs.iter();
+        let accounts =
+            hubs.filter_map(|link| if let Place::Leaf(account) = link.place { Some(account) } else { None });
+        accounts.filter(|&account| self.mqtt_hub(account).is_some()).collect()
+    }
+
+    /// Whether the account may have sessions, here or on a hub. The first write creates the store.
     pub fn may_store_mqtt(&self, account: AccountId) -> bool {
+        self.keeps_mqtt_store(account) || self.is_mqtt_store_remote() && self.sinks.links.has_hub(account)
+    }
+
+    /// Whether any store may take the account's retained messages.
+    pub fn may_retain_mqtt(&self, account: AccountId) -> bool {
+        self.may_store_mqtt(account) || self.peer_stores(account).next().is_some()
+    }
+
+    /// Whether any store may have sessions or retained messages of the account.
+    pub fn takes_mqtt_messages(&self, account: AccountId) -> bool {
+        self.has_mqtt_store(account) || self.peer_stores(account).next().is_some()
+    }
+
+    /// The link on which a server without a store sends messages to one.
+    pub fn link_to_mqtt_store(&self, account: AccountId) -> Option<&Rc<Link>> {
+        if self.keeps_mqtt_store(account) {
+            return None;
+        }
+        self.mqtt_hub(account).or_else(|| Some(self.nearest_peer_store(account)?.1))
+    }
+
+    /// Whether this server's own streams hold the account's store.
+    pub fn keeps_mqtt_store(&self, account: AccountId) -> bool {
         self.stream_hooks.is_some()
+            && !self.is_mqtt_store_remote()
             && self.accounts.access().account(account.0).is_some_and(|own| own.streams.is_some())
     }
 
     /// Whether the account may have sessions or retained messages. In a cluster, another node may just have
     /// created the store.
     pub fn has_mqtt_store(&self, account: AccountId) -> bool {
-        (self.sinks.links.channels.node.is_some() || self.mqtt.stores.contains(&account))
+        (self.sinks.links.channels.node.is_some()
+            || self.is_mqtt_store_remote()
+            || self.mqtt.stores.contains(&account))
             && self.may_store_mqtt(account)
     }
 
     /// Notes whether the account has a store. Its clients are notified of a deletion.
     pub fn set_mqtt_store(&mut self, account: AccountId, exists: bool, turn: &mut Turn<'_>) {
+        if self.is_mqtt_store_remote() {
+            return;
+        }
         if exists {
             self.mqtt.stores.insert(account);
         } else if self.mqtt.stores.remove(&account) {
@@ -35,6 +83,7 @@ impl Bus {
                 self.mqtt.ready.push_back((id, Some((account, StoreAnswer::Deleted))));
             }
         }
+        self.announce_mqtt_store(account, turn);
     }
 
     /// A number that is equal on all servers that share the account's store.
@@ -43,7 +92,11 @@ impl Bus {
         let place =
             if links.channels.node.is_some() { &links.view.name.text } else { &self.identity.server_id };
         let name = self.accounts.access().account(account.0).map_or("", |own| &own.name);
-        stable_hash(stable_hash(0, place.as_bytes()), name.as_bytes())
+        if self.is_mqtt_store_remote() {
+            !store_id(&self.limits().mqtt.domain, name)
+        } else {
+            store_id(place, name)
+        }
     }
 
     /// Has an MQTT client continue once all shards have confirmed the interest so far. It has an empty

@@ -1,5 +1,7 @@
-//! What MQTT clients ask of their account's store, and its answers.
+//! What MQTT clients ask of their account's store, and its answers. Links carry these types, and postcard
+//! encodes by position, so fields and variants keep their order.
 
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -10,14 +12,16 @@ pub type StoreKey = Rc<str>;
 pub const GROUP_KEY: char = 'g';
 
 /// A request is repeated until it succeeds, fails for good or has had its time.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum StoreRequest {
     /// Stores a batch, all or nothing. It ends with the record of the session, if one is given.
     Write {
+        #[serde(with = "serde_bytes")]
         batch: Vec<u8>,
+        #[serde(with = "keyed_record")]
         record: Option<(StoreKey, Vec<u8>)>,
     },
-    ReadRecord(StoreKey),
+    ReadRecord(#[serde(with = "key")] StoreKey),
     /// Reads a page of the retained messages of a pattern, starting at a sequence.
     ReadRetained {
         pattern: String,
@@ -30,6 +34,7 @@ pub enum StoreRequest {
     },
     /// Creates or changes a consumer. Without patterns, deletes it.
     Define {
+        #[serde(with = "key")]
         key: StoreKey,
         patterns: Vec<String>,
         must_exist: bool,
@@ -38,12 +43,24 @@ pub enum StoreRequest {
     },
     Pull(Pull),
     /// This request has no answer, and may be lost.
-    Settle(StoreKey, u64, Settlement),
+    Settle(#[serde(with = "key")] StoreKey, u64, Settlement),
+}
+
+impl StoreRequest {
+    pub fn failure(&self, is_refusal: bool) -> StoreAnswer {
+        let request = match self {
+            StoreRequest::Write { .. } => FailedRequest::Write,
+            StoreRequest::Define { .. } => FailedRequest::Define,
+            _ => FailedRequest::Read,
+        };
+        StoreAnswer::Failed(Failure { request, is_refusal })
+    }
 }
 
 /// A pull is not repeated, but ends with a [`PullEvent`].
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Pull {
+    #[serde(with = "key")]
     pub key: StoreKey,
     /// Tells the events of this pull from those of the client's earlier ones.
     pub serial: u32,
@@ -54,7 +71,7 @@ pub struct Pull {
     pub waits: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Settlement {
     /// For a session, this covers all earlier messages too.
     Done,
@@ -65,7 +82,7 @@ pub enum Settlement {
     InProgress,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum StoreAnswer {
     /// The sequence of the batch's last message, if that is a record.
     Written(u64),
@@ -78,28 +95,44 @@ pub enum StoreAnswer {
     /// The consumer that should be changed does not exist.
     Undefined,
     /// The consumer of a pull does not exist.
-    Missing(StoreKey),
-    Pulled(StoreKey, u32, PullEvent),
+    Missing(#[serde(with = "key")] StoreKey),
+    Pulled(#[serde(with = "key")] StoreKey, u32, PullEvent),
     Failed(Failure),
     /// The store was deleted, as a restore does before it replaces one. This answers no request.
     Deleted,
 }
 
-#[derive(Clone, Copy, Debug)]
+impl StoreAnswer {
+    /// Whether the request gets no further answer.
+    pub fn is_last(&self) -> bool {
+        !matches!(self, StoreAnswer::Pulled(_, _, PullEvent::Rewound { .. } | PullEvent::Message { .. }))
+    }
+
+    /// The result of a write that has no condition.
+    pub fn of_write(&self) -> Result<u64, Failure> {
+        match *self {
+            StoreAnswer::Written(sequence) => Ok(sequence),
+            StoreAnswer::Failed(failure) => Err(failure),
+            _ => Err(Failure { request: FailedRequest::Write, is_refusal: true }),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Failure {
     pub request: FailedRequest,
     /// The store has refused the request, as at a limit. Otherwise it has not answered.
     pub is_refusal: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FailedRequest {
     Write,
     Define,
     Read,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Page {
     pub messages: VecDeque<StoredDelivery>,
     pub has_more: bool,
@@ -107,13 +140,14 @@ pub struct Page {
     pub end: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct StoredDelivery {
     pub sequence: u64,
     pub subject: Box<str>,
     /// How often a consumer has delivered it. 0 for the result of a read.
     pub deliveries: u64,
     /// The encoded message.
+    #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
@@ -123,7 +157,7 @@ impl StoredDelivery {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum PullEvent {
     /// Comes first after a rewind: the number of the consumer's last delivery, and its highest sequence.
     Rewound {
@@ -140,7 +174,7 @@ pub enum PullEvent {
     Ended(PullEnd),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PullEnd {
     /// The pull has got as much as it may.
     Full,
@@ -152,4 +186,33 @@ pub enum PullEnd {
     Replaced,
     /// Deliveries may have been lost.
     Interrupted,
+}
+
+mod key {
+    use super::StoreKey;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(key: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(key)
+    }
+
+    pub fn deserialize<'d, D: Deserializer<'d>>(deserializer: D) -> Result<StoreKey, D::Error> {
+        <&str>::deserialize(deserializer).map(Into::into)
+    }
+}
+
+mod keyed_record {
+    use super::StoreKey;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    type Keyed = Option<(StoreKey, Vec<u8>)>;
+
+    pub fn serialize<S: Serializer>(record: &Keyed, serializer: S) -> Result<S::Ok, S::Error> {
+        record.as_ref().map(|(key, bytes)| (&**key, serde_bytes::Bytes::new(bytes))).serialize(serializer)
+    }
+
+    pub fn deserialize<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Keyed, D::Error> {
+        let record = Option::<(&str, &[u8])>::deserialize(deserializer)?;
+        Ok(record.map(|(key, bytes)| (key.into(), bytes.to_vec())))
+    }
 }

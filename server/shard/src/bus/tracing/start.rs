@@ -7,7 +7,7 @@ use crate::base::ids::AccountId;
 use crate::bus::Bus;
 use crate::event::turn::Turn;
 use crate::message::opaque_headers::is_opaque;
-use crate::message::{Publication, TRACE_DISABLED, parsed_prefix, steps_of_header_parsing};
+use crate::message::{HeaderOptions, Publication, TRACE_DISABLED, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
 use crate::monitoring::traces::{Named, Ticket, TraceParent, shortened};
 use ringbolt_protocol::command::Publish;
@@ -47,7 +47,9 @@ impl Bus {
     /// Whether only a stream acts on these headers.
     #[inline]
     pub fn ignores_headers(&self, account: AccountId, block: &[u8]) -> bool {
-        headers::is_inert(block) && self.ignores_trace_parent(account, block)
+        headers::is_inert(block)
+            && !(block.contains(&b'$') && HeaderOptions::read(block, 0).is_for_mqtt_store)
+            && self.ignores_trace_parent(account, block)
     }
 
     /// Whether a message is published like one without headers.

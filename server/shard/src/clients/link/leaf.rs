@@ -9,7 +9,7 @@ use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::gateway::{GATEWAY_REPLY_PATTERN, GatewayState};
 use crate::cluster::ledger::{Holder, Share, Topic};
-use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
+use crate::cluster::link::{LeafState, Link, Place, STREAMS_GROUP, shares_work};
 use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
@@ -207,6 +207,21 @@ impl LinkClient {
         self.enter(Phase::Confirmation, turn.now);
     }
 
+    fn leaf_state(&self, bus: &Bus) -> LeafState {
+        let principal = &self.sender.principal;
+        let is_restricted = principal.permissions().is_some_and(|own| {
+            [&own.publish, &own.subscribe].iter().any(|rules| rules.allow.is_some() || !rules.deny.is_empty())
+        });
+        let user = self.user.as_ref().map(|user| &*user.name).or(self.sender.user_name(bus));
+        let url = self.remote().and_then(|remote| remote.urls.first());
+        LeafState {
+            remote: url.map(|url| format!("{}@{}", url.user, url.endpoint)).unwrap_or_default(),
+            domain: self.info.domain.clone(),
+            restricted_user: is_restricted.then(|| user.unwrap_or_default().to_owned()),
+            payload_bytes_max: principal.payload_bytes_max(usize::MAX),
+        }
+    }
+
     fn establish_leaf(
         &mut self,
         (is_hub, is_isolated): (bool, bool),
@@ -258,6 +273,7 @@ impl LinkClient {
             is_up: Cell::new(true),
             is_congested: Cell::new(false),
             gateway: GatewayState::default(),
+            leaf: self.leaf_state(bus),
         };
         let name = if info.server_name.is_empty() { &info.server_id } else { &info.server_name };
         let user = self.user.as_ref().map(|user| &*user.name).or(self.sender.user_name(bus));

@@ -10,7 +10,8 @@ use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
 use crate::clients::jobs::denied_result;
 use crate::cluster::gateway::ReplyPrefix;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, Place, REGISTRY_GROUP, RESERVED_GROUPS};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, MQTT_STORE_GROUP, Place, REGISTRY_GROUP, RESERVED_GROUPS};
+use crate::cluster::notes::{FrameStage, MqttFrame};
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
 use crate::message::origin::{Origin, Requester, split_queues};
@@ -333,6 +334,17 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
     let publication = message.publication;
     let queues = publication.source().queues;
     let whole = publication.payload.bytes();
+    // These subjects are exempt from permissions, so no subscriber gets them.
+    if message.subject.starts_with(reserved::MQTT_PEERS) {
+        if link.shares_guards && queues == MQTT_STORE_GROUP.as_bytes() {
+            let account = publication.account;
+            bus.take_mqtt_frame(
+                MqttFrame { stage: FrameStage::Piece, link: link.id, account, bytes: whole.to_vec() },
+                turn,
+            );
+        }
+        return true;
+    }
     link.is_ringbolt
         && queues.starts_with(RESERVED_GROUPS.as_bytes())
         && (bus.receive_private_answer(message, turn)
@@ -399,6 +411,9 @@ fn publish_unusual(
         let reply = private_reply.as_deref().or(publication.reply);
         system_requests::submit(bus, asker, head.subject, reply, publication.parts().1, turn);
     }
+    let sent = &whole[..head.header_bytes];
+    let translated = link.is_leaf().then(|| bus.translate_marks(link, sent, message, turn)).flatten();
+    let publication = &translated.as_ref().map_or(*publication, |copy| copy.of(publication));
     if bus.observes(publication) {
         bus.publish_observed(publication, None, turn);
     } else {

@@ -25,7 +25,7 @@ impl LinkClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         let Arrival { link, head, .. } = arrival;
-        if !link.is_leaf() {
+        if !link.is_leaf() || head.subject.starts_with(reserved::MQTT_PEERS.as_bytes()) {
             return false;
         }
         let message =

@@ -9,17 +9,17 @@ use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::mappings::Mapped;
 use crate::clients::jobs::denied_result;
-use crate::delivery::mqtt_output::stored_mark;
 use crate::delivery::run::Form;
 use crate::event::turn::Turn;
 use crate::message::{HeaderOptions, Payload, Publication, TRACE_DESTINATION};
 use crate::metrics::Counter;
+use crate::registry;
 use crate::router::subjects::SubjectId;
-use ringbolt_protocol::decimal;
-use ringbolt_protocol::headers::{self, MQTT_STORED};
+use ringbolt_protocol::headers;
 use ringbolt_protocol::mqtt::decode::{Publish, scan_run};
 use ringbolt_protocol::mqtt::message::write_block;
 use ringbolt_protocol::mqtt::properties::{MESSAGE_EXPIRY, RESPONSE_TOPIC, TOPIC_ALIAS};
+use ringbolt_protocol::mqtt::sparkplug::is_birth;
 use ringbolt_protocol::mqtt::topic::subject_of;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Violation};
 
@@ -103,8 +103,11 @@ impl MqttClient {
             self.deny("Subject", subject.as_bytes(), publish, bus, turn);
             return Ok(false);
         }
+        if is_birth(subject) {
+            return self.accept_birth(subject, publish, bus, turn).map(|()| false);
+        }
         let is_plain = publish.qos == Qos::AtMostOnce && !publish.retain && publish.properties.is_empty();
-        if is_plain && self.pipeline.steps.is_empty() {
+        if is_plain && self.pipeline.steps.is_empty() && !subject.starts_with(registry::api::PREFIX) {
             self.publish_live(id, None, (publish.payload, 0), bus, turn);
             return Ok(may_run && is_permitted);
         }
@@ -113,7 +116,7 @@ impl MqttClient {
 
     /// Builds the headers of a message that has any or must wait, and passes it to the pipeline.
     #[inline(never)]
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         subject: &str,
         publish: &Publish<'_>,
@@ -121,7 +124,9 @@ impl MqttClient {
         turn: &mut Turn<'_>,
     ) -> Result<(), Violation> {
         let Publish { qos, retain, id, properties, payload, .. } = *publish;
-        NO_RETAIN.when(retain && !bus.may_store_mqtt(self.sender.account))?;
+        let account = self.sender.account;
+        let stays_here = bus.link_to_mqtt_store(account).is_some_and(|link| !link.may_send(subject));
+        NO_RETAIN.when(retain && (stays_here || !bus.may_retain_mqtt(account)))?;
         NO_QOS2.when(qos == Qos::ExactlyOnce && !bus.limits().mqtt.publishes_qos2)?;
         let mut reply = None;
         if let Some(topic) = properties.text(RESPONSE_TOPIC) {
@@ -157,16 +162,12 @@ impl MqttClient {
                 return Ok(());
             }
         }
-        let is_queued = qos > Qos::AtMostOnce && bus.has_mqtt_store(self.sender.account);
+        TOO_LARGE.when(bytes.len() - subject.len() + payload.len() > self.payload_bytes_max(bus))?;
+        let is_queued = qos > Qos::AtMostOnce && !stays_here && bus.takes_mqtt_messages(account);
         if is_queued {
-            bytes.truncate(bytes.len() - b"\r\n".len());
-            bytes.extend_from_slice(MQTT_STORED.as_bytes());
-            bytes.extend_from_slice(b": ");
-            decimal::put(&mut bytes, stored_mark(self.store_id, subject));
-            bytes.extend_from_slice(b"\r\n\r\n");
+            bus.mark_as_stored((account, self.store_id), subject, &mut bytes);
         }
         let header_bytes = bytes.len() - subject.len();
-        TOO_LARGE.when(header_bytes + payload.len() > self.payload_bytes_max(bus))?;
         bytes.extend_from_slice(payload);
         let message = Accepted {
             bytes,
@@ -177,7 +178,7 @@ impl MqttClient {
             id,
             is_queued,
             is_retained: retain,
-            author: if retain { self.encode_author(subject, bus, turn) } else { Box::default() },
+            author: if retain { self.sender.encode_author(subject, bus, turn) } else { Box::default() },
             is_will: self.phase == Phase::Closed,
             expiry_seconds: properties.number(MESSAGE_EXPIRY).unwrap_or(0),
         };
@@ -238,7 +239,7 @@ impl MqttClient {
     }
 
     #[inline]
-    fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
+    pub(super) fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
         let publisher = PublisherId { shard: bus.sinks.own, connection: self.sender.id };
         Publication { publisher, account: self.sender.account, subject, ..Publication::EMPTY }
     }
@@ -305,7 +306,7 @@ impl MqttClient {
 
 /// Links and NATS clients carry subjects in lines of limited length.
 #[inline]
-fn too_long(bytes: usize, bus: &Bus) -> Result<(), Violation> {
+pub(super) fn too_long(bytes: usize, bus: &Bus) -> Result<(), Violation> {
     Violation::new(Reason::INVALID_TOPIC, "the topic exceeds control_line_bytes_max")
         .when(bytes > bus.limits().control_line_bytes_max)
 }

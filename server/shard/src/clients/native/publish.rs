@@ -606,12 +606,16 @@ fn publish_with_headers(
     let may_need_origin = client.sender.may_need_origin(publish, true, bus);
     let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
-    if !bus.observes(&publication) {
+    if !bus.observes(&publication) && !header_options.is_for_mqtt_store {
         return bus.publish(&publication, turn);
     }
     if let Some(destination) = client.sender.denied_trace(&publication, turn) {
         let message = "this user may not publish to the trace destination";
         client.refuse_subject(destination, message, publish, bus, turn);
+        return true;
+    }
+    if header_options.is_for_mqtt_store && !header_options.is_trace {
+        client.sender.store_for_mqtt(&publication, bus, turn);
         return true;
     }
     bus.publish_observed(&publication, None, turn)

@@ -421,11 +421,15 @@ fn publish_with_headers(
     let with_origin = || client.sender.with_origin(&publication, client.options.echo, bus, turn);
     let copy = may_need_origin.then(with_origin).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
-    if !bus.observes(&publication) {
+    if !bus.observes(&publication) && !header_options.is_for_mqtt_store {
         return bus.publish(&publication, turn);
     }
     if let Some(destination) = client.sender.denied_trace(&publication, turn) {
         client.refuse_publish_to(destination, bus, turn);
+        return true;
+    }
+    if header_options.is_for_mqtt_store && !header_options.is_trace {
+        client.sender.store_for_mqtt(&publication, bus, turn);
         return true;
     }
     bus.publish_observed(&publication, None, turn)

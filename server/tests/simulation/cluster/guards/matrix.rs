@@ -17,19 +17,22 @@ enum Guard {
 }
 
 /// The cells that do not apply, with the reason.
-const EXEMPT: [(Way, Guard, &str); 1] = [(
-    Way::Will,
-    Guard::RateLimit,
-    "a connection has one will and cannot be paused once it has closed; connection limits bound wills",
-)];
+const EXEMPT: [(Way, Guard, &str); 2] = [
+    (Way::StoredWill, Guard::RateLimit, "as for any will"),
+    (
+        Way::Will,
+        Guard::RateLimit,
+        "a connection has one will and cannot be paused once it has closed; connection limits bound wills",
+    ),
+];
 
 const THREE: Attempt<'static> = Attempt { names: &["one", "two", "three"], reply: None, body: "x" };
 
-fn check(guard: Guard, prepare: impl Fn(&mut World), cell: impl Fn(Way, &mut Path)) {
+fn check(guard: Guard, prepare: impl Fn(Way, &mut World), cell: impl Fn(Way, &mut Path)) {
     for way in Way::ALL {
         match EXEMPT.iter().find(|exempt| (exempt.0, exempt.1) == (way, guard)) {
             Some((.., reason)) => println!("{guard:?} does not apply to {way:?}: {reason}"),
-            None => way.paths(&prepare).for_each(|mut path| cell(way, &mut path)),
+            None => way.paths(|world| prepare(way, world)).for_each(|mut path| cell(way, &mut path)),
         }
     }
 }
@@ -44,7 +47,7 @@ fn no_message_reaches_another_account() {
         assert_eq!(outsiders.map(|client| path.site.messages(client).len()), [0, 0]);
         assert_eq!([path.stored(), path.site.state("C", "T", "messages")], [3, 0]);
     };
-    check(Guard::Account, |_| (), cell);
+    check(Guard::Account, |_, _| (), cell);
 }
 
 #[test]
@@ -53,7 +56,7 @@ fn no_message_reaches_a_denied_subject() {
         path.send(Attempt { names: &["one", "two", "secret", "three", "secret", "secret"], ..THREE });
         assert_eq!(path.stored(), 3);
     };
-    check(Guard::Permission, |_| (), cell);
+    check(Guard::Permission, |_, _| (), cell);
 }
 
 #[test]
@@ -65,15 +68,22 @@ fn only_the_sender_gets_the_answer_on_a_denied_reply_subject() {
         let answers = path.send(Attempt { reply: Some("key.secret"), ..THREE });
         assert_eq!(others.map(|client| path.site.messages(client).len()), [0, 0]);
         assert_eq!([path.stored(), path.site.state(user, "KEYS", "messages")], [3, 0]);
-        assert_eq!(answers, (way != Way::Will).then_some(3));
+        assert_eq!(answers, (!matches!(way, Way::Will | Way::StoredWill)).then_some(3));
     };
-    check(Guard::ReplySubject, |_| (), cell);
+    check(Guard::ReplySubject, |_, _| (), cell);
 }
 
 #[test]
 fn no_message_is_stored_beyond_the_accounts_quota() {
     const QUOTA_BYTES: u64 = 6000;
-    let limits = AccountLimits { max_memory: QUOTA_BYTES as i64, ..AccountLimits::NONE };
+    let prepare = |way: Way, world: &mut World| {
+        let mut limits = AccountLimits { max_memory: QUOTA_BYTES as i64, ..AccountLimits::NONE };
+        if way.ends_in_session() {
+            limits.max_storage = QUOTA_BYTES as i64;
+            world.mqtt.replicas = 1;
+        }
+        world.access.allow_streams(A, Some(limits));
+    };
     let cell = |way: Way, path: &mut Path| {
         let body = &"x".repeat(400);
         path.send(Attempt { body, ..THREE });
@@ -84,12 +94,12 @@ fn no_message_is_stored_beyond_the_accounts_quota() {
         let bytes = path.site.state("A", way.stream(), "bytes");
         assert!(bytes <= QUOTA_BYTES, "{bytes} bytes are stored");
     };
-    check(Guard::Quota, |world| world.access.allow_streams(A, Some(limits)), cell);
+    check(Guard::Quota, prepare, cell);
 }
 
 #[test]
 fn no_message_passes_beyond_the_senders_rate_limit() {
-    let prepare = |world: &mut World| {
+    let prepare = |_, world: &mut World| {
         world.rates.messages.connection = 10;
         world.rates.burst_nanos = SECOND / 2;
     };

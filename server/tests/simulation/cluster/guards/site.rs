@@ -153,6 +153,7 @@ impl Site {
     /// Only the hub has the imports, or both servers would apply each.
     fn start_leaf(&mut self, hub: Host) {
         let imports = std::mem::take(&mut self.access.links);
+        self.mqtt.domain = self.domains.get(&hub).cloned().unwrap_or_default();
         self.start(NEAR, &leaf_of(hub));
         self.access.links = imports;
     }

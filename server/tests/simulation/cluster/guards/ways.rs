@@ -4,7 +4,8 @@
 use super::site::{A, B, FAR, Hop, Site, add_import};
 use super::tasks::support::{records_config, task_count};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
-use crate::simulation::cluster::world::{SECOND, World, publish};
+use crate::simulation::cluster::streams::leader_of;
+use crate::simulation::cluster::world::{SECOND, World, member, publish};
 use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
 use ringbolt_protocol::native::control::{Control, Hello, Proof, SlowConsumer};
 use ringbolt_server::sim::cluster::{NATIVE_PORT, Socket};
@@ -26,12 +27,21 @@ pub enum Way {
     /// The result of a durable job.
     Result,
     Will,
+    /// The will of a client whose node is killed.
+    StoredWill,
     Republish,
     Source,
     /// A service import of the account `B`.
     Import,
     /// The verb `submit` for the capability `NAME`. The stream `TASKS` takes the place of `T`.
     Task,
+    /// A NATS publish that expects the stream `$MQTT`. For this way and the next two, the queue of an offline
+    /// session at the far end takes the place of `T`.
+    Command,
+    /// An MQTT publish with QoS 1.
+    Queued,
+    /// The same on a leaf node whose hub keeps its sessions. It has no other hop.
+    HubSession,
 }
 
 #[derive(Clone, Copy)]
@@ -51,17 +61,21 @@ pub struct Path {
 }
 
 impl Way {
-    pub const ALL: [Way; 10] = [
+    pub const ALL: [Way; 14] = [
         Way::Nats,
         Way::Native,
         Way::Mqtt,
         Way::Block,
         Way::Result,
         Way::Will,
+        Way::StoredWill,
         Way::Republish,
         Way::Source,
         Way::Import,
         Way::Task,
+        Way::Command,
+        Way::Queued,
+        Way::HubSession,
     ];
 
     /// The unrestricted user of the sender's account.
@@ -71,12 +85,30 @@ impl Way {
 
     /// The stream that stores the messages.
     pub fn stream(self) -> &'static str {
-        if self == Way::Task { "TASKS" } else { "T" }
+        match self {
+            Way::Task => "TASKS",
+            Way::Command | Way::Queued | Way::HubSession => "$MQTT",
+            _ => "T",
+        }
+    }
+
+    pub fn ends_in_session(self) -> bool {
+        self.stream() == "$MQTT"
     }
 
     /// A path over each hop.
     pub fn paths(self, prepare: impl Fn(&mut World)) -> impl Iterator<Item = Path> {
-        let sites = Site::each(&Hop::ALL, move |world| {
+        let hops: &[Hop] = match self {
+            // Elsewhere the near end has no store, or the only one.
+            Way::StoredWill => &[Hop::Route],
+            Way::HubSession => &[Hop::Leaf],
+            _ => &Hop::ALL,
+        };
+        let sites = Site::each(hops, move |world| {
+            world.mqtt.queued_percent = Some(100);
+            if self == Way::HubSession {
+                world.domains.insert(FAR, "hub".to_owned());
+            }
             if self == Way::Import {
                 add_import(world, LinkKind::Service, (B, "in.*"), (A, "t.*"));
             }
@@ -100,7 +132,15 @@ impl Way {
         if matches!(self, Way::Republish | Way::Source) {
             site.create_stream("A", "IN", origin);
         }
-        site.create_stream("A", self.stream(), target);
+        site.create_stream("A", if self == Way::Task { "TASKS" } else { "T" }, target);
+        if self.ends_in_session() {
+            for user in ["A", "C"] {
+                let mut device =
+                    Device::connect_to(&mut site, FAR, v5("away").persistent(3600).as_user(user, "p"));
+                device.listen(&mut site, "t/+", 1);
+                device.leave(&mut site);
+            }
+        }
         let subscription = if self == Way::Result { "SUB jobs w;ack;durable;prefetch=64 1\r\n" } else { "" };
         let worker = site.client(FAR, "A", subscription);
         site.run(SECOND);
@@ -114,7 +154,17 @@ impl Path {
         if self.way == Way::Task {
             return task_count(&mut self.site, (FAR, "A")) as u64;
         }
+        if self.way.ends_in_session() {
+            assert_eq!(self.queued("C"), 0, "the session of another account");
+            return self.queued("A");
+        }
         self.site.state("A", "T", "messages")
+    }
+
+    fn queued(&mut self, user: &str) -> u64 {
+        let info = self.site.call((FAR, user), "$JS.API.STREAM.INFO.$MQTT", r#"{"subjects_filter":"m.>"}"#);
+        let counts = info["state"]["subjects"].as_object().into_iter().flatten();
+        counts.map(|(_, count)| count.as_u64().expect("a number")).sum()
     }
 
     /// Sends the messages on a new connection. Returns the number of answers that the sender has received, or
@@ -122,8 +172,8 @@ impl Path {
     pub fn send(&mut self, attempt: Attempt<'_>) -> Option<usize> {
         match self.way {
             Way::Native => Some(self.send_native(attempt)),
-            Way::Mqtt => Some(self.send_mqtt(attempt)),
-            Way::Will => {
+            Way::Mqtt | Way::Queued | Way::HubSession => Some(self.send_mqtt(attempt)),
+            Way::Will | Way::StoredWill => {
                 self.leave_wills(attempt);
                 None
             }
@@ -139,6 +189,7 @@ impl Path {
             let (subject, header) = match way {
                 Way::Result => ("jobs".to_owned(), format!("Ringbolt-Result: t.{name}")),
                 Way::Republish | Way::Source | Way::Import => (format!("in.{name}"), String::new()),
+                Way::Command => (format!("t.{name}"), "Nats-Expected-Stream: $MQTT".to_owned()),
                 Way::Task => (format!("$TASKAPI.submit.{name}"), String::new()),
                 _ => (format!("t.{name}"), String::new()),
             };
@@ -187,7 +238,8 @@ impl Path {
         if let Some(reply) = attempt.reply {
             device.listen(world, &reply.replace('.', "/"), 0);
         }
-        attempt.names.iter().for_each(|name| device.publish(attempt.mqtt_message(name)));
+        let qos = self.way.ends_in_session().into();
+        attempt.names.iter().for_each(|name| device.publish(Message { qos, ..attempt.mqtt_message(name) }));
         device.exchange(world);
         world.run(ATTEMPT_NANOS);
         device.exchange(world);
@@ -195,13 +247,24 @@ impl Path {
     }
 
     fn leave_wills(&mut self, attempt: Attempt<'_>) {
-        let near = self.site.near;
+        let is_stored = self.way == Way::StoredWill;
+        let mut near = self.site.near;
+        if is_stored {
+            near = if leader_of(&self.site.info((FAR, "A"), "T")) == 1 { 2 } else { 1 };
+        }
         let world = &mut *self.site;
         for name in attempt.names {
             let login = v5("").as_user("a", "p").with_will(attempt.mqtt_message(name));
             let mut device = Device::open(world, near, login);
             device.answer(world);
-            world.close(device.socket);
+            if !is_stored {
+                world.close(device.socket);
+            }
+        }
+        if is_stored {
+            world.kill(near);
+            world.start(near, &member(near, "west", &[0, 1, 2]));
+            world.run(20 * SECOND);
         }
         world.run(ATTEMPT_NANOS);
     }

@@ -1,0 +1,309 @@
+//! Copies queued and retained messages to the stores of other servers. One write to each store is under way
+//! at a time, which keeps the order.
+
+use super::calls::{Caller, Calls, LINK_RETRY_NANOS};
+use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
+use super::transport::has_capacity;
+use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::budget::steps::{MEMBER_STEPS, steps_of};
+use crate::bus::Bus;
+use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, StoreName};
+use crate::bus::mqtt::store_relay::{COMMAND_SLOT, LEAF_SLOT, is_relay};
+use crate::bus::mqtt::store_requests::{FailedRequest, Failure, StoreAnswer, StoreRequest};
+use crate::clients::mqtt::record::{self, COPIED, StoredMessage};
+use crate::event::turn::Turn;
+use crate::metrics::Counter;
+use ringbolt_protocol::headers;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+/// A store is behind once a message has waited for it this long. MQTT clients then go on without it.
+const BEHIND_NANOS: u64 = 2_000_000_000;
+pub(super) const QOS: &str = "Nmqtt-Pub";
+
+const UNANSWERED: Failure = Failure { request: FailedRequest::Write, is_refusal: false };
+
+type Destination = (AccountId, StoreName);
+/// A client that waits for the nearest store, with its deadline and a serial number.
+type Waiter = (Nanos, u64, ConnectionId, AccountId);
+
+/// The messages of one write.
+#[derive(Debug)]
+struct Part {
+    entries: Rc<[Entry]>,
+    bytes: usize,
+    since: Nanos,
+    waiter: Option<Waiter>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    sent: Vec<Part>,
+    waiting: VecDeque<Part>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    queues: BTreeMap<Destination, Queue>,
+    /// The queues that have no write under way.
+    timers: BTreeSet<(Nanos, Destination)>,
+    waiters: BTreeSet<Waiter>,
+    serial: u64,
+    /// The server takes no more answers, so each write follows the previous one at once.
+    is_stopping: bool,
+    bytes: usize,
+}
+
+/// A repetition after a long outage is stored again, so a copy has QoS 1 at most.
+fn copy_of(mut entry: Entry) -> Entry {
+    entry.conditions.retain(|(name, value)| name == MESSAGE_ID && value.starts_with(PUBLISHERS_ID));
+    let Some((message, author)) = StoredMessage::decode(&entry.body) else { return entry };
+    let (block, payload) = message.whole.split_at(message.header_bytes as usize);
+    let mut whole = Vec::new();
+    let qos: &[u8] = if matches!(headers::find(block, QOS), Some(b"1" | b"2")) { b"1" } else { b"0" };
+    headers::with(block, &[(QOS, qos), (headers::MQTT_STORED, b"")], &mut whole);
+    let header_bytes = whole.len() as u32;
+    whole.extend_from_slice(payload);
+    let mut body = Vec::new();
+    record::encode(&StoredMessage { publisher: COPIED, header_bytes, whole: &whole, ..message }, &mut body);
+    if let Some(author) = author {
+        record::append(&author, &mut body);
+    }
+    Entry { body, ..entry }
+}
+
+/// Answers a client for which no store has confirmed the write. Only MQTT clients go on without that.
+fn release(client: ConnectionId, account: AccountId, bus: &mut Bus) {
+    let answer = if is_relay(client) { StoreAnswer::Failed(UNANSWERED) } else { StoreAnswer::Written(0) };
+    bus.answer_mqtt_client(client, account, answer);
+}
+
+impl Copies {
+    /// Queues the messages of a batch for all other stores. `client` is set on a server without a store.
+    pub fn add(
+        &mut self,
+        (mut client, account): (Option<ConnectionId>, AccountId),
+        batch: &[u8],
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let nearest = bus.nearest_peer_store(account).map(|(name, _)| name);
+        if let Some(client) = client.filter(|&client| is_relay(client) && nearest.is_none()) {
+            return release(client, account, bus);
+        }
+        let all = entries::unpack(batch, turn).unwrap_or_default();
+        let entries: Rc<[Entry]> = all.into_iter().filter(Entry::is_message).map(copy_of).collect();
+        let bytes = entries.iter().map(Entry::bytes).sum();
+        turn.charge(8 * entries.len() + 2 * steps_of(bytes));
+        let stores: Vec<_> = bus.peer_stores(account).map(|(name, store)| (name, store.is_behind)).collect();
+        for (name, is_behind) in stores.into_iter().filter(|_| bytes > 0) {
+            let waits =
+                |client: &mut ConnectionId| Some(name) == nearest && (!is_behind || is_relay(*client));
+            let waiter = client.take_if(waits).map(|client| self.add_waiter(client, account, bus, turn));
+            let part = Part { entries: Rc::clone(&entries), bytes, since: turn.now, waiter };
+            self.push((account, name), part, bus, turn);
+        }
+        if let Some(client) = client {
+            bus.answer_mqtt_client(client, account, StoreAnswer::Written(0));
+        }
+    }
+
+    /// Handles one answer or timer. Returns false if there is none.
+    pub fn step(&mut self, calls: &mut Calls, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        if let Some((destination, answer)) = calls.copied.pop_front() {
+            if !self.is_stopping {
+                self.on_answer(destination, &answer, bus, turn);
+            }
+        } else if let Some(&(.., client, account)) = self.waiters.first().filter(|first| first.0 <= turn.now)
+        {
+            self.waiters.pop_first();
+            release(client, account, bus);
+        } else if let Some(&(_, destination)) = self.timers.first().filter(|first| first.0 <= turn.now) {
+            self.timers.pop_first();
+            self.send(destination, calls, bus, turn);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Whether messages wait for a store that keeps up.
+    pub fn is_busy(&self, bus: &mut Bus) -> bool {
+        self.queues.keys().any(|&(account, name)| {
+            bus.mqtt.peers.get(account, name).is_some_and(|store| store.link().is_some() && !store.is_behind)
+        })
+    }
+
+    pub fn stop(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.is_stopping = true;
+        self.timers.clear();
+        for (account, name) in self.queues.keys().copied().collect::<Vec<_>>() {
+            let is_reachable = bus.mqtt.peers.get(account, name).is_some_and(|store| store.link().is_some());
+            let answer = if is_reachable { StoreAnswer::Written(0) } else { StoreAnswer::Failed(UNANSWERED) };
+            self.on_answer((account, name), &answer, bus, turn);
+        }
+    }
+
+    pub fn due(&self) -> Option<Nanos> {
+        let dues = [self.timers.first().map(|first| first.0), self.waiters.first().map(|first| first.0)];
+        dues.into_iter().flatten().min()
+    }
+
+    pub fn check(&self) {
+        let parts = self.queues.values().flat_map(|queue| queue.sent.iter().chain(&queue.waiting));
+        assert_eq!(self.bytes, parts.map(|part| part.bytes).sum::<usize>(), "bytes of MQTT copies");
+        let idle = self.queues.values().filter(|queue| queue.sent.is_empty()).count();
+        assert_eq!(self.timers.len(), idle, "each queue of MQTT copies has a write or a timer");
+    }
+
+    fn add_waiter(&mut self, client: ConnectionId, account: AccountId, bus: &Bus, turn: &Turn<'_>) -> Waiter {
+        let nanos = match client.slot {
+            // A leaf node would send the messages again.
+            LEAF_SLOT => OUTAGE_NANOS_MAX,
+            COMMAND_SLOT => bus.limits().mqtt.store_timeout_nanos,
+            _ => BEHIND_NANOS,
+        };
+        self.serial += 1;
+        let waiter = (Nanos(turn.now.0 + nanos), self.serial, client, account);
+        self.waiters.insert(waiter);
+        waiter
+    }
+
+    fn queue(&mut self, destination: Destination) -> &mut Queue {
+        self.queues.entry(destination).or_default()
+    }
+
+    /// A full queue drops its oldest messages, since the newest retained ones are the current state.
+    fn push(&mut self, destination: Destination, part: Part, bus: &mut Bus, turn: &mut Turn<'_>) {
+        turn.charge(MEMBER_STEPS);
+        if !self.queues.contains_key(&destination) {
+            self.timers.insert((turn.now, destination));
+        }
+        while !has_capacity(self.queue(destination).bytes, self.bytes, bus)
+            && let Some(oldest) = self.queue(destination).waiting.pop_front()
+        {
+            self.finish(destination, &oldest, Err(UNANSWERED), bus, turn);
+        }
+        self.bytes += part.bytes;
+        let queue = self.queue(destination);
+        queue.bytes += part.bytes;
+        queue.waiting.push_back(part);
+        let oldest = queue.sent.first().unwrap_or(&queue.waiting[0]);
+        if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
+            store.is_behind |= turn.now.since(oldest.since) >= BEHIND_NANOS;
+        }
+    }
+
+    fn send(&mut self, destination: Destination, calls: &mut Calls, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (account, name) = destination;
+        let link = bus.mqtt.peers.get(account, name).and_then(|store| store.link()).cloned();
+        let is_too_late = self.is_stopping && (link.is_none() || bus.draining);
+        let queue = self.queue(destination);
+        let Some(first) = queue.waiting.front() else {
+            self.queues.remove(&destination);
+            return;
+        };
+        if is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
+            let oldest = queue.waiting.pop_front().expect("there is a first");
+            self.timers.insert((turn.now, destination));
+            return self.finish(destination, &oldest, Err(UNANSWERED), bus, turn);
+        }
+        let Some(link) = link else {
+            self.timers.insert((Nanos(turn.now.0 + LINK_RETRY_NANOS), destination));
+            return;
+        };
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        while let Some(part) = queue.waiting.front() {
+            // The store refuses a whole batch for one id that it knows.
+            bytes += if part.entries[0].id().is_some() { WRITE_BYTES_MAX } else { part.bytes };
+            if bytes > WRITE_BYTES_MAX && !queue.sent.is_empty() {
+                break;
+            }
+            turn.charge(steps_of(part.bytes) + part.entries.len() * link.outgoing.steps());
+            entries.extend(part.entries.iter().filter(|entry| link.may_send(&entry.name)).cloned());
+            queue.sent.extend(queue.waiting.pop_front());
+        }
+        if entries.is_empty() {
+            return self.on_answer(destination, &StoreAnswer::Written(0), bus, turn);
+        }
+        let request = StoreRequest::Write { batch: entries::pack(entries, turn), record: None };
+        calls.start((Caller::Copies(name), account), request, bus, turn);
+        if self.is_stopping {
+            self.on_answer(destination, &StoreAnswer::Written(0), bus, turn);
+        }
+    }
+
+    /// The store may be full or in a restore, so the messages wait again. Only a command ends with the error.
+    fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
+            store.is_behind = true;
+        }
+        for part in std::mem::take(&mut self.queue(destination).sent).into_iter().rev() {
+            turn.charge(1);
+            if part.waiter.is_some_and(|(.., client, _)| client.slot == COMMAND_SLOT) {
+                self.finish(destination, &part, Err(failure), bus, turn);
+            } else {
+                self.queue(destination).waiting.push_front(part);
+            }
+        }
+        self.timers.insert((Nanos(turn.now.0 + BEHIND_NANOS), destination));
+    }
+
+    fn on_answer(
+        &mut self,
+        destination: Destination,
+        answer: &StoreAnswer,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        let result = answer.of_write();
+        if let Err(failure @ Failure { is_refusal: true, .. }) = result {
+            return self.on_refusal(destination, failure, bus, turn);
+        }
+        let queue = self.queue(destination);
+        if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
+            store.is_behind =
+                queue.waiting.front().is_some_and(|next| turn.now.since(next.since) >= BEHIND_NANOS);
+        }
+        for part in std::mem::take(&mut queue.sent) {
+            self.finish(destination, &part, result, bus, turn);
+        }
+        self.timers.insert((turn.now, destination));
+    }
+
+    /// Accounts for a part that has left its queue.
+    fn finish(
+        &mut self,
+        (account, name): Destination,
+        part: &Part,
+        result: Result<u64, Failure>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        turn.charge(4);
+        self.bytes -= part.bytes;
+        self.queue((account, name)).bytes -= part.bytes;
+        if let Some((.., client, _)) = part.waiter.filter(|waiter| self.waiters.remove(waiter)) {
+            match result {
+                Ok(sequence) if !self.is_stopping => {
+                    bus.answer_mqtt_client(client, account, StoreAnswer::Written(sequence));
+                }
+                Err(failure) if is_relay(client) => {
+                    return bus.answer_mqtt_client(client, account, StoreAnswer::Failed(failure));
+                }
+                _ => release(client, account, bus),
+            }
+        }
+        let Err(failure) = result else { return };
+        if let Some(store) = bus.mqtt.peers.get(account, name) {
+            store.is_behind = true;
+        }
+        turn.counters.add(Counter::DropsMqttCopies, part.entries.len() as u64);
+        let account = bus.accounts.name(account);
+        let why = if failure.is_refusal { "refuses them" } else { "is unreachable, full or too slow" };
+        let line = || format!("MQTT messages of account {account:?} are lost to another store, which {why}");
+        bus.incidents.warn(line, turn);
+    }
+}

@@ -1,0 +1,227 @@
+//! Queued and retained messages reach the stores of all regions, also from servers without streams.
+
+use super::device::{Device, Site, v5};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, hub, leaf, member, with_gateways};
+use ringbolt_server::sim::cluster::Host;
+use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_streams::AccountLimits;
+
+/// West has three nodes with streams and one server without. East is one server with streams.
+const WEST: Host = 0;
+const ROUTED: Host = 3;
+const EAST: Host = 4;
+const LEAF: Host = 5;
+
+fn start_east(world: &mut World) {
+    world.disks.entry(EAST).or_default();
+    let entry = world.pick(&[1, ROUTED]);
+    world.start(EAST, &with_gateways(member(EAST, "east", &[EAST]), (EAST, "east"), &[("west", entry)]));
+}
+
+fn regions(seeds: u64, prepare: impl Fn(&mut World)) -> impl Iterator<Item = World> {
+    World::each(seeds).map(move |mut world| {
+        world.mqtt.is_enabled = true;
+        world.events_per_check = 256;
+        world.access.allow_streams(0, Some(AccountLimits::NONE));
+        prepare(&mut world);
+        let west = |host| with_gateways(member(host, "west", &[0, 1, 2]), (host, "west"), &[("east", EAST)]);
+        for host in 0..3 {
+            world.disks.entry(host).or_default();
+            world.start(host, &west(host));
+        }
+        world.await_nodes();
+        world.start(ROUTED, &west(ROUTED));
+        start_east(&mut world);
+        let hub_of_leaf = world.pick(&[WEST, ROUTED, EAST]);
+        world.start(LEAF, &leaf(hub(LEAF), hub_of_leaf));
+        world.run(5 * SECOND);
+        world
+    })
+}
+
+/// Creates or resumes a persistent session.
+pub fn resume(world: &mut World, host: Host, id: &str) -> Device {
+    Device::connect_to(world, host, v5(id).persistent(36_000))
+}
+
+pub fn session(world: &mut World, host: Host, id: &str, filter: &str) -> Device {
+    let mut device = resume(world, host, id);
+    device.listen(world, filter, 2);
+    device
+}
+
+pub fn send(world: &mut World, host: Host, message: Message) {
+    let mut publisher = Device::connect_to(world, host, v5(""));
+    publisher.send(world, message);
+    publisher.leave(world);
+    world.run(300 * MILLISECOND);
+}
+
+pub fn expect_retained(world: &mut World, host: Host, filter: &str, payloads: &str) {
+    let mut reader = Device::connect_to(world, host, v5(""));
+    reader.listen(world, filter, 1);
+    reader.expect(world, payloads);
+    reader.leave(world);
+}
+
+pub fn isolate(world: &mut World, host: Host) {
+    for other in (0..8).filter(|&other| other != host) {
+        world.cut(host, other);
+        world.cut(other, host);
+    }
+    world.reset_links(host);
+}
+
+#[test]
+fn each_session_of_each_region_gets_a_message_once_from_any_server() {
+    for mut world in regions(4, |_| ()) {
+        let world = &mut world;
+        let mut online = [WEST, EAST].map(|host| session(world, host, "online", "t/#"));
+        for host in [WEST, EAST] {
+            session(world, host, "offline", "t/#").leave(world);
+        }
+        for host in [WEST, ROUTED, EAST, LEAF] {
+            send(world, host, Message::new(&format!("t/{host}"), &host.to_string(), 1 + host % 2).retained());
+        }
+        for device in &mut online {
+            device.expect(world, "0 3 4 5");
+            resume(world, device.host, "offline").expect(world, "0 3 4 5");
+        }
+        send(world, LEAF, Message::new("t/4", "", 0).retained());
+        for host in [WEST, ROUTED, EAST, LEAF] {
+            expect_retained(world, host, "t/+", "0 3 5");
+        }
+    }
+}
+
+#[test]
+fn a_shared_subscription_with_members_in_two_regions_gets_a_message_once() {
+    for mut world in regions(1, |_| ()) {
+        let world = &mut world;
+        let mut members = [WEST, EAST].map(|host| session(world, host, "member", "$share/g/t"));
+        for host in [WEST, ROUTED, EAST] {
+            send(world, host, Message::new("t", &host.to_string(), 1));
+        }
+        members[0].expect(world, "0 3");
+        members[1].expect(world, "4");
+    }
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_through_broken_links_and_a_restart_of_the_other_region() {
+    for mut world in regions(3, |_| ()) {
+        let world = &mut world;
+        session(world, EAST, "offline", "t").leave(world);
+        let mut publisher = Device::connect_to(world, WEST, v5(""));
+        let payloads: Vec<String> = (0..40).map(|number| number.to_string()).collect();
+        for (number, payload) in payloads.iter().enumerate() {
+            publisher.send(world, Message::new("t", payload, 1).retained());
+            match number {
+                5 | 15 => world.reset_links(EAST),
+                25 => world.kill(EAST),
+                35 => start_east(world),
+                _ => world.run(400 * MILLISECOND),
+            }
+        }
+        world.run(10 * SECOND);
+        resume(world, EAST, "offline").expect(world, &payloads.join(" "));
+        expect_retained(world, EAST, "t", "39");
+        assert_eq!(world.count(WEST, Counter::DropsMqttCopies), 0);
+    }
+}
+
+#[test]
+fn a_region_of_version_0_3_gets_live_messages_and_keeps_its_store_through_the_upgrade() {
+    for mut world in regions(1, |world| _ = world.versions.insert(EAST, "0.3.0")) {
+        let world = &mut world;
+        let mut device = session(world, EAST, "d", "t");
+        send(world, WEST, Message::new("t", "live", 1));
+        device.expect(world, "live");
+        device.leave(world);
+        send(world, EAST, Message::new("t", "before", 1));
+        world.kill(EAST);
+        world.versions.clear();
+        start_east(world);
+        world.run(5 * SECOND);
+        send(world, WEST, Message::new("t", "after", 1));
+        resume(world, EAST, "d").expect(world, "before after");
+    }
+}
+
+#[test]
+fn a_leaf_node_that_is_cut_off_goes_on_and_counts_the_messages_that_it_cannot_hold() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |world| world.payload_bytes_max = 64 << 10) {
+        let world = &mut world;
+        world.memory_bytes_max = 16 << 20;
+        world.start(LEAF, &leaf(hub(LEAF), 0));
+        world.run(2 * SECOND);
+        session(world, 0, "offline", "t/+").leave(world);
+        isolate(world, LEAF);
+        let mut publisher = Device::connect_to(world, LEAF, v5(""));
+        for number in 0..30 {
+            publisher.send(world, Message::new(&format!("t/{number}"), &"x".repeat(60_000), 1));
+        }
+        let lost = world.count(LEAF, Counter::DropsMqttCopies) as usize;
+        assert!((1..20).contains(&lost) && world.logged("are lost to another store") > 0, "{lost}");
+        world.heal();
+        let messages = resume(world, 0, "offline").exactly(world, 30 - lost);
+        assert_eq!(messages[29 - lost].topic, "t/29");
+    }
+}
+
+#[test]
+fn a_leaf_node_keeps_the_topics_that_it_may_not_export() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| ()) {
+        let world = &mut world;
+        let mut settings = leaf(hub(LEAF), 0);
+        settings.leaf_remotes[0].deny_exports.push("t.local".to_owned());
+        world.start(LEAF, &settings);
+        world.run(2 * SECOND);
+        session(world, 0, "offline", "t/+").leave(world);
+        send(world, LEAF, Message::new("t/local", "connected", 1));
+        isolate(world, LEAF);
+        send(world, LEAF, Message::new("t/local", "apart", 1));
+        send(world, LEAF, Message::new("t/open", "open", 1));
+        world.heal();
+        resume(world, 0, "offline").expect(world, "open");
+    }
+}
+
+#[test]
+fn a_server_that_stops_sends_the_copies_that_still_wait() {
+    for mut world in regions(3, |_| ()) {
+        let world = &mut world;
+        session(world, EAST, "offline", "t").leave(world);
+        let mut publisher = resume(world, WEST, "p");
+        world.delays.insert(EAST, 100 * MILLISECOND);
+        for payload in ["1", "2", "3"] {
+            publisher.send(world, Message::new("t", payload, 1));
+        }
+        world.drain(WEST);
+        world.run(SECOND);
+        resume(world, EAST, "offline").expect(world, "1 2 3");
+    }
+}
+
+#[test]
+fn copies_wait_for_a_full_store_while_their_publishers_go_on() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| ()) {
+        let world = &mut world;
+        world.start(LEAF, &leaf(hub(LEAF), 0));
+        world.run(2 * SECOND);
+        session(world, 0, "offline", "t").leave(world);
+        let limit = |world: &mut World, messages: i64| {
+            let mut config = world.info((0, ""), "$MQTT")["config"].take();
+            config["max_msgs"] = messages.into();
+            world.call((0, ""), "$JS.API.STREAM.UPDATE.$MQTT", &config.to_string());
+        };
+        let held = world.info((0, ""), "$MQTT")["state"]["messages"].as_i64().expect("a number");
+        limit(world, held);
+        send(world, LEAF, Message::new("t", "1", 1).retained());
+        send(world, LEAF, Message::new("t", "2", 1).retained());
+        assert!(world.count(LEAF, Counter::MqttStoreFailures) > 0);
+        limit(world, -1);
+        resume(world, 0, "offline").expect(world, "1 2");
+    }
+}
