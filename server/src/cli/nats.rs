@@ -47,6 +47,8 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     }
     warnings.iter().for_each(|warning| complain(warning.to_string()));
     if flags.action == Action::Test {
+        // A running server logs these.
+        config.links.warnings.iter().for_each(complain);
         let file = flags.config.as_deref().map_or("the flags".to_owned(), |path| path.display().to_string());
         let digest = &config.file.digest;
         let digest = if digest.is_empty() { "" } else { &format!(" ({digest})") };

@@ -8,6 +8,7 @@ mod make;
 mod reload;
 mod rights;
 mod server;
+mod warnings;
 
 use server::{Claim, nats_server, ringbolt, verdict};
 use std::path::Path;

@@ -36,8 +36,6 @@ pub(super) struct Context<'f> {
     pub(super) trust: Trust,
     pub(super) resolver: Option<(Resolver, Place)>,
     pub(super) jwt_cookie: Option<Place>,
-    /// The `js_domain` of the `mqtt` block.
-    pub(super) mqtt_domain: Option<(String, Place)>,
     pub(super) delegation: Option<(Delegation, Place)>,
     /// The location at which the file enables streams.
     pub(super) jetstream: Option<Origin>,
@@ -50,6 +48,8 @@ pub(super) struct Context<'f> {
     pub(super) errors: Vec<ConfigError>,
     /// Problems that do not prevent a start, but that make `-t` reject the file.
     pub(super) warnings: Vec<ConfigError>,
+    /// Options that nats-server accepts and that work differently here. `-t` accepts them too.
+    pub(super) notes: Vec<ConfigError>,
 }
 
 impl Context<'_> {
@@ -62,7 +62,6 @@ impl Context<'_> {
             trust: Trust::default(),
             resolver: None,
             jwt_cookie: None,
-            mqtt_domain: None,
             delegation: None,
             jetstream: None,
             store_directory: None,
@@ -72,6 +71,7 @@ impl Context<'_> {
             link_warnings: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
+            notes: Vec::new(),
         }
     }
 
@@ -245,6 +245,18 @@ impl Context<'_> {
     /// Warns about a value with which the server still starts.
     pub(super) fn doubt(&mut self, node: &Node, is: &str) {
         self.warnings.push(error(&node.place, format!("{} {is}", node.key)));
+    }
+
+    /// Warns about a valid option that does not have the effect that it has in nats-server.
+    pub(super) fn note(&mut self, node: &Node, is: &str) {
+        self.notes.push(error(&node.place, format!("{} {is}", node.key)));
+    }
+
+    /// Warns about a limit that ringbolt does not apply, unless the entry sets none or `--ignore` names it.
+    pub(super) fn without_effect(&mut self, entry: &Entry, advice: &str) {
+        if !asks_for_nothing(entry) && !self.is_let_be(&entry.key) {
+            self.note(&entry.node, &format!("has no effect: {advice}"));
+        }
     }
 
     pub(super) fn wrong(&mut self, place: &Place, message: String) {

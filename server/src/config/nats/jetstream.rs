@@ -5,19 +5,6 @@ use super::language::{Entry, Node, Surroundings, Value};
 use ringbolt_streams::AccountLimits;
 use std::path::PathBuf;
 
-/// Options that tune nats-server's clustering, or queues that ringbolt does not have.
-const WITHOUT_EFFECT: &[&str] = &[
-    "max_outstanding_catchup",
-    "max_buffered_size",
-    "max_buffered_msgs",
-    "request_queue_limit",
-    "info_queue_limit",
-    "meta_compact",
-    "meta_compact_size",
-    "meta_compact_sync",
-    "max_concurrent_io",
-];
-
 const KEY: [&str; 3] = ["key", "ek", "encryption_key"];
 
 /// The default `store_dir`.
@@ -62,7 +49,16 @@ pub(super) fn server(section: &Entry, context: &mut Context<'_>) {
             "cipher" => cipher(entry, entries, context),
             "extension_hint" => extension_hint(entry, context),
             "tpm" => context.unsupported(entry),
-            key if WITHOUT_EFFECT.contains(&key) => {}
+            "max_outstanding_catchup" => {
+                context.without_effect(entry, "set cluster_catch_up_rate in the ringbolt block");
+            }
+            "max_buffered_size" | "max_buffered_msgs" | "request_queue_limit" | "info_queue_limit" => {
+                context.without_effect(entry, "this queue has a share of the setting memory_bytes_max");
+            }
+            "meta_compact" | "meta_compact_size" | "meta_compact_sync" => {
+                context.without_effect(entry, "the metadata keeps only the latest version of each record");
+            }
+            "max_concurrent_io" => context.without_effect(entry, "each shard limits its own disk operations"),
             _ => context.unknown(entry),
         }
     }
@@ -158,7 +154,9 @@ fn limits(node: &Node, context: &mut Context<'_>) {
             "max_request_batch" => count_to("streams_request_batch_max"),
             "duplicate_window" => context.time_to("streams_duplicate_window_max", entry),
             "batch" => batch_limits(&entry.node, context),
-            "max_ha_assets" => {}
+            "max_ha_assets" => {
+                context.without_effect(entry, "set max_streams and max_consumers for each account");
+            }
             _ => context.unknown(entry),
         }
     }

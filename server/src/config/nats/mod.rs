@@ -121,6 +121,7 @@ pub fn read_access_file(config: &mut Config) -> Result<(), Vec<ConfigError>> {
 impl NatsOptions {
     /// Adds the options that have no ringbolt setting to the configuration.
     pub fn complete(self, config: &mut Config) {
+        config.links.warnings.extend(self.notes.iter().map(ConfigError::to_string));
         if config.security.access_file.is_none() {
             config.admit(self.access, self.trust);
         } else {

@@ -117,8 +117,10 @@ fn directory(entries: &[Entry], context: &mut Context<'_>) -> Option<Resolver> {
             "limit" => directory.limit = context.number(node).max(0) as usize,
             "ttl" => directory.ttl_nanos = context.seconds(node),
             "interval" => context.trust.resolver_interval_nanos = context.seconds(node),
-            // A lookup may take as long as the login that needs it.
-            "timeout" => drop(context.seconds(node)),
+            "timeout" => {
+                context.seconds(node);
+                context.without_effect(entry, "a lookup may take as long as the login that needs it");
+            }
             _ => context.unknown(entry),
         }
     }

@@ -26,6 +26,8 @@ pub struct NatsOptions {
     pub websocket: WebSocketExtras,
     /// Problems that do not prevent a start.
     pub warnings: Vec<ConfigError>,
+    /// Options without their usual effect. Unlike `warnings`, they do not make `-t` fail.
+    pub notes: Vec<ConfigError>,
     /// The file has no entries, perhaps because it is still being written.
     pub says_nothing: bool,
     /// The digest of the file's content, computed as nats-server does. It is empty without a file.
@@ -38,22 +40,29 @@ const SECTIONS_NOT_SUPPORTED: &[&str] = &["resolver_tls", "ocsp", "ocsp_cache"];
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("logtime", Kind::Switch),
     ("logtime_utc", Kind::Switch),
-    ("syslog", Kind::Switch),
-    ("remote_syslog", Kind::Text),
-    ("log_size_limit", Kind::Number),
-    ("logfile_size_limit", Kind::Number),
-    ("log_max_num", Kind::Number),
-    ("logfile_max_num", Kind::Number),
     ("trace_verbose", Kind::Switch),
     ("trace_headers", Kind::Switch),
-    ("disable_sublist_cache", Kind::Switch),
-    ("no_sublist_cache", Kind::Switch),
     ("prof_port", Kind::Number),
     ("prof_block_rate", Kind::Number),
     ("connect_error_reports", Kind::Number),
     ("reconnect_error_reports", Kind::Number),
     ("feature_flags", Kind::Any),
     ("server_metadata", Kind::Any),
+];
+
+const NO_ROTATION: &str = "the log file grows until you rename it and send SIGUSR1, as logrotate can";
+const NO_SYSLOG: &str = "the server logs to standard error or log_file";
+const OWN_CACHE: &str = "the cache of subjects is always on, and has a limit of its own";
+/// Keys without effect on which an operator may rely, with the advice for a warning.
+const WITH_WARNING: &[(&str, Kind, &str)] = &[
+    ("log_size_limit", Kind::Number, NO_ROTATION),
+    ("logfile_size_limit", Kind::Number, NO_ROTATION),
+    ("log_max_num", Kind::Number, NO_ROTATION),
+    ("logfile_max_num", Kind::Number, NO_ROTATION),
+    ("syslog", Kind::Switch, NO_SYSLOG),
+    ("remote_syslog", Kind::Text, NO_SYSLOG),
+    ("disable_sublist_cache", Kind::Switch, OWN_CACHE),
+    ("no_sublist_cache", Kind::Switch, OWN_CACHE),
 ];
 
 /// Keys of [`Context::entry`] that an access file may use.
@@ -168,14 +177,13 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
         .extend(context.retries.take().map(|from| ("send_stall_time_max", "24h".to_owned(), from)));
     context.listen(&listening, surroundings);
     jetstream::settle(&mut context, surroundings);
-    mqtt::check_domain(&mut context);
     context.flags_over();
     if flags.tls && !context.says("tls_cert_file") {
         let message =
             "needs a certificate: -tlscert and -tlskey, or tls in the configuration file".to_owned();
         context.errors.push(ConfigError { key: "-tls".to_owned(), message });
     }
-    let Context { settings, sections, link_warnings, warnings, errors, trust, .. } = context;
+    let Context { settings, sections, link_warnings, warnings, notes, errors, trust, .. } = context;
     let websocket = listening.websocket;
     (
         NatsOptions {
@@ -186,6 +194,7 @@ pub(super) fn read(flags: &Flags, surroundings: &dyn Surroundings) -> (NatsOptio
             trust,
             websocket,
             warnings,
+            notes,
             says_nothing,
             digest,
         },
@@ -291,14 +300,26 @@ impl Context<'_> {
             "websocket" | "ws" => listening.websocket = websocket::websocket(entry, self),
             "mqtt" => listening.mqtt = mqtt::mqtt(entry, self),
             key if SECTIONS_NOT_SUPPORTED.contains(&key) => self.unsupported(entry),
-            key => match WITHOUT_EFFECT.iter().find(|(name, _)| *name == key) {
-                Some((_, Kind::Switch)) => drop(self.flag(node)),
-                Some((_, Kind::Number)) => drop(self.number(node)),
-                Some((_, Kind::Text)) => drop(self.text(node)),
-                Some((_, Kind::Any)) => {}
-                None if self.time_entry(key, entry) => {}
-                None => self.unknown(entry),
-            },
+            key if self.time_entry(key, entry) => {}
+            key => self.entry_without_effect(key, entry),
+        }
+    }
+
+    /// Checks the value of a key without effect, and reports any other key as unknown.
+    fn entry_without_effect(&mut self, key: &str, entry: &Entry) {
+        let kind = if let Some((_, kind, advice)) = WITH_WARNING.iter().find(|(name, ..)| *name == key) {
+            self.without_effect(entry, advice);
+            kind
+        } else if let Some((_, kind)) = WITHOUT_EFFECT.iter().find(|(name, _)| *name == key) {
+            kind
+        } else {
+            return self.unknown(entry);
+        };
+        match kind {
+            Kind::Switch => drop(self.flag(&entry.node)),
+            Kind::Number => drop(self.number(&entry.node)),
+            Kind::Text => drop(self.text(&entry.node)),
+            Kind::Any => {}
         }
     }
 
@@ -430,7 +451,13 @@ impl Context<'_> {
         match self.number(&entry.node) {
             0 => {}
             ..0 => self.set(key, most.to_string(), entry),
-            number => self.set(key, number.clamp(least, most).to_string(), entry),
+            number => {
+                let limit = number.clamp(least, most);
+                if limit != number {
+                    self.note(&entry.node, &format!("is changed to {limit}, the nearest supported value"));
+                }
+                self.set(key, limit.to_string(), entry);
+            }
         }
     }
 

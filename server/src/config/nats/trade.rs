@@ -47,8 +47,16 @@ impl Trade {
                         let nodes = list(&entry.node, context);
                         only = nodes.iter().filter_map(|node| context.text(node)).collect();
                     }
-                    // The number and the timing of responses are not checked.
-                    "response" | "response_type" | "threshold" | "response_threshold" => {}
+                    "response" | "response_type" => {
+                        if let Value::Text(kind) = &entry.node.value
+                            && kind.to_lowercase().starts_with("single")
+                        {
+                            context.without_effect(entry, "a service may send any number of responses");
+                        }
+                    }
+                    "threshold" | "response_threshold" => {
+                        context.without_effect(entry, "later responses are delivered too");
+                    }
                     "allow_trace" => trace = Some(&entry.node),
                     "latency" | "account_token_position" => context.unsupported(entry),
                     _ => context.unknown(entry),
