@@ -84,3 +84,14 @@ fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
         prints 1 'stream is offline' ringbolt stream info LOST"#,
     );
 }
+
+#[test]
+fn stream_whose_node_is_down_is_listed_from_another_region() {
+    isolated(
+        r#""$SERVER" cluster start --clusters 2 --streams
+        await prints 0 Created ringbolt --domain cluster2 stream add LOST lost
+        node=$(ringbolt --domain cluster2 stream info LOST --json | grep -o 'node[4-6]' | head -n 1)
+        kill -KILL $("$SERVER" cluster status | awk -v node=$node '$1 == node { print $2 }')
+        await prints 0 'LOST has no leader' ringbolt --domain cluster2 stream list"#,
+    );
+}

@@ -60,6 +60,7 @@ impl Reader<'_> {
         (links.gateways, links.remote_gateways) = (Some(common), dials);
         links.settings.gateways = Some(GatewaySettings {
             advertise: self.advertised("gateway_advertise").unwrap_or_default(),
+            tags: self.labels().tags,
             remotes,
             login,
             access,

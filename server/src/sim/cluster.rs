@@ -112,6 +112,8 @@ pub struct Network {
     pub stored_bytes_max: Option<u64>,
     /// From their next start on, the streams of these hosts advertise no version and no features.
     pub older_hosts: BTreeSet<Host>,
+    /// The JetStream domains of the hosts that have one.
+    pub domains: BTreeMap<Host, String>,
     /// The versions that hosts announce on their links, if not the current one.
     pub versions: BTreeMap<Host, &'static str>,
     /// The answers to [`Network::administer`], by ticket.
@@ -157,6 +159,7 @@ impl Network {
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
             older_hosts: BTreeSet::new(),
+            domains: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
             transfers: 0,
@@ -201,11 +204,12 @@ impl Network {
                 server_name: identity.server_name.clone(),
                 memory_bytes_max: 256 << 20,
                 stored_bytes_max: [None, self.stored_bytes_max],
+                domain: self.domains.get(&host).cloned().unwrap_or_default(),
                 sizes: self.store_sizes,
                 ..Settings::default()
             };
             let is_older = self.older_hosts.contains(&host);
-            start_streams(&mut shards, disk, &store, (&settings.cluster_name, is_older), seed);
+            start_streams(&mut shards, disk, &store, (settings, is_older), seed);
         }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
@@ -676,11 +680,12 @@ fn start_streams(
     shards: &mut [Shard],
     disk: &mut Disk,
     settings: &Settings,
-    (name, is_older): (&str, bool),
+    (links, is_older): (&LinkSettings, bool),
     seed: u64,
 ) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
-    cluster.name = name.to_owned();
+    cluster.name.clone_from(&links.cluster_name);
+    cluster.tags.extend(links.gateways.iter().flat_map(|gateways| gateways.tags.clone()));
     let roots = ringbolt_streams::open(disk, count, seed).expect("the store opens");
     let recover = |root| {
         ringbolt_streams::recover(disk, root, settings.sizes, Mode::Serve).expect("the volume recovers")
@@ -690,7 +695,7 @@ fn start_streams(
     for (id, shard) in (0..).zip(shards) {
         let own = volumes.extract_if(.., |volume| volume.volume() % count == id).collect();
         let (settings, seed) = (settings.clone(), seed ^ u64::from(id));
-        let mut streams = if name.is_empty() {
+        let mut streams = if cluster.name.is_empty() {
             Streams::new(settings, (id, count), seed, own, all.clone())
         } else {
             Streams::clustered((settings, cluster.clone()), (id, count), seed, own, all.clone())

@@ -333,3 +333,24 @@ fn a_reload_cuts_off_a_region_that_lacks_the_new_password() {
     assert!(west.reload(&gateway_block("west", &[], &login("new"))));
     await_both_directions(&east, &west);
 }
+
+#[test]
+fn regions_of_one_server_are_healthy_and_place_streams_by_their_tags() {
+    let address = format!("{}:16222", private_host(139));
+    let cluster = format!("cluster {{ name: west, listen: {address:?}, routes: [\"nats://{address}\"] }}");
+    let tagged = |name: &str| format!("{STREAMS}\nserver_tags: [\"geo:{name}\"]\n");
+    let east = site(RINGBOLT, "east", &[], ["", &tagged("east")]).expect("ringbolt");
+    let west =
+        site(RINGBOLT, "west", &[("east", &east)], ["", &(tagged("west") + &cluster)]).expect("ringbolt");
+    await_some("health", || (west.page("/healthz")["status"] == "ok").then_some(()));
+    for (from, to, name) in [(&east, &west, "west"), (&west, &east, "east")] {
+        let tag = format!("geo:{name}");
+        let file = from.folder.path().join("store/jetstream/remote-streams.json");
+        await_some("the saved tags", || {
+            std::fs::read_to_string(&file).ok().filter(|text| text.contains(&tag))
+        });
+        let config = json!({ "name": name, "placement": { "tags": [tag] } });
+        Nats::connect(from, "").api(&format!("STREAM.CREATE.{name}"), &config.to_string());
+        assert_eq!(Nats::connect(to, "").api("STREAM.NAMES", "")["streams"], json!([name]));
+    }
+}

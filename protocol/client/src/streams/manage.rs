@@ -76,9 +76,21 @@ impl Streams {
         self.list("STREAM.LIST").await
     }
 
-    /// Also lists the streams that [have no leader](StreamInfo::lacks_leader), if the server describes them.
+    /// Also lists the streams that [have no leader](StreamInfo::lacks_leader). Those of a nats-server
+    /// have only their name.
     pub async fn list_all_streams(&self) -> Result<Vec<StreamInfo>> {
-        self.list_with("STREAM.LIST", |info: &StreamInfo, missing| info.config.name == missing).await
+        let add_missing = |infos: &mut Vec<StreamInfo>, missing: Vec<String>| {
+            for name in missing {
+                if infos.iter().all(|info| info.config.name != name) {
+                    let mut info = StreamInfo::default();
+                    info.config.name = name;
+                    info.extra.insert("cluster".to_owned(), json!({ "replicas": [] }));
+                    infos.push(info);
+                }
+            }
+            Ok(())
+        };
+        self.list_with("STREAM.LIST", add_missing).await
     }
 
     pub async fn delete_stream(&self, stream: &str) -> Result<()> {
@@ -159,14 +171,18 @@ impl Streams {
     }
 
     pub(crate) async fn list<T: DeserializeOwned>(&self, operation: &str) -> Result<Vec<T>> {
-        self.list_with(operation, |_, _| false).await
+        let refuse = |_: &mut Vec<T>, missing: Vec<String>| {
+            let description = format!("unavailable: {}", missing.join(", "));
+            Err(Error::Api { code: 503, error_code: 0, description })
+        };
+        self.list_with(operation, refuse).await
     }
 
-    /// Fails if the server reports a name as missing, unless an item `stands_for` that name.
+    /// If a page reports names as missing, `on_missing` must give each an item or fail.
     async fn list_with<T: DeserializeOwned>(
         &self,
         operation: &str,
-        stands_for: fn(&T, &str) -> bool,
+        on_missing: fn(&mut Vec<T>, Vec<String>) -> Result<()>,
     ) -> Result<Vec<T>> {
         #[derive(Deserialize)]
         struct Page<T> {
@@ -179,12 +195,9 @@ impl Streams {
         loop {
             let offset = all.len();
             let page: Page<T> = self.query(operation, &json!({ "offset": offset })).await?;
-            let items = page.streams.unwrap_or_default();
-            let mut missing = page.missing.unwrap_or_default();
-            missing.retain(|name| !items.iter().any(|item| stands_for(item, name)));
-            if !missing.is_empty() {
-                let description = format!("unavailable: {}", missing.join(", "));
-                return Err(Error::Api { code: 503, error_code: 0, description });
+            let mut items = page.streams.unwrap_or_default();
+            if let Some(missing) = page.missing.filter(|missing| !missing.is_empty()) {
+                on_missing(&mut items, missing)?;
             }
             all.extend(items);
             if all.len() == offset || all.len() >= page.total {

@@ -441,6 +441,8 @@ impl Coordinator {
             add(peer, peer.endpoint.clone().map(|endpoint| Url { endpoint, ..routes.login.clone() }));
         }
         nodes.have_all_routes_answered &= nodes.addresses.len() + 1 >= routes.expected_nodes;
+        nodes.has_only_own_routes =
+            nodes.have_all_routes_answered && self.members.is_empty() && !routes.urls.is_empty();
         nodes.has_jetstream_peer = self.members.values().any(|member| member.peer.has_jetstream);
         if nodes != self.nodes {
             self.orders.extend((0..self.shards).map(|shard| (shard, Order::Nodes(nodes.clone()))));

@@ -47,6 +47,8 @@ pub enum Note {
     /// A peer without streams has announced the same ones for a while.
     StreamsSettled(LinkId),
     ForgetCluster(String),
+    /// The nodes of the cluster with this name, which may be this one.
+    Region(String, RegionReport),
     RoundTrip(LinkId, u64),
     /// These two notes are also sent by a server without links.
     MqttClaim(AccountId, Box<MqttClaim>),
@@ -65,6 +67,27 @@ pub enum Note {
     },
     /// The stored wills of the account may have been published or removed. This too is sent without links.
     MqttLeaseLapse(AccountId),
+    MqttFrame(MqttFrame),
+}
+
+/// A request to another server's MQTT store, or an answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MqttFrame {
+    pub stage: FrameStage,
+    pub link: LinkId,
+    pub account: AccountId,
+    #[serde(with = "serde_bytes")]
+    pub bytes: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum FrameStage {
+    /// For the shard of the link, which sends it.
+    Outgoing,
+    /// A part of a frame, as it has arrived.
+    Piece,
+    /// An answer, for the shard that has asked.
+    Whole,
 }
 
 /// A new MQTT connection wants its client id for itself. Routes carry this type, so its fields keep their
@@ -163,6 +186,8 @@ pub struct Nodes {
     pub have_all_routes_answered: bool,
     /// A route leads to a nats-server with JetStream.
     pub has_jetstream_peer: bool,
+    /// There are configured routes, all lead to this server, and no other server has dialled it.
+    pub has_only_own_routes: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -258,4 +283,14 @@ pub enum Dismissal {
     Duplicate,
     /// A reload removed the address or changed its settings.
     Removed,
+}
+
+/// What a server reports about its cluster to a server that has dialled its gateway. It is sent as JSON.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RegionReport {
+    /// The tags of each node with streams. The list is empty while the sender does not know them.
+    pub nodes: Vec<Vec<String>>,
+    /// The sender knows of further nodes in the receiver's cluster.
+    pub knows_peers: bool,
 }

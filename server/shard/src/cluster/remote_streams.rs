@@ -20,6 +20,8 @@ pub const API_PATTERN: &str = "$JS.API.>";
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
 /// The patterns that announce the name of the stream `TASKS`, and its records.
 pub const TASK_STREAM_PATTERNS: [&str; 2] = ["$JS.ACK.TASKS.>", RECORD_PATTERN];
+/// No account has this name. Under it, a cluster's one pattern is the tags of its nodes, as JSON.
+pub const NODES_ACCOUNT: &str = "";
 /// Far above the streams that the memory of a cluster allows.
 const PATTERNS_MAX: usize = 1 << 20;
 /// The memory of an entry, excluding its text.

@@ -189,6 +189,8 @@ impl Default for RouteSettings {
 pub struct GatewaySettings {
     /// Where other clusters reach this server.
     pub advertise: Endpoint,
+    /// The tags of this server, by which other clusters place streams on it.
+    pub tags: Vec<String>,
     /// The other clusters, which are dialled for ever.
     pub remotes: Vec<RemoteGateway>,
     /// The credentials for discovered clusters and for URLs without any. Its endpoint is unused.

@@ -14,6 +14,15 @@ const MESSAGE_BYTES: usize = 64;
 /// How long an allowance is kept after a pause.
 const REMEMBERED_NANOS: u64 = 1_000_000_000;
 
+fn grace_bytes(outbox_bytes_max: usize) -> usize {
+    (outbox_bytes_max / GRACE_OF_OUTBOX).min(GRACE_BYTES_MAX)
+}
+
+/// How long a throttled publisher takes to send this much.
+pub fn throttled_nanos(bytes: usize, outbox_bytes_max: usize) -> u64 {
+    (bytes as u64).saturating_mul(HOLD_NANOS) / grace_bytes(outbox_bytes_max).max(1) as u64
+}
+
 /// Identifies a message by time and step count, so that its fan-out is counted once.
 pub type MessageStamp = (Nanos, i64);
 
@@ -63,7 +72,7 @@ impl Throttles {
         let &(_, publisher) = self.held.front().filter(|(until, _)| *until <= now)?;
         self.held.pop_front();
         let throttle = self.of.get_mut(&publisher)?;
-        let grace_bytes = (outbox_bytes_max / GRACE_OF_OUTBOX).min(GRACE_BYTES_MAX);
+        let grace_bytes = grace_bytes(outbox_bytes_max);
         (throttle.is_held, throttle.grace_bytes, throttle.until) = (false, grace_bytes, now);
         self.resume.push_back((now, publisher));
         Some(publisher)

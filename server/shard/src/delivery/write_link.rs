@@ -25,6 +25,13 @@ pub struct Frames<'a> {
     pub deadline: Option<Nanos>,
 }
 
+impl Frames<'_> {
+    #[inline]
+    pub fn bytes(&self, message: &Message<'_>) -> usize {
+        self.line.len() + message.publication.payload.bytes().len() + CRLF.len()
+    }
+}
+
 impl Delivery {
     /// Queues messages, and returns the outbox's size if it took them. The `policy` of a filling outbox does
     /// not depend on that for clients.
@@ -37,8 +44,8 @@ impl Delivery {
         turn: &mut Turn<'_>,
     ) -> Option<usize> {
         let (id, publication) = (frames.connection, message.publication);
-        let (lane, written) =
-            (publication.lane(), frames.line.len() + publication.payload.bytes().len() + CRLF.len());
+        let lane = publication.lane();
+        let written = frames.bytes(message);
         let queued = self.receivers.get(id).filter(|receiver| receiver.open)?.outbox.queued_bytes() + written;
         if queued > self.outbox_room && !self.admit_over_limit(id.slot, Some(policy()), message, turn) {
             return None;

@@ -8,7 +8,7 @@ use crate::clients::Client;
 use crate::cluster::LinkEffect;
 use crate::cluster::coordinator::COORDINATOR;
 use crate::cluster::link::Place;
-use crate::cluster::notes::{Nodes, Note};
+use crate::cluster::notes::{Nodes, Note, RegionReport};
 use crate::event::turn::{Turn, UNBOUNDED};
 use crate::metrics::Counter;
 use ringbolt_streams::{NodeId, NodeLoad};
@@ -39,6 +39,23 @@ impl ShardState {
         }
         if is_current {
             self.bus.tell_all_shards(Note::StreamsKnown, turn);
+        }
+    }
+
+    /// Lets a region of one node form its cluster, and tells all shards of the cluster's nodes.
+    pub(super) fn watch_region(&mut self, turn: &mut Turn<'_>) {
+        let links = &mut self.bus.sinks.links;
+        let Some(bridge) = self.streams.as_mut().filter(|_| self.coordinator.is_some()) else { return };
+        bridge.streams.set_alone(links.regions.own_nodes.is_empty() && links.is_whole_region(turn));
+        let Some(gateways) = links.settings.gateways.as_ref().filter(|_| links.knows_all_streams) else {
+            return;
+        };
+        let nodes = bridge.streams.member_tags().unwrap_or_else(|| vec![gateways.tags.clone()]);
+        turn.charge(nodes.len());
+        if nodes != links.regions.own_nodes {
+            let report = RegionReport { nodes, knows_peers: false };
+            let note = Note::Region(links.settings.cluster_name.clone(), report);
+            self.bus.tell_all_shards(note, turn);
         }
     }
 
@@ -77,6 +94,7 @@ impl ShardState {
 
     pub(super) fn change_nodes(&mut self, nodes: &Nodes, turn: &mut Turn<'_>) {
         self.bus.sinks.links.channels.set_addresses(&nodes.addresses);
+        self.bus.sinks.links.regions.has_only_own_routes = nodes.has_only_own_routes;
         if let Some(bridge) = self.streams.as_mut().filter(|_| self.bus.sinks.own == COORDINATOR) {
             let peers: Vec<NodeId> = nodes.addresses.keys().copied().collect();
             // Beside JetStream, a new cluster would be empty and healthy, and hide the peer's streams.

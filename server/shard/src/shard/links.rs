@@ -346,6 +346,7 @@ impl ShardState {
             self.coordinate(turn, Coordinator::tick);
             self.dial_channels(turn);
             self.continue_start(turn);
+            self.watch_region(turn);
             self.migrate_streams(turn);
             if self.drain.awaits_hand_over {
                 self.hand_over_and_finish(turn);

@@ -3,10 +3,11 @@
 //! Messages need none of this: a stream's subjects are a queue group, which prefers the publisher's cluster.
 
 use super::host::ShardHost;
-use crate::base::ids::Nanos;
+use crate::base::ids::{AccountId, Nanos};
 use crate::base::task_requests::RECORD_PATTERN;
 use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
+use crate::bus::links::gateway_replies::prefix_of;
 use crate::bus::links::remote_streams::Location;
 use crate::cluster::link::{LinkId, STREAMS_GROUP};
 use crate::cluster::remote_streams::{
@@ -56,6 +57,14 @@ impl ShardHost<'_, '_> {
         let links = &self.bus.sinks.links;
         let table = &links.remote_streams;
         let by_name = |name: &str| links.locate(table.of_pattern(account, &pattern_of_stream(name)));
+        let by_tags = match &unresolved {
+            Unresolved::Change { new_stream: Some(_), cluster, nodes, .. }
+                if cluster.is_empty() && !is_addressed =>
+            {
+                links.locate_by_tags(account, nodes, self.turn)
+            }
+            _ => None,
+        };
         let mut by_subjects = |subjects: &[String]| {
             subjects.iter().find_map(|subject| {
                 let near = table.near(account, subject).inspect(|_| self.turn.charge(1));
@@ -65,7 +74,7 @@ impl ShardHost<'_, '_> {
         let location = match &unresolved {
             Unresolved::Stream(name) => by_name(name),
             Unresolved::Subject(subject) => by_subjects(std::slice::from_ref(subject)),
-            Unresolved::Change { new_stream, cluster, subjects } => {
+            Unresolved::Change { new_stream, cluster, subjects, .. } => {
                 let placed =
                     table.of_pattern(account, API_PATTERN).filter(|(key, _)| key.cluster == *cluster);
                 let (named, placed) = (new_stream.and_then(by_name), links.locate(placed));
@@ -74,7 +83,7 @@ impl ShardHost<'_, '_> {
                 } else if new_stream.is_none() && placed.is_some() {
                     return Responder::Refusal(Refusal::Move);
                 }
-                let location = named.or(placed);
+                let location = named.or(placed).or(by_tags);
                 if location.is_none() && by_subjects(subjects).is_some() {
                     return Responder::Refusal(Refusal::SubjectsOverlap);
                 }
@@ -98,9 +107,24 @@ impl ShardHost<'_, '_> {
         }
     }
 
+    /// The reply subject with the prefix that it had when it came from another cluster. A third cluster may
+    /// not know of the interest in it yet.
+    fn with_gateway_prefix(&mut self, account: AccountId, reply: &[u8]) -> Option<Vec<u8>> {
+        if !self.match_subject(account, str::from_utf8(reply).ok()?) {
+            return None;
+        }
+        let peers = self.state.match_set.peers.all();
+        let prefix = peers.iter().filter(|peer| peer.link.gateway.is_in_supercluster).find_map(prefix_of)?;
+        Some([prefix.as_bytes(), reply].concat())
+    }
+
     /// Sends a queued request to the streams of another cluster.
     pub fn send_to_gateway(&mut self, gateway: LinkId, subject: &str, publication: &Publication<'_>) {
         let (reply, requester) = self.requester_of(publication);
+        let is_relayed = self.bus.sinks.links.directory.contains_key(&publication.publisher);
+        let public_reply = reply.filter(|_| is_relayed && !requester.is_private());
+        let prefixed = public_reply.and_then(|reply| self.with_gateway_prefix(publication.account, reply));
+        let reply = prefixed.as_deref().or(reply);
         let header_options = &HeaderOptions { requester, ..*publication.header_options };
         let publication = &Publication { reply, header_options, ..*publication };
         let message = &Message { subject, publication };

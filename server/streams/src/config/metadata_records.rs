@@ -16,12 +16,16 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// Whether the node satisfies all these placement tags. As in nats-server, case does not matter and
-    /// `!tag` excludes a tag.
     pub fn has_tags(&self, tags: &[String]) -> bool {
-        let has = |tag: &str| self.tags.iter().any(|present| present.eq_ignore_ascii_case(tag));
-        tags.iter().all(|tag| tag.strip_prefix('!').map_or_else(|| has(tag), |excluded| !has(excluded)))
+        satisfies(&self.tags, tags)
     }
+}
+
+/// Whether a node's tags satisfy all those of a placement. As in nats-server, case does not matter and `!tag`
+/// excludes a tag.
+pub fn satisfies(present: &[String], wanted: &[String]) -> bool {
+    let has = |tag: &str| present.iter().any(|other| other.eq_ignore_ascii_case(tag));
+    wanted.iter().all(|tag| tag.strip_prefix('!').map_or_else(|| has(tag), |excluded| !has(excluded)))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -120,6 +120,8 @@ pub struct Network {
     pub is_enabled: bool,
     pub node: NodeId,
     pub settings: ClusterSettings,
+    /// The host expects no other node, so this one may form a cluster by itself. Only shard 0 knows that.
+    pub is_alone: bool,
     pub view: View,
     pub gauges: ClusterGauges,
     /// The bytes in the Raft tails of this shard.

@@ -33,7 +33,7 @@ pub use backpressure::RequestQueue;
 pub use cluster::state::METADATA_ID;
 pub use entry_points::Streams;
 pub use group_reports::GroupReport;
-pub use other_clusters::{Refusal, Unresolved};
+pub use other_clusters::{Refusal, Unresolved, WantedNodes};
 pub use replica_details::ReplicaQuery;
 pub use replica_reports::{ConsumerReport, ReplicaCursor, ReplicaPage, ReplicaReport};
 pub use task_reports::TaskReport;

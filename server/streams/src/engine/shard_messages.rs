@@ -253,10 +253,18 @@ impl Engine {
         } else {
             answer["streams"] = json!([]);
         }
-        // Clients ask for the next page after the infos that they have, so every stream needs one.
-        let infos = infos
-            .into_iter()
-            .filter_map(|(name, info)| info.or_else(|| self.leaderless_info(&call.account, &name, turn)));
+        // NATS clients would take a stream without a leader for empty. Native clients, whose requests have a
+        // correlation id, recognise such an info, and those of version 0.3.0 fail without it.
+        let is_native = call.reply.client.requester.correlation_id != 0;
+        // nats.go asks for further pages until it has `total` infos, so the last page must not count others.
+        let end = answer["offset"].as_u64().unwrap_or(0) + infos.len() as u64;
+        if !is_native && answer["total"] == end {
+            answer["total"] = json!(end - missing.len() as u64);
+        }
+        let infos = infos.into_iter().filter_map(|(name, info)| match info {
+            None if is_native => self.leaderless_info(&call.account, &name, turn),
+            info => info,
+        });
         let infos = infos.collect::<Vec<String>>().join(",");
         call.answer_with(Ok(answer), r#""streams":["#, &infos, turn);
     }

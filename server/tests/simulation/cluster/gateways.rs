@@ -1,7 +1,9 @@
 //! Gateways: replies that overtake interest, queue groups, reloads, and peers that are wrong or slow.
 
 use super::peers::fake_peer;
-use super::world::{SECOND, World, accounts, gateways, hub, leaf, member, publish, url, with_gateways};
+use super::world::{
+    MILLISECOND, SECOND, World, accounts, gateways, hub, leaf, member, publish, url, with_gateways,
+};
 use ringbolt_server::sim::cluster::{CLIENT_PORT, GATEWAY_PORT, Host, LEAF_PORT, ROUTE_PORT, Socket};
 use ringbolt_shard::auth::{AccountLink, Credential, LinkKind, Mapping, Secret, User};
 use ringbolt_shard::cluster::{LinkSettings, Role};
@@ -276,8 +278,47 @@ fn a_slow_cluster_slows_no_publisher() {
         assert!(received > 950, "{received} in {} ns", world.now.since(started));
         assert!(world.logged("Slow Consumer") > 0 && world.count(0, Counter::LinksLost) > 0);
         world.delays.clear();
+        // The first subscriber never reads, and may be disconnected.
+        world.client(1, "", "SUB b 1\r\n");
         world.run(3 * SECOND);
         assert!(world.links(0).iter().any(|link| link.role == Role::Outbound && !link.interest.is_empty()));
+    }
+}
+
+/// The time in which a burst reaches a local subscriber, after a leaf link has been congested for `nanos`.
+fn time_of_burst(near: Host, nanos: u64) -> u64 {
+    let mut world = World::new(0);
+    world.start(0, &hub(0));
+    world.start(1, &leaf(hub(1), 0));
+    world.run(SECOND);
+    world.client(1 - near, "", "SUB a 1\r\n");
+    let local = world.client(near, "", "SUB a 1\r\n");
+    let publisher = world.client(near, "", "");
+    let send = |world: &mut World, kilobytes: usize| {
+        let started = world.now;
+        for _ in 0..kilobytes / 5 {
+            world.write(publisher, publish("a", "", &"x".repeat(1000)).repeat(5).as_bytes());
+            let mut received = 0;
+            while received < 5 {
+                assert!(world.now.since(started) < SECOND);
+                world.run(MILLISECOND / 10);
+                received += world.arrived(local).len();
+            }
+        }
+        world.now.since(started)
+    };
+    world.delays.insert(1 - near, 50 * MILLISECOND);
+    send(&mut world, 120);
+    world.run(nanos);
+    send(&mut world, 100)
+}
+
+#[test]
+fn a_leaf_link_throttles_no_publisher_once_it_has_proved_slow() {
+    for near in [0, 1] {
+        let at_first = time_of_burst(near, 0);
+        let later = time_of_burst(near, 85 * MILLISECOND);
+        assert!(2 * later < at_first, "{later} ns after {at_first} ns");
     }
 }
 

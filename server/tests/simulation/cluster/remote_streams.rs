@@ -1,7 +1,7 @@
 //! Streams across gateways. Each cluster has its own metadata, and clients name a stream wherever it is.
 
 use super::peers::LEAF_LOGIN;
-use super::world::{SECOND, World, accounts, denying, hub, leaf, member, publish, with_gateways};
+use super::world::{SECOND, World, accounts, denying, gateways, hub, leaf, member, publish, with_gateways};
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT, Socket};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
@@ -442,5 +442,114 @@ fn a_get_from_another_region_does_not_write_to_a_denied_reply_subject() {
             world.exactly(1, reader);
         }
         assert_eq!(world.info((3, "admin"), "KV_b")["state"]["messages"], 3);
+    }
+}
+
+impl World {
+    /// Starts a node with streams whose one route leads to `seed`. Host 0 is in the cluster `east`.
+    fn start_tagged(&mut self, host: Host, name: &str, seed: Host) {
+        self.access.allow_streams(0, Some(AccountLimits::NONE));
+        self.events_per_check = 256;
+        self.shards_max = 2;
+        let remote = if name == "east" { ("west", 1) } else { ("east", 0) };
+        let mut settings = with_gateways(member(host, name, &[seed]), (host, name), &[remote]);
+        gateways(&mut settings).tags = vec![format!("geo:{name}"), "ssd".to_owned()];
+        self.disks.entry(host).or_default();
+        self.start(host, &settings);
+    }
+
+    fn await_metadata(&mut self, hosts: &[Host]) {
+        self.until("the metadata", |world| {
+            hosts.iter().all(|&host| world.count(host, Counter::ClusterMetadataCurrent) == 1)
+        });
+        self.run(2 * SECOND);
+    }
+
+    /// The cluster in which a client of `host` gets a new stream, or the error code.
+    #[track_caller]
+    fn place(&mut self, host: Host, placement: &Value, replicas: u8) -> Value {
+        let config =
+            json!({ "name": format!("S{}", self.now.0), "placement": placement, "num_replicas": replicas });
+        let answer = self.add_stream(&[host], &config);
+        answer.pointer("/cluster/name").unwrap_or(&answer["error"]["err_code"]).clone()
+    }
+}
+
+#[test]
+fn a_region_of_one_node_forms_restarts_and_grows() {
+    for mut world in World::each(2) {
+        world.start_tagged(0, "east", 0);
+        world.run(8 * SECOND);
+        assert_eq!(world.logged("forming a new cluster"), 0, "no other region has been asked");
+        world.start_tagged(1, "west", 1);
+        world.await_metadata(&[0, 1]);
+        assert_eq!(world.add_stream(&[0], &json!({ "name": "S" }))["cluster"]["name"], "east");
+
+        world.kill(0);
+        world.kill(1);
+        world.start_tagged(0, "east", 0);
+        world.await_metadata(&[0]);
+        assert_eq!(error_of(&world.describe(&[0], "S")), 0);
+
+        world.start_tagged(2, "east", 0);
+        world.await_metadata(&[2]);
+        assert_eq!(world.place(2, &json!({}), 2), "east");
+        assert_eq!(world.logged("forming a new cluster"), 2);
+    }
+}
+
+#[test]
+fn a_seed_that_has_lost_its_store_forms_no_second_cluster() {
+    for mut world in World::each(2) {
+        world.start_tagged(0, "east", 0);
+        (1..4).for_each(|host| world.start_tagged(host, "west", 1));
+        world.await_metadata(&[0, 1, 2, 3]);
+        assert_eq!(error_of(&world.add_stream(&[1], &orders())), 0);
+        world.run(SECOND);
+
+        (1..4).for_each(|host| world.kill(host));
+        world.disks.remove(&1);
+        world.start_tagged(1, "west", 1);
+        world.until("the warning", |world| world.logged("waiting for the other nodes") == 1);
+        world.run(3 * SECOND);
+        (2..4).for_each(|host| world.start_tagged(host, "west", 1));
+        world.await_metadata(&[1, 2, 3]);
+        assert_eq!(error_of(&world.describe(&[1], "ORDERS")), 0);
+        assert_eq!(world.logged("forming a new cluster"), 2);
+
+        // An operator can give the other nodes up.
+        (1..4).for_each(|host| world.kill(host));
+        world.disks.remove(&1);
+        world.until("the gateway to close", |world| world.status(0).gateways.is_empty());
+        world.forget_cluster(0, "west");
+        world.start_tagged(1, "west", 1);
+        world.await_metadata(&[1]);
+    }
+}
+
+#[test]
+fn tags_place_a_stream_in_the_cluster_that_has_them() {
+    for mut world in World::each(2) {
+        world.start_tagged(0, "east", 0);
+        // The gateway from east leads to a server without streams.
+        world.start(1, &with_gateways(member(1, "west", &[]), (1, "west"), &[("east", 0)]));
+        world.run(2 * SECOND);
+        (2..4).for_each(|host| world.start_tagged(host, "west", 1));
+        world.start(PLAIN, &with_gateways(hub(PLAIN), (PLAIN, "plain"), &[("east", 0)]));
+        world.await_metadata(&[0, 2, 3]);
+        let in_west = json!({ "tags": ["GEO:West", "ssd"] });
+        for host in [0, 2, PLAIN] {
+            println!("from host {host}");
+            assert_eq!(world.place(host, &in_west, 1), "west");
+            assert_eq!(world.place(host, &json!({ "tags": ["!geo:west"] }), 1), "east");
+        }
+        assert_eq!(world.place(0, &json!({ "tags": ["ssd"] }), 1), "east");
+        assert_eq!(world.place(0, &json!({ "tags": ["ssd"] }), 2), "west");
+        assert_eq!(world.place(0, &json!({ "tags": ["geo:west", "geo:east"] }), 1), 10005);
+        assert_eq!(world.place(0, &json!({ "tags": ["geo:west"], "cluster": "east" }), 1), 10005);
+
+        (1..4).for_each(|host| world.kill(host));
+        world.until("the gateway to close", |world| world.status(0).gateways.len() == 1);
+        assert_eq!(world.place(0, &in_west, 1), 10008);
     }
 }

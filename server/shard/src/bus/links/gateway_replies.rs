@@ -145,6 +145,6 @@ impl FanOut<'_> {
     }
 }
 
-fn prefix_of(peer: &PeerInterest) -> Option<&str> {
+pub fn prefix_of(peer: &PeerInterest) -> Option<&str> {
     peer.group.as_deref()?.strip_prefix(REPLY_GROUP)
 }

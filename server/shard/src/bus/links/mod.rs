@@ -1,9 +1,10 @@
 //! Messages and interest on their way to and from other servers.
 
 mod announce;
+mod backlog;
 mod channels;
 pub mod choice;
-mod gateway_replies;
+pub mod gateway_replies;
 pub mod inbound;
 mod jetstream;
 mod jobs;
@@ -12,6 +13,7 @@ pub mod offers;
 pub mod outbound;
 mod outcomes;
 mod peer_interest;
+mod regions;
 pub mod remote_streams;
 mod slow_readers;
 pub mod state;

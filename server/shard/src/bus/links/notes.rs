@@ -62,7 +62,8 @@ impl Bus {
                 if link.takes_mqtt_claims {
                     links.mqtt_routes.push(Rc::clone(&link));
                 }
-                links.directory.insert(link.id, link);
+                links.directory.insert(link.id, Rc::clone(&link));
+                self.on_mqtt_link_up(link);
             }
             Note::Interest { link, account, key, weight } => {
                 self.apply_peer_interest(link, account, &key, weight, turn);
@@ -72,6 +73,7 @@ impl Bus {
                 links.directory[&link].is_up.set(false);
                 links.outbound_gateways.retain(|other| other.id != link);
                 links.mqtt_routes.retain(|other| other.id != link);
+                self.on_mqtt_link_down(link);
             }
             Note::RoundTrip(link, nanos) => links.directory[&link].gateway.round_trip_nanos.set(nanos),
             Note::Gone(link) => {
@@ -90,6 +92,7 @@ impl Bus {
                 let link = Rc::clone(&links.directory[&link]);
                 self.forget_remote_streams(&link.gateway.cluster, true, turn);
             }
+            Note::Region(name, report) => self.apply_region_report(name, report, turn),
             Note::ForgetCluster(name) => self.forget_remote_streams(&name, false, turn),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
@@ -98,6 +101,7 @@ impl Bus {
             Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
             Note::MqttLeaseLapse(account) => self.on_lease_lapse(account, turn),
             Note::MqttClaimAnswer(answer) => turn.follow_ups.push(FollowUp::MqttClaimAnswer(answer)),
+            Note::MqttFrame(frame) => self.take_mqtt_frame(frame, turn),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);

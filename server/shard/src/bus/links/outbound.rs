@@ -1,5 +1,6 @@
 //! Encodes messages for a link, and passes them to its outbox on this shard or another.
 
+use super::backlog::Backlog;
 use super::state::Job;
 use crate::base::ids::{ConnectionId, ShardId, ShardSet};
 use crate::base::reserved;
@@ -364,23 +365,32 @@ impl Sinks {
         message: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> bool {
-        // A slow site must not slow this one down.
         let policy = || match self.links.ports.get(&frames.connection) {
-            Some(port) if port.link.is_gateway() => SlowConsumerPolicy::Disconnect,
-            _ => SlowConsumerPolicy::Hold,
+            Some(port) => port.backlog.policy(&port.link, &self.limits),
+            None => SlowConsumerPolicy::Hold,
         };
         let queued = self.delivery.write_frames(frames, message, policy, turn);
         match queued {
             None => turn.count_drops(Counter::DropsLink, frames.messages, message),
-            Some(bytes) if bytes > self.congestion_bytes() => self.report_congestion(frames.connection, turn),
+            Some(bytes) if bytes > self.congestion_bytes() => {
+                self.report_congestion(frames.connection, bytes - frames.bytes(message), bytes, turn);
+            }
             Some(_) => {}
         }
         queued.is_some()
     }
 
+    /// Takes the size of a link's outbox before and after a write.
     #[cold]
-    fn report_congestion(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let link = Rc::clone(&self.links.ports[&id].link);
+    fn report_congestion(&mut self, id: ConnectionId, before: usize, after: usize, turn: &mut Turn<'_>) {
+        let was_congested = before > self.congestion_bytes();
+        let port = self.links.ports.get_mut(&id).expect("the link was established");
+        if was_congested && port.link.is_congested.get() {
+            port.backlog.record(before, after, self.limits.outbox_bytes_max, turn.now);
+        } else {
+            port.backlog = Backlog::new(after, turn.now);
+        }
+        let link = Rc::clone(&port.link);
         if !link.is_congested.replace(true) {
             self.tell_other_shards(&Note::Congested(link.id, true), turn);
             self.links.jobs.push_back(Job::Watch(link));

@@ -8,7 +8,7 @@ use crate::bus::links::state::Links;
 use crate::cluster::coordinator::COORDINATOR;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, REMOTE_GROUP};
-use crate::cluster::remote_streams::{API_PATTERN, RemotePattern, Sources};
+use crate::cluster::remote_streams::{API_PATTERN, NODES_ACCOUNT, RemotePattern, Sources};
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::metrics::{Counter, Counters};
@@ -132,6 +132,7 @@ impl Bus {
         let all = table.all().inspect(|_| turn.charge(1));
         let stale: Vec<RemotePattern> = all
             .filter(|(key, sources)| key.cluster == cluster && !is_announced(sources))
+            .filter(|(key, _)| key.account != NODES_ACCOUNT || current.is_none())
             .filter(|(key, _)| !needs_api || has_api(&key.account))
             .map(|(key, _)| key.clone())
             .collect();
@@ -156,7 +157,7 @@ impl Bus {
         RemotePattern { account, pattern: pattern.to_owned(), cluster: cluster.to_owned() }
     }
 
-    fn edit_remote_stream(
+    pub(super) fn edit_remote_stream(
         &mut self,
         key: &RemotePattern,
         turn: &mut Turn<'_>,

@@ -1,5 +1,6 @@
 //! A shard's state about links: all links of the server, its own in more detail, and background work.
 
+use super::backlog::Backlog;
 use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::cluster::channels::Channels;
@@ -43,6 +44,7 @@ pub struct Links {
     /// The JetStream domain of this server, or empty.
     pub domain: String,
     pub remote_streams: RemoteStreams,
+    pub regions: Regions,
     /// This server has streams, and knows all those of its cluster.
     pub knows_all_streams: bool,
     /// This shard's dials that have no result yet.
@@ -91,6 +93,7 @@ pub struct Port {
     pub gateway_replies: VecDeque<(Nanos, Box<str>)>,
     /// A [`Job::Expire`] is queued.
     pub is_expiring: bool,
+    pub backlog: Backlog,
 }
 
 impl Port {
@@ -102,6 +105,7 @@ impl Port {
             requests: 0,
             gateway_replies: VecDeque::new(),
             is_expiring: false,
+            backlog: Backlog::default(),
         }
     }
 }
@@ -134,6 +138,20 @@ pub enum Job {
     /// Marks a slow reader's subject, and removes the mark when its outbox has drained.
     MarkSlow(ConnectionId, Topic),
     UnmarkSlow(ConnectionId, Topic),
+}
+
+/// What this server knows of its own cluster as a part of a supercluster.
+#[derive(Debug, Default)]
+pub struct Regions {
+    /// The tags of each node with streams in this cluster, once they are known.
+    pub own_nodes: Vec<Vec<String>>,
+    /// This server has configured routes, and all lead to itself.
+    pub has_only_own_routes: bool,
+    /// The other clusters that last reported further nodes in this one.
+    pub witnesses: BTreeSet<String>,
+    /// Since when this server has had an outbound gateway and only its own routes.
+    pub alone_since: Option<Nanos>,
+    pub is_wait_logged: bool,
 }
 
 impl Links {

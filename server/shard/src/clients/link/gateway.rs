@@ -4,6 +4,7 @@
 //! that accepts sends interest. The latter starts with `INFO`. The former answers with `CONNECT` and `PING`,
 //! and sends its own `INFO` once `PONG` has proved its login.
 
+use super::regions::{REGION_COMMAND, receive_report};
 use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::bus::Bus;
 use crate::bus::links::state::Job;
@@ -141,6 +142,8 @@ impl LinkClient {
         let (Some(link), Some(ticket)) = (&self.link, self.ticket()) else { return };
         if extension.streams_listed {
             bus.tell_all_shards(Note::StreamsListed(link.id), turn);
+        } else if extension.gateway_cmd == REGION_COMMAND {
+            receive_report(&link.gateway.cluster, extension, bus, turn);
         } else if extension.gateway_cmd == GatewayCommand::Gossip as u8 {
             hear_of_cluster(&info.gateway, &extension.gateway_urls, bus, turn);
         } else if extension.gateway_cmd == 0 && !extension.gateway_urls.is_empty() {
@@ -157,6 +160,10 @@ impl LinkClient {
     ) {
         if extension.forget_streams {
             bus.tell_all_shards(Note::ForgetCluster(info.gateway.clone()), turn);
+        } else if extension.gateway_cmd == REGION_COMMAND {
+            if bus.stream_hooks.is_none() && info.gateway == bus.sinks.links.settings.cluster_name {
+                receive_report(&info.gateway, extension, bus, turn);
+            }
         } else {
             hear_of_cluster(&info.gateway, &extension.gateway_urls, bus, turn);
         }

@@ -10,6 +10,7 @@ mod messages;
 mod prefixed_messages;
 mod proxy;
 mod receive;
+mod regions;
 mod rewriting;
 mod route;
 
@@ -22,7 +23,7 @@ use crate::budget::steps::INFO_STEPS;
 use crate::bus::Bus;
 use crate::cluster::frame_reader::FrameReader;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId, shares_guards};
-use crate::cluster::notes::{Attempt, Dismissal, Report};
+use crate::cluster::notes::{Attempt, Dismissal, RegionReport, Report};
 use crate::cluster::{Endpoint, LinkSettings, Liveness, Role};
 use crate::delivery::receiver::Receiver;
 use crate::event::turn::Turn;
@@ -43,7 +44,7 @@ const CONNECTION_BYTES: usize = size_of::<Receiver>() + size_of::<LinkClient>() 
 const PROTOCOL_VERSION: u32 = 3;
 
 /// Servers add headers to a message that was within the payload limit.
-const ADDED_HEADER_BYTES: usize = 4 << 10;
+pub(super) const ADDED_HEADER_BYTES: usize = 4 << 10;
 
 /// What the handshake waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,6 +121,8 @@ pub struct LinkClient {
     established_at: Nanos,
     /// The peer of this inbound gateway waits to hear that all streams were announced.
     owes_stream_list: bool,
+    /// The last report that the peer was sent.
+    region_report: Option<RegionReport>,
     peer_has_streams: bool,
     peer_has_mqtt: bool,
     /// A leaf node has measured the round trip before its login.
@@ -155,6 +158,7 @@ impl LinkClient {
             gateway_urls: Vec::new(),
             established_at: Nanos(0),
             owes_stream_list: false,
+            region_report: None,
             peer_has_streams: false,
             peer_has_mqtt: false,
             was_pinged: false,
@@ -370,6 +374,7 @@ impl LinkClient {
         bus.expire_gateway_replies(self.sender.id, turn.now);
         self.complete_stream_list(bus, turn);
         self.settle_stream_list(bus, turn);
+        self.report_region(bus, turn);
         let (liveness, id) = (self.liveness(&bus.sinks.links.settings), self.sender.id);
         let Some(receiver) = bus.sinks.delivery.receivers.get(id).filter(|receiver| receiver.open) else {
             return;

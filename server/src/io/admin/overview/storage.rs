@@ -94,11 +94,9 @@ async fn streams_of(state: &AdminState, account: &str) -> Result<Vec<Value>, Res
         if let Some(problem) = page["error"]["description"].as_str() {
             return Err((503, TEXT, format!("{problem}\n")));
         }
-        for info in items(&page["streams"]) {
-            let name = &info["config"]["name"];
-            let is_missing = items(&page["missing"]).any(|missing| missing == name);
-            all.push(if is_missing { json!({ "config": { "name": name } }) } else { info.clone() });
-        }
+        let is_led = |info: &&Value| items(&page["missing"]).all(|name| *name != info["config"]["name"]);
+        all.extend(items(&page["streams"]).filter(is_led).cloned());
+        all.extend(items(&page["missing"]).map(|name| json!({ "config": { "name": name } })));
         if page["total"].as_u64() <= Some(all.len() as u64) || all.len() == offset {
             return Ok(all);
         }

@@ -51,7 +51,7 @@ impl Engine {
         );
     }
 
-    /// The info of a stream whose leader has not answered, as in nats-server: its configuration, its nodes
+    /// The info of a stream whose leader has not answered, for a native client: its configuration, its nodes
     /// and an empty state. Returns `None` unless the metadata has the stream.
     pub fn leaderless_info(&self, account: &str, name: &str, turn: &mut Turn<'_>) -> Option<String> {
         let record = self.cluster.metadata.streams.get(&self.directory.get(account, name)?.key.number)?;

@@ -87,6 +87,7 @@ impl Engine {
                 .linked
                 .iter()
                 .min()
+                .or(common.network.is_alone.then_some(&this_node))
                 .filter(|_| nodes.have_all_routes_answered)
                 .map(|&lowest| lowest.min(this_node)),
             stored: self.metadata_stream().map_or(0, |stream| stream.machine.counters.last),

@@ -77,7 +77,7 @@ fn a_stream_with_two_replicas_waits_for_a_node_that_is_only_down() {
 }
 
 #[test]
-fn a_stream_whose_only_node_is_down_is_offline_and_listed_once() {
+fn a_stream_whose_only_node_is_down_is_offline_and_listed_only_as_missing() {
     let mut cluster = Cluster::formed(0, 3);
     cluster.invariants.is_disabled = true;
     let names: Vec<String> = (0..300).map(|number| format!("S{number:03}")).collect();
@@ -90,18 +90,26 @@ fn a_stream_whose_only_node_is_down_is_offline_and_listed_once() {
     cluster.pass(SECOND);
     assert_eq!(error_code(&cluster.api(client, "STREAM.INFO.S000", json!({}))), Some(OFFLINE));
 
-    // Clients ask for the next page after the infos that they have.
+    assert_eq!(error_code(&cluster.api(client, "CONSUMER.LIST.S000", json!({}))), Some(NO_LEADER));
+
     let mut listed = Vec::new();
     let mut missing = 0;
     loop {
         let page = cluster.must(client, "STREAM.LIST", json!({ "offset": listed.len() }));
         let infos = page["streams"].as_array().expect("a list");
         listed.extend(infos.iter().map(|info| info["config"]["name"].as_str().expect("a name").to_owned()));
-        missing += page["missing"].as_array().map_or(0, Vec::len);
+        for name in page["missing"].as_array().into_iter().flatten() {
+            listed.push(name.as_str().expect("a name").to_owned());
+            missing += 1;
+        }
         if page["total"].as_u64() <= Some(listed.len() as u64) {
             break;
         }
     }
+    listed.sort();
     assert_eq!(listed, names);
     assert_eq!(missing, 100);
+
+    let last = cluster.must(client, "STREAM.LIST", json!({ "offset": 100 }));
+    assert_eq!(last["total"], 100 + last["streams"].as_array().expect("a list").len());
 }

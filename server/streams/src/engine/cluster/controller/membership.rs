@@ -15,7 +15,7 @@ impl Controller<'_> {
     /// Records new nodes and changed profiles. A node with the name of a silent member replaces that member.
     pub(super) fn record_nodes(&mut self, turn: &mut Turn<'_>) {
         let machine = &self.stream.machine;
-        let has_voters = machine.replication.members.voters.len() > 1;
+        let has_voters = machine.replication.members.voters.len() > 1 || turn.common.network.is_alone;
         let is_formed = machine.counters.last > 0 || has_voters && self.stream.is_settled(turn);
         if !is_formed {
             return;
