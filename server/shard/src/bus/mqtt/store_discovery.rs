@@ -1,0 +1,115 @@
+//! Announces this server's MQTT stores, and finds those of others.
+
+use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, StoreName};
+use crate::base::ids::{AccountId, Nanos};
+use crate::base::random::stable_hash;
+use crate::base::reserved::MQTT_PEERS;
+use crate::budget::steps::MEMBER_STEPS;
+use crate::bus::Bus;
+use crate::cluster::Role;
+use crate::cluster::ledger::{Holder, Topic};
+use crate::cluster::link::{Link, MQTT_STORE_GROUP, Place};
+use crate::event::turn::Turn;
+use std::rc::Rc;
+
+/// The lowest bit tells a hub from a store.
+fn name_of(place: &str, is_hub: bool) -> StoreName {
+    stable_hash(0, place.as_bytes()) << 1 | u64::from(is_hub)
+}
+
+fn parse_pattern(pattern: &str) -> Option<(StoreName, u64)> {
+    let (name, id) = pattern.strip_prefix(MQTT_PEERS)?.split_once('.')?;
+    name.parse().ok().zip(id.parse().ok())
+}
+
+impl Bus {
+    pub fn mqtt_store_name(&self) -> StoreName {
+        let links = &self.sinks.links;
+        let is_whole_cluster =
+            links.channels.node.is_some() || links.reply_prefix.is_some() && links.settings.routes.is_none();
+        name_of(if is_whole_cluster { &links.view.name.text } else { &links.server_name }, false)
+    }
+
+    /// The stores that get a copy of this server's messages. A leaf node with a store keeps them to itself.
+    pub fn peer_stores(&self, account: AccountId) -> impl Iterator<Item = (StoreName, &PeerStore)> {
+        let all = self.mqtt.peers.all.range((account, 0)..=(account, StoreName::MAX));
+        let own = self.mqtt.peers.reviewed.map(|(_, name)| name);
+        all.map(|(&(_, name), store)| (name, store)).filter(move |&(name, _)| {
+            !self.is_mqtt_store_remote()
+                && (!self.may_store_mqtt(account) || name & 1 == 0 && own.is_some_and(|own| own != name))
+        })
+    }
+
+    /// The reachable store on which a server without one relies.
+    pub fn nearest_peer_store(&self, account: AccountId) -> Option<(StoreName, &Rc<Link>)> {
+        let reachable = self.peer_stores(account).filter_map(|(name, store)| Some((name, store.link()?)));
+        reachable
+            .min_by_key(|(_, link)| (link.is_gateway(), link.is_leaf(), link.gateway.round_trip_nanos.get()))
+    }
+
+    /// The link to the hub that keeps this server's sessions.
+    pub fn mqtt_hub(&self, account: AccountId) -> Option<&Rc<Link>> {
+        let domain = &self.limits().mqtt.domain;
+        let mut hubs = self.mqtt.peers.hubs.iter().filter(|_| self.is_mqtt_store_remote());
+        hubs.find(|link| link.place == Place::Leaf(account) && link.leaf.domain == *domain)
+    }
+
+    /// Call this on each tick.
+    pub fn review_mqtt_stores(&mut self, turn: &mut Turn<'_>) {
+        if !self.sinks.links.is_enabled {
+            return;
+        }
+        if self.mqtt.peers.expires_at.is_some_and(|at| at <= turn.now) {
+            self.mqtt.peers.forget_unreachable(turn);
+        }
+        let current = (self.accounts.revision(), self.mqtt_store_name());
+        if self.mqtt.peers.reviewed.replace(current) != Some(current) {
+            for number in 0..self.accounts.access().account_numbers() {
+                self.announce_mqtt_store(AccountId(number as u16), turn);
+            }
+        }
+    }
+
+    /// A server with a listener needs the retained messages before its first client has created the store.
+    pub(super) fn announce_mqtt_store(&mut self, account: AccountId, turn: &mut Turn<'_>) {
+        let is_needed = self.limits().mqtt.is_enabled || self.mqtt.stores.contains(&account);
+        let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && self.keeps_mqtt_store(account);
+        let pattern = is_offered
+            .then(|| format!("{MQTT_PEERS}{}.{}", self.mqtt_store_name(), self.mqtt_store_id(account)));
+        let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
+        let before = self.mqtt.peers.announced.remove(&account);
+        if let Some(before) = before.filter(|before| Some(before) != pattern.as_ref()) {
+            self.record_interest(&topic(&before), &Holder::Server, 0, turn);
+        }
+        if let Some(pattern) = pattern {
+            self.record_interest(&topic(&pattern), &Holder::Server, 1, turn);
+            self.mqtt.peers.announced.insert(account, pattern);
+        }
+    }
+
+    /// Takes an announcement and passes it on. It stays out of the router, so no publish can follow it.
+    pub fn apply_peer_store(
+        &mut self,
+        link: Rc<Link>,
+        (account, pattern): (AccountId, &str),
+        exists: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some((name, id)) = parse_pattern(pattern) else { return };
+        let name = if link.role == Role::Spoke { name_of(&link.leaf.remote, true) } else { name };
+        let peers = &mut self.mqtt.peers;
+        let new = PeerStore { sources: Vec::new(), changed_at: turn.now, is_behind: false };
+        let store = peers.all.entry((account, name)).or_insert(new);
+        turn.charge(MEMBER_STEPS + store.sources.len());
+        let source = (Rc::clone(&link), id);
+        store.changed_at = turn.now;
+        if !exists {
+            store.sources.retain(|other| *other != source);
+            peers.expires_at.get_or_insert(Nanos(turn.now.0 + OUTAGE_NANOS_MAX));
+        } else if !store.sources.contains(&source) {
+            store.sources.push(source);
+        }
+        let topic = Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
+        self.record_interest(&topic, &Holder::Peer(link, None), exists.into(), turn);
+    }
+}
