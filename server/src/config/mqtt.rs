@@ -26,7 +26,14 @@ impl Reader<'_> {
             is_enabled: address.is_some(),
             in_flight_max: self.count("mqtt_in_flight_max", 1, IN_FLIGHT_MAX.into()) as u16,
             queued_max: self.count("mqtt_queued_max", 1, 1 << 40) as u64,
+            queued_percent: match self.text("mqtt_queued_percent").as_str() {
+                "auto" => None,
+                _ => Some(self.count("mqtt_queued_percent", 1, 100) as u8),
+            },
             session_expiry_seconds_max: self.seconds("mqtt_session_expiry_max"),
+            domain: Some(self.text("mqtt_domain"))
+                .filter(|name| *name != self.text("streams_domain"))
+                .unwrap_or_default(),
             replicas: match self.text("mqtt_replicas").as_str() {
                 "auto" => 0,
                 _ => self.count("mqtt_replicas", 1, 5) as u8,
@@ -34,10 +41,24 @@ impl Reader<'_> {
             store_timeout_nanos: self.duration("mqtt_store_timeout"),
             hello_timeout_nanos: (!self.text("mqtt_hello_timeout").is_empty())
                 .then(|| self.duration("mqtt_hello_timeout")),
+            ack_wait_nanos: (!self.text("mqtt_ack_wait").is_empty()).then(|| self.duration("mqtt_ack_wait")),
             publishes_qos2,
             subscribes_qos2,
         };
         Mqtt { address, limits }
+    }
+
+    pub(super) fn check_mqtt_domain(&mut self, mqtt: &Mqtt, has_hub: bool) {
+        let domain = &mqtt.limits.domain;
+        if domain.contains(|letter: char| letter <= ' ' || ".*>".contains(letter)) {
+            self.fail(
+                "mqtt_domain",
+                format!("'{domain}' is not a valid domain: write a single subject token"),
+            );
+        } else if !domain.is_empty() && !has_hub {
+            let fix = "add a leaf connection to a hub that has it";
+            self.fail("mqtt_domain", format!("'{domain}' is not the domain of this server: {fix}"));
+        }
     }
 
     /// A time of any length that MQTT can express, rounded up.

@@ -18,7 +18,7 @@ pub(super) const YES_OR_NO: &[(&str, bool)] = &[("yes", true), ("no", false)];
 const NAME_BYTES_MAX: usize = 128;
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Longer times are typing errors. Sums of shorter times cannot overflow.
-const DURATION_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
+pub(super) const DURATION_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 
 /// Reads settings one by one. For an invalid value it records an error and returns a placeholder; `finish`
 /// reports the errors.

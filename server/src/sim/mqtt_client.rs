@@ -36,6 +36,7 @@ impl Message {
 pub struct Login {
     pub version: Version,
     pub client_id: String,
+    pub is_bridge: bool,
     pub clean_start: bool,
     pub keep_alive_seconds: u16,
     pub user: Option<String>,
@@ -50,6 +51,7 @@ impl Login {
         Login {
             version,
             client_id: client_id.to_owned(),
+            is_bridge: false,
             clean_start: true,
             keep_alive_seconds: 0,
             user: None,
@@ -94,8 +96,13 @@ impl Login {
                 rest.extend(field(text));
             }
         }
-        let level = if self.version == Version::V5 { 5 } else { 4 };
-        packet(0x10, &[b"\0\x04MQTT", &[level, flags], &self.keep_alive_seconds.to_be_bytes(), &rest])
+        let (name, level) = match self.version {
+            Version::V3_1 => ("MQIsdp", 3),
+            Version::V3_1_1 => ("MQTT", 4),
+            Version::V5 => ("MQTT", 5),
+        };
+        let level = level | u8::from(self.is_bridge) << 7;
+        packet(0x10, &[&field(name), &[level, flags], &self.keep_alive_seconds.to_be_bytes(), &rest])
     }
 }
 
@@ -270,7 +277,7 @@ fn decode(first: u8, mut body: &[u8], version: Version) -> Heard {
         u16::from_be_bytes(body.split_off(..2).expect("two bytes").try_into().expect("two"))
     };
     let properties = |body: &mut &[u8]| {
-        if version == Version::V3_1_1 || body.is_empty() {
+        if version != Version::V5 || body.is_empty() {
             return Vec::new();
         }
         // Properties have the length prefix of a packet.

@@ -1,4 +1,4 @@
-//! paho-mqtt, MQTT.js and Mosquitto's programs, unchanged, in both versions.
+//! paho-mqtt, MQTT.js and Mosquitto's programs, unchanged.
 
 use super::{start, v5};
 use crate::exposure::peers::Authority;
@@ -44,7 +44,7 @@ fn the_programs_of_mosquitto_work_unchanged() {
     let server = start(&[]);
     let address = server.mqtt();
     let (host, port) = address.split_once(':').unwrap();
-    for version in ["mqttv311", "mqttv5"] {
+    for version in ["mqttv31", "mqttv311", "mqttv5"] {
         let run = |program, flags: &str| {
             let mut command = Command::new(program);
             output_of(

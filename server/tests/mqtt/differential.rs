@@ -3,18 +3,14 @@
 //! The standard leaves some things open, so they are not compared: a client's filters never overlap, and the
 //! DUP flag, packet ids, the order of properties and of different topics, and reason 0x10 are ignored.
 
-use super::{LISTENER, start, v5};
+use super::{LISTENER, start, start_mosquitto, v5};
 use crate::harness::cluster::await_interest;
 use crate::harness::dice::Dice;
 use crate::harness::mqtt::Mqtt;
-use crate::harness::server::{Running, await_some, scratch};
 use crate::replication::support::Cluster;
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_protocol::mqtt::properties::{self as property, Properties, Value};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
-use std::net::{TcpListener, TcpStream};
-use std::process::Command;
-use std::time::Duration;
 
 const CLIENTS: usize = 3;
 const STEPS: usize = 60;
@@ -58,7 +54,8 @@ fn message(dice: &mut Dice, prefix: &str, version: Version, number: usize) -> Me
 /// The steps, each with its client.
 fn transcript(seed: u64) -> Vec<(usize, Step)> {
     let (dice, prefix) = (&mut Dice::new(seed), format!("s{seed}"));
-    let versions = [(); CLIENTS].map(|()| if dice.chance(60) { Version::V5 } else { Version::V3_1_1 });
+    let old = if seed.is_multiple_of(3) { Version::V3_1 } else { Version::V3_1_1 };
+    let versions = [(); CLIENTS].map(|()| if dice.chance(60) { Version::V5 } else { old });
     let filters = [(); CLIENTS].map(|()| FILTERS.map(|row| format!("{prefix}/{}", dice.pick(row))));
     let (mut is_online, mut has_will) = ([false; CLIENTS], [false; CLIENTS]);
     let mut step = |number| {
@@ -172,18 +169,8 @@ impl<'a> Players<'a> {
 }
 
 fn compare(addresses: &[String], spread: &dyn Fn(usize), seeds: u64) {
-    let Some(program) = ringbolt_testkit::tool("mosquitto") else { return };
-    let (folder, free) =
-        (scratch(), TcpListener::bind("127.0.0.1:0").and_then(|own| own.local_addr()).unwrap());
-    let text = format!(
-        "listener {} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\nlog_dest none\n",
-        free.port()
-    );
-    std::fs::write(folder.path().join("conf"), text).unwrap();
-    let _mosquitto =
-        Running(Command::new(program).arg("-c").arg(folder.path().join("conf")).spawn().unwrap());
-    await_some("Mosquitto", || TcpStream::connect_timeout(&free, Duration::from_secs(1)).ok());
-    let reference = [free.to_string()];
+    let Some((_mosquitto, address)) = start_mosquitto("") else { return };
+    let reference = [address];
     for seed in ringbolt_testkit::seeds::range(seeds) {
         let steps = transcript(seed);
         let (mut mosquitto, mut ringbolt) =

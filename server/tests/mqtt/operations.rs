@@ -116,3 +116,22 @@ fn stored_sessions_and_retained_messages_of_format_1_open_whole() {
     assert_eq!(device.messages[1].properties, b"\x08\0\x04back");
     assert_eq!(device.payloads(3), ["shared", "queued", "retained"]);
 }
+
+#[test]
+fn a_slow_consumer_gets_whole_packets_and_then_a_disconnect() {
+    let server = start(&["--slow-consumer", "disconnect", "--outbox-bytes-max", "4MiB"]);
+    let mut slow = Mqtt::connect(&server.mqtt(), v5("slow").with_will(Message::new("gone", "", 0)));
+    let mut publisher = Mqtt::connect(&server.mqtt(), v5(""));
+    publisher.listen("gone", 0);
+    slow.listen("t", 0);
+    let payload = "x".repeat(300_000);
+    for _ in 0..1000 {
+        if !publisher.messages.is_empty() {
+            break;
+        }
+        publisher.send(Message::new("t", &payload, 0));
+    }
+    slow.until(|_| false);
+    assert!(slow.messages.iter().all(|message| message.payload == payload));
+    assert_eq!(slow.answers, [Heard::Disconnect(0x97)]);
+}

@@ -2,6 +2,7 @@
 
 use crate::base::reserved::{DEAD_LETTERS, denies_subject_or_original};
 use crate::base::task_requests::is_task_request;
+use ringbolt_protocol::mqtt::sparkplug::CERTIFICATES;
 use ringbolt_protocol::subject::{Pattern, Subject, covers, overlap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -71,12 +72,19 @@ impl Rule {
         self.group.as_ref().is_none_or(|wanted| group.is_some_and(|name| matches(wanted, name.whole)))
     }
 
-    /// Whether some subject matches both, or `pattern` matches a dead letter of one of the rule's subjects.
+    /// Whether some subject matches both, or `pattern` matches a dead letter or a Sparkplug certificate of
+    /// one of the rule's subjects.
     fn overlaps(&self, pattern: &str) -> bool {
         let overlaps_dead_letters = |original: &str| overlap(&format!("{DEAD_LETTERS}*.{original}"), pattern);
+        let overlaps_certificates = || {
+            let certificates = format!("{CERTIFICATES}{}", self.pattern);
+            overlap(&certificates, pattern) || overlaps_dead_letters(&certificates)
+        };
         overlap(&self.pattern, pattern)
             || pattern.starts_with(['$', '*', '>'])
-                && (overlaps_dead_letters(&self.pattern) || overlaps_dead_letters("$DLQ.*.>"))
+                && (overlaps_dead_letters(&self.pattern)
+                    || overlaps_dead_letters("$DLQ.*.>")
+                    || overlap(&self.pattern, "spBv1//0.>") && overlaps_certificates())
     }
 }
 

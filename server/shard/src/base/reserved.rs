@@ -1,10 +1,14 @@
 //! Reserved subjects, and the restrictions on clients of both dialects.
 
 use super::task_requests::is_task_request;
+use ringbolt_protocol::mqtt::sparkplug;
 use ringbolt_streams::task_protocol;
 
-/// Gateway prefixes that nats-server reserves.
-const KEPT: [&[u8]; 2] = [b"_GR_.", b"$GR."];
+/// Gateway prefixes that nats-server reserves, and that of MQTT stores.
+const KEPT: [&[u8]; 3] = [b"_GR_.", b"$GR.", MQTT_PEERS.as_bytes()];
+/// The prefix under which servers announce their MQTT stores, and the subject of their requests and answers.
+pub const MQTT_PEERS: &str = "$MQTT.ringbolt.peers.";
+pub const MQTT_FRAMES: &str = "$MQTT.ringbolt.peers.frame";
 /// The prefix of dead letters, followed by the reason and the original subject.
 pub const DEAD_LETTERS: &str = "$DLQ.";
 /// Bounds the work of a permission check.
@@ -54,7 +58,13 @@ pub fn is_special(subject: &[u8]) -> bool {
 #[cold]
 #[inline(never)]
 fn is_refused_or_system(subject: &[u8]) -> bool {
-    is_refused(subject) || is_below(subject, SYSTEM)
+    is_refused(subject) || is_below(subject, SYSTEM) && !is_bridge_state(subject)
+}
+
+/// Whether this is the ordinary subject on which an MQTT bridge reports its connection.
+fn is_bridge_state(subject: &[u8]) -> bool {
+    let name = subject.strip_prefix(b"$SYS.broker.connection.").and_then(|rest| rest.strip_suffix(b".state"));
+    name.is_some_and(|name| !name.contains(&b'.'))
 }
 
 /// Whether publishing to a subject is refused.
@@ -73,8 +83,9 @@ pub fn is_server_only(subject: &[u8]) -> bool {
         || subject == ringbolt_streams::mqtt_protocol::SUBJECT.as_bytes()
 }
 
-/// Whether `is_denied` holds for the subject or, if that is a dead letter's, for the original subject. A
-/// durable group makes dead letters of dead letters, and those count as denied beyond a few levels.
+/// Whether `is_denied` holds for the subject, or for the original subject of a dead letter or a Sparkplug
+/// certificate. A durable group makes dead letters of dead letters, and those count as denied beyond a few
+/// levels.
 #[inline]
 pub fn denies_subject_or_original(subject: &str, is_denied: impl Fn(&str) -> bool) -> bool {
     let mut subject = subject;
@@ -84,7 +95,7 @@ pub fn denies_subject_or_original(subject: &str, is_denied: impl Fn(&str) -> boo
         }
         match subject.strip_prefix(DEAD_LETTERS).and_then(|rest| rest.split_once('.')) {
             Some((_reason, original)) => subject = original,
-            None => return false,
+            None => return sparkplug::birth_of(subject).is_some_and(is_denied),
         }
     }
     true

@@ -14,6 +14,7 @@ mod long_ids;
 mod memory_pressure;
 mod mixed_run;
 pub(crate) mod mqtt_output;
+pub(crate) mod mqtt_resends;
 pub(crate) mod outbox;
 mod payload_cache;
 mod priority_queues;
@@ -25,7 +26,7 @@ mod shared_frames;
 mod shares;
 pub(crate) mod slow_consumer;
 pub(crate) mod subscription;
-mod throttle;
+pub mod throttle;
 pub(crate) mod write_link;
 pub(crate) mod write_mqtt;
 mod write_native;
@@ -407,8 +408,17 @@ impl Delivery {
 
     /// Disconnects a slow consumer. Teardown follows after the event.
     pub fn disconnect(&mut self, id: ConnectionId, why: SlowConsumerCause, turn: &mut Turn<'_>) {
-        if self.discard_output(id) {
-            turn.follow_ups.push(FollowUp::Disconnect(id, why));
+        let farewell = self.mqtt_farewell(id, why);
+        if !self.discard_output(id) {
+            return;
+        }
+        turn.follow_ups.push(FollowUp::Disconnect(id, why));
+        let Some(receiver) = self.receivers.get_mut(id) else { return };
+        for part in farewell {
+            self.outbox_bytes += part.len();
+            if receiver.outbox.push_farewell(part, &mut self.pool) {
+                turn.effects.send.push(id);
+            }
         }
     }
 

@@ -1,9 +1,11 @@
 //! The output state of an MQTT client: its unacknowledged deliveries, and the live messages behind them.
 
+use super::mqtt_resends::Resends;
 use crate::base::ids::Nanos;
 use crate::base::random::stable_hash;
 use bytes::Bytes;
 use ringbolt_protocol::mqtt::{Qos, SubscriptionOptions, Version};
+use ringbolt_protocol::{decimal, headers};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -81,6 +83,7 @@ pub(super) struct Waiting {
     pub qos: Qos,
     pub retain: bool,
     pub identifier: u32,
+    pub deadline: Option<Nanos>,
 }
 
 impl Waiting {
@@ -107,6 +110,7 @@ pub struct MqttOutput {
     pub in_flight: BTreeMap<u16, Flight>,
     /// When the client last acknowledged a delivery, or had none to acknowledge.
     pub acked_at: Nanos,
+    pub resends: Option<Box<Resends>>,
     last_id: u16,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
@@ -123,6 +127,7 @@ impl MqttOutput {
             is_persistent: false,
             in_flight: BTreeMap::new(),
             acked_at: Nanos(0),
+            resends: None,
             last_id: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -131,7 +136,8 @@ impl MqttOutput {
 
     /// Memory that counts as that of the outbox.
     pub fn bytes(&self) -> usize {
-        self.waiting_bytes + self.in_flight.len() * FLIGHT_BYTES
+        let copies = self.resends.as_deref().map_or(0, Resends::bytes);
+        self.waiting_bytes + self.in_flight.len() * FLIGHT_BYTES + copies
     }
 
     /// Whether a live message may go straight to the outbox.
@@ -141,7 +147,8 @@ impl MqttOutput {
     }
 
     fn has_window_for(&self, qos: Qos) -> bool {
-        qos == Qos::AtMostOnce || self.in_flight.len() < self.window
+        qos == Qos::AtMostOnce
+            || self.in_flight.len() < self.window && !self.resends.as_deref().is_some_and(Resends::is_full)
     }
 
     /// The packet id for a delivery, or `None` if it must wait for an acknowledgement.
@@ -184,4 +191,16 @@ impl MqttOutput {
 /// subject no longer matches, and is delivered live.
 pub fn stored_mark(store_id: u64, subject: &str) -> u64 {
     stable_hash(store_id, subject.as_bytes()) >> 16
+}
+
+/// The mark for a store that gets a copy from elsewhere. Its shared subscriptions take no such copies.
+pub fn copied_mark(store_id: u64, subject: &str) -> u64 {
+    stored_mark(store_id, subject) ^ 1
+}
+
+pub fn marks_in(block: &[u8]) -> impl Iterator<Item = u64> {
+    headers::lines(block).filter_map(|line| {
+        let value = line.strip_prefix(headers::MQTT_STORED.as_bytes())?.strip_prefix(b":")?;
+        decimal::parse(value.trim_ascii(), 19)
+    })
 }

@@ -245,6 +245,34 @@ impl Outbox {
         queue.push_back(Segment::Shared(payload));
     }
 
+    /// Whether the I/O layer has taken any output.
+    pub(super) fn has_started(&self) -> bool {
+        self.taken_at > Nanos(0)
+    }
+
+    pub(super) fn is_between_sends(&self) -> bool {
+        self.flight_bytes == 0
+    }
+
+    /// What is missing of the frame within which the last send ended.
+    pub(super) fn rest_of_frame(&self) -> impl Iterator<Item = Bytes> {
+        self.queue.iter().map_while(|segment| match segment {
+            Segment::Shared(bytes) => Some(bytes.clone()),
+            _ => None,
+        })
+    }
+
+    /// Queues bytes after the output was discarded. Returns whether to notify the I/O layer.
+    #[must_use = "the edge sends only what it is told of"]
+    pub(super) fn push_farewell(&mut self, part: Bytes, pool: &mut BufferPool) -> bool {
+        if self.queue.capacity() == 0 {
+            self.queue = pool.take_queue();
+        }
+        let bytes = part.len();
+        self.queue.push_back(Segment::Shared(part));
+        self.wrote(bytes)
+    }
+
     /// Whether new output can be overtaken.
     pub fn has_lanes(&self) -> bool {
         self.priority_queues.is_some()

@@ -16,7 +16,7 @@ use ringbolt_protocol::command::{Flags, SubjectRef};
 use ringbolt_protocol::limits::{HEADER_BYTES, VARINT_BYTES_MAX};
 use ringbolt_protocol::mqtt::encode::PublishHead;
 use ringbolt_protocol::mqtt::topic::{has_topic, topic_of};
-use ringbolt_protocol::mqtt::{Qos, Version};
+use ringbolt_protocol::mqtt::{Qos, Version, sparkplug};
 use ringbolt_protocol::native::batch::{DeliverBatch, Messages, deliver_batch};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::header::{FrameType, Header};
@@ -349,6 +349,7 @@ impl Shape {
             && options.identifier == 0
             && run.bytes_to(common.subject) + HEAD_BYTES_MAX <= output.packet_bytes_max
             && (output.version != Version::V5 || !run.needs_headers(common.publication))
+            && !sparkplug::is_death(common.subject)
             && has_topic(common.subject.as_bytes());
         is_plain.then_some(Shape::Packets(output.version))
     }

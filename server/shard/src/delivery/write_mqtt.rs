@@ -1,14 +1,16 @@
 //! Encodes PUBLISH packets for an MQTT client, within its limit on unacknowledged deliveries.
 
 use super::Delivery;
-use super::mqtt_output::{Awaits, Flight, MqttOutput, MqttScratch, Origin, Waiting, stored_mark};
+use super::mqtt_output::{
+    Awaits, Flight, MqttOutput, MqttScratch, Origin, Waiting, copied_mark, marks_in, stored_mark,
+};
 use super::run::COMMON_BYTES_MIN;
-use crate::base::ids::{ConnectionId, PublisherId};
+use crate::base::ids::{ConnectionId, Nanos, PublisherId};
 use crate::base::lanes::Lane;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
-use crate::message::{Message, Payload};
+use crate::message::{HeaderOptions, Message, Payload};
 use crate::metrics::Counter;
 use crate::monitoring::incidents::SlowConsumerCause;
 use crate::router::Target;
@@ -18,7 +20,7 @@ use ringbolt_protocol::mqtt::encode::PublishHead;
 use ringbolt_protocol::mqtt::message::{DeliveryHeaders, seconds_left, write_properties};
 use ringbolt_protocol::mqtt::properties::{self, Value};
 use ringbolt_protocol::mqtt::topic::topic_of;
-use ringbolt_protocol::mqtt::{Qos, Version};
+use ringbolt_protocol::mqtt::{Qos, Reason, Version, encode, sparkplug};
 
 /// Stored messages are sent only while the outbox holds less.
 const STORED_QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -134,7 +136,14 @@ impl Delivery {
             turn.charge(2 * steps_of_text(header_bytes));
             headers = DeliveryHeaders::read(&whole.bytes()[..header_bytes]);
         }
-        if own.is_stored && headers.stored == Some(stored_mark(output.store_id, subject)) {
+        let is_copied = || {
+            let mark = copied_mark(output.store_id, subject);
+            self.subscriptions.at(target.subscription).details.group.is_none()
+                && marks_in(&whole.bytes()[..header_bytes]).any(|other| other == mark)
+        };
+        if own.is_stored
+            && headers.stored.is_some_and(|last| last == stored_mark(output.store_id, subject) || is_copied())
+        {
             return true;
         }
         // No resumed session could complete the QoS 2 exchange of a message that was not stored.
@@ -143,8 +152,9 @@ impl Delivery {
         } else {
             Qos::ExactlyOnce
         });
-        let (retain, identifiers) =
-            (headers.retain && own.options.retain_as_published, &[own.options.identifier]);
+        let retain =
+            headers.retain && (own.options.retain_as_published || sparkplug::birth_of(subject).is_some());
+        let identifiers = &[own.options.identifier];
         let reply = publication.reply;
         let outgoing = MqttMessage {
             subject,
@@ -171,7 +181,7 @@ impl Delivery {
         if is_direct {
             self.put_publish(target.slot, &outgoing, Origin::Live, turn);
         } else {
-            self.keep_waiting(target.slot, &outgoing, turn);
+            self.keep_waiting(target.slot, &outgoing, publication.header_options.deadline, turn);
         }
         self.subscriptions.at_mut(target.subscription).left -= 1;
         true
@@ -221,7 +231,13 @@ impl Delivery {
         false
     }
 
-    fn keep_waiting(&mut self, slot: u32, message: &MqttMessage<'_>, turn: &mut Turn<'_>) {
+    fn keep_waiting(
+        &mut self,
+        slot: u32,
+        message: &MqttMessage<'_>,
+        deadline: Option<Nanos>,
+        turn: &mut Turn<'_>,
+    ) {
         let Some(id) = self.receivers.id_at(slot) else { return };
         turn.charge(8 + steps_of(message.whole.bytes().len()));
         let waiting = Waiting {
@@ -235,6 +251,7 @@ impl Delivery {
             qos: message.qos,
             retain: message.retain,
             identifier: message.identifiers[0],
+            deadline,
         };
         self.change_mqtt(id, |output| output.push(waiting));
     }
@@ -258,9 +275,13 @@ impl Delivery {
         while turn.has_budget()
             && let Some(waiting) = self.change_mqtt(id, MqttOutput::pop_sendable).flatten()
         {
-            let Waiting { ref subject, ref reply, ref whole, header_bytes, qos, retain, identifier } =
+            let Waiting { ref subject, ref reply, ref whole, header_bytes, qos, retain, identifier, .. } =
                 waiting;
             turn.charge(steps_of(whole.len()) + 2 * steps_of_text(header_bytes));
+            if waiting.deadline.is_some_and(|deadline| deadline <= turn.now) {
+                turn.counters.add(Counter::DropsExpired, 1);
+                continue;
+            }
             let message = MqttMessage {
                 subject,
                 reply: reply.as_deref(),
@@ -277,6 +298,25 @@ impl Delivery {
         self.change_mqtt(id, |output| output.has_sendable()) == Some(true)
     }
 
+    /// When to call [`Delivery::resend_due`].
+    pub fn next_resend(&self, id: ConnectionId) -> Option<Nanos> {
+        let output = self.receivers.get(id).filter(|receiver| receiver.open)?.mqtt.as_ref()?;
+        Some(output.resends.as_ref()?.check_at())
+    }
+
+    /// Repeats the packets whose `mqtt_ack_wait` has passed, within the budget.
+    pub fn resend_due(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        while turn.has_budget() && self.next_resend(id).is_some_and(|due| due <= turn.now) {
+            let queued_bytes = self.receivers.get(id).map_or(0, |receiver| receiver.outbox.queued_bytes());
+            let packet =
+                self.change_mqtt(id, |output| output.resends.as_mut()?.take_due(queued_bytes, turn.now));
+            if let Some(packet) = packet.flatten() {
+                turn.charge(4 + 2 * steps_of(packet.len()));
+                self.send_reply(id, &packet, turn);
+            }
+        }
+    }
+
     /// Sends a message from the store, unless the client has enough to do.
     pub fn offer_stored(
         &mut self,
@@ -285,6 +325,10 @@ impl Delivery {
         origin: Origin,
         turn: &mut Turn<'_>,
     ) -> Offered {
+        if self.is_past_deadline(message, turn.now) {
+            turn.counters.add(Counter::DropsExpired, 1);
+            return Offered::Done;
+        }
         let bytes_max = if self.pressure.is_throttling() {
             0
         } else {
@@ -298,8 +342,57 @@ impl Delivery {
         }
     }
 
+    /// As with an expiry, a delivery that has started is completed.
+    fn is_past_deadline(&self, message: &MqttMessage<'_>, now: Nanos) -> bool {
+        let block = &message.whole.bytes()[..message.header_bytes];
+        message.headers.has_properties
+            && !message.is_duplicate
+            && !self.clock.is_unknown
+            && HeaderOptions::read(block, self.unix_epoch_nanos).is_expired(now)
+    }
+
+    /// What a slow consumer gets in place of its queued output: the rest of the current packet, and a
+    /// DISCONNECT. It is empty unless a version 5 client has got its CONNACK and can be expected to read.
+    pub(super) fn mqtt_farewell(&self, id: ConnectionId, cause: SlowConsumerCause) -> Vec<Bytes> {
+        let Some(receiver) = self.receivers.get(id) else { return Vec::new() };
+        let outbox = &receiver.outbox;
+        let is_version_5 = receiver.mqtt.as_ref().is_some_and(|output| output.version == Version::V5);
+        let may_linger = matches!(cause, SlowConsumerCause::Pending { .. }) || outbox.is_between_sends();
+        if !is_version_5 || !outbox.has_started() || !may_linger {
+            return Vec::new();
+        }
+        let mut packet = Vec::new();
+        encode::disconnect(Reason::QUOTA_EXCEEDED, &[], &mut packet);
+        outbox.rest_of_frame().chain([packet.into()]).collect()
+    }
+
     #[inline]
     fn put_publish(
+        &mut self,
+        slot: u32,
+        message: &MqttMessage<'_>,
+        origin: Origin,
+        turn: &mut Turn<'_>,
+    ) -> Offered {
+        let stamped = sparkplug::is_death(message.subject).then(|| self.stamp_death(message, turn)).flatten();
+        let stamped =
+            stamped.as_deref().map(|whole| MqttMessage { whole: Payload::Copied(whole), ..*message });
+        self.put_packet(slot, stamped.as_ref().unwrap_or(message), origin, turn)
+    }
+
+    /// A Sparkplug death gets the time of its delivery, because a will has that of its login. An empty one
+    /// stays empty, because it may delete a retained message.
+    #[cold]
+    fn stamp_death(&self, message: &MqttMessage<'_>, turn: &mut Turn<'_>) -> Option<Vec<u8>> {
+        let (block, payload) = message.whole.bytes().split_at(message.header_bytes);
+        turn.charge(steps_of_text(payload.len()));
+        let unix_millis = (self.unix_epoch_nanos + turn.now.0) / 1_000_000;
+        let stamped = sparkplug::with_timestamp(payload, unix_millis).filter(|_| !payload.is_empty())?;
+        Some([block, &stamped].concat())
+    }
+
+    #[inline]
+    fn put_packet(
         &mut self,
         slot: u32,
         message: &MqttMessage<'_>,
@@ -344,6 +437,9 @@ impl Delivery {
             }
             let awaits = if message.qos == Qos::AtLeastOnce { Awaits::PubAck } else { Awaits::PubRec };
             output.in_flight.insert(id, Flight { origin, awaits });
+            if let Some(resends) = &mut output.resends {
+                resends.keep_publish(head, body, turn);
+            }
         }
         self.outbox_bytes += written + output.bytes() - before;
         if let Some((replies, reply)) =

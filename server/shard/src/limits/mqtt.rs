@@ -13,13 +13,21 @@ pub struct MqttLimits {
     pub in_flight_max: u16,
     /// Messages that wait in the store for one session or shared subscription.
     pub queued_max: u64,
+    /// The share of the store that an account's queues may take. `None` leaves the choice to the store.
+    #[serde(skip)]
+    pub queued_percent: Option<u8>,
     pub session_expiry_seconds_max: u32,
+    /// The JetStream domain of the hub that keeps the sessions. Empty if this server keeps them.
+    pub domain: String,
     /// The replicas of a new store, or 0 for up to three.
     pub replicas: u8,
     /// How long a client waits for a store that does not answer.
     pub store_timeout_nanos: u64,
     /// Overrides the login timeout.
     pub hello_timeout_nanos: Option<u64>,
+    /// The time after which a client of version 3 gets an unacknowledged packet again.
+    #[serde(default)]
+    pub ack_wait_nanos: Option<u64>,
     pub publishes_qos2: bool,
     pub subscribes_qos2: bool,
 }
@@ -30,10 +38,13 @@ impl Default for MqttLimits {
             is_enabled: false,
             in_flight_max: 1000,
             queued_max: 10_000_000,
+            queued_percent: None,
             session_expiry_seconds_max: 365 * 24 * 3600,
+            domain: String::new(),
             replicas: 0,
             store_timeout_nanos: 30_000_000_000,
             hello_timeout_nanos: None,
+            ack_wait_nanos: None,
             publishes_qos2: true,
             subscribes_qos2: true,
         }

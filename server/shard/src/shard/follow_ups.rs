@@ -118,7 +118,9 @@ impl ShardState {
         let reason = CloseReason::SlowConsumer;
         self.begin_teardown(id, reason, why.name(), turn);
         self.bus.incidents.report(id, Severity::Notice, true, || why.words(), turn);
-        turn.effects.close.push((id, Close::Now, reason));
+        let receiver = self.bus.sinks.delivery.receivers.get(id);
+        let has_farewell = receiver.is_some_and(|receiver| receiver.outbox.queued_bytes() > 0);
+        turn.effects.close.push((id, if has_farewell { Close::Flush } else { Close::Now }, reason));
     }
 
     /// Publishes that a member's breaker opened, closed, or lets probes through.

@@ -4,6 +4,7 @@ use super::context::{Context, asks_for_nothing, join};
 use super::language::Entry;
 use super::listener_users::{ListenerUsers, time_to};
 use super::tls;
+use crate::config::parse::DURATION_NANOS_MAX;
 use crate::config::sections::Section;
 use ringbolt_shard::limits::mqtt::IN_FLIGHT_MAX;
 
@@ -48,7 +49,7 @@ fn store_option(key: &str, entry: &Entry, context: &mut Context<'_>) {
             0 => {}
             count @ 1..=0xffff => {
                 if count > IN_FLIGHT_MAX.into() {
-                    context.doubt(node, &format!("is lowered to {IN_FLIGHT_MAX}"));
+                    context.note(node, &format!("is lowered to {IN_FLIGHT_MAX}"));
                 }
                 context.set("mqtt_in_flight_max", count.min(IN_FLIGHT_MAX.into()).to_string(), entry);
             }
@@ -62,13 +63,15 @@ fn store_option(key: &str, entry: &Entry, context: &mut Context<'_>) {
         "consumer_inactive_threshold" | "consumer_auto_cleanup" => {
             time_to("mqtt_session_expiry_max", entry, context);
         }
-        "ack_wait" | "ackwait" => {
-            context.seconds(node);
-            context.doubt(
-                node,
-                "has no effect: unacknowledged messages are sent again when the client reconnects",
-            );
-        }
+        "ack_wait" | "ackwait" => match context.seconds(node) {
+            0 => {}
+            nanos => {
+                if nanos > DURATION_NANOS_MAX {
+                    context.note(node, "is lowered to 24h");
+                }
+                context.set("mqtt_ack_wait", format!("{}ns", nanos.min(DURATION_NANOS_MAX)), entry);
+            }
+        },
         "consumer_replicas" => {
             if context.number(node) > 0 {
                 context.doubt(node, "has no effect: a session has the replicas of the stream");
@@ -76,23 +79,10 @@ fn store_option(key: &str, entry: &Entry, context: &mut Context<'_>) {
         }
         "consumer_memory_storage" => {
             if context.flag(node) {
-                context.doubt(node, "has no effect: sessions are stored on disk");
+                context.note(node, "has no effect: sessions are stored on disk");
             }
         }
-        "js_domain" => {
-            if let Some(domain) = context.text(node).filter(|domain| !domain.is_empty()) {
-                context.mqtt_domain = Some((domain, entry.place.clone()));
-            }
-        }
+        "js_domain" => context.text_to("mqtt_domain", entry),
         _ => context.unknown(entry),
-    }
-}
-
-/// Sessions are stored in the server's own cluster, so `js_domain` may name no other.
-pub(super) fn check_domain(context: &mut Context<'_>) {
-    let Some((domain, place)) = context.mqtt_domain.take() else { return };
-    if !context.settings.iter().any(|(key, own, _)| *key == "streams_domain" && *own == domain) {
-        let message = "js_domain must be the domain of this server, which stores its MQTT sessions itself";
-        context.wrong(&place, message.to_owned());
     }
 }

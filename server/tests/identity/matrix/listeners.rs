@@ -72,13 +72,20 @@ pub const LISTENERS: &[Listener] = &[
     Listener {
         like: "local",
         lacks_keys: true,
-        ..listener("MQTT", ["mqtt", "mqtt", "mqtt", "MQTT"], |to| mqtt(secured(to), to))
+        ..listener("MQTT", ["mqtt", "mqtt", "mqtt", "MQTT"], |to| mqtt(secured(to), to, Version::V5))
+    },
+    Listener {
+        like: "local",
+        lacks_keys: true,
+        ..listener("MQTT 3.1 bridge", ["mqtt", "mqtt", "mqtt", "MQTT"], |to| {
+            mqtt(secured(to), to, Version::V3_1)
+        })
     },
     Listener {
         like: "ws",
         lacks_keys: true,
         ..listener("WebSocket MQTT", ["ws-mqtt", "mqtt-websocket", "websocket", "WebSocket MQTT"], |to| {
-            mqtt(websocket(secured(to), "/mqtt", "Sec-WebSocket-Protocol: mqtt\r\n")?, to)
+            mqtt(websocket(secured(to), "/mqtt", "Sec-WebSocket-Protocol: mqtt\r\n")?, to, Version::V5)
         })
     },
     Listener { by_default: "*", ..listener("route", ["route", "cluster", "cluster", "route"], route) },
@@ -195,14 +202,19 @@ fn native(mut stream: Stream, to: &Attempt<'_>) -> Outcome {
 }
 
 /// Presents a token or a JWT as the password.
-fn mqtt(mut stream: Stream, to: &Attempt<'_>) -> Outcome {
+fn mqtt(mut stream: Stream, to: &Attempt<'_>, version: Version) -> Outcome {
     let options = to.login.options(b"");
     let text = |name: &str| options[name].as_str().map(str::to_owned);
     let (user, password) = (text("user"), text("pass").or(text("auth_token")).or(text("jwt")));
-    let mut login = mqtt_client::Login { user, password, ..mqtt_client::Login::new(Version::V5, "") };
+    let mut login = mqtt_client::Login { user, password, ..mqtt_client::Login::new(version, "") };
     if to.is_nats_server {
-        // It speaks only version 3.1.1, in which a password needs a user name, and refuses an empty name.
         login.version = Version::V3_1_1;
+    } else if version == Version::V3_1 {
+        login.is_bridge = true;
+        login.client_id = format!("bridge{}", unique());
+    }
+    if login.version != Version::V5 {
+        // A password needs a user name, and nats-server refuses an empty name.
         login.user.take_if(|user| user.is_empty());
         login.password.take_if(|password| password.is_empty());
         if login.password.is_some() {

@@ -20,6 +20,8 @@ use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Version, encode};
 use std::rc::Rc;
 
 pub(super) const ALIASES_MAX: u16 = 64;
+/// A write to the store may hold a message twice, and has a limit of 32 MiB.
+pub(super) const STORED_BYTES_MAX: usize = 15 << 20;
 /// Fixed memory per connection, for input and output.
 const CONNECTION_BYTES: usize =
     size_of::<Receiver>() + size_of::<MqttClient>() + size_of::<MqttOutput>() + 160;
@@ -180,7 +182,7 @@ impl MqttClient {
     }
 
     pub(super) fn ask(&self, request: StoreRequest, bus: &mut Bus) {
-        bus.mqtt.requests.push_back((self.sender.id, self.sender.account, request));
+        bus.ask_mqtt_store(self.sender.id, self.sender.account, request);
     }
 
     /// Has the client continue in the next turn.
@@ -211,8 +213,6 @@ impl MqttClient {
 
     /// The limit on a message's header block and payload.
     pub(super) fn payload_bytes_max(&self, bus: &Bus) -> usize {
-        /// A write to the store may hold a message twice, and has a limit of 32 MiB.
-        const STORED_BYTES_MAX: usize = 15 << 20;
         self.sender.principal.payload_bytes_max(bus.limits().payload_bytes_max).min(STORED_BYTES_MAX)
     }
 }

@@ -138,7 +138,7 @@ impl MqttClient {
         let may_store = bus.may_store_mqtt(account);
         NO_SESSIONS.when(login.expiry_seconds > 0 && !may_store)?;
         if let Some(will) = &self.will {
-            NO_RETAIN.when(will.retain && !may_store)?;
+            NO_RETAIN.when(will.retain && !bus.may_retain_mqtt(account))?;
             NO_QOS2.when(will.qos == Qos::ExactlyOnce && !limits.publishes_qos2)?;
             Violation::new(Reason::TOO_LARGE, "the will exceeds payload_bytes_max")
                 .when(will.payload.len() > self.payload_bytes_max(bus))?;
@@ -197,7 +197,7 @@ impl MqttClient {
         if !limits.publishes_qos2 {
             put(property::MAXIMUM_QOS, Value::Flag(1));
         }
-        if !bus.may_store_mqtt(self.sender.account) {
+        if !bus.may_retain_mqtt(self.sender.account) {
             put(property::RETAIN_AVAILABLE, Value::Flag(0));
         }
         let Some(connack) = self.encode_connack(&login, &properties, bus) else {

@@ -1,6 +1,7 @@
 //! SUBSCRIBE and UNSUBSCRIBE. Each is answered when it has taken effect on all shards and in the store.
 
 use super::client::MqttClient;
+use super::connect::ANSWER_TOO_LARGE;
 use super::record::{OWN_SEQUENCE, ReplayRange};
 use super::state::{Change, ChangeStage};
 use crate::budget::steps::steps_of_text;
@@ -43,6 +44,10 @@ impl MqttClient {
         turn.charge(entries.iter().map(|(text, ..)| 4 + steps_of_text(text.len())).sum());
         Violation::new(Reason::QUOTA_EXCEEDED, "a packet has more than 4096 topic filters")
             .when(entries.len() > FILTERS_MAX)?;
+        let mut answer = Vec::new();
+        encode::suback(self.version, id, &vec![Reason::SUCCESS; entries.len()], &mut answer);
+        let bytes_max = bus.sinks.delivery.change_mqtt(self.sender.id, |output| output.packet_bytes_max);
+        ANSWER_TOO_LARGE.when(bytes_max.is_some_and(|bytes_max| answer.len() > bytes_max))?;
         let (stage, reasons, granted) = (ChangeStage::Waiting, Vec::new(), Vec::new());
         self.change = Some(Box::new(Change { id, is_subscribe, stage, entries, reasons, granted }));
         self.advance(bus, turn);
@@ -110,6 +115,10 @@ impl MqttClient {
         if filter.group.is_some() || !bus.limits().mqtt.subscribes_qos2 {
             options.qos = options.qos.min(Qos::AtLeastOnce);
         }
+        if self.is_bridge {
+            options.no_local = filter.group.is_none();
+            options.retain_as_published = true;
+        }
         let is_new = self.key_of(&filter, 0, bus).is_none();
         if let Some(session) = &self.session {
             let bytes = session.bytes + granted.len() * 256;
@@ -129,7 +138,8 @@ impl MqttClient {
         self.install(&filter, options, bus, turn)?;
         let wants_retained =
             handling == RetainHandling::Always || handling == RetainHandling::IfNew && is_new;
-        let replays = wants_retained && filter.group.is_none() && bus.has_mqtt_store(self.sender.account);
+        let replays =
+            wants_retained && filter.group.is_none() && bus.takes_mqtt_messages(self.sender.account);
         granted.push((filter, options, replays));
         Ok(Reason(options.qos as u8))
     }

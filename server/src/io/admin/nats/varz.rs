@@ -236,10 +236,13 @@ pub fn websocket(listener: Option<(&WebSocket, SocketAddr)>) -> Value {
 
 /// The `mqtt` section, which is empty without a listener.
 pub fn mqtt(limits: &MqttLimits, bound: Option<SocketAddr>) -> Value {
-    bound.map_or(
-        json!({}),
-        |bound| json!({ "host": bound.ip(), "port": bound.port(), "max_ack_pending": limits.in_flight_max }),
-    )
+    let Some(bound) = bound else { return json!({}) };
+    let mut section =
+        json!({ "host": bound.ip(), "port": bound.port(), "max_ack_pending": limits.in_flight_max });
+    if let Some(nanos) = limits.ack_wait_nanos {
+        section["ack_wait"] = nanos.into();
+    }
+    section
 }
 
 /// Memory of this process (`VmRSS`, proc(5)).

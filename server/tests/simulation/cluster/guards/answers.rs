@@ -1,9 +1,12 @@
 //! Every kind of answer that a server sends for a client keeps to that client's permissions.
 
 use super::site::{A, B, FAR, Hop, Site, add_import};
+use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::peers::ROUTE_LOGIN;
 use crate::simulation::cluster::world::{SECOND, World, publish};
+use ringbolt_protocol::mqtt::properties::{self, RESPONSE_TOPIC};
 use ringbolt_server::sim::cluster::ROUTE_PORT;
+use ringbolt_server::sim::mqtt_client;
 use ringbolt_shard::auth::LinkKind;
 use ringbolt_shard::auth::account_policy::{Destination, SubjectMapping};
 use serde_json::json;
@@ -132,6 +135,14 @@ fn only_the_caller_gets_the_answers_of_a_hubs_registry_and_its_agents() {
         let caller = site.near_client("a", "SUB inbox.1 1\r\n");
         site.say(caller, &publish("$REG.find inbox.1", "", "{}"));
         assert!(site.exactly(1, caller)[0].body.contains("echo"));
+        let near = site.near;
+        let mut device = Device::connect_to(&mut site, near, v5("").as_user("a", "p"));
+        device.listen(&mut site, "inbox/1", 0);
+        device.publish(
+            mqtt_client::Message::new("$REG/find", "{}", 0)
+                .with(RESPONSE_TOPIC, properties::Value::Text("inbox/1")),
+        );
+        assert!(device.exactly(&mut site, 1)[0].payload.contains("echo"));
         site.say(caller, &publish("$REG.call.echo inbox.1", "", "question"));
         site.echo_jobs(agent, SECOND / 10);
         // A call that still counted as running would fail now.

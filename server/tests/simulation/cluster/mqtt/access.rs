@@ -16,7 +16,7 @@ pub fn with_users(world: &mut World) {
 }
 
 /// The accounts A and B, and further users of A with their rules for publishing and subscribing.
-fn users(more: &[(&str, Rules)]) -> Access {
+pub fn users(more: &[(&str, Rules)]) -> Access {
     let mut access = accounts(&["A", "B"]);
     (0..3).for_each(|account| access.allow_streams(account, Some(AccountLimits::NONE)));
     for (name, rules) in more {
@@ -27,7 +27,7 @@ fn users(more: &[(&str, Rules)]) -> Access {
     access
 }
 
-fn reload(site: Site, mut access: Access, world: &mut World) {
+pub fn reload(site: Site, mut access: Access, world: &mut World) {
     access.succeed(&world.access).unwrap();
     for &host in site.hosts() {
         let settings = if site == Site::Single { hub(host) } else { member(host, "c", site.hosts()) };

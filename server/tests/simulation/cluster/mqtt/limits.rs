@@ -58,7 +58,7 @@ fn a_client_that_withholds_its_acknowledgements_is_disconnected_unless_its_messa
         publisher.finish(world);
         stored.transfer(world);
         assert_eq!(stored.heard.len(), 10);
-        live.ending(world);
+        assert_eq!(live.ending(world), Some(0x97));
         assert_eq!(world.count(live.host, Counter::ConnectionsClosedSlowConsumer), 1);
         let numbers =
             stored.exactly(world, 1500).into_iter().map(|own| own.payload.trim().parse::<usize>().unwrap());
@@ -105,6 +105,7 @@ fn an_abandoned_session_is_deleted_at_its_limit_and_its_client_is_told() {
 fn a_full_store_acknowledges_nothing_more_and_a_session_can_empty_it() {
     let limited = |world: &mut World| {
         world.access.allow_streams(0, Some(AccountLimits { max_storage: 200_000, ..AccountLimits::NONE }));
+        world.mqtt.queued_percent = Some(100);
     };
     for (_, mut world) in Site::worlds(&Site::STORING, 1, limited) {
         let world = &mut world;
@@ -134,6 +135,7 @@ fn a_full_store_takes_the_acknowledgements_of_qos_2_and_deletions_of_retained_me
         let limited = |world: &mut World| {
             let limits = AccountLimits { max_storage: 200_000, max_bytes_required, ..AccountLimits::NONE };
             world.access.allow_streams(0, Some(limits));
+            world.mqtt.queued_percent = Some(100);
         };
         for (_, mut world) in Site::worlds(&Site::STORING, 1, limited) {
             let world = &mut world;

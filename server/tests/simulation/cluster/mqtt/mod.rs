@@ -2,9 +2,16 @@
 
 mod access;
 mod clocks;
+mod commands;
 pub mod device;
 mod faults;
+mod hubs;
 mod limits;
 mod messages;
+mod packets;
+mod regions;
 mod sessions;
+mod special_topics;
+mod store;
 mod takeovers;
+mod wills;
