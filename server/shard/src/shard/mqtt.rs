@@ -4,9 +4,11 @@ use super::ShardState;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::bus::Bus;
+use crate::bus::mqtt::certificates::Certificates;
+use crate::bus::mqtt::store_relay::is_relay;
 use crate::bus::mqtt::store_requests::{GROUP_KEY, PullEvent, Settlement, StoreAnswer, StoreRequest};
 use crate::clients::Client;
-use crate::clients::mqtt::{Leases, MqttClient, Orphans, Withdrawals};
+use crate::clients::mqtt::{Leases, MqttClient, Orphans, Withdrawals, publish_certificates};
 use crate::control::ControlCommand;
 use crate::event::turn::{Turn, UNBOUNDED};
 
@@ -33,8 +35,14 @@ impl ShardState {
             // A client continues once, after all deliveries of a pull.
             let is_last = left == 0 || self.bus.mqtt.ready.front().is_none_or(|&(next, _)| next != id);
             turn.allow(self.budget.share());
+            if is_relay(id) {
+                self.mqtt_relay.advance((id, answer.take().map(|(_, answer)| answer)), &mut self.bus, turn);
+            }
             if let Some((_, answer)) = answer.take_if(|_| id == Withdrawals::CLIENT) {
                 self.withdrawals.on_store_answer(answer, &mut self.bus, turn);
+            }
+            if let Some((account, _)) = answer.take_if(|_| id == Certificates::CLIENT) {
+                publish_certificates(account, &mut self.bus, turn);
             }
             self.serve_wills(id, &mut answer, turn);
             self.with_mqtt_client(id, turn, |client, bus, turn| {
@@ -49,7 +57,7 @@ impl ShardState {
                 && key.starts_with(GROUP_KEY)
             {
                 let returned = StoreRequest::Settle(key, delivery.sequence, Settlement::Returned);
-                self.bus.mqtt.requests.push_back((id, account, returned));
+                self.bus.ask_mqtt_store(id, account, returned);
             }
             self.budget.spend(2 + turn.taken());
         }
@@ -100,7 +108,7 @@ impl ShardState {
         }
     }
 
-    /// Whether a shutdown would lose a will that is being published, or leave one that a DISCONNECT has ended.
+    /// Whether a shutdown would lose a will that is being published, or leave one after a DISCONNECT.
     pub(super) fn is_settling_wills(&self, turn: &Turn<'_>) -> bool {
         self.departed.clients.values().any(|(client, _)| client.is_settling_will(turn.now))
             || self
@@ -146,6 +154,7 @@ impl ShardState {
 
     /// Recounts the totals of all MQTT clients.
     pub(super) fn check_mqtt(&self) {
+        self.mqtt_relay.check();
         let connected = || {
             self.clients
                 .iter()

@@ -1,5 +1,6 @@
 //! The name under which a run of a server stores its clients' wills.
 
+use super::state::LeaseHistory;
 use crate::base::ids::AccountId;
 use crate::base::random::stable_hash;
 use crate::bus::Bus;
@@ -21,6 +22,11 @@ impl Lease {
         format!("n.{:x}.{:x}", self.site, self.run)
     }
 
+    /// Also true for a key in the scope of a leaf node.
+    pub fn is_key(key: &str) -> bool {
+        key.starts_with('n')
+    }
+
     pub fn from_key(key: &str) -> Option<Lease> {
         let (site, run) = key.strip_prefix("n.")?.split_once('.')?;
         Some(Lease { site: u64::from_str_radix(site, 16).ok()?, run: u64::from_str_radix(run, 16).ok()? })
@@ -32,15 +38,6 @@ impl Lease {
     }
 }
 
-/// What has happened to this server's lease in one account.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct LeaseHistory {
-    /// Each deletion of the store starts a new run, because a restore brings back wills without connections.
-    pub deletions: u64,
-    /// How often the stored wills may have been published or removed by others.
-    pub lapses: u32,
-}
-
 impl Bus {
     pub fn lease_history(&self, account: AccountId) -> LeaseHistory {
         self.mqtt.leases.get(&account).copied().unwrap_or_default()
@@ -49,7 +46,7 @@ impl Bus {
     pub fn own_lease(&self, account: AccountId) -> Lease {
         let identity = &self.identity;
         let run = stable_hash(self.lease_history(account).deletions, identity.server_id.as_bytes());
-        if !self.is_mqtt_store_remote(account) {
+        if !self.is_mqtt_store_remote() {
             return Lease { site: 0, run };
         }
         // A server without a name has its id instead, which its next run would not know.
@@ -66,13 +63,5 @@ impl Bus {
             turn.charge(1);
             self.mqtt.ready.push_back((id, None));
         }
-    }
-
-    pub fn is_mqtt_store_remote(&self, _account: AccountId) -> bool {
-        false
-    }
-
-    pub fn accounts_with_remote_mqtt_store(&self) -> Vec<AccountId> {
-        Vec::new()
     }
 }

@@ -1,7 +1,6 @@
 //! The state that the bus keeps for MQTT clients, and the way between them and their stores.
 
 use super::certificates::Certificates;
-use super::leases::LeaseHistory;
 use super::store_peers::PeerStores;
 use super::store_relay::RelayInput;
 use super::store_requests::{StoreAnswer, StoreRequest};
@@ -32,6 +31,15 @@ pub struct Mqtt {
     pub users_by_name: Vec<usize>,
     /// A buffer for the subject of a topic.
     pub subject: String,
+}
+
+/// What has happened to this server's lease in one account.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct LeaseHistory {
+    /// Each deletion of the store starts a new run, because a restore brings back wills without connections.
+    pub deletions: u64,
+    /// How often the stored wills may have been published or removed by others.
+    pub lapses: u32,
 }
 
 impl Mqtt {

@@ -3,7 +3,7 @@
 use super::id_set::IdSet;
 use super::record::Subscriber;
 use super::state::{Change, Defining, Member, Pipeline, Replays, Session, Step};
-use super::will_slot::WillSlot;
+use super::will_state::WillSlot;
 use crate::auth::Protocol;
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::bus::Bus;

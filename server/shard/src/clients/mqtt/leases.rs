@@ -1,7 +1,7 @@
 //! Renews this server's leases, and finds those that their servers no longer renew. Shard 0 does this.
 //!
 //! A lease holds no time. It has lapsed when its sequence has stayed the same for a while, by the observer's
-//! monotonic clock, and while the store has answered.
+//! monotonic clock, and while the store has taken writes.
 
 use super::pipeline::Batch;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -33,6 +33,8 @@ struct Watch {
     /// The leases that this round has found so far, with their sequences.
     listed: BTreeMap<Lease, u64>,
     own_sequence: u64,
+    /// The round's write only shows that the other servers could write too.
+    is_probing: bool,
     others: BTreeMap<Lease, Sighting>,
 }
 
@@ -65,6 +67,7 @@ impl Leases {
             let watch = self.accounts.entry(account).or_insert(Watch { confirmed_at, ..Watch::default() });
             if watch.started_at.is_none() {
                 watch.started_at = Some(turn.now);
+                watch.is_probing = false;
                 let listed = std::mem::take(&mut watch.listed);
                 let oldest = listed.values().copied().min().filter(|_| listed.len() > FEW_LEASES);
                 list(account, oldest.unwrap_or(1), bus);
@@ -85,8 +88,12 @@ impl Leases {
             StoreAnswer::Retained(page) => watch.on_page(account, &page, bus, turn),
             StoreAnswer::Record(_, bytes) if bytes.is_empty() => watch.end_round(account, 0, bus, turn),
             StoreAnswer::Record(..) => renew(account, bus),
+            StoreAnswer::Written(_) if watch.is_probing => watch.end_round(account, 0, bus, turn),
             StoreAnswer::Written(sequence) => watch.end_round(account, sequence, bus, turn),
-            _ => watch.started_at = None,
+            _ => {
+                watch.started_at = None;
+                watch.others.values_mut().for_each(|seen| seen.rounds = 0);
+            }
         }
         watch.started_at.is_none() && !self.lapsed(account, turn.now).is_empty()
     }
@@ -127,6 +134,12 @@ impl Watch {
             Some(_) => renew(account, bus),
             // A list can miss a lease that a login rewrites meanwhile.
             None if self.own_sequence > 0 => ask(account, StoreRequest::ReadRecord(own.key().into()), bus),
+            None if self.others.values().any(|seen| (1..=LAPSE_ROUNDS).contains(&seen.rounds)) => {
+                self.is_probing = true;
+                let mut batch = Batch::default();
+                batch.add_headers("");
+                ask(account, StoreRequest::Write { batch: batch.bytes, record: None }, bus);
+            }
             None => self.end_round(account, 0, bus, turn),
         }
     }
@@ -166,10 +179,12 @@ fn list(account: AccountId, from: u64, bus: &mut Bus) {
 
 fn renew(account: AccountId, bus: &mut Bus) {
     let mut batch = Batch::default();
-    batch.renew(bus.own_lease(account));
-    ask(account, StoreRequest::Write { batch: batch.bytes, record: None }, bus);
+    let lease = bus.own_lease(account);
+    batch.renew(lease);
+    let record = Some((lease.key().into(), Vec::new()));
+    ask(account, StoreRequest::Write { batch: batch.bytes, record }, bus);
 }
 
 fn ask(account: AccountId, request: StoreRequest, bus: &mut Bus) {
-    bus.mqtt.requests.push_back((Leases::CLIENT, account, request));
+    bus.ask_mqtt_store(Leases::CLIENT, account, request);
 }

@@ -31,6 +31,7 @@ mod takeover;
 mod will_publication;
 mod will_record;
 mod will_slot;
+mod will_state;
 mod withdrawals;
 
 pub use client::MqttClient;

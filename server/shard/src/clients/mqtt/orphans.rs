@@ -6,7 +6,8 @@ use super::leases::{Leases, ROUND_NANOS, Sighting};
 use super::pipeline::Batch;
 use super::record::{WILL_KEYS, will_key};
 use super::will_record::{Rights, WillRecord};
-use super::will_slot::{REQUEST_MARK, WillSlot};
+use super::will_slot::REQUEST_MARK;
+use super::will_state::WillSlot;
 use super::withdrawals::find_user;
 use crate::auth::{Grant, Method, NO_USER};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -159,7 +160,7 @@ impl Scan {
             }
             StoreRequest::Write { batch: batch.bytes, record: None }
         };
-        bus.mqtt.requests.push_back((Orphans::CLIENT, self.account, request));
+        bus.ask_mqtt_store(Orphans::CLIENT, self.account, request);
         self.is_reading = true;
         true
     }

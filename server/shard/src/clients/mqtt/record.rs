@@ -25,6 +25,9 @@ pub fn will_key(client_id: &str) -> StoreKey {
     key(WILL_KEYS, client_id)
 }
 
+/// The publisher of a message that a server with another store, or with none, has copied here.
+pub const COPIED: u64 = u64::MAX;
+
 pub fn session_key(client_id: &str) -> StoreKey {
     key('s', client_id)
 }

@@ -1,41 +1,19 @@
-//! Publishes a stored will. One write queues it, retains it and empties its slot, so only one server succeeds.
+//! Publishes a stored will. One write queues it, retains it and empties its slot, so that happens once.
 
 use super::client::MqttClient;
 use super::pipeline::Batch;
 use super::record::{StoredMessage, WILL_PUBLISHER, will_key};
 use super::state::{Step, Writing};
-use crate::base::ids::Nanos;
+use super::will_state::{Publication, Stage};
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::{Failure, StoreAnswer, StoreRequest};
 use crate::event::turn::Turn;
+use ringbolt_protocol::headers;
 use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED};
 
 /// After so long, a later login may have stopped waiting for the will.
 const SLOW_WRITE_NANOS: u64 = 1_000_000_000;
-
-#[derive(Debug)]
-pub(super) struct Publication {
-    stage: Stage,
-    started_at: Nanos,
-    /// For an orphan, the sequence of the retained message that it replaces.
-    retained_sequence: Option<u64>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    /// Reads the retained message. A device may have come back under another client id.
-    Comparing,
-    /// It has, so the write only empties the slot.
-    Dropping,
-    Storing,
-    /// The store is full. The write deletes the retained message that the will would have replaced.
-    Clearing,
-    /// There is none, so the write only empties the slot.
-    Emptying,
-    /// Reads the slot after a slow write, so that the live copy does not follow a later login.
-    Confirming,
-}
 
 impl MqttClient {
     /// Does nothing until the client's other writes have ended.
@@ -128,7 +106,27 @@ impl MqttClient {
             (StoreAnswer::Failed(_), stage) => stage,
             _ => return self.end_publication(false, bus),
         };
+        if publication.stage == Stage::Clearing {
+            self.unmark_will(bus);
+        }
         self.continue_publication(bus, turn);
+    }
+
+    /// Lets connected sessions take the live copy of a will that the store has not queued for them.
+    pub(super) fn unmark_will(&mut self, bus: &mut Bus) {
+        for step in self.pipeline.steps.range_mut(self.pipeline.done..) {
+            let bytes_before = step.bytes();
+            if let Step::Publish(will) = step
+                && will.is_will
+                && let Some(block) = headers::without_owned(&will.whole()[..will.header_bytes])
+            {
+                let marked = will.subject_bytes..will.subject_bytes + will.header_bytes;
+                will.header_bytes = block.len();
+                will.bytes.splice(marked, block);
+            }
+            self.pipeline.bytes -= bytes_before - step.bytes();
+            bus.mqtt.pending_bytes -= bytes_before - step.bytes();
+        }
     }
 
     fn end_publication(&mut self, has_live_copy: bool, bus: &mut Bus) {

@@ -7,13 +7,12 @@ use super::client::{MqttClient, Phase};
 use super::pipeline::{Batch, EXPECTED_SEQUENCE};
 use super::record::will_key;
 use super::state::Step;
-use super::will_publication::Publication;
 use super::will_record::WillRecord;
+use super::will_state::{Content, Request, WillSlot};
 use crate::base::ids::{ConnectionId, Nanos};
 use crate::base::random::stable_hash;
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
-use crate::bus::mqtt::leases::Lease;
 use crate::bus::mqtt::store_requests::{Failure, StoreAnswer, StoreRequest};
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::{Reason, Violation};
@@ -25,54 +24,6 @@ pub(super) const REQUEST_MARK: u32 = 1 << 30;
 /// A login that takes longer may have been given up by its device.
 const SLOW_LOGIN_NANOS: u64 = 2_000_000_000;
 
-/// A client has this until it has nothing more to do with the slot.
-#[derive(Debug, Default)]
-pub(super) struct WillSlot {
-    content: Content,
-    pub sequence: u64,
-    /// The request that is under way.
-    request: Option<Request>,
-    has_been_own: bool,
-    /// The store has not taken the will.
-    is_refused: bool,
-    /// The stored will has earlier permissions.
-    pub is_outdated: bool,
-    /// The lapses of the server's lease when the content was last asked for.
-    lapses: u32,
-    /// The will that this login has found. It is put back unless the login succeeds.
-    earlier: Vec<u8>,
-    /// For the will of another run, its lease and the sequence at which that has stopped.
-    pub lapsed: Option<(Lease, u64)>,
-    pub publication: Option<Box<Publication>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum Content {
-    #[default]
-    Unknown,
-    Empty,
-    Earlier,
-    Own,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Request {
-    Read,
-    Fill,
-    Empty,
-    PutBack,
-}
-
-impl WillSlot {
-    pub fn of_orphan(sequence: u64, lapsed: (Lease, u64)) -> WillSlot {
-        WillSlot { content: Content::Own, sequence, lapsed: Some(lapsed), ..WillSlot::default() }
-    }
-
-    pub fn bytes(&self) -> usize {
-        size_of::<WillSlot>() + self.earlier.len()
-    }
-}
-
 impl MqttClient {
     /// The client for whose will a request was made under this id.
     pub fn of_will_request(id: ConnectionId) -> Option<ConnectionId> {
@@ -81,7 +32,7 @@ impl MqttClient {
 
     pub(super) fn ask_for_will(&self, request: StoreRequest, bus: &mut Bus) {
         let id = ConnectionId { slot: self.sender.id.slot | REQUEST_MARK, ..self.sender.id };
-        bus.mqtt.requests.push_back((id, self.sender.account, request));
+        bus.ask_mqtt_store(id, self.sender.account, request);
     }
 
     /// `may_exist` is false for a client id that the server has assigned.
@@ -108,7 +59,7 @@ impl MqttClient {
     /// A login that no earlier will can harm does not depend on the store.
     fn awaits_will_slot_until(&self, bus: &Bus) -> Option<Nanos> {
         let account = self.sender.account;
-        let may_have_store = bus.mqtt.stores.contains(&account) || bus.is_mqtt_store_remote(account);
+        let may_have_store = bus.mqtt.stores.contains(&account) || bus.is_mqtt_store_remote();
         let is_first = self.login.as_ref()?.is_id_assigned || !may_have_store;
         is_first.then_some(Nanos(self.claimed_at.0 + SLOW_LOGIN_NANOS))
     }
@@ -186,7 +137,7 @@ impl MqttClient {
         } else if request == Request::PutBack
             && let Some(mut earlier) = WillRecord::decode(&slot.earlier)
         {
-            // Its own lease may be gone. Logins that fail at about the same time share one that nobody renews.
+            // Its own lease may be gone. Logins that fail together share one that nobody renews.
             earlier.lease.run = stable_hash(turn.now.0 / SLOW_LOGIN_NANOS, b"failed login");
             batch.renew(earlier.lease);
             bytes = earlier.encoded();

@@ -3,7 +3,6 @@
 //! A server sends no such message. It deletes only those of the users that its own reload has restricted,
 //! because another node may know a new user first.
 
-use super::client::MqttClient;
 use super::pipeline::{Batch, EXPECTED_SEQUENCE};
 use super::record::{self, Author, StoredMessage};
 use crate::auth::{Access, ConnectionType, Permissions, User};
@@ -11,19 +10,20 @@ use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::steps::{steps_of, steps_of_rules};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::{Page, StoreAnswer, StoreRequest};
+use crate::clients::sender::Sender;
 use crate::event::turn::Turn;
 use ringbolt_protocol::mqtt::sparkplug::birth_of;
 use ringbolt_streams::mqtt_protocol::RETAINED;
 use std::collections::{BTreeMap, BTreeSet};
 
-impl MqttClient {
+impl Sender {
     /// Empty unless the client is a configured user with a name.
     pub(super) fn encode_author(&self, subject: &str, bus: &Bus, turn: &mut Turn<'_>) -> Box<[u8]> {
-        let user = self.sender.principal.user.and_then(|number| bus.accounts.access().user(number));
+        let user = self.principal.user.and_then(|number| bus.accounts.access().user(number));
         let mut bytes = Vec::new();
         if let Some(user) = user.filter(|user| !user.name.is_empty()) {
             let is_response =
-                !permitting(subject).any(|subject| self.sender.may_publish_to(subject.as_bytes(), turn));
+                !permitting(subject).any(|subject| self.may_publish_to(subject.as_bytes(), turn));
             record::append(&Author { user: &user.name, is_response }, &mut bytes);
         }
         bytes.into()
@@ -108,7 +108,7 @@ impl Withdrawals {
                 let [old, new] = [old, new].map(|user| user.permissions.as_ref().unwrap_or(everything));
                 new.responses != old.responses || new.publish.narrow(&old.publish)
             });
-            if is_restricted && bus.has_mqtt_store(account) {
+            if is_restricted && bus.has_mqtt_store(account) && !bus.is_mqtt_store_remote() {
                 self.waiting.entry(account).or_default().insert(old.name.clone());
             }
         }
@@ -131,7 +131,7 @@ impl Withdrawals {
     }
 
     fn ask(&mut self, request: StoreRequest, scan: Scan, bus: &mut Bus) {
-        bus.mqtt.requests.push_back((Withdrawals::CLIENT, scan.account, request));
+        bus.ask_mqtt_store(Withdrawals::CLIENT, scan.account, request);
         self.scan = Some(scan);
     }
 

@@ -148,7 +148,9 @@ fn check_fleet(site: Site, end: End, world: &mut World) {
         let login = match fate {
             Returns => device.login.clone(),
             ReturnsWithoutWill => Login { will: None, ..device.login.clone() },
-            ReturnsWithAnotherId => Login { client_id: String::new(), ..device.login.clone() },
+            ReturnsWithAnotherId => {
+                Login { client_id: format!("new-{}", device.login.client_id), ..device.login.clone() }
+            }
             _ => continue,
         };
         let nanos = world.below(5000) as u64 * MILLISECOND;
@@ -276,6 +278,28 @@ fn a_store_without_a_majority_costs_no_device_its_state() {
 }
 
 #[test]
+fn a_store_that_refuses_all_writes_costs_no_device_its_state() {
+    for (_, mut world) in Site::worlds(&[Site::Cluster], 2, quick) {
+        let world = &mut world;
+        let mut devices = [0, 1].map(|host| announce(world, host, login(&host.to_string())));
+        let mut config = world.info((0, ""), "$MQTT")["config"].take();
+        // The node without a lease is to have the first round after the refusals.
+        let nanos = 3 * SECOND - world.now.0 % (2 * SECOND);
+        world.run(nanos);
+        world.kill(2);
+        Site::Cluster.start(2, world);
+        world.run(4 * SECOND);
+        for bytes_max in [1, -1] {
+            config["max_msg_size"] = bytes_max.into();
+            world.call((0, ""), "$JS.API.STREAM.UPDATE.$MQTT", &config.to_string());
+            world.run(15 * SECOND + 500 * MILLISECOND);
+        }
+        devices.iter_mut().for_each(|device| device.finish(world));
+        watch(world, 0).expect(world, "online online");
+    }
+}
+
+#[test]
 fn a_login_that_breaks_off_loses_no_will() {
     for (site, mut world) in Site::worlds(&Site::STORING, 1, quick) {
         let world = &mut world;
@@ -326,6 +350,8 @@ fn a_full_store_admits_devices_and_keeps_none_online_that_is_gone() {
         let world = &mut world;
         let long = &"x".repeat(3000);
         announce(world, 0, v5("early").with_will(state("early", long)));
+        let mut watcher = Device::connect(world, v5("watcher").persistent(3600));
+        watcher.listen(world, "state/+", 0x21);
         for number in 0..100 {
             let mut filler = Device::connect(world, v5(""));
             filler.publish(Message::new(&number.to_string(), &long[..1000], 0).retained());
@@ -335,9 +361,9 @@ fn a_full_store_admits_devices_and_keeps_none_online_that_is_gone() {
         site.restart(world);
         // The nodes report their usage first.
         world.run(5 * SECOND);
-        let mut watcher = watch(world, 0);
-        watcher.expect(world, "online");
-        let late = Device::connect(world, v5("late").with_will(Message::new("state/late", long, 0)));
+        assert!(watcher.resume(world));
+        watch(world, 0).expect(world, "online");
+        let late = Device::connect(world, v5("late").with_will(Message::new("state/late", long, 1)));
         assert_eq!(world.logged("the will is not stored"), 1);
         world.close(late.socket);
         watcher.expect(world, &format!("{long} {long}"));
