@@ -1,6 +1,7 @@
 //! The flags of the other commands, and the plans they describe.
 
 use super::run::{RunArgs, cores, resolve, words};
+use super::tasks::TasksArgs;
 use crate::ab::Variant;
 use crate::compare::input::Unit;
 use crate::dialect::Dialect;
@@ -8,6 +9,7 @@ use crate::parse::{parse_cores, parse_time};
 use crate::peers::Programs;
 use crate::words::tell;
 use crate::{ab, compare, demo, limit, peers, validate};
+use clap::Parser;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -239,8 +241,9 @@ impl AbArgs {
 }
 
 impl DemoArgs {
-    pub fn plan(&self) -> demo::Plan {
-        demo::Plan { rounds: self.rounds, duration: self.duration, out: self.out.clone() }
+    pub fn plan(&self) -> Result<demo::Plan, String> {
+        let tasks = TasksArgs::parse_from(demo::TASK_ARGUMENTS).plan()?;
+        Ok(demo::Plan { rounds: self.rounds, duration: self.duration, out: self.out.clone(), tasks })
     }
 }
 

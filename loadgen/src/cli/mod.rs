@@ -78,7 +78,7 @@ enum Sub {
     Sweep(sweep::SweepArgs),
     /// Generate load from several processes or hosts, and merge the histograms
     Fleet(fleet::FleetArgs),
-    /// Show latency and throughput histograms, then compare host tuning
+    /// Show histograms of messages and tasks, then compare host tuning
     Demo(DemoArgs),
     /// Benchmark ringbolt against other servers
     ///
@@ -146,7 +146,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Phases(args)) => args.run(&cli.io.io),
         Some(Sub::Sweep(args)) => crate::sweep::run(&args.plan()?),
         Some(Sub::Fleet(args)) => args.run(&cli.io.io),
-        Some(Sub::Demo(args)) => demo::run(&args.plan(), read),
+        Some(Sub::Demo(args)) => demo::run(&args.plan()?, read),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),
         Some(Sub::Peers(args)) => peers::run(&args.plan()?, read, read_streams),

@@ -1,5 +1,7 @@
 //! Histograms of several servers over common bins, as terminal text and as a standalone SVG.
 
+use crate::histogram::quantile;
+use crate::output::micros;
 use hdrhistogram::Histogram;
 use plotters::coord::Shift;
 use plotters::prelude::*;
@@ -25,6 +27,13 @@ pub(super) struct Series {
     pub label: String,
     pub summary: String,
     pub histogram: Histogram<u64>,
+}
+
+impl Series {
+    pub fn of_latencies(label: &str, histogram: Histogram<u64>) -> Series {
+        let [p50, p99] = [0.5, 0.99].map(|share| quantile(&histogram, share).map_or("-".to_owned(), micros));
+        Series { label: label.to_owned(), summary: format!("p50 {p50} µs, p99 {p99} µs"), histogram }
+    }
 }
 
 /// Bins of equal width on a logarithmic axis, from the smallest sample to beyond the largest p99.

@@ -1,16 +1,19 @@
-//! `cargo demo`: latency and throughput histograms, then a comparison before and after tuning the host.
+//! `cargo demo`: histograms of messages and tasks, then a comparison before and after tuning the host.
 
 mod build;
 mod chart;
 mod overview;
 mod report;
+mod task_latency;
+
+pub use task_latency::ARGUMENTS as TASK_ARGUMENTS;
 
 use crate::ab::{self, Variant};
 use crate::compare::{Group, compare};
 use crate::progress::Reporter;
 use crate::trial::Read;
 use crate::words::say;
-use crate::{interrupts, tuning};
+use crate::{interrupts, tasks, tuning};
 use report::Report;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -24,6 +27,8 @@ pub struct Plan {
     pub duration: Duration,
     /// The directory of the report.
     pub out: PathBuf,
+    /// The plan of [`TASK_ARGUMENTS`].
+    pub tasks: tasks::Plan,
 }
 
 pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
@@ -44,6 +49,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
         report.add_chart(topic.name, chart, &groups).map_err(unwritable)?;
         interrupts::check()?;
     }
+    passed &= task_latency::show(&task_plan(plan), &mut report)?;
     let mut trial = read("")?;
     trial.workload.duration = plan.duration;
     trial.workload.warm_up = trial.workload.warm_up.min(plan.duration);
@@ -54,6 +60,15 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     report.add_tuning(&groups, &comparisons).map_err(unwritable)?;
     say(format_args!("\nOpen {} in a browser.\n", plan.out.join("index.html").display()));
     Ok(if passed && groups.iter().all(has_passed) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn task_plan(plan: &Plan) -> tasks::Plan {
+    let mut tasks = plan.tasks.clone();
+    tasks.duration = plan.duration.min(overview::LATENCY.duration_max);
+    tasks.warm_up = plan.duration.min(overview::WARM_UP_MAX);
+    // The temporary directory may be in memory, where a sync takes no time.
+    tasks.site.directory.clone_from(&plan.out);
+    tasks
 }
 
 fn has_passed(group: &Group) -> bool {

@@ -3,8 +3,8 @@
 use super::chart::{Chart, Series};
 use crate::ab::{self, Variant};
 use crate::compare::{Group, median};
-use crate::histogram::{new_histogram, quantile};
-use crate::output::{grouped, micros};
+use crate::histogram::new_histogram;
+use crate::output::grouped;
 use crate::progress::Reporter;
 use crate::result::decode;
 use crate::server_process::free_address;
@@ -16,13 +16,13 @@ use std::time::Duration;
 
 /// Two rounds in opposite order cancel a steady drift of the machine.
 const ROUNDS_MAX: u32 = 2;
-const WARM_UP_MAX: Duration = Duration::from_millis(500);
+pub(super) const WARM_UP_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Topic {
     pub name: &'static str,
     title: &'static str,
     flags: &'static str,
-    duration_max: Duration,
+    pub duration_max: Duration,
     /// The unit of the chart: a thousand of the samples' units.
     unit: &'static str,
     samples: &'static str,
@@ -105,8 +105,7 @@ fn latencies(group: &Group) -> io::Result<Series> {
     for run in &group.runs {
         histogram.add(decode(&run.latency.response)?).map_err(io::Error::other)?;
     }
-    let [p50, p99] = [0.5, 0.99].map(|share| quantile(&histogram, share).map_or("-".to_owned(), micros));
-    Ok(Series { label: group.label.clone(), summary: format!("p50 {p50} µs, p99 {p99} µs"), histogram })
+    Ok(Series::of_latencies(&group.label, histogram))
 }
 
 /// One sample per interval of a run: the messages delivered per second.

@@ -1,11 +1,13 @@
 //! The demo's report. It is rewritten after each part, so an interrupted demo keeps its results.
 
 use super::chart::{self, Chart};
-use crate::ab;
 use crate::compare::{Comparison, Group, compare};
-use crate::output::html;
+use crate::output::{hgrm, html};
+use crate::{ab, tasks};
 use std::path::Path;
 use std::{fs, io};
+
+const DETAILS: &str = "Percentiles, time series and host";
 
 pub(super) struct Report<'r> {
     directory: &'r Path,
@@ -22,7 +24,17 @@ impl Report<'_> {
     pub fn add_chart(&mut self, name: &str, chart: Chart, groups: &[Group]) -> io::Result<()> {
         ab::write(groups, &compare(groups), &self.directory.join(name))?;
         let lines = chart.series.iter().map(|series| format!("{:<12} {}\n", series.label, series.summary));
-        self.add_section(chart.title, lines.collect(), groups, &format!("{name}/index.html"));
+        let text = lines.collect::<String>() + &problems(groups);
+        self.add_section(chart.title, &text, DETAILS, &format!("{name}/index.html"));
+        self.charts.push(chart);
+        self.write()
+    }
+
+    pub fn add_tasks(&mut self, chart: Chart, run: &tasks::Report<'_>, text: &str) -> io::Result<()> {
+        let percentiles = "tasks/result.hgrm";
+        run.write(&self.directory.join("tasks"))?;
+        fs::write(self.directory.join(percentiles), hgrm::render(&run.figures.result))?;
+        self.add_section(chart.title, text, "Percentiles", percentiles);
         self.charts.push(chart);
         self.write()
     }
@@ -30,16 +42,16 @@ impl Report<'_> {
     pub fn add_tuning(&mut self, groups: &[Group], comparisons: &[Comparison]) -> io::Result<()> {
         ab::write(groups, comparisons, self.directory)?;
         fs::rename(self.directory.join("index.html"), self.directory.join("tuning.html"))?;
-        let tables = comparisons.iter().map(Comparison::table).collect();
-        self.add_section("Tuning", tables, groups, "tuning.html");
+        let text = comparisons.iter().map(Comparison::table).collect::<String>() + &problems(groups);
+        self.add_section("Tuning", &text, DETAILS, "tuning.html");
         self.write()
     }
 
-    fn add_section(&mut self, title: &str, text: String, groups: &[Group], details: &str) {
+    fn add_section(&mut self, title: &str, text: &str, link: &str, path: &str) {
         self.sections += &format!(
             "<section><h2>{title}</h2><div class=\"wide\"><pre>{}</pre></div>\
-             <a href=\"{details}\">Percentiles, time series and host</a></section>\n",
-            html::escaped(&(text + &problems(groups)))
+             <a href=\"{path}\">{link}</a></section>\n",
+            html::escaped(text)
         );
     }
 

@@ -11,6 +11,7 @@ mod servers;
 
 pub use crate::shards::shard_of;
 pub use plan::{AgentLoad, Arrivals, Plan, Queue};
+pub(crate) use report::Report;
 
 use crate::dialect::Dialect;
 use crate::engine::await_interest;
@@ -21,7 +22,6 @@ use crate::words::say;
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
-use report::Report;
 use ringbolt_ring::Address;
 use servers::Servers;
 use std::num::NonZeroU64;
@@ -32,12 +32,10 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if plan.is_stored() && plan.addresses.is_empty() {
         say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
     }
-    let servers = Servers::of(plan)?;
     if let Some(load) = plan.agent_load {
-        return agents::run(plan, load, &servers);
+        return agents::run(plan, load, &Servers::of(plan)?);
     }
-    let report = plan.site.drive(|| measure(plan, &servers))?;
-    interrupts::check()?;
+    let report = run_quietly(plan)?;
     say(&report);
     say(report.fault.as_ref().map_or("PASS\n".to_owned(), |fault| format!("FAIL: {fault}\n")));
     if let Some(directory) = &plan.out {
@@ -47,6 +45,14 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         say(format_args!("written to {}\n", directory.display()));
     }
     Ok(if report.fault.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Measures a plan without an agent load. Prints and writes nothing.
+pub(crate) fn run_quietly(plan: &Plan) -> Result<Report<'_>, String> {
+    let servers = Servers::of(plan)?;
+    let report = plan.site.drive(|| measure(plan, &servers))?;
+    interrupts::check()?;
+    Ok(report)
 }
 
 /// An error means that the run could not start. Later faults are in the report.

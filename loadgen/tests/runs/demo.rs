@@ -3,6 +3,8 @@
 use crate::support::{command, server_program};
 use ringbolt_loadgen::output::grouped;
 use ringbolt_loadgen::result::RunResult;
+use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use ringbolt_loadgen::transport::Transport;
 use ringbolt_loadgen::tuning::is_root;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -41,7 +43,8 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
     let directory = TempDir::with_prefix("with space").expect("a directory");
     symlink(nats_server.get_program(), directory.path().join("nats-server")).expect("a link");
     let text = finished(&mut demo(directory.path()));
-    let parts = ["Latency:", "nats-server, % of requests", "█", "Throughput:", "Tuning:", "finding"];
+    let parts =
+        ["Latency:", "nats-server, % of requests", "█", "Throughput:", "Tasks:", "Tuning:", "finding"];
     assert!(parts.map(|part| text.find(part).expect(part)).is_sorted(), "{text}");
     let report = directory.path().join("report");
     let (page, plot) = (read(report.join("index.html")), read(report.join("histograms.svg")));
@@ -51,6 +54,9 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
         assert!(text.contains(&rate) && plot.contains(&format!("{name}: {rate} msg/s")), "{rate}: {text}");
         assert!(report.join(side).join("run.json").exists(), "the tuning runs are saved");
     }
+    let tasks: Value = serde_json::from_str(&read(report.join("tasks/tasks.json"))).expect("JSON");
+    assert!(tasks["fault"].is_null() && tasks["result"]["samples"].as_u64() > Some(0), "{tasks}");
+    assert!(plot.contains("% of tasks") && read(report.join("tasks/result.hgrm")).contains("Percentile"));
     assert!(page.contains(&plot) && !plot.contains("var(--"), "the plot needs no style sheet");
     for link in ["latency/index.html", "throughput/index.html", "tuning.html"] {
         assert!(page.contains(link) && read(report.join(link)).contains("<svg"), "{link}");
@@ -68,6 +74,21 @@ fn demo_skips_a_broken_nats_server_and_tunes_only_as_root() {
     assert!(text.contains("ringbolt, % of seconds") && !text.contains("nats-server, %"), "{text}");
     let calls = std::fs::read_to_string(directory.path().join("calls")).ok();
     assert_eq!(calls.as_deref(), is_root().then_some("apply latency\nrevert\n"));
+}
+
+#[test]
+fn readme_drives_a_pinned_server_and_compares_two_runs() {
+    let directory = TempDir::new().expect("a directory");
+    let core = core_affinity::get_core_ids().expect("cores")[0].id.to_string();
+    let server = ServerProcess::ringbolt(server_program(), &core, &[], Door::Native, &Transport::default())
+        .expect("a server");
+    let ringbolt_ring::Address::Inet(address) = server.address else { panic!("it listens on TCP") };
+    let short_run = format!("{address} --rate 1k --duration 200ms --warm-up 100ms");
+    let readme = include_str!("../../../README.md").replace("127.0.0.1:7700", &short_run);
+    for arguments in readme.lines().filter_map(|line| line.strip_prefix("./ringbolt-loadgen ")) {
+        finished(command().args(arguments.split(' ')).current_dir(&directory));
+    }
+    assert!(read(directory.path().join("comparison.html")).contains("<svg"));
 }
 
 #[test]

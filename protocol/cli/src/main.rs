@@ -64,7 +64,7 @@ enum Action {
     /// Send a request and print the reply
     #[command(alias = "req")]
     Request(input::Outgoing),
-    /// Answer requests, or the jobs of an ack group, which that acknowledges
+    /// Answer requests, or answer and acknowledge the jobs of an ack group
     Reply(reply::Reply),
     /// Submit tasks, get their results, and run workers
     #[command(subcommand)]

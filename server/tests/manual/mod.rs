@@ -29,7 +29,7 @@ macro_rules! pages {
 }
 
 pages! {
-    readme_sends_a_first_message: "README.md",
+    readme_runs_a_task: "README.md",
     quick_start_keeps_messages_through_a_crash: "docs/quick-start.md",
     command_line_guide_reads_streams_and_buckets: "docs/guides/command-line.md",
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
@@ -69,7 +69,7 @@ fn python_and_curl() -> Option<std::ffi::OsString> {
 }
 
 #[test]
-fn first_pages_exempt_only_build_and_install_commands() {
+fn first_pages_exempt_only_builds_installs_and_measurements() {
     let text = read("README.md") + &read("docs/quick-start.md");
     let allowed = [
         "cargo install --locked --path server",
@@ -78,6 +78,12 @@ fn first_pages_exempt_only_build_and_install_commands() {
         "cargo demo",
         "python3 -m venv",
         "pip install",
+        // These change the host.
+        "sudo ./ringbolt-tune",
+        // The load generator's tests run these.
+        "cd target/release",
+        "./ringbolt-server --cores 0",
+        "./ringbolt-loadgen",
     ];
     for block in blocks(&text).iter().filter(|block| !["sh", "python", "text"].contains(&block.language)) {
         for line in block.body.lines() {
