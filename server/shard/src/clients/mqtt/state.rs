@@ -16,13 +16,34 @@ pub struct Pipeline {
     pub done: usize,
     /// The write that is under way. A client has at most one.
     pub writing: Option<Writing>,
+    pub refusal: Option<Box<Refusal>>,
+    /// The memory of all steps, including refused ones.
     pub bytes: usize,
+}
+
+/// Lasts from a refused write until the store takes the client's messages again.
+#[derive(Debug)]
+pub struct Refusal {
+    /// The refused messages, and the steps that must follow them. Empty while they are offered again.
+    pub steps: Vec<Step>,
+    pub retry_at: Nanos,
+    /// The time of the first refusal, or of the client's last acknowledgement of a queued message.
+    pub active_at: Nanos,
+    /// Messages were given up for lack of memory, so this connection may store no later ones.
+    pub has_gap: bool,
+}
+
+impl Refusal {
+    pub fn is_holding(&self) -> bool {
+        self.has_gap || !self.steps.is_empty()
+    }
 }
 
 impl Pipeline {
     /// Keeps the waiting messages from replacing those that a later connection has retained.
     pub fn forgo_retention(&mut self) {
-        for step in self.steps.range_mut(self.done..) {
+        let refused = self.refusal.iter_mut().flat_map(|refusal| &mut refusal.steps);
+        for step in self.steps.range_mut(self.done..).chain(refused) {
             if let Step::Publish(message) = step {
                 message.is_retained &= message.is_will;
             }
