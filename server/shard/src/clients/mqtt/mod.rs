@@ -23,6 +23,7 @@ mod retained;
 mod session;
 mod shared;
 mod sparkplug;
+mod stamp;
 mod state;
 mod stored;
 mod subscribe;

@@ -180,6 +180,7 @@ impl MqttClient {
         bus.sinks.memory.add(MemoryKind::Connections, client.own_bytes());
         client.sender.account = account;
         client.client_id = record.client_id.into();
+        client.claim_token = record.token;
         client.phase = Phase::Closed;
         client.store_id = bus.mqtt_store_id(account);
         client.will = Some(Box::new(record.will()));

@@ -5,6 +5,7 @@
 
 use super::client::MqttClient;
 use super::record::{self, StoredMessage};
+use super::stamp::Stamp;
 use super::state::{Accepted, Step, Writing};
 use crate::base::ids::Nanos;
 use crate::base::random::stable_hash;
@@ -12,6 +13,7 @@ use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::event::turn::Turn;
+use ringbolt_protocol::mqtt::topic::subject_of;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, encode};
 use ringbolt_streams::mqtt_protocol::{QUEUED, RECORDS, RETAINED, pack};
 use std::collections::{BTreeMap, VecDeque};
@@ -268,7 +270,7 @@ impl MqttClient {
             }
         }
         for (subject, message) in retained {
-            encode(message, if message.is_will { record::WILL_PUBLISHER } else { publisher }, &mut body);
+            encode(message, self.stamp_of(message).0, &mut body);
             body.extend_from_slice(&message.author);
             let has_payload = message.whole().len() > message.header_bytes;
             batch.replace(
@@ -278,6 +280,17 @@ impl MqttClient {
                 if has_payload { &body } else { b"" },
             );
         }
+    }
+
+    fn stamp_of(&self, retained: &Accepted) -> Stamp {
+        let stamp = Stamp::new(self.publisher_hash(), self.claim_token);
+        if retained.is_will {
+            return stamp.for_will();
+        }
+        let mut subject = String::new();
+        let will = self.will.as_ref().filter(|will| will.retain);
+        let has_will = will.is_some_and(|will| subject_of(&will.topic, &mut subject).is_ok());
+        if has_will && subject == retained.subject() { stamp.for_state() } else { stamp }
     }
 
     pub(super) fn publisher_hash(&self) -> u64 {

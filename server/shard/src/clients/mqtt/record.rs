@@ -17,8 +17,6 @@ const FORMAT: u8 = 1;
 /// Stands for the sequence of the record that contains it, which is known only after the write.
 pub const OWN_SEQUENCE: u64 = u64::MAX;
 
-/// Stands for the publisher of a retained will.
-pub const WILL_PUBLISHER: u64 = 0;
 pub const WILL_KEYS: &str = "w.";
 
 pub fn will_key(client_id: &str) -> StoreKey {

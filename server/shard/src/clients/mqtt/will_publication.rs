@@ -2,7 +2,8 @@
 
 use super::client::MqttClient;
 use super::pipeline::Batch;
-use super::record::{StoredMessage, WILL_PUBLISHER, will_key};
+use super::record::{StoredMessage, will_key};
+use super::stamp::Stamp;
 use super::state::{Step, Writing};
 use super::will_state::{Publication, Stage};
 use crate::budget::steps::steps_of;
@@ -29,7 +30,7 @@ impl MqttClient {
         self.pipeline.writing = Some(Writing { steps: self.pipeline.steps.len(), has_record: false });
         let is_retained = self.retained_will_subject().is_some();
         let slot = self.will_slot.as_deref_mut().expect("the will is stored");
-        let stage = if is_retained && slot.lapsed.is_some() { Stage::Comparing } else { Stage::Storing };
+        let stage = if is_retained { Stage::Comparing } else { Stage::Storing };
         slot.publication =
             Some(Box::new(Publication { stage, started_at: turn.now, retained_sequence: None }));
         self.continue_publication(bus, turn);
@@ -76,6 +77,7 @@ impl MqttClient {
     }
 
     pub(super) fn on_publication_answer(&mut self, answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let own = Stamp::new(self.publisher_hash(), self.claim_token);
         let Some(slot) = self.will_slot.as_deref_mut() else { return };
         let Some(publication) = slot.publication.as_deref_mut() else { return };
         let is_orphan = slot.lapsed.is_some();
@@ -85,10 +87,12 @@ impl MqttClient {
                 let retained = page.messages.back();
                 let sequence = retained.map_or(0, |retained| retained.sequence);
                 let message = retained.and_then(|retained| StoredMessage::decode(&retained.bytes));
-                publication.retained_sequence = Some(sequence);
+                publication.retained_sequence = is_orphan.then_some(sequence);
                 let is_newer = slot.lapsed.is_some_and(|(_, renewed)| sequence > renewed);
-                let is_state = message.is_some_and(|(message, _)| message.publisher != WILL_PUBLISHER);
-                if is_newer && is_state { Stage::Dropping } else { Stage::Storing }
+                let stamp = message.as_ref().and_then(|(message, _)| Stamp::read(message.publisher));
+                let is_state = message.is_some() && !stamp.is_some_and(Stamp::is_will);
+                let has_moved = stamp.is_some_and(|stamp| own.is_outdated_by(stamp));
+                if is_newer && is_state || has_moved { Stage::Dropping } else { Stage::Storing }
             }
             (StoreAnswer::Written(_), Stage::Dropping) => return self.end_publication(false, bus),
             (StoreAnswer::Written(_), _) if is_slow => Stage::Confirming,
@@ -100,8 +104,9 @@ impl MqttClient {
             (StoreAnswer::Failed(Failure { is_refusal: true, .. }), Stage::Clearing) => Stage::Emptying,
             // A later scan finds an orphan again.
             (StoreAnswer::Failed(_), _) if is_orphan => return self.end_publication(false, bus),
-            (StoreAnswer::Failed(Failure { is_refusal: true, .. }), _) => {
-                return self.end_publication(true, bus);
+            (StoreAnswer::Failed(Failure { is_refusal: true, .. }), Stage::Comparing) => Stage::Storing,
+            (StoreAnswer::Failed(Failure { is_refusal: true, .. }), stage) => {
+                return self.end_publication(stage != Stage::Dropping, bus);
             }
             (StoreAnswer::Failed(_), stage) => stage,
             _ => return self.end_publication(false, bus),

@@ -61,7 +61,7 @@ pub(super) struct Publication {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
-    /// Reads the retained message. A device may have come back under another client id.
+    /// Reads the retained message. A device may be back under another client id, or in another region.
     Comparing,
     /// It has, so the write only empties the slot.
     Dropping,

@@ -225,3 +225,33 @@ fn copies_wait_for_a_full_store_while_their_publishers_go_on() {
         resume(world, 0, "offline").expect(world, "1 2");
     }
 }
+
+#[test]
+fn a_will_spares_the_state_of_a_device_that_has_moved_to_another_region() {
+    let state = |payload| Message::new("state", payload, 1).retained();
+    let announce = |world: &mut World, host| {
+        let mut device = Device::connect_to(world, host, v5("d").with_will(state("offline")));
+        device.send(world, state("online"));
+        world.run(SECOND);
+        device
+    };
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        for (from, to, is_cut_off) in [(EAST, WEST, false), (EAST, WEST, true), (LEAF, EAST, true)] {
+            if is_cut_off {
+                isolate(world, from);
+            }
+            let earlier = announce(world, from);
+            let later = announce(world, to);
+            for (device, expected) in [(earlier, "online"), (later, "offline")] {
+                world.close(device.socket);
+                world.run(3 * SECOND);
+                world.heal();
+                world.run(20 * SECOND);
+                for host in [WEST, EAST] {
+                    expect_retained(world, host, "state", expected);
+                }
+            }
+        }
+    }
+}

@@ -27,7 +27,7 @@ use ringbolt_streams::mqtt_protocol::{QUEUED, RETAINED, STREAM};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Stands for the hash of a client id. It differs from those of wills and copies.
+/// Stands for the hash of a client id. It is no stamp, and differs from that of copies.
 const PUBLISHER: u64 = 1;
 const EXPECTED_STREAM: &str = "Nats-Expected-Stream";
 

@@ -3,6 +3,7 @@
 
 use super::calls::{Caller, Calls, LINK_RETRY_NANOS};
 use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
+use super::late_states::stamp_of;
 use super::transport::has_capacity;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
@@ -66,7 +67,8 @@ fn copy_of(mut entry: Entry) -> Entry {
     let header_bytes = whole.len() as u32;
     whole.extend_from_slice(payload);
     let mut body = Vec::new();
-    record::encode(&StoredMessage { publisher: COPIED, header_bytes, whole: &whole, ..message }, &mut body);
+    let publisher = stamp_of(&entry).map_or(COPIED, |stamp| stamp.for_copy().0);
+    record::encode(&StoredMessage { publisher, header_bytes, whole: &whole, ..message }, &mut body);
     if let Some(author) = author {
         record::append(&author, &mut body);
     }

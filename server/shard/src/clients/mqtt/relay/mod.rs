@@ -9,6 +9,7 @@ mod commands;
 mod copies;
 mod entries;
 mod frames;
+mod late_states;
 mod screen;
 mod service;
 mod transport;

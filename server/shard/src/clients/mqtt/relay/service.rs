@@ -1,6 +1,7 @@
 //! Carries out the requests of other servers.
 
 use super::frames::{Body, Ticket};
+use super::late_states::Comparison;
 use super::screen::{Screen, reads_messages};
 use super::transport::{self, has_capacity};
 use crate::base::ids::{AccountId, ConnectionId};
@@ -24,9 +25,15 @@ struct Job {
     bytes: usize,
     reads_messages: bool,
     is_answered: bool,
+    comparison: Option<Comparison>,
 }
 
 impl Job {
+    fn ask(&self, number: u32, request: StoreRequest, bus: &mut Bus) {
+        let slot = if self.link.is_leaf() { LEAF_SLOT } else { PEER_SLOT };
+        bus.ask_mqtt_store(ConnectionId { slot, generation: number }, self.account, request);
+    }
+
     fn answer(&self, answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
         let link = match self.link.is_leaf() {
             true => Some(Rc::clone(&self.link)),
@@ -76,13 +83,14 @@ impl Service {
         if self.tickets.contains(&key) || !has_capacity(own_bytes, self.bytes, bus) {
             return;
         }
-        let job = Job {
+        let mut job = Job {
             link: Rc::clone(link),
             account,
             bytes: JOB_BYTES + 2 * (ticket.server_id.len() + ticket.cluster.len()) + bytes_of(&request),
             ticket,
             reads_messages: reads_messages(&request),
             is_answered: !matches!(request, StoreRequest::Settle(..)),
+            comparison: None,
         };
         if let Err(why) = Screen::new(link, account).request(&mut request, bus, turn) {
             let line = || format!("A request to the MQTT store is refused: {why}");
@@ -92,17 +100,27 @@ impl Service {
         if matches!(&request, StoreRequest::Write { batch, .. } if batch.is_empty()) {
             return job.answer(StoreAnswer::Written(0), bus, turn);
         }
+        job.comparison = Comparison::of(&request, turn);
+        if let Some(comparison) = &mut job.comparison {
+            request = comparison.next_request(turn);
+        }
         self.last = self.last.wrapping_add(1);
         self.bytes += job.bytes;
         self.link_bytes.insert(link.id, own_bytes + job.bytes);
         self.tickets.insert(key);
+        job.ask(self.last, request, bus);
         self.jobs.insert(self.last, job);
-        let slot = if link.is_leaf() { LEAF_SLOT } else { PEER_SLOT };
-        bus.ask_mqtt_store(ConnectionId { slot, generation: self.last }, account, request);
     }
 
     pub fn on_answer(&mut self, number: u32, mut answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let Some(job) = self.jobs.get(&number) else { return };
+        let Some(job) = self.jobs.get_mut(&number) else { return };
+        if let (Some(comparison), StoreAnswer::Retained(page)) = (&mut job.comparison, &answer) {
+            comparison.on_retained(page, turn);
+            match comparison.next_request(turn) {
+                StoreRequest::Write { batch, .. } if batch.is_empty() => answer = StoreAnswer::Written(0),
+                request => return job.ask(number, request, bus),
+            }
+        }
         let is_last = answer.is_last();
         Screen::new(&job.link, job.account).answer(&mut answer, job.reads_messages, bus, turn);
         job.answer(answer, bus, turn);

@@ -1,0 +1,65 @@
+//! Keeps a late copy of a device's will or state from replacing what a later login of it has retained.
+
+use super::entries::{self, Entry};
+use crate::bus::mqtt::store_requests::{Page, StoreRequest};
+use crate::clients::mqtt::record::StoredMessage;
+use crate::clients::mqtt::stamp::Stamp;
+use crate::event::turn::Turn;
+use ringbolt_streams::mqtt_protocol::{QUEUED, RETAINED};
+
+/// A write that waits while its states are compared with the retained ones.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    entries: Vec<Entry>,
+    /// The index and the stamp of each state that is not compared yet. The last is next.
+    states: Vec<(usize, Stamp)>,
+}
+
+pub(super) fn stamp_of(entry: &Entry) -> Option<Stamp> {
+    let (message, _) = StoredMessage::decode(&entry.body).filter(|_| entry.prefix == RETAINED)?;
+    Stamp::read(message.publisher)
+}
+
+impl Comparison {
+    /// Returns `None` for a request without copied states.
+    pub fn of(request: &StoreRequest, turn: &mut Turn<'_>) -> Option<Comparison> {
+        let StoreRequest::Write { batch, record: None } = request else { return None };
+        let entries = entries::unpack(batch, turn)?;
+        let stamps = entries.iter().enumerate().filter_map(|(index, entry)| Some((index, stamp_of(entry)?)));
+        let states: Vec<_> = stamps.filter(|(_, stamp)| stamp.is_copied_state()).collect();
+        (!states.is_empty()).then_some(Comparison { entries, states })
+    }
+
+    /// The next read, or at last the write of what remains.
+    pub fn next_request(&mut self, turn: &mut Turn<'_>) -> StoreRequest {
+        if let Some(&(index, _)) = self.states.last() {
+            return StoreRequest::ReadRetained { pattern: self.entries[index].name.clone(), from: 1 };
+        }
+        StoreRequest::Write { batch: entries::pack(std::mem::take(&mut self.entries), turn), record: None }
+    }
+
+    pub fn on_retained(&mut self, page: &Page, turn: &mut Turn<'_>) {
+        let Some((index, stamp)) = self.states.pop() else { return };
+        let retained = page.messages.back().and_then(|retained| StoredMessage::decode(&retained.bytes));
+        let current = retained.and_then(|(message, _)| Stamp::read(message.publisher));
+        turn.charge(4);
+        if !current.is_some_and(|current| stamp.is_outdated_by(current)) {
+            return;
+        }
+        // The queued copy of a will directly precedes the retained one.
+        if let [.., queued, will] = &mut self.entries[..=index]
+            && stamp.is_will()
+            && queued.prefix == QUEUED
+            && queued.name == will.name
+            && payload_of(queued) == payload_of(will)
+        {
+            queued.discard();
+        }
+        self.entries[index].discard();
+    }
+}
+
+fn payload_of(entry: &Entry) -> Option<&[u8]> {
+    let (message, _) = StoredMessage::decode(&entry.body)?;
+    message.whole.get(message.header_bytes as usize..)
+}
