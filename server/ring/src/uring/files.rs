@@ -38,7 +38,6 @@ impl Uring {
     }
 
     pub fn hold(&mut self, slot: Slot, lock: OwnedFd) -> io::Result<()> {
-        self.held = Some(slot);
         self.install(slot, lock)
     }
 

@@ -28,8 +28,8 @@ pub(crate) struct Uring {
     pub(super) adoptions: BTreeMap<u32, (Box<i32>, OwnedFd)>,
     /// By ticket.
     pub(super) files: Vec<Option<FileOperation>>,
-    /// See [`crate::Ring::hold`].
-    pub(super) held: Option<Slot>,
+    /// The size of the table of descriptors.
+    slots: u32,
     /// The number of operations that the kernel has not completed yet.
     pub(super) in_flight: usize,
 }
@@ -74,7 +74,7 @@ impl Uring {
             plain_accepts,
             adoptions: BTreeMap::new(),
             files: Vec::new(),
-            held: None,
+            slots,
             in_flight: 0,
         })
     }
@@ -130,8 +130,8 @@ impl Uring {
         let _ = self.io.submitter().register_sync_cancel(Some(limit), CancelBuilder::any());
         for _ in 0..64 {
             if self.in_flight == 0 {
-                // Close the held file now. The kernel's teardown would take tens of milliseconds to do it.
-                let _ = self.held.map(|slot| self.io.submitter().register_files_update(slot.0, &[-1]));
+                // Close all sockets and files now. The kernel's teardown would take tens of milliseconds.
+                let _ = self.io.submitter().register_files_update(0, &vec![-1; self.slots as usize]);
                 return true;
             }
             let step = Timespec::from(Duration::from_millis(10));

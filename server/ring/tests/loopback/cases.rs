@@ -25,6 +25,11 @@ fn ring_of(buffers: BufferRingConfig) -> Ring {
     .expect("a ring")
 }
 
+fn kernel_version() -> Vec<u32> {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
+    release.split(['.', '-']).map_while(|number| number.parse().ok()).collect()
+}
+
 fn next(ring: &mut Ring) -> Completion {
     for _ in 0..1000 {
         if let Some(completion) = ring.next() {
@@ -71,12 +76,24 @@ fn received_bytes_are_echoed_whole_through_owned_and_shared_chunks() {
 }
 
 #[test]
+fn a_dropped_ring_has_closed_its_sockets() {
+    if kernel_version() < vec![6, 13] {
+        return ringbolt_testkit::skip("this kernel may close a slot later");
+    }
+    let mut ring = ring(8, 1024);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+    let (slot, mut client) = accept(&mut ring, &listener);
+    ring.receive(slot).expect("receive");
+    client.set_nonblocking(true).expect("nonblocking");
+    drop(ring);
+    assert_eq!(client.read(&mut [0]).ok(), Some(0));
+}
+
+#[test]
 fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
     let mut ring = ring(64, 256);
     if !ring.limit_receives(1024).expect("a probe") {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
-        let version: Vec<u32> = release.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
-        assert!(version < vec![6, 17], "{release} has the limit");
+        assert!(kernel_version() < vec![6, 17], "this kernel has the limit");
         return ringbolt_testkit::skip("this kernel has no limit for receives");
     }
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
