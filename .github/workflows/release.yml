@@ -32,7 +32,9 @@ jobs:
         if: github.ref_type == 'tag'
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: ./.github/actions/toolchain
-      - run: deploy/build-packages --arch ${{ matrix.arch }} --out target/packages
+      - run: rustup component add llvm-tools
+      - run: deploy/optimize-server
+      - run: deploy/build-packages --arch ${{ matrix.arch }} --binaries target/optimized --out target/packages
       - name: Follow the guide with the packages
         run: RINGBOLT_PACKAGES=$PWD/target/packages cargo test --locked --test process -- manual::packages --ignored
       - uses: actions/upload-artifact@v4
