@@ -1,6 +1,6 @@
 //! Announces this server's MQTT stores, and finds those of others.
 
-use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, StoreName};
+use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PresumedStore, StoreName};
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::random::stable_hash;
 use crate::base::reserved::MQTT_PEERS;
@@ -11,6 +11,9 @@ use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, MQTT_STORE_GROUP, Place};
 use crate::event::turn::Turn;
 use std::rc::Rc;
+
+/// A region announces its stores within this time of a gateway's opening.
+const ANNOUNCEMENT_NANOS: u64 = 5_000_000_000;
 
 /// The lowest bit tells a hub from a store.
 fn name_of(place: &str, is_hub: bool) -> StoreName {
@@ -34,8 +37,9 @@ impl Bus {
     pub fn peer_stores(&self, account: AccountId) -> impl Iterator<Item = (StoreName, &PeerStore)> {
         let all = self.mqtt.peers.all.range((account, 0)..=(account, StoreName::MAX));
         let own = self.mqtt.peers.reviewed.map(|(_, name)| name);
-        all.map(|(&(_, name), store)| (name, store)).filter(move |&(name, _)| {
+        all.map(|(&(_, name), store)| (name, store)).filter(move |&(name, store)| {
             !self.is_mqtt_store_remote()
+                && !store.is_absent
                 && (!self.may_store_mqtt(account) || name & 1 == 0 && own.is_some_and(|own| own != name))
         })
     }
@@ -62,6 +66,7 @@ impl Bus {
         if self.mqtt.peers.expires_at.is_some_and(|at| at <= turn.now) {
             self.mqtt.peers.forget_unreachable(turn);
         }
+        self.review_presumed_stores(turn);
         let current = (self.accounts.revision(), self.mqtt_store_name());
         if self.mqtt.peers.reviewed.replace(current) != Some(current) {
             for number in 0..self.accounts.access().account_numbers() {
@@ -78,6 +83,9 @@ impl Bus {
             .then(|| format!("{MQTT_PEERS}{}.{}", self.mqtt_store_name(), self.mqtt_store_id(account)));
         let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
         let before = self.mqtt.peers.announced.remove(&account);
+        if is_offered && before.is_none() {
+            self.presume_stores(account, turn);
+        }
         if let Some(before) = before.filter(|before| Some(before) != pattern.as_ref()) {
             self.record_interest(&topic(&before), &Holder::Server, 0, turn);
         }
@@ -85,6 +93,36 @@ impl Bus {
             self.record_interest(&topic(&pattern), &Holder::Server, 1, turn);
             self.mqtt.peers.announced.insert(account, pattern);
         }
+    }
+
+    /// A server that starts while another region is down must hold copies for it too.
+    fn presume_stores(&mut self, account: AccountId, turn: &mut Turn<'_>) {
+        let links = &self.sinks.links;
+        let peers = &mut self.mqtt.peers;
+        for remote in links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes) {
+            turn.charge(MEMBER_STEPS);
+            let key = (account, name_of(&remote.name, false));
+            if remote.name != links.view.name.text && !peers.all.contains_key(&key) {
+                peers.all.insert(key, PeerStore { changed_at: turn.now, ..PeerStore::default() });
+                peers
+                    .presumed
+                    .insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
+                peers.expires_at.get_or_insert(Nanos(turn.now.0 + OUTAGE_NANOS_MAX));
+            }
+        }
+    }
+
+    fn review_presumed_stores(&mut self, turn: &mut Turn<'_>) {
+        let peers = &mut self.mqtt.peers;
+        turn.charge(peers.presumed.len());
+        peers.presumed.retain(|key, presumed| {
+            let Some(store) = peers.all.get_mut(key) else { return false };
+            let gateway = self.sinks.links.outbound_to(&presumed.cluster);
+            presumed.linked_since = gateway.map(|_| presumed.linked_since.unwrap_or(turn.now));
+            store.is_absent = gateway.is_some_and(|link| !link.leads_to_mqtt_stores())
+                || presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
+            !store.is_absent
+        });
     }
 
     /// Takes an announcement and passes it on. It stays out of the router, so no publish can follow it.
@@ -98,8 +136,9 @@ impl Bus {
         let Some((name, id)) = parse_pattern(pattern) else { return };
         let name = if link.role == Role::Spoke { name_of(&link.leaf.remote, true) } else { name };
         let peers = &mut self.mqtt.peers;
-        let new = PeerStore { sources: Vec::new(), changed_at: turn.now, is_behind: false };
-        let store = peers.all.entry((account, name)).or_insert(new);
+        peers.presumed.remove(&(account, name));
+        let store = peers.all.entry((account, name)).or_default();
+        store.is_absent = false;
         turn.charge(MEMBER_STEPS + store.sources.len());
         let source = (Rc::clone(&link), id);
         store.changed_at = turn.now;

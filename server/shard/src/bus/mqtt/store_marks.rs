@@ -35,8 +35,8 @@ impl Bus {
         bytes.extend_from_slice(b"\r\n");
     }
 
-    /// The sessions of a store that is behind get the live message too. This server's mark comes last, where
-    /// version 0.3.0 reads it.
+    /// The sessions of a store that refuses copies get the live message too. This server's mark comes last,
+    /// where version 0.3.0 reads it.
     fn each_mark(
         &self,
         (account, own): (AccountId, u64),
@@ -44,8 +44,8 @@ impl Bus {
         mark_of: MarkOf,
         add: &mut dyn FnMut(u64),
     ) {
-        let timely = self.peer_stores(account).filter(|(_, store)| !store.is_behind);
-        for (link, id) in timely.filter_map(|(_, store)| store.source()).take(MARKS_MAX) {
+        let willing = self.peer_stores(account).filter(|(_, store)| !store.is_refusing);
+        for (link, id) in willing.filter_map(|(_, store)| store.source()).take(MARKS_MAX) {
             add(copied_mark(if link.is_leaf() { id_for_hub(link) } else { *id }, subject));
         }
         if let Some(hub) = self.mqtt_hub(account) {

@@ -12,13 +12,24 @@ pub const OUTAGE_NANOS_MAX: u64 = 3600 * 1_000_000_000;
 /// Names a store across restarts. A hub has one name for all stores that it reaches.
 pub type StoreName = u64;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PeerStore {
     /// The links that announce the store, each with the store's id.
     pub(super) sources: Vec<(Rc<Link>, u64)>,
     pub(super) changed_at: Nanos,
     /// The store is late with this shard's messages, or refuses them.
     pub is_behind: bool,
+    /// The store has refused the last write.
+    pub is_refusing: bool,
+    /// The store was presumed, but its region has announced none.
+    pub is_absent: bool,
+}
+
+/// A configured region that has not announced a store yet. Copies wait for it meanwhile.
+#[derive(Debug)]
+pub(super) struct PresumedStore {
+    pub cluster: String,
+    pub linked_since: Option<Nanos>,
 }
 
 impl PeerStore {
@@ -34,6 +45,7 @@ impl PeerStore {
 #[derive(Debug, Default)]
 pub struct PeerStores {
     pub(super) all: BTreeMap<(AccountId, StoreName), PeerStore>,
+    pub(super) presumed: BTreeMap<(AccountId, StoreName), PresumedStore>,
     /// The pattern that this server announces in each account.
     pub(super) announced: BTreeMap<AccountId, String>,
     /// The revision of the accounts, and the name, that `announced` follows.

@@ -126,7 +126,11 @@ impl MqttClient {
         let Publish { qos, retain, id, properties, payload, .. } = *publish;
         let account = self.sender.account;
         let stays_here = bus.link_to_mqtt_store(account).is_some_and(|link| !link.may_send(subject));
-        NO_RETAIN.when(retain && (stays_here || !bus.may_retain_mqtt(account)))?;
+        if retain && stays_here {
+            self.deny("Retained subject", subject.as_bytes(), publish, bus, turn);
+            return Ok(());
+        }
+        NO_RETAIN.when(retain && !bus.may_retain_mqtt(account))?;
         NO_QOS2.when(qos == Qos::ExactlyOnce && !bus.limits().mqtt.publishes_qos2)?;
         let mut reply = None;
         if let Some(topic) = properties.text(RESPONSE_TOPIC) {

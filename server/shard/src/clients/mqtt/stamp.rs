@@ -12,6 +12,10 @@ const DEVICE_MASK: u64 = 0xffff << 32;
 /// The lowest 32 bits hold the time of the login, in units of 134 ms.
 const TIME_SHIFT: u32 = 27;
 
+/// A state is compared again if the retained message has changed before its write. The last write has no such
+/// condition, because many devices may share a topic.
+pub(super) const COMPARISONS_MAX: u8 = 3;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp(pub u64);
 
@@ -45,11 +49,14 @@ impl Stamp {
         self.0 & (COPY | STATE) == COPY | STATE
     }
 
-    /// Whether `other` is from a later login of the same device. One store orders its own logins without
-    /// clocks, so this holds only if a copy is involved.
+    pub fn is_copy(self) -> bool {
+        self.0 & COPY != 0
+    }
+
+    /// Whether `other` is from a later login of the same device.
     pub fn is_outdated_by(self, other: Stamp) -> bool {
         let is_same_device = (self.0 ^ other.0) & DEVICE_MASK == 0;
         let is_earlier = other.0.wrapping_sub(self.0) as i32 > 0;
-        is_same_device && is_earlier && (self.0 | other.0) & COPY != 0
+        is_same_device && is_earlier
     }
 }

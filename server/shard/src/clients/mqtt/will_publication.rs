@@ -3,7 +3,7 @@
 use super::client::MqttClient;
 use super::pipeline::Batch;
 use super::record::{StoredMessage, will_key};
-use super::stamp::Stamp;
+use super::stamp::{COMPARISONS_MAX, Stamp};
 use super::state::{Step, Writing};
 use super::will_state::{Publication, Stage};
 use crate::budget::steps::steps_of;
@@ -31,8 +31,12 @@ impl MqttClient {
         let is_retained = self.retained_will_subject().is_some();
         let slot = self.will_slot.as_deref_mut().expect("the will is stored");
         let stage = if is_retained { Stage::Comparing } else { Stage::Storing };
-        slot.publication =
-            Some(Box::new(Publication { stage, started_at: turn.now, retained_sequence: None }));
+        slot.publication = Some(Box::new(Publication {
+            stage,
+            started_at: turn.now,
+            retained_sequence: None,
+            comparisons: 0,
+        }));
         self.continue_publication(bus, turn);
     }
 
@@ -87,11 +91,16 @@ impl MqttClient {
                 let retained = page.messages.back();
                 let sequence = retained.map_or(0, |retained| retained.sequence);
                 let message = retained.and_then(|retained| StoredMessage::decode(&retained.bytes));
-                publication.retained_sequence = is_orphan.then_some(sequence);
+                publication.comparisons += 1;
+                publication.retained_sequence =
+                    (is_orphan || publication.comparisons < COMPARISONS_MAX).then_some(sequence);
                 let is_newer = slot.lapsed.is_some_and(|(_, renewed)| sequence > renewed);
                 let stamp = message.as_ref().and_then(|(message, _)| Stamp::read(message.publisher));
                 let is_state = message.is_some() && !stamp.is_some_and(Stamp::is_will);
-                let has_moved = stamp.is_some_and(|stamp| own.is_outdated_by(stamp));
+                // A message that was published here before the login is earlier, whatever the clocks say.
+                let has_moved = stamp.is_some_and(|stamp| {
+                    own.is_outdated_by(stamp) && (stamp.is_copy() || sequence > slot.sequence)
+                });
                 if is_newer && is_state || has_moved { Stage::Dropping } else { Stage::Storing }
             }
             (StoreAnswer::Written(_), Stage::Dropping) => return self.end_publication(false, bus),
@@ -109,9 +118,16 @@ impl MqttClient {
                 return self.end_publication(stage != Stage::Dropping, bus);
             }
             (StoreAnswer::Failed(_), stage) => stage,
+            (StoreAnswer::Conflict, Stage::Storing)
+                if !is_orphan && publication.retained_sequence.is_some() =>
+            {
+                publication.retained_sequence = None;
+                Stage::Comparing
+            }
             _ => return self.end_publication(false, bus),
         };
         if publication.stage == Stage::Clearing {
+            publication.retained_sequence.take_if(|_| !is_orphan);
             self.unmark_will(bus);
         }
         self.continue_publication(bus, turn);

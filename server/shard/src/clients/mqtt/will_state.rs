@@ -55,8 +55,9 @@ impl WillSlot {
 pub(super) struct Publication {
     pub stage: Stage,
     pub started_at: Nanos,
-    /// For an orphan, the sequence of the retained message that it replaces.
+    /// The sequence that the retained message must have for the will to replace it.
     pub retained_sequence: Option<u64>,
+    pub comparisons: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

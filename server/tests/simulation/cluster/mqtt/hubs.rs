@@ -221,3 +221,28 @@ fn forged_and_damaged_requests_of_a_leaf_node_stay_within_its_permissions() {
         expect_retained(world, HUB, "t/+", "hidden forged");
     }
 }
+
+#[test]
+fn a_will_spares_a_device_that_has_moved_to_or_from_a_restricted_leaf_node() {
+    for mut world in hubs_with_users() {
+        let world = &mut world;
+        start_leaf(world, LEAF, "shop");
+        let state = |payload| Message::new("t/open", payload, 1).retained();
+        for hosts in [[HUB, LEAF], [LEAF, HUB]] {
+            let devices = hosts.map(|host| {
+                let mut device = Device::connect_to(world, host, v5("d").with_will(state("offline")));
+                device.send(world, state("online"));
+                world.run(SECOND);
+                device
+            });
+            for (device, expected) in devices.into_iter().zip(["online", "offline"]) {
+                world.close(device.socket);
+                world.run(SECOND);
+                expect_retained(world, HUB, "t/open", expected);
+            }
+        }
+        let mut denied = Device::connect_to(world, LEAF, v5(""));
+        denied.send(world, Message::new("t/closed", "x", 1).retained());
+        expect_retained(world, HUB, "t/+", "offline");
+    }
+}

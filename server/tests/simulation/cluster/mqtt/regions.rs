@@ -255,3 +255,56 @@ fn a_will_spares_the_state_of_a_device_that_has_moved_to_another_region() {
         }
     }
 }
+
+#[test]
+fn a_will_that_races_a_login_in_another_region_spares_its_state() {
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        for number in 0..24 {
+            let id = &format!("d{number}");
+            let state = |payload| Message::new(id, payload, 1).retained();
+            let hosts = world.pick(&[[EAST, WEST], [WEST, EAST]]);
+            let [earlier, mut later] = hosts.map(|host| {
+                world.run(300 * MILLISECOND);
+                Device::connect_to(world, host, v5(id).with_will(state("offline")))
+            });
+            later.publish(state("online"));
+            later.transfer(world);
+            world.run(number * number * MILLISECOND / 64);
+            world.close(earlier.socket);
+            world.run(SECOND);
+            hosts.into_iter().for_each(|host| expect_retained(world, host, id, "online"));
+        }
+    }
+}
+
+#[test]
+fn a_server_that_starts_while_another_region_is_down_holds_its_copies() {
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        session(world, WEST, "offline", "t").leave(world);
+        world.kill(EAST);
+        start_east(world);
+        isolate(world, EAST);
+        world.run(10 * SECOND);
+        send(world, EAST, Message::new("t", "held", 1));
+        world.heal();
+        resume(world, WEST, "offline").expect(world, "held");
+    }
+}
+
+#[test]
+fn a_connected_session_gets_messages_once_and_in_order_over_a_slow_gateway() {
+    for mut world in regions(1, |_| ()) {
+        let world = &mut world;
+        let mut device = session(world, EAST, "online", "t");
+        let mut publisher = Device::connect_to(world, WEST, v5(""));
+        world.delays.insert(EAST, 1500 * MILLISECOND);
+        for number in 0..8 {
+            publisher.send(world, Message::new("t", &number.to_string(), 1));
+            world.run(500 * MILLISECOND);
+        }
+        world.delays.clear();
+        device.expect(world, "0 1 2 3 4 5 6 7");
+    }
+}

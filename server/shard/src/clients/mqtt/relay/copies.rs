@@ -200,16 +200,18 @@ impl Copies {
     fn send(&mut self, destination: Destination, calls: &mut Calls, bus: &mut Bus, turn: &mut Turn<'_>) {
         let (account, name) = destination;
         let link = bus.mqtt.peers.get(account, name).and_then(|store| store.link()).cloned();
+        let is_absent = bus.mqtt.peers.get(account, name).is_some_and(|store| store.is_absent);
         let is_too_late = self.is_stopping && (link.is_none() || bus.draining);
         let queue = self.queue(destination);
         let Some(first) = queue.waiting.front() else {
             self.queues.remove(&destination);
             return;
         };
-        if is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
+        if is_absent || is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
             let oldest = queue.waiting.pop_front().expect("there is a first");
             self.timers.insert((turn.now, destination));
-            return self.finish(destination, &oldest, Err(UNANSWERED), bus, turn);
+            let result = if is_absent { Ok(0) } else { Err(UNANSWERED) };
+            return self.finish(destination, &oldest, result, bus, turn);
         }
         let Some(link) = link else {
             self.timers.insert((Nanos(turn.now.0 + LINK_RETRY_NANOS), destination));
@@ -241,6 +243,7 @@ impl Copies {
     fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
         if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
             store.is_behind = true;
+            store.is_refusing = true;
         }
         for part in std::mem::take(&mut self.queue(destination).sent).into_iter().rev() {
             turn.charge(1);
@@ -266,6 +269,7 @@ impl Copies {
         }
         let queue = self.queue(destination);
         if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
+            store.is_refusing = false;
             store.is_behind =
                 queue.waiting.front().is_some_and(|next| turn.now.since(next.since) >= BEHIND_NANOS);
         }

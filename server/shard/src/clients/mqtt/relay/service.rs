@@ -101,7 +101,8 @@ impl Service {
             return job.answer(StoreAnswer::Written(0), bus, turn);
         }
         job.comparison = Comparison::of(&request, turn);
-        if let Some(comparison) = &mut job.comparison {
+        if let Some(comparison) = &job.comparison {
+            job.bytes += bytes_of(&request);
             request = comparison.next_request(turn);
         }
         self.last = self.last.wrapping_add(1);
@@ -114,9 +115,8 @@ impl Service {
 
     pub fn on_answer(&mut self, number: u32, mut answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(job) = self.jobs.get_mut(&number) else { return };
-        if let (Some(comparison), StoreAnswer::Retained(page)) = (&mut job.comparison, &answer) {
-            comparison.on_retained(page, turn);
-            match comparison.next_request(turn) {
+        if let Some(request) = job.comparison.as_mut().and_then(|own| own.on_answer(&answer, turn)) {
+            match request {
                 StoreRequest::Write { batch, .. } if batch.is_empty() => answer = StoreAnswer::Written(0),
                 request => return job.ask(number, request, bus),
             }
