@@ -2,9 +2,10 @@
 //! shard.
 
 use super::server::Server;
-use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
+use ringbolt_protocol::command::{Deliver, Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::{Control, Hello, SlowConsumer};
+use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
 use ringbolt_server::sim::{SimClient, some_steps};
 use ringbolt_shard::Dialect;
@@ -53,9 +54,38 @@ fn play<'p>(
         Dialect::Native => server.open(0, dialect, &greeting.take_written()),
     };
     pieces.for_each(|piece| server.say(publisher, piece));
-    let received =
-        subscribers.into_iter().map(|client| server.read(client).escape_ascii().to_string()).collect();
-    (received, server.runs)
+    let mut received: Vec<Vec<u8>> = subscribers.into_iter().map(|client| server.read(client)).collect();
+    let batched = received.last_mut().expect("the last subscriber accepts batches");
+    *batched = without_batches(batched);
+    (received.iter().map(|bytes| bytes.escape_ascii().to_string()).collect(), server.runs)
+}
+
+/// The server may deliver a batch as single messages, as when it does not fit in the turn.
+fn without_batches(mut frames: &[u8]) -> Vec<u8> {
+    let mut single = Vec::new();
+    while !frames.is_empty() {
+        let decoded = decode_frame(frames, &DecodeLimits { body_bytes_max: 1 << 20 });
+        let Ok(Decoded::Frame { frame, consumed }) = decoded else { panic!("{decoded:?}") };
+        if let Frame::DeliverBatch(batch) = frame {
+            for payload in batch.messages.payloads() {
+                let deliver = Deliver {
+                    flags: batch.flags,
+                    timestamp_nanos: batch.timestamp_nanos,
+                    correlation_id: batch.correlation_id,
+                    subscription_id: batch.subscription_id,
+                    subject: batch.subject,
+                    reply: None,
+                    header_bytes: 0,
+                    payload,
+                };
+                encode::deliver(&mut single, &deliver);
+            }
+        } else {
+            single.extend_from_slice(&frames[..consumed]);
+        }
+        frames = &frames[consumed..];
+    }
+    single
 }
 
 fn random_payload(dice: &mut Dice) -> String {

@@ -61,7 +61,11 @@ impl MqttClient {
     /// Yields to another connection with the same client id, unless that one is the earlier.
     pub fn on_claim(&mut self, claim: Box<MqttClaim>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let is_open = bus.sinks.delivery.is_open(self.sender.id);
-        if claim.token < self.claim_token && turn.now.since(self.claimed_at) < RACE_NANOS {
+        // Two nodes may draw the same token, and both connections would yield.
+        let route = claim.route.and_then(|route| bus.sinks.links.directory.get(&route));
+        let wins_tie = route.is_some_and(|route| route.server_id < bus.identity.server_id);
+        let is_later = claim.token < self.claim_token || claim.token == self.claim_token && wins_tie;
+        if is_later && turn.now.since(self.claimed_at) < RACE_NANOS {
             // The other connection may have missed this one's claim.
             if is_open && !bus.draining {
                 bus.announce_claim(self.sender.account, self.claim(bus), turn);

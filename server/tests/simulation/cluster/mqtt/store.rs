@@ -250,7 +250,12 @@ fn a_client_that_publishes_to_a_full_store_drains_its_queue_and_then_has_its_mes
             world.run(2 * SECOND);
             assert!(world.count(device.host, Counter::MqttStoreFailures) > failures);
             device.publish(Message { qos, ..message("up", 10) });
-            assert_receives(&mut device, world, count);
+            let mut received = numbers(&mut device, world, count);
+            // A shared subscription gets back the messages of a closed connection in any order.
+            if filter.starts_with("$share") {
+                received.sort_unstable();
+            }
+            assert_eq!(received, Vec::from_iter(0..count));
             device.finish(world);
             assert_receives(&mut observer, world, 11);
             world.run(10 * SECOND);
