@@ -487,10 +487,28 @@ impl Network {
             Step::Disk(core) => self.run_disk_operation(core)?,
             Step::Send(socket) => self.send(socket)?,
             Step::Receive(socket) if self.is_interest_stalled && self.interest_ends.contains(&socket) => {}
-            Step::Receive(socket) => self.receive(socket)?,
+            Step::Receive(socket) => {
+                self.read_mesh_before(socket);
+                self.receive(socket)?;
+            }
             Step::Verify(socket) => {
                 let (core, id) = self.ends[socket].owner?;
                 self.handle(core, Event::Verified(id, self.verdict));
+            }
+        }
+        Some(())
+    }
+
+    /// Takes one batch from each other shard, as the event loop does at least. Only the input of gateways
+    /// relies on that order.
+    fn read_mesh_before(&mut self, socket: Socket) -> Option<()> {
+        let (core, _) = self.ends[socket].owner?;
+        if self.interest_ends.contains(&(socket ^ 1)) && self.shard(core)?.reads_mesh_first() {
+            for shard in 0..self.servers[core.server].shards.len() as ShardId {
+                let step = Step::Batch(Core { shard, ..core }, core.shard);
+                if self.scheduled.contains(&step) {
+                    self.take(step);
+                }
             }
         }
         Some(())

@@ -287,6 +287,14 @@ impl Shard {
         self.state.is_behind() || !self.state.bus.sinks.delivery.discarded.is_empty()
     }
 
+    /// Whether mesh batches must be handled before socket input. A request leaves through one gateway and its
+    /// reply returns through another, whose shard may not have read the announcement of the inbox yet.
+    #[doc(hidden)]
+    #[inline]
+    pub fn reads_mesh_first(&self) -> bool {
+        self.state.bus.sinks.links.reply_prefix.is_some()
+    }
+
     /// When the next timer needs an [`Event::Continue`].
     #[inline]
     pub fn due(&self) -> Option<Nanos> {

@@ -12,7 +12,7 @@ use std::io;
 macro_rules! for_each_source {
     (|$source:ident| $body:expr) => {
         for_each_source!($source, $body;
-            Commands ControlPlane DeferredWork LayerTimeouts LayerInput Completions
+            Commands ControlPlane DeferredWork LayerTimeouts LayerInput EarlyMeshInput Completions
             NewConnections MeshInput Credentials Tick TlsHandshakes Closes
             Dials
             Streams MeshOutput Outboxes DiskOperations Receives
@@ -150,6 +150,19 @@ impl<P: Platform> Source<P> for LayerInput {
     }
 }
 
+/// Takes the place of [`MeshInput`] on a server with gateways.
+struct EarlyMeshInput;
+
+impl<P: Platform> Source<P> for EarlyMeshInput {
+    fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {
+        state.shard.reads_mesh_first()
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
+        state.receive_batches(now)
+    }
+}
+
 /// Finished I/O. A completion ends the sleep by itself.
 struct Completions;
 
@@ -182,8 +195,8 @@ impl<P: Platform> Source<P> for MeshInput {
         state.mesh.has_inbound()
     }
 
-    fn should_run(&self, _: &ShardLoop<P>, _: Nanos) -> bool {
-        true
+    fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {
+        !state.shard.reads_mesh_first()
     }
 
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
