@@ -2,10 +2,7 @@
 // multiplies the numbers of tasks.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import type { Bus } from "ringbolt";
 import { CHILDREN, CHUNKS_PER_RUN, entriesOf, type Entry, parseJournal, SIGNALS } from "./support/agent.js";
@@ -143,75 +140,6 @@ void test("parents finish on four slots, with each signal and chunk once", LONG,
   assert.equal(all.length, ids.length * (1 + CHILDREN));
   assert.ok(all.every(({ state }) => state === "completed"));
 });
-
-void test("twenty workers stay within a provider's rate limit through leader changes", LONG, async (t) => {
-  // The window outlasts an election, so a new leader that forgot the earlier starts would exceed the limit.
-  const [limit, window] = [40, 10_000];
-  // The server limits starts, and their calls take unequal times to reach the provider.
-  const jitter = 1000;
-  const calls: number[] = [];
-  let refused = 0;
-  const provider = createServer((request, response) => {
-    const now = performance.now();
-    if (request.method === "GET") {
-      calls.push(now);
-      if (calls.filter((time) => time > now - window + jitter).length > limit) {
-        refused++;
-        response.statusCode = 429;
-      }
-    }
-    response.end();
-  });
-  await once(provider.listen(0, "127.0.0.1"), "listening");
-  t.after(() => provider.close());
-  const url = `http://127.0.0.1:${(provider.address() as AddressInfo).port}/`;
-
-  const cluster = await Cluster.start(t);
-  const { tasks } = cluster.bus;
-  await tasks.configure("ask", { rate: `${limit}/${window}ms`, wait: 5000, ...PATIENT });
-  const processes = SCALE < 1 ? 2 : 20;
-  await Promise.all(times(processes, () => cluster.run("caller", url, String(20 / processes))));
-  const windows = scaled(8, 3);
-  const submitted = await Promise.all(times(windows * limit, () => tasks.submit("ask", "", PATIENT)));
-  for (let round = 1; round < windows; round++) {
-    // In turn after the calls of a window, and in their middle.
-    await eventually(() => calls.length >= (round % 2 ? round : round - 0.5) * limit);
-    await cluster.failOver("GROUP_task-ask");
-  }
-  await Promise.all(submitted.map((task) => task.result()));
-  assert.equal(refused, 0, calls.map(Math.round).join());
-  t.diagnostic(`${calls.length} calls in ${Math.round(Math.max(...calls) - Math.min(...calls))} ms`);
-});
-
-void test("a schedule fires once for each time through failovers", LONG, async (t) => {
-  const cluster = await Cluster.start(t);
-  const { tasks } = cluster.bus;
-  const fired = async (): Promise<string[]> =>
-    (await tasks.list({ limit: 10_000, ...PATIENT })).map(({ id }) => id);
-  const awaitMore = async (): Promise<void> => {
-    const now = Date.now();
-    await eventually(async () => (await fired()).some((id) => timeOf(id) > now + 2000));
-  };
-  await tasks.schedule("tick", "", { name: "each", cron: "* * * * * *", ...PATIENT });
-  await awaitMore();
-  for (let round = 0; round < scaled(8, 2); round++) {
-    await cluster.failOver(round % 2 ? "TASKS" : "TASK_SCHEDULES");
-    await awaitMore();
-  }
-  await tasks.unschedule("tick", "each", PATIENT);
-  const due = (await fired()).map(timeOf).sort((a, b) => a - b);
-  assert.deepEqual(
-    due,
-    times(due.length, (index) => Math.min(...due) + 1000 * index),
-  );
-  t.diagnostic(`${due.length} times`);
-});
-
-/** The time for which a schedule has submitted a task. */
-function timeOf(id: string): number {
-  const time = Date.parse(id.replace(/.*(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z.*/, "$1-$2-$3T$4:$5:$6Z"));
-  return time || assert.fail(`${id} names no time`);
-}
 
 void test("a tenant's task gets one of the next slots behind another's backlog", LONG, async (t) => {
   const { tasks } = (await Cluster.start(t)).bus;

@@ -192,8 +192,9 @@ test("close() with a timeout passes the running job on, and discards its partial
   assert.equal((await task.result()).string(), "whole");
 });
 
-test("of concurrent submissions of one id, only one capability gets a job", async (t) => {
-  const { bus } = await start(t);
+test("of concurrent submissions of one id to an older server, one capability gets a job", async (t) => {
+  const { nc, bus } = await start(t);
+  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
   const queues: string[] = [];
   const capabilities = ["a", "b"];
   for (const capability of capabilities) await bus.tasks.submit(capability);

@@ -228,6 +228,29 @@ fn older_proxy(target: &str, is_older: Arc<AtomicBool>) -> String {
 }
 
 #[test]
+fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
+    for is_older in [false, true] {
+        let (server, direct, _) = bus();
+        let client = client_of(&older_proxy(&server.native, Arc::new(AtomicBool::new(is_older))));
+        let tasks = &client.tasks();
+        let names = ["work", "other"];
+        for name in names {
+            tasks.submit(name, "", &with_id(name)).done();
+        }
+        for round in 0..10 {
+            let options = &with_id(&round.to_string());
+            let accepted = scope(|scope| {
+                let threads = names.map(|name| scope.spawn(move || tasks.submit(name, "", options).wait()));
+                threads.map(|thread| thread.join().unwrap().is_ok())
+            });
+            assert_ne!(accepted[0], accepted[1]);
+        }
+        let jobs = |name| direct.streams().stream_info(&format!("GROUP_task-{name}")).done().state.messages;
+        eventually(|| jobs("work") + jobs("other") == 12);
+    }
+}
+
+#[test]
 fn released_steps_are_used_until_the_server_is_upgraded() {
     let (mut server, direct, _) = bus();
     let is_older = Arc::new(AtomicBool::new(true));

@@ -256,26 +256,6 @@ fn result_from_an_outage_ends_the_job_that_returns_to_its_worker() {
 }
 
 #[test]
-fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
-    let (_server, client, tasks) = bus();
-    for capability in ["work", "other"] {
-        tasks.submit(capability, "", &Submission::default()).done();
-    }
-    for round in 0..10 {
-        let (tasks, options) = (&tasks, &with_id(&round.to_string()));
-        let accepted = std::thread::scope(|scope| {
-            let threads =
-                ["work", "other"].map(|name| scope.spawn(move || tasks.submit(name, "", options).wait()));
-            threads.map(|thread| thread.join().unwrap().is_ok())
-        });
-        assert_ne!(accepted[0], accepted[1]);
-    }
-    eventually(|| {
-        queued(&client) + client.streams().stream_info("GROUP_task-other").done().state.messages == 12
-    });
-}
-
-#[test]
 fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
     let (server, client, tasks) = bus();
     let (_, worker) = worker(&server, slots(2));
