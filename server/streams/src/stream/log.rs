@@ -258,6 +258,11 @@ impl Log {
             && self.batches.range(self.handed..self.sealed()).any(|batch| batch.has_messages)
     }
 
+    /// Whether any entry with messages has yet to get its place in the write-ahead log.
+    pub fn has_waiting_messages(&self) -> bool {
+        self.batches.range(self.handed..).any(|batch| batch.has_messages)
+    }
+
     /// Drops the entries that are not written, as a restart would.
     pub fn drop_unwritten(&mut self) {
         self.displace(self.written);

@@ -348,7 +348,10 @@ impl Replicator<'_> {
         let base = self.group.base;
         let has_room =
             takes_messages(conditions, self.group.health_of(message.leader)) || self.log.uses_reserve;
+        // A first step is never dropped, so it must not follow entries that a full disk may refuse.
+        let may_rebase = base.is_partial || !self.log.has_waiting_messages();
         let gaps = match message.step {
+            CatchUpStep::Trim(_) | CatchUpStep::Removed(_) if !may_rebase => return None,
             CatchUpStep::Trim(below) => std::iter::once(0..below).collect(),
             CatchUpStep::Removed(ref gaps) => gaps.clone(),
             // Repeated attempts must not accumulate while the disk is stalled.
@@ -357,7 +360,7 @@ impl Replicator<'_> {
                 let has_point = !base.is_partial && self.group.consensus.has_entry(message.point);
                 let is_acceptable = is_idle
                     && (has_room || self.may_begin_while_full(message.point, conditions))
-                    && (has_point || self.take_slot(turn));
+                    && (has_point || may_rebase && self.take_slot(turn));
                 return is_acceptable.then(Vec::new);
             }
             CatchUpStep::Commands { commands, .. } => {

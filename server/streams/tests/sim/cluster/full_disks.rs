@@ -56,7 +56,7 @@ fn reads_and_purges_work_when_all_disks_fill_under_load() {
 
 #[test]
 fn a_full_follower_frees_the_space_of_messages_that_were_purged_by_subject() {
-    each_seed(4, |seed| {
+    let run = |seed| {
         let mut cluster = with_small_disks(seed, json!({ "num_replicas": 3 }));
         let [leader, full] = cluster.roles("S");
         cluster.publish(leader, "S.kept", "", "the oldest message");
@@ -74,7 +74,10 @@ fn a_full_follower_frees_the_space_of_messages_that_were_purged_by_subject() {
         cluster.must(leader, "STREAM.PURGE.S", json!({ "filter": "S.a" }));
         cluster.converge("S", 3);
         cluster.wait_for("a healthy node", |cluster| is_healthy(cluster, full));
-    });
+    };
+    each_seed(4, run);
+    // Here the offer of a trim arrives while committed messages wait for space in the log.
+    run(23);
 }
 
 #[test]
