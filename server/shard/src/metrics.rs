@@ -177,7 +177,7 @@ counters! {
             DropsMqttLimits by "mqtt_limits":
                 "The subject is not valid as an MQTT topic, or the packet exceeds the client's limit.",
             DropsMqttQueue by "mqtt_queue":
-                "An MQTT session lost a stored message at `mqtt_queued_percent` or `mqtt_queued_max`.",
+                "The queue of an MQTT session or of another region lost a stored message at a limit.",
             DropsMqttCopies by "mqtt_copies":
                 "The MQTT store of another server refused an acknowledged message, or stayed unreachable.",
             DropsStreamReceivers by "stream_receivers":

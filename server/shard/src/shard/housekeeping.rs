@@ -34,7 +34,8 @@ impl ShardState {
         self.bus.sinks.tick(turn);
         self.bus.requests.tick(turn);
         self.bus.expire_traces(turn);
-        self.bus.review_mqtt_stores(turn);
+        let has_outboxes = self.streams.as_ref().and_then(|bridge| bridge.streams.has_mqtt_outboxes());
+        self.bus.review_mqtt_stores(has_outboxes, turn);
         self.bus.prune_shared_index(turn);
         self.bus.traffic.tick();
         self.bus.sinks.delivery.latency.tick(turn.now);
@@ -58,6 +59,7 @@ impl ShardState {
         self.tick_links(turn);
         self.bus.tick_registry(turn);
         self.tick_leases(turn);
+        self.tick_outboxes(turn);
         if let Some(bridge) = &mut self.streams {
             bridge.report_problems(&self.clients, &mut self.bus, turn);
         }

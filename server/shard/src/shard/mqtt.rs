@@ -108,6 +108,21 @@ impl ShardState {
         }
     }
 
+    pub(super) fn tick_outboxes(&mut self, turn: &mut Turn<'_>) {
+        let bus = &mut self.bus;
+        let Some(bridge) = self.streams.as_ref().filter(|_| !bus.draining) else { return };
+        let mut led = Vec::new();
+        if !bus.mqtt.peers.is_empty() {
+            turn.charge(bus.mqtt.stores.len());
+            for &account in bus.mqtt.stores.iter().filter(|&&account| bus.keeps_mqtt_store(account)) {
+                let name = bus.accounts.access().account(account.0).map(|account| &account.name);
+                let stream = name.and_then(|name| bridge.streams.served_mqtt_store(name));
+                led.extend(stream.map(|stream| (account, stream)));
+            }
+        }
+        self.mqtt_relay.review_outboxes(&led, bus, turn);
+    }
+
     /// Whether a shutdown would lose a will that is being published, or leave one after a DISCONNECT.
     pub(super) fn is_settling_wills(&self, turn: &Turn<'_>) -> bool {
         self.departed.clients.values().any(|(client, _)| client.is_settling_will(turn.now))

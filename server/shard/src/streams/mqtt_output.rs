@@ -14,6 +14,7 @@ pub enum StoreOutput {
         delivery_number: u64,
         pending: u64,
         is_repeated: bool,
+        time: u64,
         size: usize,
     },
     /// The result of a read, and the sequence of the previous one of its page.
@@ -27,6 +28,7 @@ pub enum StoreOutput {
         error: u16,
         description: Box<str>,
         block: Vec<u8>,
+        body: Vec<u8>,
     },
     NoResponders,
 }
@@ -51,6 +53,7 @@ impl StoreOutput {
                 delivery_number: info.consumer_sequence,
                 pending: info.pending,
                 is_repeated: info.deliveries > 1,
+                time: info.unix_nanos,
                 size: message.shown.len() + message.reply.len() + message.whole.len(),
             },
             Content::Stored { subject, sequence, .. } => StoreOutput::Stored {
@@ -62,6 +65,7 @@ impl StoreOutput {
                 error: response.error,
                 description: response.description.into(),
                 block: block.to_vec(),
+                body: body.to_vec(),
             },
             _ => StoreOutput::NoResponders,
         }

@@ -3,15 +3,18 @@
 use super::host::ShardHost;
 use super::mqtt_output::StoreOutput;
 use crate::base::ids::AccountId;
+use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, OUTBOX_KEY};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
 use ringbolt_streams::codes;
 use ringbolt_streams::mqtt_protocol::{
-    KEEPER, LIMITS_QUEUES, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
+    COPIES, KEEPER, LIMITS_QUEUES, OUTBOX, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND,
+    STREAM, SUBJECT,
 };
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
+const NEVER_NANOS: u64 = 3650 * 86_400 * SECOND;
 /// How long a pull waits for messages.
 pub const PULL_NANOS: u64 = 20 * SECOND;
 /// How long a pull waits that was widened for a large message. Another member may have taken that.
@@ -56,6 +59,14 @@ pub fn create_keeper() -> ApiRequest {
     create_consumer(KEEPER, json!({ "filter_subjects": filters, "ack_policy": "explicit" }), "")
 }
 
+pub fn create_outbox(key: &str) -> ApiRequest {
+    let config = json!({
+        "filter_subjects": [format!("{COPIES}{key}.>")], "deliver_policy": "new", "ack_policy": "all",
+        "ack_wait": NEVER_NANOS, "inactive_threshold": OUTAGE_NANOS_MAX, "metadata": { OUTBOX: "1" },
+    });
+    create_consumer(key, config, "")
+}
+
 pub fn define(
     key: &str,
     patterns: &[String],
@@ -63,6 +74,9 @@ pub fn define(
     record_sequence: Option<u64>,
     limits: &MqttLimits,
 ) -> ApiRequest {
+    if key.starts_with(OUTBOX_KEY) {
+        return create_outbox(key);
+    }
     let condition = record_sequence.map_or(String::new(), |sequence| sequence.to_string());
     if patterns.is_empty() {
         return (format!("$JS.API.CONSUMER.DELETE.{STREAM}.{key}"), condition.into_bytes());
@@ -70,7 +84,7 @@ pub fn define(
     // A session asks for redeliveries itself. A member reports its progress, unless its node has failed.
     let (policy, wait, threshold) = match key.starts_with(GROUP_KEY) {
         true => ("explicit", 15 * SECOND, 10 * SECOND),
-        false => ("all", 3650 * 86_400 * SECOND, 60 * SECOND),
+        false => ("all", NEVER_NANOS, 60 * SECOND),
     };
     let filters: Vec<String> = patterns.iter().map(|pattern| format!("{QUEUED}{pattern}")).collect();
     let config = json!({
@@ -79,6 +93,16 @@ pub fn define(
         "metadata": { QUEUED_MAX: limits.queued_max.to_string(), RECORD_SEQUENCE: condition },
     });
     create_consumer(key, config, if must_exist { "update" } else { "" })
+}
+
+pub fn consumer_names(offset: usize) -> ApiRequest {
+    request(format!("$JS.API.CONSUMER.NAMES.{STREAM}"), &json!({ "offset": offset }))
+}
+
+/// The names in the answer to [`consumer_names`], which are sorted.
+pub fn names_in(body: &[u8]) -> Vec<String> {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    answer["consumers"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Into::into).collect()
 }
 
 pub fn consumer_info(key: &str) -> ApiRequest {

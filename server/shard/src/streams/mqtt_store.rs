@@ -8,13 +8,15 @@ use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::mqtt::leases::Lease;
-use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, is_relay};
+use crate::bus::mqtt::store_peers::{OUTBOX_KEY, store_of_outbox};
+use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, OUTBOX_SLOT, RelayEvent, is_relay};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest};
+use crate::clients::mqtt::with_copies;
 use crate::metrics::Counter;
 use ringbolt_streams::codes::texts;
 use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED, STREAM};
 use ringbolt_streams::{Host, Incident, StreamId, Streams};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 const RETRY_NANOS: u64 = 200_000_000;
 /// So many API calls can share a sync. Further ones wait here, where they cannot time out.
@@ -31,10 +33,24 @@ enum Stage {
     Own,
     CreateStream,
     CreateKeeper,
+    /// Creates the write's outbox with this index.
+    CreateOutbox(usize),
+    /// Lists the consumers from this offset, to find the regions that an earlier run has discovered.
+    FindOutboxes(usize),
     /// Reads the record after a repeated write was refused, since the first attempt may have succeeded.
     VerifyWrite,
     /// Asks whether the consumer exists, after a pull found no responder.
     FindConsumer,
+}
+
+/// How the messages of a write reach other regions.
+#[derive(Debug)]
+enum Copies {
+    Undecided,
+    /// The batch has a copy for each of these outboxes.
+    Stored(Vec<String>),
+    /// The relay gets the batch once it is stored, because the copies are too large.
+    InMemory,
 }
 
 #[derive(Debug)]
@@ -43,6 +59,7 @@ struct Entry {
     account: AccountId,
     request: StoreRequest,
     stage: Stage,
+    copies: Copies,
     /// When the request was first sent. It fails if it has not succeeded in the store's timeout.
     since: Option<Nanos>,
     /// An attempt got no answer.
@@ -57,6 +74,31 @@ struct Entry {
 }
 
 impl Entry {
+    fn outboxes(&self) -> &[String] {
+        if let Copies::Stored(outboxes) = &self.copies { outboxes } else { &[] }
+    }
+
+    /// The stage that creates an outbox, or repeats the request after the last one.
+    fn stage_for_outbox(&self, index: usize) -> Stage {
+        if index < self.outboxes().len() { Stage::CreateOutbox(index) } else { Stage::Own }
+    }
+
+    /// Adds the copies for other regions to a write, before its first attempt.
+    fn add_copies(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) {
+        let (StoreRequest::Write { batch, .. }, Copies::Undecided) = (&mut self.request, &self.copies) else {
+            return;
+        };
+        let outboxes = host.bus.mqtt_outboxes(self.client, self.account);
+        if outboxes.is_empty() || streams.has_mqtt_outboxes() == Some(false) {
+            self.copies = Copies::Stored(Vec::new());
+        } else if let Some(whole) = with_copies(batch, &outboxes, host.turn) {
+            *batch = whole;
+            self.copies = Copies::Stored(outboxes);
+        } else {
+            self.copies = Copies::InMemory;
+        }
+    }
+
     fn is_call(&self) -> bool {
         matches!(self.request, StoreRequest::Define { .. })
             || !matches!(self.stage, Stage::Own | Stage::VerifyWrite)
@@ -86,6 +128,8 @@ pub struct MqttStore {
     waiting_widened: VecDeque<Entry>,
     sent: Tickets<Entry>,
     delayed: VecDeque<(Nanos, Entry)>,
+    /// The accounts whose outboxes were looked for.
+    searched: BTreeSet<AccountId>,
     calls: usize,
     widened: usize,
     /// Set while memory pressure allows no further widened pull.
@@ -144,6 +188,7 @@ impl MqttStore {
                 account,
                 request,
                 stage,
+                copies: Copies::Undecided,
                 since,
                 is_repeated,
                 page,
@@ -199,9 +244,27 @@ impl MqttStore {
             self.without_stream(entry, streams, host);
             return None;
         }
-        if stream.is_some() && entry.stage == Stage::CreateStream {
+        let is_done = match entry.stage {
+            Stage::CreateStream => stream.is_some(),
+            Stage::FindOutboxes(_) => self.searched.contains(&account),
+            _ => false,
+        };
+        if is_done {
             self.queue(Entry { stage: Stage::Own, ..entry });
             return None;
+        }
+        if matches!((entry.stage, &entry.request), (Stage::Own, StoreRequest::Write { .. })) {
+            if host.bus.sinks.links.is_enabled && !host.bus.draining {
+                host.bus.review_own_stores(streams.has_mqtt_outboxes(), host.turn);
+            }
+            if host.bus.sinks.links.settings.gateways.is_some() && !self.searched.contains(&account) {
+                self.queue(Entry { stage: Stage::FindOutboxes(0), ..entry });
+                return None;
+            }
+            entry.add_copies(streams, host);
+        }
+        if let StoreRequest::Pull(pull) = &mut entry.request {
+            pull.messages = pull.messages.min(streams.pull_messages_max());
         }
         if !entry.is_widened {
             // One message may go to all sessions at once, and each gets its own copy.
@@ -215,6 +278,8 @@ impl MqttStore {
         let request = match (entry.stage, &entry.request) {
             (Stage::CreateStream, _) => Some(requests::create_stream(account, streams.known_nodes(), host)),
             (Stage::CreateKeeper, _) => Some(requests::create_keeper()),
+            (Stage::CreateOutbox(index), _) => Some(requests::create_outbox(&entry.outboxes()[index])),
+            (Stage::FindOutboxes(offset), _) => Some(requests::consumer_names(offset)),
             (Stage::FindConsumer, StoreRequest::Pull(pull)) => Some(requests::consumer_info(&pull.key)),
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((key, _)), .. })
             | (_, StoreRequest::ReadRecord(key)) => Some(requests::read_record(key)),
@@ -266,7 +331,9 @@ impl MqttStore {
             }
             StoreRequest::Pull(pull) => StoreAnswer::Missing(pull.key.clone()),
             // The server's own upkeep must not create a store that a restore has just deleted.
-            _ if entry.client.slot == ConnectionId::NOBODY.slot => StoreAnswer::Conflict,
+            _ if [ConnectionId::NOBODY.slot, OUTBOX_SLOT].contains(&entry.client.slot) => {
+                StoreAnswer::Conflict
+            }
             StoreRequest::Write { record: Some((key, _)), .. } if Lease::is_key(key) => StoreAnswer::Conflict,
             _ => return self.queue(Entry { stage: Stage::CreateStream, ..entry }),
         };
@@ -294,8 +361,12 @@ impl MqttStore {
             StoreOutput::Stored { delivery, previous } if is_page && previous == last => {
                 entry.page.messages.push_back(delivery);
             }
-            StoreOutput::Delivery { delivery, delivery_number, pending, is_repeated, size } => {
-                pulled(entry, PullEvent::Message { delivery, delivery_number, pending, is_repeated }, host);
+            StoreOutput::Delivery { delivery, delivery_number, pending, is_repeated, time, size } => {
+                pulled(
+                    entry,
+                    PullEvent::Message { delivery, delivery_number, pending, is_repeated, time },
+                    host,
+                );
                 if let Some(pace) = widened_nanos_per_byte(host).filter(|_| entry.is_widened) {
                     let from = self.widened_at.unwrap_or(host.turn.now);
                     self.widened_at = Some(Nanos(from.0 + size as u64 * pace));
@@ -367,6 +438,9 @@ impl MqttStore {
         if let Some((problem, why)) = problem_of(&output).filter(|_| !(is_read && output.status() == 404)) {
             return self.on_problem(entry, problem, why, host);
         }
+        if let (Stage::FindOutboxes(offset), StoreOutput::Status { body, .. }) = (entry.stage, &output) {
+            return self.on_consumer_names(entry, offset, body, host);
+        }
         let (sequence, bytes) = match output {
             StoreOutput::PubAck(sequence) => (sequence, Vec::new()),
             StoreOutput::Stored { delivery, .. } => (delivery.sequence, delivery.bytes),
@@ -374,7 +448,12 @@ impl MqttStore {
         };
         let answer = match (entry.stage, &entry.request) {
             (Stage::CreateStream, _) => return self.queue(Entry { stage: Stage::CreateKeeper, ..entry }),
-            (Stage::CreateKeeper, _) => return self.queue(Entry { stage: Stage::Own, ..entry }),
+            (Stage::CreateKeeper, _) => {
+                return self.queue(Entry { stage: entry.stage_for_outbox(0), ..entry });
+            }
+            (Stage::CreateOutbox(index), _) => {
+                return self.queue(Entry { stage: entry.stage_for_outbox(index + 1), ..entry });
+            }
             (Stage::FindConsumer, _) => return self.retry(entry, "", host),
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((_, own)), .. }) if *own != bytes => {
                 StoreAnswer::Conflict
@@ -384,6 +463,18 @@ impl MqttStore {
             _ => StoreAnswer::Defined,
         };
         reply(&entry, answer, host);
+    }
+
+    fn on_consumer_names(&mut self, entry: Entry, offset: usize, body: &[u8], host: &mut ShardHost<'_, '_>) {
+        let names = requests::names_in(body);
+        host.turn.charge(4 * names.len());
+        for store in names.iter().filter_map(|name| store_of_outbox(name)) {
+            host.bus.mqtt.peers.presume((entry.account, store), host.turn.now);
+        }
+        if names.last().is_none_or(|last| last.starts_with(|letter| letter > OUTBOX_KEY)) {
+            self.searched.insert(entry.account);
+        }
+        self.queue(Entry { stage: Stage::FindOutboxes(offset + names.len()), ..entry });
     }
 
     fn on_problem(&mut self, entry: Entry, problem: Problem, why: &str, host: &mut ShardHost<'_, '_>) {
@@ -431,7 +522,9 @@ fn reply(entry: &Entry, answer: StoreAnswer, host: &mut ShardHost<'_, '_>) {
 
 fn written(entry: Entry, sequence: u64, host: &mut ShardHost<'_, '_>) {
     reply(&entry, StoreAnswer::Written(sequence), host);
-    host.bus.copy_mqtt_write(entry.client, entry.account, entry.request);
+    if let (StoreRequest::Write { batch, .. }, Copies::InMemory) = (entry.request, entry.copies) {
+        host.bus.tell_relay(RelayEvent::Written(entry.account, batch));
+    }
 }
 
 fn pulled(entry: &Entry, event: PullEvent, host: &mut ShardHost<'_, '_>) {

@@ -7,7 +7,7 @@ use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
-use crate::base::mqtt_protocol::{QUEUED, RETAINED};
+use crate::base::mqtt_protocol::{COPIES, QUEUED, RETAINED};
 use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention, StreamConfig};
 use crate::config::traits::Traits;
@@ -152,7 +152,7 @@ fn is_unused(server: &mut dyn Server, section: &Section) -> Result<bool, String>
     if !Traits::of(&section.name).has_sessions {
         return Ok(api_request(server, INFO, section, &json!({}))?["state"]["last_seq"] == 0);
     }
-    for prefix in [QUEUED, RETAINED] {
+    for prefix in [QUEUED, RETAINED, COPIES] {
         let info = api_request(server, INFO, section, &json!({ "subjects_filter": format!("{prefix}>") }))?;
         if info["state"]["subjects"].as_object().is_some_and(|subjects| !subjects.is_empty()) {
             return Ok(false);

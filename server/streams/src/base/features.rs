@@ -29,8 +29,10 @@ impl Features {
     pub const TASKS: Features = Features(1 << 7);
     /// The index pages of a stream of task records may hold the names of its subjects.
     pub const TASK_PAGES: Features = Features(1 << 8);
+    /// The leader of an MQTT store sends the copies in its outboxes to other regions.
+    pub const MQTT_OUTBOXES: Features = Features(1 << 9);
 
-    const NAMES: [(Features, &str); 9] = [
+    const NAMES: [(Features, &str); 10] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -40,6 +42,7 @@ impl Features {
         (Features::PRIVATE_REPLIES, "private_replies"),
         (Features::TASKS, "tasks"),
         (Features::TASK_PAGES, "task_pages"),
+        (Features::MQTT_OUTBOXES, "mqtt_outboxes"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

@@ -16,6 +16,11 @@ pub const QUEUED: &str = "m.";
 pub const RETAINED: &str = "r.";
 /// The prefix of a session's record and of its memberships in shared subscriptions, before a key.
 pub const RECORDS: &str = "k.";
+/// The prefix of a copy for another region. The key of that region's consumer, its *outbox*, follows, and
+/// then the subject of the queued or retained message.
+pub const COPIES: &str = "o.";
+/// The metadata key that marks an outbox.
+pub const OUTBOX: &str = "ringbolt.outbox";
 /// The consumer that keeps records and retained messages in the stream, because it acknowledges nothing.
 pub const KEEPER: &str = "keeper";
 /// The metadata key of the number of waiting messages at which an idle consumer is deleted.
@@ -53,6 +58,21 @@ pub const SESSION_INBOX: &str = "$MQTT.inbox.session";
 /// Whether the server itself receives the replies to this subject, without a subscription.
 pub fn is_inbox(reply: &str) -> bool {
     matches!(reply, INBOX | SESSION_INBOX)
+}
+
+/// Whether a subject's messages wait for sessions or for another region.
+pub fn is_queued(subject: &str) -> bool {
+    subject.starts_with(QUEUED) || subject.starts_with(COPIES)
+}
+
+/// The key of the outbox in which a copy waits.
+pub fn outbox_of(subject: &str) -> Option<&str> {
+    subject.strip_prefix(COPIES)?.split('.').next()
+}
+
+pub fn is_retained_copy(subject: &str) -> bool {
+    let parts = subject.strip_prefix(COPIES).and_then(|rest| rest.split_once('.'));
+    parts.is_some_and(|(_, own)| own.starts_with(RETAINED))
 }
 
 /// The client id in a session's record, which follows the format byte.

@@ -7,6 +7,7 @@ use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::filter::{self, Filter, covers};
 use crate::base::json::without_empty;
+use crate::base::mqtt_protocol::OUTBOX;
 use crate::base::settings::{AccountLimits, Settings};
 use crate::base::time::{MILLISECOND, SECOND, Time, duration_text};
 use serde::{Deserialize, Serialize};
@@ -111,6 +112,11 @@ pub struct ConsumerConfig {
 }
 
 impl ConsumerConfig {
+    /// Whether the consumer holds MQTT messages for another region.
+    pub fn is_outbox(&self) -> bool {
+        self.metadata.contains_key(OUTBOX)
+    }
+
     pub fn is_push(&self) -> bool {
         !self.deliver_subject.is_empty()
     }
@@ -225,7 +231,8 @@ impl ConsumerConfig {
             }
         }
         if self.max_ack_pending == 0 && acknowledges {
-            self.max_ack_pending = pending_max.min(1000);
+            // An outbox has all messages of a round trip between regions under way.
+            self.max_ack_pending = pending_max.min(if self.is_outbox() { 8192 } else { 1000 });
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ mod group_commit;
 mod group_reports;
 mod inboxes;
 mod maintenance;
+mod mqtt;
 mod other_clusters;
 mod read_queue;
 mod replica_details;

@@ -66,9 +66,9 @@ impl Stream {
             .into_iter()
             .filter(|&limit| limit > 0)
             .fold(CONSUMERS_MAX, i64::min);
+        let is_exempt = config.feeds_mirror_or_source() || config.is_outbox() && self.is_session_call(turn);
         let is_full = consumers.all.len() as i64 >= CONSUMERS_MAX
-            || !config.feeds_mirror_or_source()
-                && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
+            || !is_exempt && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let shapes = consumers.filters.new_shapes(&Filter::new(config.patterns()));
         // The limits must count the consumers that are still in the log.

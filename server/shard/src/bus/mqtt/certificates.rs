@@ -35,7 +35,7 @@ pub struct Certificates {
 
 impl Certificates {
     /// Stands for the client in the requests to the store.
-    pub const CLIENT: ConnectionId = ConnectionId { slot: u32::MAX - 11, ..ConnectionId::NOBODY };
+    pub const CLIENT: ConnectionId = ConnectionId { slot: u32::MAX - 12, ..ConnectionId::NOBODY };
 
     pub fn push(&mut self, account: AccountId, certificate: Certificate) {
         self.bytes += certificate.bytes();

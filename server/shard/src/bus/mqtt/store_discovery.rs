@@ -36,7 +36,7 @@ impl Bus {
     /// The stores that get a copy of this server's messages. A leaf node with a store keeps them to itself.
     pub fn peer_stores(&self, account: AccountId) -> impl Iterator<Item = (StoreName, &PeerStore)> {
         let all = self.mqtt.peers.all.range((account, 0)..=(account, StoreName::MAX));
-        let own = self.mqtt.peers.reviewed.map(|(_, name)| name);
+        let own = self.mqtt.peers.reviewed.map(|(_, name, _)| name);
         all.map(|(&(_, name), store)| (name, store)).filter(move |&(name, store)| {
             !self.is_mqtt_store_remote()
                 && !store.is_absent
@@ -59,7 +59,7 @@ impl Bus {
     }
 
     /// Call this on each tick.
-    pub fn review_mqtt_stores(&mut self, turn: &mut Turn<'_>) {
+    pub fn review_mqtt_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
         if !self.sinks.links.is_enabled {
             return;
         }
@@ -67,7 +67,13 @@ impl Bus {
             self.mqtt.peers.forget_unreachable(turn);
         }
         self.review_presumed_stores(turn);
-        let current = (self.accounts.revision(), self.mqtt_store_name());
+        self.review_own_stores(has_outboxes, turn);
+    }
+
+    /// Call this before a write too: the first one of a server or of an account may precede the next tick.
+    pub fn review_own_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
+        self.mqtt.peers.has_outboxes = has_outboxes;
+        let current = (self.accounts.revision(), self.mqtt_store_name(), has_outboxes);
         if self.mqtt.peers.reviewed.replace(current) != Some(current) {
             for number in 0..self.accounts.access().account_numbers() {
                 self.announce_mqtt_store(AccountId(number as u16), turn);
@@ -79,7 +85,7 @@ impl Bus {
     pub(super) fn announce_mqtt_store(&mut self, account: AccountId, turn: &mut Turn<'_>) {
         let is_needed = self.limits().mqtt.is_enabled || self.mqtt.stores.contains(&account);
         let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && self.keeps_mqtt_store(account);
-        let pattern = is_offered
+        let pattern = (is_offered && self.mqtt.peers.has_outboxes == Some(true))
             .then(|| format!("{MQTT_PEERS}{}.{}", self.mqtt_store_name(), self.mqtt_store_id(account)));
         let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
         let before = self.mqtt.peers.announced.remove(&account);
@@ -102,12 +108,10 @@ impl Bus {
         for remote in links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes) {
             turn.charge(MEMBER_STEPS);
             let key = (account, name_of(&remote.name, false));
-            if remote.name != links.view.name.text && !peers.all.contains_key(&key) {
-                peers.all.insert(key, PeerStore { changed_at: turn.now, ..PeerStore::default() });
+            if remote.name != links.view.name.text && peers.presume(key, turn.now) {
                 peers
                     .presumed
                     .insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
-                peers.expires_at.get_or_insert(Nanos(turn.now.0 + OUTAGE_NANOS_MAX));
             }
         }
     }

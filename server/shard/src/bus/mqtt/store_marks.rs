@@ -44,7 +44,8 @@ impl Bus {
         mark_of: MarkOf,
         add: &mut dyn FnMut(u64),
     ) {
-        let willing = self.peer_stores(account).filter(|(_, store)| !store.is_refusing);
+        let is_copied = self.mqtt.peers.has_outboxes != Some(false) || !self.keeps_mqtt_store(account);
+        let willing = self.peer_stores(account).filter(|(_, store)| is_copied && !store.is_refusing);
         for (link, id) in willing.filter_map(|(_, store)| store.source()).take(MARKS_MAX) {
             add(copied_mark(if link.is_leaf() { id_for_hub(link) } else { *id }, subject));
         }

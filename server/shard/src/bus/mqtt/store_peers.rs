@@ -7,10 +7,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// How long an unreachable store is remembered, and how long a message waits for one.
-pub const OUTAGE_NANOS_MAX: u64 = 3600 * 1_000_000_000;
+pub const OUTAGE_NANOS_MAX: u64 = 86_400 * 1_000_000_000;
 
 /// Names a store across restarts. A hub has one name for all stores that it reaches.
 pub type StoreName = u64;
+
+/// The first letter of the key of an outbox.
+pub const OUTBOX_KEY: char = 'o';
+
+/// The key of the consumer that holds the copies for a store.
+pub fn outbox_key(store: StoreName) -> String {
+    format!("{OUTBOX_KEY}{store:x}")
+}
+
+pub fn store_of_outbox(key: &str) -> Option<StoreName> {
+    StoreName::from_str_radix(key.strip_prefix(OUTBOX_KEY)?, 16).ok()
+}
 
 #[derive(Debug, Default)]
 pub struct PeerStore {
@@ -48,14 +60,31 @@ pub struct PeerStores {
     pub(super) presumed: BTreeMap<(AccountId, StoreName), PresumedStore>,
     /// The pattern that this server announces in each account.
     pub(super) announced: BTreeMap<AccountId, String>,
-    /// The revision of the accounts, and the name, that `announced` follows.
-    pub(super) reviewed: Option<(u64, StoreName)>,
+    /// The revision of the accounts, the name and `has_outboxes`, which `announced` follows.
+    pub(super) reviewed: Option<(u64, StoreName, Option<bool>)>,
+    /// Whether all nodes of this cluster have outboxes, if that is known. A node of 0.3.0 would hold up the
+    /// copies in both directions, so its cluster exchanges only live messages.
+    pub(super) has_outboxes: Option<bool>,
     pub(super) expires_at: Option<Nanos>,
     /// The links on which this server is a leaf node.
     pub(super) hubs: Vec<Rc<Link>>,
 }
 
 impl PeerStores {
+    /// Has copies wait for a store that has not announced itself. Returns false if it is known already.
+    pub fn presume(&mut self, key: (AccountId, StoreName), now: Nanos) -> bool {
+        let is_new = !self.all.contains_key(&key);
+        if is_new {
+            self.all.insert(key, PeerStore { changed_at: now, ..PeerStore::default() });
+            self.expires_at.get_or_insert(Nanos(now.0 + OUTAGE_NANOS_MAX));
+        }
+        is_new
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     pub fn get(&mut self, account: AccountId, name: StoreName) -> Option<&mut PeerStore> {
         self.all.get_mut(&(account, name))
     }

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 pub const PEER_SLOT: u32 = u32::MAX - 8;
 pub const LEAF_SLOT: u32 = u32::MAX - 9;
 pub const COMMAND_SLOT: u32 = u32::MAX - 10;
+pub const OUTBOX_SLOT: u32 = u32::MAX - 11;
 /// Stands for the relay among the clients that are ready or have a timer.
 pub const RELAY: ConnectionId = ConnectionId { slot: PEER_SLOT, generation: 0 };
 
@@ -18,7 +19,7 @@ pub const RELAY: ConnectionId = ConnectionId { slot: PEER_SLOT, generation: 0 };
 pub const DUPLICATE: u64 = u64::MAX;
 
 pub fn is_relay(client: ConnectionId) -> bool {
-    (COMMAND_SLOT..=PEER_SLOT).contains(&client.slot)
+    (OUTBOX_SLOT..=PEER_SLOT).contains(&client.slot)
 }
 
 /// A message that a NATS or native client has asked to store.
@@ -40,7 +41,7 @@ pub struct Command {
 pub enum RelayEvent {
     /// A request that this server cannot carry out itself.
     Request(ConnectionId, AccountId, StoreRequest),
-    /// This server's store has taken a batch.
+    /// This server's store has taken a batch without its copies.
     Written(AccountId, Vec<u8>),
     Frame(MqttFrame),
     LinkDown(LinkId),
@@ -53,7 +54,7 @@ pub struct RelayInput {
     pub(super) frame_bytes: usize,
     /// The commands that are not confirmed yet.
     pub command_bytes: usize,
-    pub(super) is_used: bool,
+    pub is_used: bool,
 }
 
 impl RelayInput {

@@ -164,12 +164,13 @@ pub enum PullEvent {
         delivery_number: u64,
         sequence: u64,
     },
-    /// `pending` counts the messages that the consumer has never delivered.
+    /// `pending` counts the messages that the consumer has never delivered. `time` is the timestamp.
     Message {
         delivery: StoredDelivery,
         delivery_number: u64,
         pending: u64,
         is_repeated: bool,
+        time: u64,
     },
     Ended(PullEnd),
 }

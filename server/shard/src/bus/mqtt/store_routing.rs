@@ -1,6 +1,7 @@
 //! Passes requests to this server's store or to the relay, and tells the relay of writes and links.
 
-use super::store_relay::{PEER_SLOT, RELAY, RelayEvent, is_relay};
+use super::store_peers::outbox_key;
+use super::store_relay::{OUTBOX_SLOT, PEER_SLOT, RELAY, RelayEvent, is_relay};
 use super::store_requests::{StoreAnswer, StoreRequest};
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::steps::steps_of;
@@ -28,21 +29,18 @@ impl Bus {
 
     /// Call this when a settlement leaves its queue. The relay limits those of a peer that wait.
     pub fn on_mqtt_settlement(&mut self, client: ConnectionId, account: AccountId) {
-        if is_relay(client) {
+        if is_relay(client) && client.slot != OUTBOX_SLOT {
             self.answer_mqtt_client(client, account, StoreAnswer::Defined);
         }
     }
 
-    /// Has the messages of a stored batch copied to the other regions. Each region withdraws retained
-    /// messages by itself.
-    pub fn copy_mqtt_write(&mut self, client: ConnectionId, account: AccountId, request: StoreRequest) {
-        if let StoreRequest::Write { batch, .. } = request
-            && client.slot != PEER_SLOT
-            && client != ConnectionId::NOBODY
-            && self.peer_stores(account).next().is_some()
-        {
-            self.tell_relay(RelayEvent::Written(account, batch));
+    /// The outboxes that need a copy of a client's messages. Each region withdraws retained messages by
+    /// itself.
+    pub fn mqtt_outboxes(&self, client: ConnectionId, account: AccountId) -> Vec<String> {
+        if client.slot == PEER_SLOT || client == ConnectionId::NOBODY {
+            return Vec::new();
         }
+        self.peer_stores(account).map(|(name, _)| outbox_key(name)).collect()
     }
 
     pub fn tell_relay(&mut self, event: RelayEvent) {

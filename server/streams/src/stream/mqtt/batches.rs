@@ -1,7 +1,7 @@
 //! Takes a whole atomic batch in one publish.
 
 use crate::base::error::{NO_CONSUMER, Result, SERVER_FULL};
-use crate::base::mqtt_protocol::{BATCH, BATCH_HEADERS, KEEPER, RECORDS};
+use crate::base::mqtt_protocol::{BATCH, BATCH_HEADERS, COPIES, KEEPER, RECORDS, outbox_of};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
@@ -29,6 +29,7 @@ impl Stream {
         let is_upkeep = |message: Message<'_>| {
             self.machine.is_exempt_upkeep(message)
                 && (message.subject.starts_with(RECORDS)
+                    || message.subject.starts_with(COPIES)
                     || self.machine.messages.subjects.number(message.subject).is_some())
         };
         self.is_packed_batch(input, turn) && unpack(input.payload).all(is_upkeep)
@@ -36,12 +37,15 @@ impl Stream {
 
     pub fn publish_packed(&mut self, input: &Input<'_>, admitted: Result<Message<'_>>, turn: &mut Turn<'_>) {
         let reply = self.reply_to(input);
-        // Without that consumer, the stream would acknowledge a record and drop it.
-        let has_keeper = NO_CONSUMER.when(self.machine.consumers.find(KEEPER).is_none());
+        // Without these consumers, the stream would acknowledge a record or a copy and drop it.
+        let outboxes = unpack(input.payload).map_while(|message| outbox_of(message.subject));
+        let mut needed = outboxes.chain([KEEPER]);
+        let has_consumers = NO_CONSUMER.when(needed.any(|name| self.machine.consumers.find(name).is_none()));
         let bytes = self.machine.messages.bytes;
         let is_overdrawn = self.sessions.as_ref().is_some_and(|sessions| sessions.ceiling.is_exceeded(bytes))
-            && unpack(input.payload).any(|message| !message.payload.is_empty());
-        match admitted.and(has_keeper).and(SERVER_FULL.when(is_overdrawn)) {
+            && unpack(input.payload)
+                .any(|message| !message.payload.is_empty() || message.subject.starts_with(COPIES));
+        match admitted.and(has_consumers).and(SERVER_FULL.when(is_overdrawn)) {
             Ok(()) => {
                 let waiter = Waiter::Committer(Box::new(Committer { reply, id: String::new(), count: 0 }));
                 turn.budget.charge_bytes(input.payload.len());

@@ -65,6 +65,12 @@ pub fn describe(key: usize, machine: &mut Machine, budget: &mut Budget) -> Poll<
     let Machine { birth, consumers, messages, .. } = machine;
     let name = &consumers.all[key].config.name;
     budget.charge(32);
+    if consumers.all[key].config.is_outbox() {
+        return Poll::Ready(format!(
+            "the MQTT queue {name} for another region in account {:?}",
+            birth.account
+        ));
+    }
     let sequence = ready!(messages.last_of(&format!("{RECORDS}{name}"), budget));
     let client_id = match sequence.map(|sequence| messages.read(sequence, false)) {
         Some(Ok(record)) => mqtt_protocol::client_id_of(record.parts().1),

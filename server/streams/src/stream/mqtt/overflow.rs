@@ -8,7 +8,7 @@ use std::task::{Poll, ready};
 
 use super::losses::Losses;
 use crate::base::budget::Budget;
-use crate::base::mqtt_protocol::{LIMITS_QUEUES, QUEUED};
+use crate::base::mqtt_protocol::{LIMITS_QUEUES, is_queued, is_retained_copy};
 use crate::context::turn::Turn;
 use crate::index::page::Entry;
 use crate::machine::command::Command;
@@ -55,8 +55,9 @@ impl Allowance {
 struct Cursor {
     next: u64,
     end: u64,
-    /// The bytes passed so far, by consumer key.
-    lengths: Vec<u64>,
+    /// The bytes passed so far, by consumer key. The retained messages of an outbox count as a second
+    /// queue, so that other traffic does not displace them.
+    lengths: Vec<[u64; 2]>,
     /// The consumers that need the current message.
     keys: Vec<usize>,
 }
@@ -81,11 +82,12 @@ impl Cursor {
         });
         self.keys.sort_unstable();
         self.keys.dedup();
-        self.lengths.resize(self.lengths.len().max(self.keys.last()? + 1), 0);
-        let depth = self.keys.iter().map(|&key| self.lengths[key]).min();
+        self.lengths.resize(self.lengths.len().max(self.keys.last()? + 1), [0; 2]);
+        let queue = usize::from(is_retained_copy(messages.subject(entry)));
+        let depth = self.keys.iter().map(|&key| self.lengths[key][queue]).min();
         let size = messages.size_of(entry);
         for &key in &self.keys {
-            self.lengths[key] += size;
+            self.lengths[key][queue] += size;
         }
         depth.map(class_of)
     }
@@ -119,7 +121,7 @@ impl Survey {
         while let Some(entry) = ready!(self.cursor.advance(machine, budget)) {
             let size = machine.messages.size_of(entry);
             self.older_bytes = self.older_bytes.saturating_sub(size);
-            if !machine.messages.subject(entry).starts_with(QUEUED) {
+            if !is_queued(machine.messages.subject(entry)) {
                 self.other_bytes += size;
             } else if let Some(class) = self.cursor.enqueue(entry, machine, budget) {
                 self.queued_bytes += size;
@@ -163,7 +165,7 @@ impl Cut {
     /// The next message to drop.
     fn next(&mut self, machine: &Machine, budget: &mut Budget) -> Poll<Option<Entry>> {
         while let Some(entry) = ready!(self.cursor.advance(machine, budget)) {
-            if !machine.messages.subject(entry).starts_with(QUEUED) {
+            if !is_queued(machine.messages.subject(entry)) {
                 continue;
             }
             let class = self.cursor.enqueue(entry, machine, budget);

@@ -83,23 +83,32 @@ impl Stream {
     /// Whether a consumer stays although it has been inactive for its threshold.
     pub fn keeps_session_consumer(&mut self, key: usize, turn: &mut Turn<'_>) -> bool {
         let consumer = &self.machine.consumers.all[key];
+        let queued = consumer.backlog.count() + consumer.progress.pending.len() as u64;
+        if consumer.config.is_outbox() && queued > 0 {
+            self.report_deleted_queue(key, queued, "that region has had no reachable store for a day", turn);
+            return false;
+        }
         let Some(queued_max) = consumer.config.metadata.get(QUEUED_MAX) else { return false };
         let queued_max = queued_max.parse().unwrap_or(u64::MAX);
         let Some(subjects) = self.machine.messages.subjects.sorted() else { return true };
         let name = &consumer.config.name;
         turn.budget.charge(16);
         let has_record = subjects.starting_with(&format!("{RECORDS}{name}")).next().is_some();
-        let queued = consumer.backlog.count() + consumer.progress.pending.len() as u64;
         if !has_record || queued <= queued_max {
             return has_record;
         }
+        self.report_deleted_queue(key, queued, "see mqtt_queued_max", turn);
+        false
+    }
+
+    fn report_deleted_queue(&mut self, key: usize, queued: u64, why: &str, turn: &mut Turn<'_>) {
+        let name = &self.machine.consumers.all[key].config.name;
         let mut queue = format!("the MQTT queue {name} in account {:?}", self.account());
         if let Poll::Ready(with_client_id) = describe(key, &mut self.machine, &mut turn.budget) {
             queue = with_client_id;
         }
         turn.host.count_mqtt_drops(queued);
-        turn.host.log(true, format_args!("{queue} is deleted with {queued} messages: see mqtt_queued_max"));
-        false
+        turn.host.log(true, format_args!("{queue} is deleted with {queued} messages: {why}"));
     }
 
     /// Drops messages of the longest queues if they take too much space. Returns when to run again.

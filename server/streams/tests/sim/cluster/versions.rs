@@ -67,7 +67,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "node_health",
                 "private_replies",
                 "tasks",
-                "task_pages"
+                "task_pages",
+                "mqtt_outboxes"
             ])
         );
         restart_as(&mut cluster, 2, true);

@@ -41,7 +41,8 @@ fn check(guard: Guard, prepare: impl Fn(Way, &mut World), cell: impl Fn(Way, &mu
 fn no_message_reaches_another_account() {
     let cell = |_, path: &mut Path| {
         path.site.create_stream("C", "T", json!({ "subjects": ["t.*", "in.*", "jobs"] }));
-        let subscriptions = "SUB * 1\r\nSUB *.* 2\r\nSUB *.* w 3\r\n";
+        let subscriptions =
+            "SUB * 1\r\nSUB *.* 2\r\nSUB *.* w 3\r\nSUB $sparkplug.> 4\r\nSUB $SYS.broker.> 5\r\n";
         let outsiders = [path.site.near, FAR].map(|host| path.site.client(host, "C", subscriptions));
         path.send(Attempt { reply: Some("answers"), ..THREE });
         assert_eq!(outsiders.map(|client| path.site.messages(client).len()), [0, 0]);
@@ -68,7 +69,13 @@ fn only_the_sender_gets_the_answer_on_a_denied_reply_subject() {
         let answers = path.send(Attempt { reply: Some("key.secret"), ..THREE });
         assert_eq!(others.map(|client| path.site.messages(client).len()), [0, 0]);
         assert_eq!([path.stored(), path.site.state(user, "KEYS", "messages")], [3, 0]);
-        assert_eq!(answers, (!matches!(way, Way::Will | Way::StoredWill)).then_some(3));
+        let expected = match way {
+            Way::Will | Way::StoredWill => None,
+            // A certificate has no reply subject, and a stream below `$SYS` confirms nothing.
+            Way::Certificate | Way::BridgeState => Some(0),
+            _ => Some(3),
+        };
+        assert_eq!(answers, expected);
     };
     check(Guard::ReplySubject, |_, _| (), cell);
 }

@@ -20,7 +20,7 @@ pub const B: u16 = 2;
 pub const FAR: Host = 0;
 const NODES: [Host; 3] = [0, 1, 2];
 const NEAR: Host = 3;
-const MIDDLE: Host = 4;
+pub const MIDDLE: Host = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hop {
@@ -94,14 +94,21 @@ fn leaf_of(host: Host) -> LinkSettings {
 
 impl Site {
     /// A site for each hop and seed. The users `a` and `b` of the accounts `A` and `B` may not publish to
-    /// inboxes or to subjects that end in `secret`, and may not delete streams.
+    /// inboxes or to subjects with the name `secret`, and may not delete streams.
     pub fn each(hops: &[Hop], prepare: impl Fn(&mut World)) -> impl Iterator<Item = Site> {
         let all = hops.iter().flat_map(|&hop| World::each(1).map(move |world| (hop, world)));
         all.map(move |(hop, mut world)| {
             world.access = accounts(&ACCOUNTS);
             (0..4).for_each(|account| world.access.allow_streams(account, Some(AccountLimits::NONE)));
             for (name, account) in [("a", A), ("b", B)] {
-                let deny = rules(&["inbox.>", "*.secret", "$TASK.job.secret", "$JS.API.STREAM.DELETE.*"]);
+                let deny = rules(&[
+                    "inbox.>",
+                    "*.secret",
+                    "$TASK.job.secret",
+                    "$JS.API.STREAM.DELETE.*",
+                    "*.*.NBIRTH.secret",
+                    "$SYS.*.*.secret.state",
+                ]);
                 let publish = Rules { allow: None, deny };
                 add_user(&mut world, name, account, Permissions { publish, ..Permissions::default() });
             }
@@ -143,7 +150,11 @@ impl Site {
             Hop::Leaf => self.start_leaf(FAR),
             Hop::Gateway => self.start(NEAR, &east(NEAR)),
             Hop::LeafAndGateway => {
-                self.start(MIDDLE, &east(MIDDLE));
+                let mut settings = east(MIDDLE);
+                if self.disks.contains_key(&MIDDLE) {
+                    settings.routes = member(MIDDLE, "east", &[MIDDLE]).routes;
+                }
+                self.start(MIDDLE, &settings);
                 self.start_leaf(MIDDLE);
             }
         }

@@ -1,7 +1,7 @@
 //! The ways by which a restricted user at the near end gets a message onto a subject `t.NAME` of the account
 //! `A`, which the stream `T` at the far end stores.
 
-use super::site::{A, B, FAR, Hop, Site, add_import};
+use super::site::{A, B, FAR, Hop, MIDDLE, Site, add_import};
 use super::tasks::support::{records_config, task_count};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::streams::leader_of;
@@ -22,6 +22,10 @@ pub enum Way {
     Nats,
     Native,
     Mqtt,
+    /// The certificate of the Sparkplug birth of the edge node `NAME`.
+    Certificate,
+    /// The state of the bridge `NAME`, which is below `$SYS`.
+    BridgeState,
     /// Pipelined publishes. They form blocks on a server with streams, and runs on any other.
     Block,
     /// The result of a durable job.
@@ -35,13 +39,15 @@ pub enum Way {
     Import,
     /// The verb `submit` for the capability `NAME`. The stream `TASKS` takes the place of `T`.
     Task,
-    /// A NATS publish that expects the stream `$MQTT`. For this way and the next two, the queue of an offline
-    /// session at the far end takes the place of `T`.
+    /// A NATS publish that expects the stream `$MQTT`. For this way and the following, the queue of an
+    /// offline session at the far end takes the place of `T`.
     Command,
     /// An MQTT publish with QoS 1.
     Queued,
     /// The same on a leaf node whose hub keeps its sessions. It has no other hop.
     HubSession,
+    /// The same on a leaf node whose hub has a store, and copies the message to the far region.
+    Outbox,
 }
 
 #[derive(Clone, Copy)]
@@ -61,10 +67,12 @@ pub struct Path {
 }
 
 impl Way {
-    pub const ALL: [Way; 14] = [
+    pub const ALL: [Way; 17] = [
         Way::Nats,
         Way::Native,
         Way::Mqtt,
+        Way::Certificate,
+        Way::BridgeState,
         Way::Block,
         Way::Result,
         Way::Will,
@@ -76,6 +84,7 @@ impl Way {
         Way::Command,
         Way::Queued,
         Way::HubSession,
+        Way::Outbox,
     ];
 
     /// The unrestricted user of the sender's account.
@@ -87,7 +96,7 @@ impl Way {
     pub fn stream(self) -> &'static str {
         match self {
             Way::Task => "TASKS",
-            Way::Command | Way::Queued | Way::HubSession => "$MQTT",
+            Way::Command | Way::Queued | Way::HubSession | Way::Outbox => "$MQTT",
             _ => "T",
         }
     }
@@ -102,12 +111,16 @@ impl Way {
             // Elsewhere the near end has no store, or the only one.
             Way::StoredWill => &[Hop::Route],
             Way::HubSession => &[Hop::Leaf],
+            Way::Outbox => &[Hop::LeafAndGateway],
             _ => &Hop::ALL,
         };
         let sites = Site::each(hops, move |world| {
             world.mqtt.queued_percent = Some(100);
             if self == Way::HubSession {
                 world.domains.insert(FAR, "hub".to_owned());
+            }
+            if self == Way::Outbox {
+                world.disks.entry(MIDDLE).or_default();
             }
             if self == Way::Import {
                 add_import(world, LinkKind::Service, (B, "in.*"), (A, "t.*"));
@@ -125,6 +138,11 @@ impl Way {
         let mut origin = json!({ "subjects": ["in.*"] });
         let transform = json!({ "src": "in.>", "dest": "t.>" });
         match self {
+            Way::Certificate => target["subjects"] = json!(["$sparkplug.certificates.>"]),
+            Way::BridgeState => {
+                target["subjects"] = json!(["$SYS.broker.connection.*.state"]);
+                target["no_ack"] = true.into();
+            }
             Way::Republish => origin["republish"] = transform,
             Way::Source => target["sources"] = json!([{ "name": "IN", "subject_transforms": [transform] }]),
             _ => {}
@@ -172,7 +190,9 @@ impl Path {
     pub fn send(&mut self, attempt: Attempt<'_>) -> Option<usize> {
         match self.way {
             Way::Native => Some(self.send_native(attempt)),
-            Way::Mqtt | Way::Queued | Way::HubSession => Some(self.send_mqtt(attempt)),
+            Way::Mqtt | Way::Certificate | Way::BridgeState | Way::Queued | Way::HubSession | Way::Outbox => {
+                Some(self.send_mqtt(attempt))
+            }
             Way::Will | Way::StoredWill => {
                 self.leave_wills(attempt);
                 None
@@ -239,7 +259,9 @@ impl Path {
             device.listen(world, &reply.replace('.', "/"), 0);
         }
         let qos = self.way.ends_in_session().into();
-        attempt.names.iter().for_each(|name| device.publish(Message { qos, ..attempt.mqtt_message(name) }));
+        for name in attempt.names {
+            device.publish(Message { qos, ..attempt.mqtt_message(self.way, name) });
+        }
         device.exchange(world);
         world.run(ATTEMPT_NANOS);
         device.exchange(world);
@@ -254,7 +276,7 @@ impl Path {
         }
         let world = &mut *self.site;
         for name in attempt.names {
-            let login = v5("").as_user("a", "p").with_will(attempt.mqtt_message(name));
+            let login = v5("").as_user("a", "p").with_will(attempt.mqtt_message(self.way, name));
             let mut device = Device::open(world, near, login);
             device.answer(world);
             if !is_stored {
@@ -271,8 +293,13 @@ impl Path {
 }
 
 impl Attempt<'_> {
-    fn mqtt_message(&self, name: &str) -> Message {
-        let message = Message::new(&format!("t/{name}"), self.body, 0);
+    fn mqtt_message(&self, way: Way, name: &str) -> Message {
+        let topic = match way {
+            Way::Certificate => format!("spBv1.0/g/NBIRTH/{name}"),
+            Way::BridgeState => format!("$SYS/broker/connection/{name}/state"),
+            _ => format!("t/{name}"),
+        };
+        let message = Message::new(&topic, self.body, 0);
         match self.reply {
             Some(reply) => message.with(RESPONSE_TOPIC, Value::Text(&reply.replace('.', "/"))),
             None => message,

@@ -8,6 +8,7 @@ mod faults;
 mod hubs;
 mod limits;
 mod messages;
+mod outboxes;
 mod packets;
 mod regions;
 mod sessions;

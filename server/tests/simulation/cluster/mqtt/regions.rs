@@ -4,28 +4,32 @@ use super::device::{Device, Site, v5};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, hub, leaf, member, with_gateways};
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
 
 /// West has three nodes with streams and one server without. East is one server with streams.
-const WEST: Host = 0;
+pub const WEST: Host = 0;
 const ROUTED: Host = 3;
-const EAST: Host = 4;
+pub const EAST: Host = 4;
 const LEAF: Host = 5;
 
-fn start_east(world: &mut World) {
+pub fn west(host: Host) -> LinkSettings {
+    with_gateways(member(host, "west", &[0, 1, 2]), (host, "west"), &[("east", EAST)])
+}
+
+pub fn start_east(world: &mut World) {
     world.disks.entry(EAST).or_default();
     let entry = world.pick(&[1, ROUTED]);
     world.start(EAST, &with_gateways(member(EAST, "east", &[EAST]), (EAST, "east"), &[("west", entry)]));
 }
 
-fn regions(seeds: u64, prepare: impl Fn(&mut World)) -> impl Iterator<Item = World> {
+pub fn regions(seeds: u64, prepare: impl Fn(&mut World)) -> impl Iterator<Item = World> {
     World::each(seeds).map(move |mut world| {
         world.mqtt.is_enabled = true;
         world.events_per_check = 256;
         world.access.allow_streams(0, Some(AccountLimits::NONE));
         prepare(&mut world);
-        let west = |host| with_gateways(member(host, "west", &[0, 1, 2]), (host, "west"), &[("east", EAST)]);
         for host in 0..3 {
             world.disks.entry(host).or_default();
             world.start(host, &west(host));
@@ -189,16 +193,17 @@ fn a_leaf_node_keeps_the_topics_that_it_may_not_export() {
 }
 
 #[test]
-fn a_server_that_stops_sends_the_copies_that_still_wait() {
+fn copies_that_still_wait_arrive_after_their_server_has_stopped() {
     for mut world in regions(3, |_| ()) {
         let world = &mut world;
         session(world, EAST, "offline", "t").leave(world);
-        let mut publisher = resume(world, WEST, "p");
+        let host = world.pick(&[WEST, ROUTED]);
+        let mut publisher = Device::connect_to(world, host, v5(""));
         world.delays.insert(EAST, 100 * MILLISECOND);
         for payload in ["1", "2", "3"] {
             publisher.send(world, Message::new("t", payload, 1));
         }
-        world.drain(WEST);
+        world.drain(host);
         world.run(SECOND);
         resume(world, EAST, "offline").expect(world, "1 2 3");
     }

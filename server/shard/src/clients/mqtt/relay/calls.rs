@@ -23,13 +23,14 @@ const PULL_NANOS_MAX: u64 = 25 * SECOND;
 /// Live messages wait for a page of retained ones at most this long on a server without a store.
 const READ_NANOS_MAX: u64 = 5 * SECOND;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Caller {
     /// A client of a leaf node whose hub keeps the sessions.
     Session(ConnectionId),
     /// A client of a server without a store, which reads retained messages.
     Reader(ConnectionId, StoreName),
     Copies(StoreName),
+    Outbox(u32, StoreName),
 }
 
 #[derive(Debug)]
@@ -48,7 +49,7 @@ impl Call {
     fn destination(&self, bus: &mut Bus) -> Option<(StoreName, Rc<Link>)> {
         match self.caller {
             Caller::Session(_) => Some((0, Rc::clone(bus.mqtt_hub(self.account)?))),
-            Caller::Reader(_, store) | Caller::Copies(store) => {
+            Caller::Reader(_, store) | Caller::Copies(store) | Caller::Outbox(_, store) => {
                 Some((store, Rc::clone(bus.mqtt.peers.get(self.account, store)?.link()?)))
             }
         }
@@ -62,6 +63,7 @@ pub(super) struct Calls {
     last: u64,
     /// The answers for [`Caller::Copies`].
     pub copied: VecDeque<((AccountId, StoreName), StoreAnswer)>,
+    pub for_outboxes: VecDeque<(u32, StoreAnswer)>,
 }
 
 pub(super) fn report_failure(account: AccountId, why: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -85,7 +87,7 @@ impl Calls {
             (_, StoreRequest::Pull(_)) => PULL_NANOS_MAX,
             (Caller::Session(_), _) => bus.limits().mqtt.store_timeout_nanos,
             (Caller::Reader(..), _) => READ_NANOS_MAX,
-            (Caller::Copies(_), _) => OUTAGE_NANOS_MAX,
+            (Caller::Copies(_) | Caller::Outbox(..), _) => OUTAGE_NANOS_MAX,
         };
         let deadline = Nanos(turn.now.0 + nanos);
         self.last += 1;
@@ -172,6 +174,13 @@ impl Calls {
         }
     }
 
+    pub fn cancel(&mut self, caller: Caller, turn: &mut Turn<'_>) {
+        turn.charge(self.all.len() / 4);
+        for (number, call) in self.all.extract_if(.., |_, call| call.caller == caller) {
+            self.timers.remove(&(call.due, number));
+        }
+    }
+
     pub fn due(&self) -> Option<Nanos> {
         self.timers.first().map(|&(at, _)| at)
     }
@@ -210,6 +219,7 @@ impl Calls {
     fn answer(&mut self, call: &Call, answer: StoreAnswer, bus: &mut Bus) {
         match (call.caller, answer) {
             (Caller::Copies(store), answer) => self.copied.push_back(((call.account, store), answer)),
+            (Caller::Outbox(number, _), answer) => self.for_outboxes.push_back((number, answer)),
             // The clients of a server without a store go on while it is cut off.
             (Caller::Reader(client, _), StoreAnswer::Failed(_)) => {
                 bus.answer_mqtt_client(client, call.account, StoreAnswer::Retained(Page::default()));

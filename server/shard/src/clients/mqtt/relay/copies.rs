@@ -1,5 +1,5 @@
-//! Copies queued and retained messages to the stores of other servers. One write to each store is under way
-//! at a time, which keeps the order.
+//! Holds the copies for other stores in memory, where this server has no outbox for them. One write to each
+//! store is under way at a time, which keeps the order.
 
 use super::calls::{Caller, Calls, LINK_RETRY_NANOS};
 use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
@@ -15,6 +15,7 @@ use crate::clients::mqtt::record::{self, COPIED, StoredMessage};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use ringbolt_protocol::headers;
+use ringbolt_streams::mqtt_protocol::RETAINED;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -57,7 +58,7 @@ pub(super) struct Copies {
 }
 
 /// A repetition after a long outage is stored again, so a copy has QoS 1 at most.
-fn copy_of(mut entry: Entry) -> Entry {
+pub(super) fn copy_of(mut entry: Entry) -> Entry {
     entry.conditions.retain(|(name, value)| name == MESSAGE_ID && value.starts_with(PUBLISHERS_ID));
     let Some((message, author)) = StoredMessage::decode(&entry.body) else { return entry };
     let (block, payload) = message.whole.split_at(message.header_bytes as usize);
@@ -69,7 +70,7 @@ fn copy_of(mut entry: Entry) -> Entry {
     let mut body = Vec::new();
     let publisher = stamp_of(&entry).map_or(COPIED, |stamp| stamp.for_copy().0);
     record::encode(&StoredMessage { publisher, header_bytes, whole: &whole, ..message }, &mut body);
-    if let Some(author) = author {
+    if let Some(author) = author.filter(|_| entry.prefix == RETAINED) {
         record::append(&author, &mut body);
     }
     Entry { body, ..entry }

@@ -3,6 +3,7 @@
 use crate::budget::steps::steps_of;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::clients::mqtt::pipeline::{Batch, DELETION_SECONDS};
+use crate::clients::mqtt::record::StoredMessage;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use ringbolt_protocol::headers;
@@ -12,6 +13,8 @@ use std::collections::BTreeSet;
 pub(super) const MESSAGE_ID: &str = "Nats-Msg-Id";
 /// Starts the id of a write that derives from its publisher's own id.
 pub(super) const PUBLISHERS_ID: &str = "publisher.";
+/// Starts the key of the record of how far another region has copied its messages.
+pub(super) const POSITIONS: &str = "p.";
 /// The size of a write that the relay forms, unless its first part is larger.
 pub(super) const WRITE_BYTES_MAX: usize = 512 << 10;
 const CONDITIONS_MAX: usize = 8;
@@ -67,6 +70,15 @@ impl Entry {
 
     pub fn id(&self) -> Option<&str> {
         self.conditions.iter().find(|(name, _)| name == MESSAGE_ID).map(|(_, value)| &**value)
+    }
+
+    pub fn has_payload_of(&self, other: &Entry) -> bool {
+        self.payload() == other.payload()
+    }
+
+    fn payload(&self) -> Option<&[u8]> {
+        let (message, _) = StoredMessage::decode(&self.body)?;
+        message.whole.get(message.header_bytes as usize..)
     }
 
     pub fn bytes(&self) -> usize {

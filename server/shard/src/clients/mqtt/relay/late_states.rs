@@ -77,15 +77,10 @@ impl Comparison {
             && stamp.is_will()
             && queued.prefix == QUEUED
             && queued.name == will.name
-            && payload_of(queued) == payload_of(will)
+            && will.has_payload_of(queued)
         {
             queued.discard();
         }
         self.entries[index].discard();
     }
-}
-
-fn payload_of(entry: &Entry) -> Option<&[u8]> {
-    let (message, _) = StoredMessage::decode(&entry.body)?;
-    message.whole.get(message.header_bytes as usize..)
 }

@@ -1,8 +1,8 @@
 //! Uses MQTT stores across links, and for the clients of other dialects.
 //!
-//! `calls` sends this server's requests to the stores of others, and `copies` makes such requests for the
-//! messages that every store needs. `service` carries out the requests of other servers, within the rights
-//! that `screen` allows. `commands` stores the messages of NATS and native clients.
+//! `calls` sends this server's requests to the stores of others. `outboxes` and `copies` make such requests
+//! for the messages that every store needs. `service` carries out the requests of other servers, within the
+//! rights that `screen` allows. `commands` stores the messages of NATS and native clients.
 
 mod calls;
 mod commands;
@@ -10,14 +10,18 @@ mod copies;
 mod entries;
 mod frames;
 mod late_states;
+mod outboxes;
 mod screen;
 mod service;
+mod stored_copies;
 mod transport;
+
+pub use stored_copies::with_copies;
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::Bus;
-use crate::bus::mqtt::store_relay::{COMMAND_SLOT, RELAY, RelayEvent};
+use crate::bus::mqtt::store_relay::{COMMAND_SLOT, OUTBOX_SLOT, RELAY, RelayEvent};
 use crate::bus::mqtt::store_requests::{Page, StoreAnswer, StoreRequest};
 use crate::cluster::link::Link;
 use crate::cluster::notes::{FrameStage, MqttFrame, Note};
@@ -26,6 +30,7 @@ use calls::{Caller, Calls};
 use commands::Commands;
 use copies::Copies;
 use frames::{Body, Frame};
+use outboxes::Outboxes;
 use service::Service;
 use std::rc::Rc;
 use transport::Transport;
@@ -35,6 +40,7 @@ pub struct Relay {
     transport: Transport,
     calls: Calls,
     copies: Copies,
+    outboxes: Outboxes,
     service: Service,
     commands: Commands,
     timer: Option<Nanos>,
@@ -50,6 +56,9 @@ impl Relay {
     ) {
         match answer {
             Some(answer) if id.slot == COMMAND_SLOT => self.commands.on_answer(id.generation, &answer),
+            Some(answer) if id.slot == OUTBOX_SLOT => {
+                self.outboxes.on_answer((id.generation, answer), &mut self.calls, bus, turn);
+            }
             Some(answer) => self.service.on_answer(id.generation, answer, bus, turn),
             None => {}
         }
@@ -65,9 +74,18 @@ impl Relay {
         bus.mqtt.timers.extend(self.timer.map(|at| (at, RELAY)));
     }
 
-    /// Whether closing the links now would lose acknowledged messages.
+    /// Call this on each tick, with the accounts whose store this shard leads, and a number for each stream.
+    pub fn review_outboxes(&mut self, led: &[(AccountId, u64)], bus: &mut Bus, turn: &mut Turn<'_>) {
+        if !led.is_empty() || !self.outboxes.is_empty() {
+            bus.mqtt.relay.is_used = true;
+            self.outboxes.review(led, &mut self.calls, bus, turn);
+            self.advance((RELAY, None), bus, turn);
+        }
+    }
+
+    /// Whether closing the links now would lose or delay acknowledged messages.
     pub fn is_busy(&self, bus: &mut Bus) -> bool {
-        !bus.mqtt.relay.is_empty() || self.copies.is_busy(bus)
+        !bus.mqtt.relay.is_empty() || self.copies.is_busy(bus) || self.outboxes.is_busy(bus)
     }
 
     /// Sends all waiting copies at a shutdown, whatever the budget. Call this before the shard's fence, and
@@ -81,6 +99,7 @@ impl Relay {
         self.transport.check();
         self.calls.check();
         self.copies.check();
+        self.outboxes.check();
         self.service.check();
     }
 
@@ -92,6 +111,7 @@ impl Relay {
         }
         has_worked |= self.commands.step(bus, turn);
         has_worked |= self.copies.step(&mut self.calls, bus, turn);
+        has_worked |= self.outboxes.step(&mut self.calls, bus, turn);
         has_worked |= self.calls.step(bus, turn);
         has_worked |= self.transport.step(bus, turn);
         turn.charge(MEMBER_STEPS * usize::from(has_worked));

@@ -3,7 +3,7 @@
 //! A leaf node whose user has permissions gets a *scope*: each of its keys has a hash of the user after its
 //! first letter. So it cannot name the sessions, queues and wills of anyone else.
 
-use super::entries::{self, Entry, MESSAGE_ID};
+use super::entries::{self, Entry, MESSAGE_ID, POSITIONS};
 use crate::base::ids::AccountId;
 use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_text};
@@ -154,6 +154,11 @@ impl Screen<'_> {
     }
 
     fn record_key(&self, key: &str) -> Screened<String> {
+        if let Some(store) = key.strip_prefix(POSITIONS) {
+            let is_name =
+                (1..=16).contains(&store.len()) && store.bytes().all(|byte| byte.is_ascii_hexdigit());
+            return require(is_name && !self.link.is_leaf()).map(|()| key.to_owned());
+        }
         let scoped = self.scoped(key)?;
         require(is_literal(key)).map(|()| scoped)
     }

@@ -1,0 +1,248 @@
+//! A server with streams stores the copies for other regions, so they outlast crashes and outages.
+
+use super::device::{Device, v5};
+use super::regions::{
+    EAST, WEST, expect_retained, isolate, regions, resume, send, session, start_east, west,
+};
+use crate::simulation::cluster::streams::leader_of;
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member, with_gateways};
+use ringbolt_server::sim::cluster::Host;
+use ringbolt_server::sim::mqtt_client::Message;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_streams::AccountLimits;
+
+fn waiting_copies(world: &mut World, host: Host) -> u64 {
+    let info = world.call((host, ""), "$JS.API.STREAM.INFO.$MQTT", r#"{"subjects_filter":"o.>"}"#);
+    let counts = info["state"]["subjects"].as_object().into_iter().flatten();
+    counts.map(|(_, count)| count.as_u64().expect("a number")).sum()
+}
+
+fn limit_messages(world: &mut World, host: Host, is_full: bool) {
+    let mut info = world.info((host, ""), "$MQTT");
+    info["config"]["max_msgs"] = if is_full { info["state"]["messages"].clone() } else { (-1).into() };
+    world.call((host, ""), "$JS.API.STREAM.UPDATE.$MQTT", &info["config"].to_string());
+}
+
+#[test]
+fn copies_outlast_a_crash_of_all_servers_during_an_outage() {
+    for mut world in regions(3, |_| ()) {
+        let world = &mut world;
+        session(world, WEST, "offline", "from/4").leave(world);
+        session(world, EAST, "offline", "from/0").leave(world);
+        send(world, WEST, Message::new("from/gone", "old", 1).retained());
+        isolate(world, EAST);
+        for (host, payload) in [(WEST, "a"), (WEST, "b"), (EAST, "c"), (EAST, "d")] {
+            send(world, host, Message::new(&format!("from/{host}"), payload, 1).retained());
+        }
+        send(world, WEST, Message::new("from/gone", "", 1).retained());
+        [0, 1, 2, EAST].into_iter().for_each(|host| world.kill(host));
+        (0..3).for_each(|host| world.start(host, &west(host)));
+        start_east(world);
+        world.run(10 * SECOND);
+        world.heal();
+        world.run(20 * SECOND);
+        resume(world, EAST, "offline").expect(world, "a b");
+        resume(world, WEST, "offline").expect(world, "c d");
+        expect_retained(world, EAST, "from/+", "d b");
+        assert_eq!([WEST, EAST].map(|host| waiting_copies(world, host)), [0, 0]);
+    }
+}
+
+#[test]
+fn copies_arrive_once_and_in_order_through_changes_of_either_leader() {
+    for mut world in regions(4, |_| ()) {
+        let world = &mut world;
+        session(world, WEST, "offline", "to/west").leave(world);
+        session(world, EAST, "offline", "to/east").leave(world);
+        world.delays.insert(EAST, 40 * MILLISECOND);
+        let payloads: Vec<String> = (0..24).map(|number| number.to_string()).collect();
+        for round in payloads.chunks(4) {
+            let leader = leader_of(&world.info((WEST, ""), "$MQTT"));
+            let follower = (leader + 1) % 3;
+            let mut publishers = [follower, EAST].map(|host| Device::connect_to(world, host, v5("")));
+            for payload in round {
+                publishers[1].send(world, Message::new("to/west", payload, 1));
+                publishers[0].send(world, Message::new("to/east", payload, 1));
+            }
+            let pause = world.below(100) as u64 * MILLISECOND;
+            world.run(pause);
+            match world.below(4) {
+                0 => {
+                    world.kill(leader);
+                    world.start(leader, &west(leader));
+                }
+                1 => {
+                    world.kill(EAST);
+                    start_east(world);
+                }
+                // The former leader's write stays in its link while the next leader goes on.
+                2 => {
+                    world.cut(leader, EAST);
+                    world.call((follower, ""), "$JS.API.STREAM.LEADER.STEPDOWN.$MQTT", "");
+                }
+                _ => world.reset_links(leader),
+            }
+            world.run(5 * SECOND);
+        }
+        world.heal();
+        world.delays.clear();
+        world.run(30 * SECOND);
+        for host in [WEST, EAST] {
+            resume(world, host, "offline").expect(world, &payloads.join(" "));
+        }
+    }
+}
+
+#[test]
+fn a_region_that_has_lost_its_store_is_copied_from_the_start() {
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        session(world, WEST, "offline", "t").leave(world);
+        for payload in ["1", "2", "3"] {
+            send(world, EAST, Message::new("t", payload, 1));
+        }
+        world.call((EAST, ""), "$JS.API.STREAM.DELETE.$MQTT", "");
+        world.run(3 * SECOND);
+        assert_eq!(world.call((EAST, ""), "$JS.API.STREAM.NAMES", "")["total"], 0);
+        send(world, EAST, Message::new("t", "4", 1));
+        resume(world, WEST, "offline").expect(world, "1 2 3 4");
+    }
+}
+
+#[test]
+fn a_session_in_a_full_store_gets_each_copy_once_there_is_space() {
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        let mut device = session(world, EAST, "online", "t");
+        limit_messages(world, EAST, true);
+        for payload in ["1", "2", "3"] {
+            send(world, WEST, Message::new("t", payload, 1));
+        }
+        world.run(5 * SECOND);
+        assert_eq!(waiting_copies(world, WEST), 3);
+        limit_messages(world, EAST, false);
+        device.expect(world, "1 2 3");
+    }
+}
+
+#[test]
+fn a_full_store_deletes_a_retained_message_in_all_regions() {
+    for mut world in regions(1, |_| ()) {
+        let world = &mut world;
+        send(world, EAST, Message::new("t", "kept", 1).retained());
+        expect_retained(world, WEST, "t", "kept");
+        limit_messages(world, EAST, true);
+        send(world, EAST, Message::new("t", "", 0).retained());
+        expect_retained(world, WEST, "t", "");
+    }
+}
+
+#[test]
+fn copies_for_an_unreachable_region_cannot_fill_the_store_and_their_losses_are_counted() {
+    const COUNT: usize = 300;
+    let prepare = |world: &mut World| {
+        let limits = AccountLimits { max_storage: 100_000, max_ack_pending: 8, ..AccountLimits::NONE };
+        world.access.allow_streams(0, Some(limits));
+        world.mqtt.replicas = 1;
+    };
+    for mut world in regions(1, prepare) {
+        let world = &mut world;
+        let mut device = session(world, WEST, "online", "t/+");
+        isolate(world, EAST);
+        let mut publisher = Device::connect_to(world, EAST, v5(""));
+        for number in 0..COUNT {
+            publisher.send(world, Message::new(&format!("t/{number}"), &"x".repeat(500), 1));
+            if number % 150 == 0 {
+                publisher.send(world, Message::new("state", &number.to_string(), 0).retained());
+            }
+        }
+        world.run(SECOND);
+        let lost = world.count(EAST, Counter::DropsMqttQueue) as usize;
+        assert!(lost > 0 && world.logged("for another region") > 0);
+        world.heal();
+        let messages = device.exactly(world, COUNT - lost);
+        assert_eq!(messages[COUNT - lost - 1].topic, format!("t/{}", COUNT - 1));
+        expect_retained(world, WEST, "state", "150");
+    }
+}
+
+#[test]
+fn an_outbox_is_created_again_even_at_the_limit_on_consumers() {
+    let limits = AccountLimits { max_consumers: 1, ..AccountLimits::NONE };
+    for mut world in regions(1, |world| world.access.allow_streams(0, Some(limits))) {
+        let world = &mut world;
+        send(world, EAST, Message::new("t/1", "1", 1).retained());
+        isolate(world, EAST);
+        let names = world.call((EAST, ""), "$JS.API.CONSUMER.NAMES.$MQTT", "");
+        let outbox = names["consumers"][1].as_str().expect("the outbox follows the keeper");
+        world.call((EAST, ""), &format!("$JS.API.CONSUMER.DELETE.$MQTT.{outbox}"), "");
+        send(world, EAST, Message::new("t/2", "2", 1).retained());
+        world.heal();
+        world.run(20 * SECOND);
+        expect_retained(world, WEST, "t/+", "1 2");
+    }
+}
+
+#[test]
+fn a_small_store_gets_a_backlog_in_parts_and_loses_only_the_copy_that_never_fits() {
+    for mut world in regions(1, |_| ()) {
+        let world = &mut world;
+        let mut device = session(world, EAST, "online", "t");
+        let mut config = world.info((EAST, ""), "$MQTT")["config"].take();
+        config["max_msg_size"] = 1500.into();
+        world.call((EAST, ""), "$JS.API.STREAM.UPDATE.$MQTT", &config.to_string());
+        isolate(world, EAST);
+        for bytes in [500, 500, 500, 500, 1600, 1] {
+            send(world, WEST, Message::new("t", &"x".repeat(bytes), 1));
+        }
+        world.heal();
+        device.exactly(world, 4);
+        device.leave(world);
+        world.run(620 * SECOND);
+        resume(world, EAST, "online").expect(world, "x");
+        assert_eq!((0..3).map(|host| world.count(host, Counter::DropsMqttCopies)).sum::<u64>(), 1);
+    }
+}
+
+#[test]
+fn a_session_gets_no_late_will_of_a_device_that_has_moved() {
+    let state = |payload| Message::new("state", payload, 1).retained();
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        session(world, WEST, "offline", "state").leave(world);
+        let mut earlier = Device::connect_to(world, EAST, v5("d").with_will(state("gone")));
+        earlier.send(world, state("east"));
+        world.run(SECOND);
+        // The links stay open, so the outbox sends each copy as soon as it has it.
+        (0..4).for_each(|host| world.cut(host, EAST));
+        let mut later = Device::connect_to(world, WEST, v5("d").with_will(state("gone")));
+        later.send(world, state("west"));
+        world.close(earlier.socket);
+        world.run(SECOND);
+        world.heal();
+        world.run(20 * SECOND);
+        resume(world, WEST, "offline").expect(world, "east west");
+    }
+}
+
+#[test]
+fn a_restarted_server_holds_copies_for_a_region_that_it_had_only_discovered() {
+    const NORTH: Host = 6;
+    let north = with_gateways(member(NORTH, "north", &[NORTH]), (NORTH, "north"), &[("east", EAST)]);
+    for mut world in regions(2, |_| ()) {
+        let world = &mut world;
+        world.disks.entry(NORTH).or_default();
+        world.start(NORTH, &north);
+        world.run(5 * SECOND);
+        session(world, NORTH, "offline", "t").leave(world);
+        send(world, EAST, Message::new("t", "before", 1));
+        world.kill(NORTH);
+        world.kill(EAST);
+        start_east(world);
+        world.run(5 * SECOND);
+        send(world, EAST, Message::new("t", "after", 1));
+        world.start(NORTH, &north);
+        world.run(5 * SECOND);
+        resume(world, NORTH, "offline").expect(world, "before after");
+    }
+}
