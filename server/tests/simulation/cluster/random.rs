@@ -328,6 +328,8 @@ fn superclusters_with_leaf_nodes_converge_after_partitions_and_restarts() {
 fn sixty_four_servers_form_a_mesh_with_few_dials() {
     for mut run in World::each(1).take(4).map(Run::new) {
         (run.world.events_per_check, run.world.shards_max) = (1000, 2);
+        // The clients read only after a whole round.
+        run.world.outbox_bytes_max = 4 << 20;
         // The seed also selects the budgets, and the smallest would take minutes here.
         run.world.seed = run.world.seed * 3 + 2;
         run.add_cluster(64, "c", &[0, 0, 0, 2], &[]);

@@ -14,14 +14,14 @@ const LARGE_BACKLOG: usize = 200;
 
 /// Servers with small files, the streams of tasks, and the stream `OTHER`.
 fn fleets(stored_bytes_max: Option<u64>) -> impl Iterator<Item = Fleet> {
+    fleets_with_log(stored_bytes_max, 64 << 10)
+}
+
+fn fleets_with_log(stored_bytes_max: Option<u64>, wal_bytes: u64) -> impl Iterator<Item = Fleet> {
     World::each(2).map(move |mut world| {
         world.stored_bytes_max = stored_bytes_max;
-        world.store_sizes = Sizes {
-            wal_bytes: 64 << 10,
-            checkpoint_bytes: 64 << 10,
-            chunk_bytes: 4096,
-            cache_bytes_max: 64 << 10,
-        };
+        world.store_sizes =
+            Sizes { wal_bytes, checkpoint_bytes: 64 << 10, chunk_bytes: 4096, cache_bytes_max: 64 << 10 };
         let mut fleet = Fleet::by_seed(world);
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Attempts: 2"]);
         let replicas = fleet.site.replicas();
@@ -95,8 +95,9 @@ impl Fleet {
     /// Starts a worker on more tasks than the log has space for.
     fn use_up_log(&mut self, worker: Version) {
         self.configure(&["Task-Attempts: 1"]);
+        let count = LARGE_BACKLOG * (self.site.store_sizes.wal_bytes >> 16) as usize;
         let tickets = Vec::from_iter(
-            (0..LARGE_BACKLOG).map(|number| self.send_task(Current, &format!("t{number}"), &[], "echo 10")),
+            (0..count).map(|number| self.send_task(Current, &format!("t{number}"), &[], "echo 10")),
         );
         for ticket in tickets {
             self.succeed(ticket);
@@ -197,7 +198,8 @@ fn a_backlog_that_uses_up_the_log_waits_for_space_without_failing() {
 
 #[test]
 fn streams_can_be_purged_and_deleted_when_tasks_have_used_up_the_log() {
-    for mut fleet in fleets(None) {
+    // Elections and these six calls need more than the 8 flushes that the smaller log reserves.
+    for mut fleet in fleets_with_log(None, 128 << 10) {
         let worker = fleet.site.pick(&[Current, Released]);
         fleet.use_up_log(worker);
         for verb in ["PURGE", "DELETE"] {

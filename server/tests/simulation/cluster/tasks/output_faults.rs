@@ -50,7 +50,10 @@ fn a_live_viewer_gets_exactly_the_stored_output_through_crashes_and_elections() 
         fleet.send_verb("cancel", "t", &[], "");
         writer.send(fleet, &["last"]);
         fleet.verb("wait", "t", &[], "");
-        let seen = viewer.read(fleet);
+        // The end is withheld while that write is in the log, so the viewer waits.
+        let poll = viewer.send(fleet, "10s");
+        let has_more = viewer.take(&fleet.succeed(poll));
+        let seen = if has_more { viewer.read(fleet) } else { viewer.events.join(" ") };
         assert_eq!(seen.replace(" last", ""), format!("<1.1.1> {} [canceled]", chunks.join(" ")));
         fleet.pass(10 * SECOND);
         assert_eq!(Viewer::of("t").read(fleet), seen);
