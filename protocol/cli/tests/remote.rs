@@ -81,7 +81,7 @@ fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
         kill -KILL $("$SERVER" cluster status | awk -v node=$node '$1 == node { print $2 }')
         await prints 0 'LOST has no leader' ringbolt stream list
         prints 0 KEPT ringbolt stream list
-        prints 1 'stream is offline' ringbolt stream info LOST"#,
+        await prints 1 'stream is offline' "$PROGRAM" --timeout 3s stream info LOST"#,
     );
 }
 

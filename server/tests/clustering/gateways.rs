@@ -233,9 +233,8 @@ fn a_restarted_server_remembers_an_unreachable_cluster_until_it_is_forgotten() {
 
 #[test]
 fn the_first_format_of_the_file_is_read_and_a_damaged_file_is_reported() {
-    let fixture = |name: &str| {
-        std::fs::read(Path::new("tests/fixtures/remote-streams-1").join(name)).expect("a fixture")
-    };
+    let fixture =
+        |name: &str| std::fs::read(Path::new("fixtures/remote-streams-1").join(name)).expect("a fixture");
     for (content, key, code) in [
         (fixture("plain.json"), "", 10008),
         (fixture("sealed.json"), "key: first", 10008),

@@ -1,10 +1,11 @@
 //! The examples in `deploy/`: their schemas, and their configuration run as local processes.
 
 use crate::harness::server::scratch;
+use ringbolt_testkit::server_program;
 use ringbolt_testkit::{command_program, python, skip, tool};
 use std::process::Command;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 #[track_caller]
 fn assert_succeeds(command: &mut Command) {
@@ -31,7 +32,7 @@ fn run(scenario: &str, tools: &[&str]) {
     }
     let (directory, mut command) = (scratch(), isolated());
     command.arg(python.get_program()).arg("-B").arg(format!("{ROOT}/server/tests/deployment/scenarios.py"));
-    command.args([scenario, env!("CARGO_BIN_EXE_ringbolt-server")]).arg(command_program());
+    command.arg(scenario).arg(server_program()).arg(command_program());
     assert_succeeds(command.current_dir(&directory));
 }
 

@@ -4,6 +4,7 @@ use super::nats_interoperation::RawNats;
 use crate::harness::native::{Client, Got};
 use crate::harness::server::{PATIENCE, Server};
 use ringbolt_protocol::native::control::CloseCode;
+use ringbolt_testkit::server_program;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -161,7 +162,7 @@ fn running_out_of_receive_buffers_loses_nothing() {
 fn running_out_of_descriptors_hurts_nobody_who_is_connected() {
     let folder = tempfile::tempdir().expect("a directory");
     let mut command = Command::new("sh");
-    let program = env!("CARGO_BIN_EXE_ringbolt-server");
+    let program = server_program().to_str().expect("UTF-8");
     command.args(["-c", "ulimit -n 100 && exec \"$0\" \"$@\"", program]);
     let server = Server::start_in(folder, command, &["--cores", "0"]);
     let mut first = server.connect();

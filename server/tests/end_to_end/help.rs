@@ -2,13 +2,13 @@
 
 use ringbolt_server::cli::command;
 use ringbolt_server::config::settings::{SETTINGS, TOPICS};
+use ringbolt_testkit::server_program;
 use std::process::Command;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-server");
 
 /// Standard output and standard error of a successful command.
 fn run(arguments: &str) -> [String; 2] {
-    let output = Command::new(PROGRAM).env_clear().args(arguments.split(' ')).output().expect("it runs");
+    let output =
+        Command::new(server_program()).env_clear().args(arguments.split(' ')).output().expect("it runs");
     assert!(output.status.success(), "{arguments}: {output:?}");
     [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("UTF-8"))
 }
@@ -49,7 +49,9 @@ fn subcommands_accept_every_setting_without_listing_it() {
     ] {
         let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
         for parts in [[&flags, first, rest], [first, &flags, rest], [first, rest, &flags]] {
-            let words = [PROGRAM].into_iter().chain(parts.into_iter().flat_map(str::split_whitespace));
+            let words = [server_program().to_str().expect("UTF-8")]
+                .into_iter()
+                .chain(parts.into_iter().flat_map(str::split_whitespace));
             let matches = command().try_get_matches_from(words).expect(line);
             let (_, matches) = matches.subcommand().expect("a subcommand");
             assert!(SETTINGS.iter().all(|setting| matches.contains_id(setting.key)), "{line}");
@@ -80,6 +82,6 @@ fn bash_completes_the_options_of_a_subcommand() {
     let script = r#"source <("$0" completions bash)
         COMP_WORDS=(ringbolt-server keys user --p) COMP_CWORD=3
         _ringbolt__server ringbolt-server --p user; echo "${COMPREPLY[@]}""#;
-    let output = Command::new("bash").args(["-c", script, PROGRAM]).output().expect("bash runs");
+    let output = Command::new("bash").args(["-c", script]).arg(server_program()).output().expect("bash runs");
     assert_eq!(output.stdout, b"--publish\n", "{output:?}");
 }

@@ -3,18 +3,17 @@
 use super::store::Store;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some};
+use ringbolt_testkit::server_program;
 use ringbolt_testkit::{block_io_uring, has_io_uring, skip};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::Arc;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-server");
-
 /// The server, started by a shell command line that ends in `exec` and perhaps a wrapper.
 fn under(prefix: &str) -> Command {
     let mut command = Command::new("bash");
-    command.args(["-c", &format!("{prefix} \"$0\" \"$@\""), PROGRAM]);
+    command.args(["-c", &format!("{prefix} \"$0\" \"$@\"")]).arg(server_program());
     command
 }
 
@@ -223,7 +222,14 @@ fn every_thread_limit_gives_a_clear_error_or_working_streams() {
     let folder = tempfile::tempdir().expect("a directory");
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).expect("chmod");
     let (path, user) = (folder.path().display().to_string(), 100_000 + std::process::id());
-    assert!(Command::new("cp").args([PROGRAM, &format!("{path}/server")]).status().expect("cp").success());
+    assert!(
+        Command::new("cp")
+            .arg(server_program())
+            .arg(format!("{path}/server"))
+            .status()
+            .expect("cp")
+            .success()
+    );
     let limited = |threads: usize| {
         let mut command = Command::new("prlimit");
         command

@@ -1,5 +1,6 @@
 //! The live page in headless Chromium.
 
+use ringbolt_testkit::server_program;
 use std::process::Command;
 
 /// Only a listener that is not on loopback asks readers for a token, so the test has a network of its own.
@@ -26,8 +27,8 @@ fn run(script: &str) {
     let Some(_) = ringbolt_testkit::require(probe, "network namespaces") else { return };
     let (mut command, directory) = (isolated(), tempfile::tempdir().unwrap());
     command.env("NODE_PATH", std::env::var_os("RINGBOLT_NODE_MODULES").expect("checked above"));
-    command.arg(node.get_program()).arg(format!("{}/tests/end_to_end/{script}", env!("CARGO_MANIFEST_DIR")));
-    command.arg(env!("CARGO_BIN_EXE_ringbolt-server")).arg(chromium).current_dir(&directory);
+    command.arg(node.get_program()).arg(format!("{}/end_to_end/{script}", env!("CARGO_MANIFEST_DIR")));
+    command.arg(server_program()).arg(chromium).current_dir(&directory);
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

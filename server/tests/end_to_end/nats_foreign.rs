@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 fn folder() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/foreign")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("end_to_end/foreign")
 }
 
 /// How the client connects.

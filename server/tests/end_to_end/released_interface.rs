@@ -20,7 +20,7 @@ fn recorded(name: &str) -> String {
 }
 
 fn read_fixture(version: &str, name: &str) -> String {
-    let path = format!("{}/tests/fixtures/{version}/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/fixtures/{version}/{name}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read_to_string(&path).expect(&path)
 }
 

@@ -1,5 +1,6 @@
 //! Readiness and watchdog messages, received on a mock of systemd's socket.
 
+use ringbolt_testkit::server_program;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::net::TcpStream;
@@ -27,7 +28,7 @@ impl Service {
 
     fn start(&mut self, environment: &[(&str, &str)]) {
         let path = self.directory.path();
-        let child = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"))
+        let child = Command::new(server_program())
             .args(["--nats", "127.0.0.1:0", "--native", "127.0.0.1:0", "--admin", "off"])
             .args(["--ports-file", "ports", "--streams-directory", "store"])
             .current_dir(path)

@@ -9,6 +9,7 @@ use super::words::{Manner, once_in, pick};
 use crate::harness::server::{PATIENCE, Server, await_some};
 use ringbolt_server::io::admin::local_socket;
 use ringbolt_shard::internal::random::Random;
+use ringbolt_testkit::server_program;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -84,7 +85,7 @@ pub fn play(seed: u64) {
     let file = folder.path().join("settings");
     kind.memory_bytes_max = write_settings(kind, &file, &mut random);
     let path = file.to_str().expect("UTF-8");
-    let program = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let program = Command::new(server_program());
     let place = tempfile::tempdir().expect("a temporary directory");
     let mut server = if users {
         Server::start_as_nats(place, program, &["-c", path, "-cores", "0,1"])

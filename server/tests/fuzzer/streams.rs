@@ -4,6 +4,7 @@ use super::words::{Manner, headers, once_in, payload, pick, subject};
 use crate::harness::server::Server;
 use ringbolt_protocol::native::streams::{Operation, StreamRequest};
 use ringbolt_shard::internal::random::Random;
+use ringbolt_testkit::server_program;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -114,7 +115,7 @@ pub fn assert_used(server: &Server) {
 
 /// Verifies the store that a stopped server left in `directory`.
 pub fn check_store(directory: &Path) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = Command::new(server_program());
     let output = command.args(["streams", "check"]).arg(directory).output().expect("the program runs");
     assert!(output.status.success(), "{output:?}");
 }

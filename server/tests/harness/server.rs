@@ -2,6 +2,7 @@
 
 use super::http;
 use super::native::Client;
+use ringbolt_testkit::server_program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The server binary, without the settings in the environment of the test run.
 pub fn program() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringbolt-server"));
+    let mut command = Command::new(server_program());
     remove_inherited_settings(&mut command);
     command
 }

@@ -8,6 +8,7 @@ use super::hoarding::{ATTACKS, BYTES_MAX};
 use super::memory::FLAGS;
 use super::victim::Victims;
 use crate::harness::server::{Server, await_some};
+use ringbolt_testkit::server_program;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -23,7 +24,7 @@ fn start(cgroup: Option<&Path>) -> Server {
     };
     let mut command = Command::new("sh");
     command.args(["-c", "echo $$ > \"$0/cgroup.procs\" && exec \"$@\""]);
-    command.arg(cgroup).arg(env!("CARGO_BIN_EXE_ringbolt-server"));
+    command.arg(cgroup).arg(server_program());
     let folder = tempfile::tempdir().expect("a temporary directory");
     Server::start_in(folder, command, &[CORES, FLAGS].concat())
 }

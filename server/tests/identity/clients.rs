@@ -53,7 +53,7 @@ fn stage(flows: impl FnOnce(&str, &Place)) {
 fn run(program: Option<Command>, script: &str) {
     let Some(program) = program else { return };
     stage(|address, place| {
-        let script = format!("{}/tests/identity/{script}", env!("CARGO_MANIFEST_DIR"));
+        let script = format!("{}/identity/{script}", env!("CARGO_MANIFEST_DIR"));
         let output = place.within(program).args([&script, address]).output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     });

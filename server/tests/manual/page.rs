@@ -1,5 +1,6 @@
 //! Turns a Markdown page into a shell script, runs it and compares its output with the page.
 
+use ringbolt_testkit::server_program;
 use std::ffi::OsStr;
 use std::fs;
 use std::net::TcpListener;
@@ -74,7 +75,7 @@ impl Block<'_> {
 }
 
 pub fn read(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).expect(path)
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
 }
 
 pub fn blocks(text: &str) -> Vec<Block<'_>> {
@@ -120,7 +121,7 @@ fn matches(pattern: &str, line: &str) -> bool {
 /// Runs a page with the programs of the test build.
 pub fn run(text: &str, python: &OsStr) -> Result<(), String> {
     let mut shell = shell(Duration::from_secs(120));
-    shell.env("SERVER", env!("CARGO_BIN_EXE_ringbolt-server")).env("PYTHON", python).env("no_proxy", "*");
+    shell.env("SERVER", server_program()).env("PYTHON", python).env("no_proxy", "*");
     shell.env("CLIENT", ringbolt_testkit::command_program());
     run_in(shell, USE_TEST_BUILD, text)
 }

@@ -1,5 +1,6 @@
 //! Follows the page "Recipes" with the real frameworks, which it installs from PyPI.
 
+use ringbolt_testkit::server_program;
 use std::env;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ fn recipes_stream_suspend_and_resume() {
     let page = format!("{}```python\n{faults}```\n", read("docs/guides/recipes.md"));
 
     let mut shell = shell(Duration::from_secs(600));
-    shell.env("DIST", packages).env("SERVER", env!("CARGO_BIN_EXE_ringbolt-server")).env_remove("PYTHONPATH");
-    shell.env("PIP_CONSTRAINT", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/manual/recipes.txt"));
+    shell.env("DIST", packages).env("SERVER", server_program()).env_remove("PYTHONPATH");
+    shell.env("PIP_CONSTRAINT", concat!(env!("CARGO_MANIFEST_DIR"), "/manual/recipes.txt"));
     run_in(shell, SETUP, &page).unwrap_or_else(|error| panic!("{error}"));
 }

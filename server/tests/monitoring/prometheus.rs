@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/monitoring");
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 
 fn read(name: &str) -> String {
     fs::read_to_string(format!("{FILES}/{name}")).expect(name)

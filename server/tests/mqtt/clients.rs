@@ -22,7 +22,7 @@ fn run_flows(interpreter: fn() -> Option<Command>, script: &str) {
     let of = |server: &Server| [server.mqtt(), format!("{}/mqtt", server.websocket)];
     for (scheme, address) in ["mqtt", "ws", "mqtts", "wss"].iter().zip([of(&plain), of(&secured)].concat()) {
         let Some(mut command) = interpreter() else { return };
-        command.arg(format!("{}/tests/mqtt/{script}", env!("CARGO_MANIFEST_DIR")));
+        command.arg(format!("{}/mqtt/{script}", env!("CARGO_MANIFEST_DIR")));
         command.args([format!("{scheme}://{}", address.replace("127.0.0.1", "localhost")), files.path("ca")]);
         assert_eq!(output_of(&mut command), "passed 4\npassed 5\n");
     }

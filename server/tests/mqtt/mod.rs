@@ -6,6 +6,7 @@ mod configuration;
 mod differential;
 mod grants;
 mod operations;
+mod regions;
 mod wills;
 
 use crate::harness::server::{Running, Server, await_some, program, scratch};

@@ -76,7 +76,7 @@ fn a_session_continues_on_another_node_when_its_node_is_killed() {
 /// `RINGBOLT_BLESS=1` writes the fixture of a new format.
 #[test]
 fn stored_sessions_and_retained_messages_of_format_1_open_whole() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/mqtt-1/store.tar.gz");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/mqtt-1/store.tar.gz");
     let tar = |action: &str, folder: &Path| {
         assert!(
             Command::new("tar")

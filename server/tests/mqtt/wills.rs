@@ -113,7 +113,7 @@ fn the_stored_will_of_a_jwt_user_has_its_last_permissions() {
 /// `RINGBOLT_BLESS=1` writes the fixture of a new format.
 #[test]
 fn a_stored_will_of_format_1_is_published() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/mqtt-1/will.tar.gz");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/mqtt-1/will.tar.gz");
     let tar = |action: &str, folder: &Path| {
         let status = Command::new("tar").arg(action).arg(&fixture).arg("store").current_dir(folder).status();
         assert!(status.unwrap().success());

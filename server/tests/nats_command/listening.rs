@@ -1,5 +1,6 @@
 //! Where it listens if nothing is said: as programs in Go do, at every address, of IPv6 as well.
 
+use ringbolt_testkit::server_program;
 use std::process::{Command, Stdio};
 
 /// In a network of its own there is nothing but the loopback.
@@ -23,7 +24,7 @@ fn in_a_network_of_its_own(script: &str) -> Option<(String, String)> {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("unshare");
     command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
-    command.arg(env!("CARGO_BIN_EXE_ringbolt-server")).current_dir(folder.path()).stdin(Stdio::null());
+    command.arg(server_program()).current_dir(folder.path()).stdin(Stdio::null());
     let Ok(output) = command.output() else {
         ringbolt_testkit::skip("needs unshare");
         return None;

@@ -72,7 +72,7 @@ fn info_says_by_what_clients_decide_which_features_they_use() {
     assert_eq!(ours, theirs);
 }
 
-const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nats_differential/users.conf");
+const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nats_differential/users.conf");
 
 #[test]
 fn users_may_what_they_may_with_nats_server() {

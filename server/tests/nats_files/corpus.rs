@@ -144,7 +144,7 @@ fn files_as_people_write_them_come_to_the_same_as_with_nats_server() {
     if nats_server().is_none() {
         return;
     }
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_files/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("nats_files/corpus");
     let copies = tempfile::tempdir().expect("a temporary directory");
     let (whole, without) = (copies.path().join("whole"), copies.path().join("served"));
     copy(&corpus, &whole, at_home);

@@ -21,7 +21,7 @@ const MUTUAL: &str = "cert_file: server.pem, key_file: server.key, ca_file: ca.p
 /// What the clients of Python, npm and Rust see, a line each.
 fn seen(server: &Server, folder: &Path, greets: &str) -> String {
     let run = |mut command: Command, script: &str, arguments: &[&str]| {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls").join(script);
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("nats_tls").join(script);
         let output = command.arg(script).args(arguments).current_dir(folder).output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")

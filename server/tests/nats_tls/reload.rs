@@ -15,7 +15,7 @@ fn certificates_are_read_again_and_nobody_is_dropped() {
     Certificates::write(folder.path());
     std::fs::write(path("nats.conf"), "tls { cert_file: server.pem, key_file: server.key }").expect("writes");
     let server = start(nats_mode(1), folder.path());
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nats_tls/reload.py");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("nats_tls/reload.py");
     client.arg(script).arg(port_of(&server.nats)).current_dir(folder.path());
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python runs");
     let mut lines = BufReader::new(client.stdout.take().expect("piped")).lines();

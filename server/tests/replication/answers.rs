@@ -16,8 +16,7 @@ fn meets(answer: &Value, expectation: &str) -> bool {
 }
 
 fn assert_answers(client: &mut Nats, rest: Duration) {
-    let script =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/replication/answers.txt"));
+    let script = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/replication/answers.txt"));
     let (script, mut wrong) = (script.expect("the script").replace("\n   ", ""), String::new());
     for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (request, expectations) = line.split_once(" -> ").expect("an arrow");

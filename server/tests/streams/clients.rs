@@ -29,7 +29,7 @@ fn run(program: Option<Command>, script: &str) {
 }
 
 pub fn run_script(program: &Command, script: &str, address: &str, replicas: usize) {
-    let script = format!("{}/tests/streams/{script}", env!("CARGO_MANIFEST_DIR"));
+    let script = format!("{}/streams/{script}", env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(program.get_program()).args([&script, address, &replicas.to_string()]).output();
     let output = output.expect("it runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

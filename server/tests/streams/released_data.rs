@@ -11,7 +11,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 pub fn unpack(name: &str) -> TempDir {
-    let archive = format!("{}/tests/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let status = Command::new("tar").args(["-xzf", &archive]).current_dir(&directory).status();
     assert!(status.expect("tar runs").success(), "{archive} unpacks");

@@ -4,7 +4,7 @@ use super::wire::{INBOX, Nats, Store, ours, theirs};
 use crate::harness::server::await_some;
 use serde_json::{Value, json};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/nats-snapshots");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/nats-snapshots");
 
 #[track_caller]
 fn must(client: &mut Nats, call: &str, request: Value) -> Value {

@@ -83,7 +83,7 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn broken_paths_and_links_are_found() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("a workspace");
     let good = "See `server/src/lib.rs`, [here](../README.md), docs/concepts.md, [a](#b-c).\n# B c\n";
     assert_eq!(broken(root, "docs/page.md", good), [""; 0]);
     let bad = "`server/src/nothing.rs`, [gone](gone.md) and [a](#b-d)\n# B c\n";

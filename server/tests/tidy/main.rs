@@ -72,6 +72,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("benches/instructions", &[]),
     ("sysctl", &[]),
     ("server/testkit", &[]),
+    ("server/tests", &[]),
 ];
 
 /// Where a path may be named at all: folders, then what only they may name.
@@ -130,7 +131,11 @@ const BANNED_MARKS: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), conca
 const BANNED_NAMES: &[&str] = &["foo", "baz", "tmp", "misc", "util", "utils", "helpers"];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the server is in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the server is in the workspace")
+        .to_owned()
 }
 
 /// Every file of ours, from the root, sorted.
@@ -259,17 +264,12 @@ fn packages_depend_only_on_what_lies_below_them() {
     assert_none(&found);
 }
 
-/// One without would be compiled like the packages of others, slowly and without the lines of a panic.
+/// `dist` inherits from `release`, so packages would ship what an override leaves unoptimized.
 #[test]
-fn every_package_of_ours_has_its_profile_for_tests() {
-    let manifest = |folder: &str| -> toml::Table {
-        let text = std::fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
-        text.parse().expect("TOML")
-    };
-    let profiles = &manifest("")["profile"]["dev"]["package"];
-    let names = PACKAGE_LAYERS.iter().map(|(folder, _)| manifest(folder)["package"]["name"].clone());
-    let missing = names.filter(|name| profiles.get(name.as_str().expect("a name")).is_none());
-    assert_none(&missing.map(|name| format!("Cargo.toml: {name} has no profile")).collect::<Vec<_>>());
+fn the_release_profile_has_no_overrides() {
+    let text = std::fs::read_to_string(root().join("Cargo.toml")).expect("a manifest");
+    let manifest: toml::Table = text.parse().expect("TOML");
+    assert_eq!(manifest["profile"]["release"].get("package"), None);
 }
 
 /// Tables of a manifest whose packages are ours to explain.
@@ -279,6 +279,10 @@ fn dependencies<'t>(manifest: &'t toml::Table, table: &str) -> impl Iterator<Ite
 
 /// The folder of the package a file belongs to; packages may lie inside others.
 fn package_of(name: &str) -> &'static str {
+    let optimized_suites = ["border", "ledger", "shard", "simulated", "simulation", "sleeper"];
+    if optimized_suites.iter().any(|suite| name.starts_with(&format!("server/tests/{suite}"))) {
+        return "server";
+    }
     let inside = |folder: &&str| name.strip_prefix(*folder).is_some_and(|rest| rest.starts_with('/'));
     let folders = PACKAGE_LAYERS.iter().map(|(folder, _)| *folder).filter(inside);
     folders.max_by_key(|folder| folder.len()).unwrap_or_default()

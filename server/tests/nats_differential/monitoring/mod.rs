@@ -16,7 +16,7 @@ const POPULATIONS: u64 = 30;
 const GENERATIONS: u64 = 50;
 const QUERIES_A_POPULATION: u64 = 8;
 const CONFIGURATION: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nats_differential/monitoring/monitoring.conf");
+    concat!(env!("CARGO_MANIFEST_DIR"), "/nats_differential/monitoring/monitoring.conf");
 
 /// Where two pages differ, and what each says there.
 fn differences(place: &str, theirs: &Value, ours: &Value) -> Vec<String> {

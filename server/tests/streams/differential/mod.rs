@@ -218,8 +218,7 @@ fn encrypted_streams_behave_as_in_nats_server() {
 
 fn play_scripts(file: &str, setup: Setup) {
     let Some(stage) = Stage::new(setup) else { return };
-    let text =
-        std::fs::read_to_string(format!("{}/tests/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
+    let text = std::fs::read_to_string(format!("{}/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
     let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));
     let scripts = text.split("\n\n").map(|script| script.lines().map(str::to_owned).collect::<Vec<_>>());
     let failures =
