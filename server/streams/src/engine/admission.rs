@@ -267,13 +267,16 @@ impl Engine {
     /// Like [`Engine::check_capacity`], for one message. In a file stream, a message that adds no subject and
     /// no message id retains no memory.
     pub fn check_capacity_for(&self, id: StreamId, input: Input<'_>, turn: &mut Turn<'_>) -> Result<()> {
-        let is_known = self.streams.get(&id).is_some_and(|(stream, _)| {
+        let stream = self.streams.get(&id);
+        let is_known = stream.is_some_and(|(stream, _)| {
             let mapped = stream.transform.as_ref().and_then(|transform| transform.apply(input.subject));
             stream.machine.messages.subjects.number(mapped.as_deref().unwrap_or(input.subject)).is_some()
         });
         let retains_nothing =
             is_known && !input.has_stored_subject && headers::find(input.headers, "Nats-Msg-Id").is_none();
-        let admitted = self.admit(id, input.bytes() - input.reply.len(), retains_nothing, turn);
+        let unpacked_bytes = stream.and_then(|(stream, _)| stream.unpacked_bytes(&input, turn));
+        let bytes = unpacked_bytes.unwrap_or(input.bytes() - input.reply.len());
+        let admitted = self.admit(id, bytes, retains_nothing, turn);
         if admitted.is_err()
             && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_exempt_upkeep(&input, turn))
         {

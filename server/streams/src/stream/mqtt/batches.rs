@@ -23,6 +23,14 @@ impl Stream {
             && turn.is_internal(input.client)
     }
 
+    /// What the messages of a packed batch count against the limits once they are stored.
+    pub fn unpacked_bytes(&self, input: &Input<'_>, turn: &Turn<'_>) -> Option<usize> {
+        let size = |Message { subject, headers, payload }: Message<'_>| {
+            self.machine.messages.size(subject, !headers.is_empty(), headers.len() + payload.len()) as usize
+        };
+        self.is_packed_batch(input, turn).then(|| unpack(input.payload).map(size).sum())
+    }
+
     /// Whether a publish is a batch that a full store takes. Deleting a retained message that does not exist
     /// would only add a marker, under a subject of the client's choice.
     pub fn is_exempt_upkeep(&self, input: &Input<'_>, turn: &Turn<'_>) -> bool {
