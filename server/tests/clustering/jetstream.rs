@@ -5,6 +5,8 @@ use crate::harness::cluster::{Kind, Node, unique};
 use crate::harness::nats::Nats;
 use crate::harness::server::{PATIENCE, await_some};
 use async_nats::jetstream::consumer::pull;
+use async_nats::jetstream::context::PublishErrorKind;
+use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, Context, kv, stream};
 use futures_util::TryStreamExt;
 use serde_json::Value;
@@ -115,10 +117,23 @@ pub fn use_streams(entry: &Node, storing: &Node, domain: Option<&str>) {
     assert_eq!(Nats::connect(storing, "").api("INFO", "")["streams"], 2);
 }
 
+/// A gateway carries a stream's interest on another connection than the answer to its creation. The stream
+/// refuses this probe.
+async fn await_interest(context: &Context, subject: String) -> Outcome {
+    loop {
+        let probe = PublishMessage::build().expected_stream("OTHER");
+        let error = context.send_publish(subject.clone(), probe).await?.await.expect_err("a refusal");
+        if error.kind() != PublishErrorKind::StreamNotFound {
+            return Ok(());
+        }
+    }
+}
+
 async fn stream(context: &Context, name: &str) -> Outcome {
     let config =
         stream::Config { name: name.into(), subjects: vec![format!("{name}.*")], ..Default::default() };
     let stream = context.create_stream(config).await?;
+    await_interest(context, format!("{name}.0")).await?;
     for number in 1..=20 {
         assert_eq!(context.publish(format!("{name}.{number}"), "body".into()).await?.await?.sequence, number);
     }

@@ -4,8 +4,8 @@
 
 use super::namespaces::{BRIDGE, build_network, command_in, host, run_inside, shell};
 use super::support::RINGBOLT;
-use crate::harness::cluster::Node;
-use crate::harness::nats::{INBOX, Nats};
+use crate::harness::cluster::{Node, unique};
+use crate::harness::nats::Nats;
 use crate::harness::relay::Relay;
 use crate::harness::server::await_some;
 use serde_json::{Value, json};
@@ -40,8 +40,11 @@ fn create(node: &Node, config: &Value) -> Value {
 /// Stores the numbers of this range in a stream whose name is its subject.
 fn fill(node: &Node, stream: &str, numbers: std::ops::RangeInclusive<u64>) {
     let mut client = Nats::connect(node, "");
-    numbers.clone().for_each(|number| client.publish(stream, INBOX, &[], &number.to_string()));
-    numbers.for_each(|number| assert_eq!(client.message(INBOX).json()["seq"], number));
+    // A shared inbox would get the late answers to a client at the other site.
+    let inbox = &format!("_INBOX.{}", unique());
+    client.subscribe(inbox);
+    numbers.clone().for_each(|number| client.publish(stream, inbox, &[], &number.to_string()));
+    numbers.for_each(|number| assert_eq!(client.message(inbox).json()["seq"], number));
 }
 
 /// Reads a stream, which must hold each number once and in order.

@@ -101,11 +101,12 @@ fn one_large_message_goes_to_many_sessions() {
         let connect = |number: usize| Mqtt::connect(address, v5(&number.to_string()).persistent(600));
         let mut devices: Vec<Mqtt> = (0..600).map(connect).collect();
         devices.iter_mut().for_each(|device| device.listen("firmware", 1));
-        Mqtt::connect(address, v5("")).send(Message::new("firmware", &"x".repeat(900_000), 1));
         std::thread::scope(|scope| {
             for mut device in devices {
                 scope.spawn(move || assert_eq!(device.payloads(1)[0].len(), 900_000));
             }
+            // All readers have started. Under memory pressure, a client that idles for a second is closed.
+            Mqtt::connect(address, v5("")).send(Message::new("firmware", &"x".repeat(900_000), 1));
         });
     });
 }

@@ -279,7 +279,8 @@ fn dependencies<'t>(manifest: &'t toml::Table, table: &str) -> impl Iterator<Ite
 
 /// The folder of the package a file belongs to; packages may lie inside others.
 fn package_of(name: &str) -> &'static str {
-    let optimized_suites = ["border", "ledger", "shard", "simulated", "simulation", "sleeper"];
+    let optimized_suites =
+        ["border", "fuzzer", "hostile", "ledger", "shard", "simulated", "simulation", "sleeper", "stress"];
     if optimized_suites.iter().any(|suite| name.starts_with(&format!("server/tests/{suite}"))) {
         return "server";
     }
@@ -303,7 +304,11 @@ fn every_dependency_is_used_and_its_reason_is_written_down() {
     for (folder, _) in PACKAGE_LAYERS {
         let manifest = std::fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
         let manifest: toml::Table = manifest.parse().expect("TOML");
-        let own: Vec<&Source> = sources.iter().filter(|source| package_of(&source.name) == *folder).collect();
+        let is_shared = |name: &str| *folder == "server" && name.starts_with("server/tests/harness/");
+        let own: Vec<&Source> = sources
+            .iter()
+            .filter(|source| package_of(&source.name) == *folder || is_shared(&source.name))
+            .collect();
         for (table, tests_too) in [("dependencies", false), ("dev-dependencies", true)] {
             for name in dependencies(&manifest, table) {
                 let word = name.replace('-', "_");

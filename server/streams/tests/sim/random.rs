@@ -177,7 +177,9 @@ impl Run {
                     stream.unanswered.push_back((inbox, command));
                     continue;
                 };
-                if sent.payload.contains("no space") || sent.payload.contains("read-only") {
+                let lacks_memory = self.world.settings.memory_bytes_max < 1 << 20
+                    && sent.payload.contains("insufficient resources");
+                if lacks_memory || sent.payload.contains("no space") || sent.payload.contains("read-only") {
                     continue;
                 }
                 assert!(stream.unanswered.is_empty(), "it is answered after one that was not: {sent:?}");

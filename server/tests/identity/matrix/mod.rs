@@ -16,6 +16,7 @@ use logins::{Login, STRANGER, Secrets};
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 use setups::Setup;
+use std::sync::Mutex;
 
 /// The blocks with a listener, and the options that they always have.
 const BLOCKS: [(&str, &str); 5] = [
@@ -60,6 +61,7 @@ struct Target<'a> {
     secrets: &'a Secrets,
     ports: Value,
     is_nats_server: bool,
+    mqtt_turn: Mutex<()>,
 }
 
 impl<'a> Target<'a> {
@@ -67,7 +69,7 @@ impl<'a> Target<'a> {
         if setup.block("users") == "<callout>" {
             servers.iter().for_each(|server| serve_callout(server, secrets.callout_issuer.clone()));
         }
-        Target { setup, secrets, ports, is_nats_server: false }
+        Target { setup, secrets, ports, is_nats_server: false, mqtt_turn: Mutex::default() }
     }
 
     fn of_ringbolt(server: &Server, setup: &'a Setup, secrets: &'a Secrets) -> Target<'a> {
@@ -95,6 +97,8 @@ impl<'a> Target<'a> {
     fn log_in(&self, listener: &Listener, login: &Login) -> Outcome {
         let address = self.ports[listener.port].as_str().expect("an address");
         let tls = has_tls(self.setup.block(listener.block)).then(|| &self.secrets.tls[login.certificate]);
+        // nats-server creates an account's MQTT streams at the first login, so those logins take turns.
+        let _turn = (self.is_nats_server && listener.port.starts_with("mqtt")).then(|| self.mqtt_turn.lock());
         (listener.log_in)(&Attempt { address, tls, login, is_nats_server: self.is_nats_server })
     }
 }

@@ -211,7 +211,8 @@ fn a_waiting_pull_ends_when_its_leader_fails_but_not_when_it_pauses() {
         let limit = match seed / 3 % 3 {
             0 => {
                 cluster.kill(leader);
-                SECOND / 2
+                // The three survivors may split their votes.
+                SECOND
             }
             1 => {
                 cluster.reboot(leader);
