@@ -24,26 +24,30 @@ pub fn command_program() -> &'static Path {
 }
 
 /// A program in the target directory of this test. Cargo builds it only with the tests of its own package, so
-/// this builds it if it is missing, or older than its library or its `main.rs`.
+/// this builds it if it is missing, or older than its library or its sources.
 fn built(name: &str, library: &str, folder: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test executable");
     let profile = test.ancestors().nth(2).expect("tests are in TARGET/PROFILE/deps");
     let path = profile.join(name);
-    let main = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder).join("src/main.rs");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder).join("src");
     let prefix = format!("lib{library}-");
     let files = std::fs::read_dir(profile.join("deps")).expect("the test's folder").flatten();
     let libraries = files.filter(|file| {
         file.file_name().to_str().is_some_and(|name| name.starts_with(&prefix) && name.ends_with(".rlib"))
     });
-    let mut inputs = libraries.map(|file| file.path()).chain([main]);
+    let mut inputs = libraries.map(|file| file.path()).chain([sources]);
     if !path.exists() || inputs.any(|input| modified(&input) > modified(&path)) {
         build(name, profile);
     }
     path
 }
 
+/// The time of the last change to a file, or to any file below a directory.
 fn modified(path: &Path) -> Option<SystemTime> {
-    path.metadata().and_then(|metadata| metadata.modified()).ok()
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().filter_map(|entry| modified(&entry.path())).max(),
+        Err(_) => path.metadata().and_then(|metadata| metadata.modified()).ok(),
+    }
 }
 
 fn build(name: &str, profile: &Path) {
