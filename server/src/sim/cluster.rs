@@ -397,13 +397,19 @@ impl Network {
         while let Some(&(at, step)) = self.agenda.first().filter(|(at, _)| *at <= until) {
             self.agenda.pop_first();
             self.scheduled.remove(&step);
-            self.now = at;
+            self.now = self.now.max(at);
             self.take(step);
             if is_done(self) {
                 return;
             }
         }
         self.now = until;
+    }
+
+    /// Lets time pass while all hosts are suspended, which is much quicker than running them.
+    pub fn suspend(&mut self, nanos: u64) {
+        self.now = Nanos(self.now.0 + nanos);
+        self.run(0);
     }
 
     /// Runs until only timers remain.

@@ -9,7 +9,7 @@ use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::mqtt::leases::Lease;
 use crate::bus::mqtt::store_peers::{OUTBOX_KEY, store_of_outbox};
-use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, OUTBOX_SLOT, RelayEvent, is_relay};
+use crate::bus::mqtt::store_relay::{DUPLICATE, LEAF_SLOT, OUTBOX_SLOT, is_relay};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest};
 use crate::clients::mqtt::with_copies;
 use crate::metrics::Counter;
@@ -43,23 +43,14 @@ enum Stage {
     FindConsumer,
 }
 
-/// How the messages of a write reach other regions.
-#[derive(Debug)]
-enum Copies {
-    Undecided,
-    /// The batch has a copy for each of these outboxes.
-    Stored(Vec<String>),
-    /// The relay gets the batch once it is stored, because the copies are too large.
-    InMemory,
-}
-
 #[derive(Debug)]
 struct Entry {
     client: ConnectionId,
     account: AccountId,
     request: StoreRequest,
     stage: Stage,
-    copies: Copies,
+    /// From its first attempt on, a write has a copy of each message for each of these outboxes.
+    outboxes: Option<Vec<String>>,
     /// When the request was first sent. It fails if it has not succeeded in the store's timeout.
     since: Option<Nanos>,
     /// An attempt got no answer.
@@ -75,7 +66,7 @@ struct Entry {
 
 impl Entry {
     fn outboxes(&self) -> &[String] {
-        if let Copies::Stored(outboxes) = &self.copies { outboxes } else { &[] }
+        self.outboxes.as_deref().unwrap_or_default()
     }
 
     /// The stage that creates an outbox, or repeats the request after the last one.
@@ -83,20 +74,20 @@ impl Entry {
         if index < self.outboxes().len() { Stage::CreateOutbox(index) } else { Stage::Own }
     }
 
-    /// Adds the copies for other regions to a write, before its first attempt.
-    fn add_copies(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) {
-        let (StoreRequest::Write { batch, .. }, Copies::Undecided) = (&mut self.request, &self.copies) else {
-            return;
+    /// Adds the copies for other regions to a write, before its first attempt. Returns false if they do not
+    /// fit. Writing them separately would let another write come between, and the regions disagree.
+    fn add_copies(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
+        let (StoreRequest::Write { batch, .. }, None) = (&mut self.request, &self.outboxes) else {
+            return true;
         };
-        let outboxes = host.bus.mqtt_outboxes(self.client, self.account);
+        let outboxes = self.outboxes.insert(host.bus.mqtt_outboxes(self.client, self.account));
         if outboxes.is_empty() || streams.has_mqtt_outboxes() == Some(false) {
-            self.copies = Copies::Stored(Vec::new());
-        } else if let Some(whole) = with_copies(batch, &outboxes, host.turn) {
-            *batch = whole;
-            self.copies = Copies::Stored(outboxes);
-        } else {
-            self.copies = Copies::InMemory;
+            outboxes.clear();
+            return true;
         }
+        let Some(whole) = with_copies(batch, outboxes, host.turn) else { return false };
+        *batch = whole;
+        true
     }
 
     fn is_call(&self) -> bool {
@@ -188,7 +179,7 @@ impl MqttStore {
                 account,
                 request,
                 stage,
-                copies: Copies::Undecided,
+                outboxes: None,
                 since,
                 is_repeated,
                 page,
@@ -261,7 +252,10 @@ impl MqttStore {
                 self.queue(Entry { stage: Stage::FindOutboxes(0), ..entry });
                 return None;
             }
-            entry.add_copies(streams, host);
+            if !entry.add_copies(streams, host) {
+                fail(&entry, true, "a message is too large with its copies for other regions", host);
+                return None;
+            }
         }
         if let StoreRequest::Pull(pull) = &mut entry.request {
             pull.messages = pull.messages.min(streams.pull_messages_max());
@@ -458,7 +452,7 @@ impl MqttStore {
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((_, own)), .. }) if *own != bytes => {
                 StoreAnswer::Conflict
             }
-            (_, StoreRequest::Write { .. }) => return written(entry, sequence, host),
+            (_, StoreRequest::Write { .. }) => StoreAnswer::Written(sequence),
             (_, StoreRequest::ReadRecord(_)) => StoreAnswer::Record(sequence, bytes),
             _ => StoreAnswer::Defined,
         };
@@ -496,7 +490,7 @@ impl MqttStore {
                 return self.queue(Entry { stage: Stage::VerifyWrite, ..entry });
             }
             (Problem::WrongSequence, _) => StoreAnswer::Conflict,
-            (Problem::Duplicate, _) if entry.is_repeated => return written(entry, 0, host),
+            (Problem::Duplicate, _) if entry.is_repeated => StoreAnswer::Written(0),
             (Problem::Duplicate, _) if is_relay(entry.client) => StoreAnswer::Written(DUPLICATE),
             (Problem::Duplicate, _) => StoreAnswer::Written(0),
             _ => return fail(&entry, true, why, host),
@@ -518,13 +512,6 @@ fn widened_nanos_per_byte(host: &ShardHost<'_, '_>) -> Option<u64> {
 
 fn reply(entry: &Entry, answer: StoreAnswer, host: &mut ShardHost<'_, '_>) {
     host.bus.mqtt.ready.push_back((entry.client, Some((entry.account, answer))));
-}
-
-fn written(entry: Entry, sequence: u64, host: &mut ShardHost<'_, '_>) {
-    reply(&entry, StoreAnswer::Written(sequence), host);
-    if let (StoreRequest::Write { batch, .. }, Copies::InMemory) = (entry.request, entry.copies) {
-        host.bus.tell_relay(RelayEvent::Written(entry.account, batch));
-    }
 }
 
 fn pulled(entry: &Entry, event: PullEvent, host: &mut ShardHost<'_, '_>) {

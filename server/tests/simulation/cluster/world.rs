@@ -163,7 +163,7 @@ impl World {
             connections_max: 1024,
             subscriptions_max: 1024,
             outbox_bytes_max: self.outbox_bytes_max,
-            mesh_pending_bytes_max: 64 << 10,
+            mesh_pending_bytes_max: self.payload_bytes_max.max(64 << 10),
             slow_consumer: SlowConsumerPolicy::Hold,
             ping_interval_nanos: 3600 * SECOND,
             ..small_limits(shards)

@@ -64,7 +64,7 @@ impl Bus {
             return;
         }
         if self.mqtt.peers.expires_at.is_some_and(|at| at <= turn.now) {
-            self.mqtt.peers.forget_unreachable(turn);
+            self.forget_unreachable_stores(turn);
         }
         self.review_presumed_stores(turn);
         self.review_own_stores(has_outboxes, turn);
@@ -114,6 +114,51 @@ impl Bus {
                     .insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
             }
         }
+    }
+
+    /// The name of a store's region, if the settings list it.
+    pub fn configured_region(&self, store: StoreName) -> Option<&str> {
+        let remotes = self.sinks.links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
+        remotes.map(|remote| remote.name.as_str()).find(|name| name_of(name, false) == store)
+    }
+
+    /// A configured region is presumed again instead, until it connects without a store.
+    fn forget_unreachable_stores(&mut self, turn: &mut Turn<'_>) {
+        let expiry = |store: &PeerStore| {
+            store.sources.is_empty().then_some(Nanos(store.changed_at.0 + OUTAGE_NANOS_MAX))
+        };
+        let mut all = std::mem::take(&mut self.mqtt.peers.all);
+        turn.charge(all.len() / 4);
+        all.retain(|&(account, name), store| {
+            if expiry(store).is_none_or(|at| at > turn.now) {
+                return true;
+            }
+            let is_own = name == self.mqtt_store_name();
+            let needs_no_copies = self.may_store_mqtt(account) && (is_own || name & 1 == 1);
+            if store.is_absent || needs_no_copies || !self.accounts.has(account) {
+                return false;
+            }
+            turn.charge(MEMBER_STEPS);
+            if let Some(cluster) = self.configured_region(name).map(str::to_owned) {
+                store.changed_at = turn.now;
+                self.mqtt
+                    .peers
+                    .presumed
+                    .insert((account, name), PresumedStore { cluster, linked_since: None });
+                return true;
+            }
+            let account = self.accounts.name(account);
+            let line = || {
+                format!(
+                    "Another MQTT store of account {account:?} has been unreachable for a day, \
+                     and gets no copies until it returns"
+                )
+            };
+            self.incidents.warn(line, turn);
+            false
+        });
+        self.mqtt.peers.expires_at = all.values().filter_map(expiry).min();
+        self.mqtt.peers.all = all;
     }
 
     fn review_presumed_stores(&mut self, turn: &mut Turn<'_>) {

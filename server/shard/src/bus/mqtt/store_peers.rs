@@ -2,11 +2,11 @@
 
 use crate::base::ids::{AccountId, Nanos};
 use crate::cluster::link::Link;
-use crate::event::turn::Turn;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How long an unreachable store is remembered, and how long a message waits for one.
+/// How long an unreachable store is remembered, unless its region is configured. A message waits in memory
+/// for as long.
 pub const OUTAGE_NANOS_MAX: u64 = 86_400 * 1_000_000_000;
 
 /// Names a store across restarts. A hub has one name for all stores that it reaches.
@@ -87,14 +87,5 @@ impl PeerStores {
 
     pub fn get(&mut self, account: AccountId, name: StoreName) -> Option<&mut PeerStore> {
         self.all.get_mut(&(account, name))
-    }
-
-    pub(super) fn forget_unreachable(&mut self, turn: &mut Turn<'_>) {
-        let expiry = |store: &PeerStore| {
-            store.sources.is_empty().then_some(Nanos(store.changed_at.0 + OUTAGE_NANOS_MAX))
-        };
-        turn.charge(self.all.len() / 4);
-        self.all.retain(|_, store| expiry(store).is_none_or(|at| at > turn.now));
-        self.expires_at = self.all.values().filter_map(expiry).min();
     }
 }

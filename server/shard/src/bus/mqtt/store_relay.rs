@@ -41,8 +41,6 @@ pub struct Command {
 pub enum RelayEvent {
     /// A request that this server cannot carry out itself.
     Request(ConnectionId, AccountId, StoreRequest),
-    /// This server's store has taken a batch without its copies.
-    Written(AccountId, Vec<u8>),
     Frame(MqttFrame),
     LinkDown(LinkId),
     Command(Command),

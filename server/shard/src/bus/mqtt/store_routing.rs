@@ -43,6 +43,14 @@ impl Bus {
         self.peer_stores(account).map(|(name, _)| outbox_key(name)).collect()
     }
 
+    /// The number of times that a write holds each message: for this store, and for each other region.
+    pub fn mqtt_regions(&self, account: AccountId) -> usize {
+        let peers = &self.mqtt.peers;
+        let has_copies =
+            !peers.is_empty() && peers.has_outboxes != Some(false) && self.keeps_mqtt_store(account);
+        1 + if has_copies { self.peer_stores(account).count() } else { 0 }
+    }
+
     pub fn tell_relay(&mut self, event: RelayEvent) {
         if self.mqtt.relay.is_empty() {
             self.mqtt.ready.push_back((RELAY, None));

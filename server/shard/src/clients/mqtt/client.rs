@@ -217,6 +217,12 @@ impl MqttClient {
     }
 }
 
+/// Whether a message fits in one write with its copies for other regions. It is stored twice if it is both
+/// queued and retained.
+pub(super) fn fits_in_write(bytes: usize, is_stored_twice: bool, regions: usize) -> bool {
+    bytes * regions <= if is_stored_twice { STORED_BYTES_MAX } else { 2 * STORED_BYTES_MAX }
+}
+
 pub(super) fn unix_millis(bus: &Bus, turn: &Turn<'_>) -> u64 {
     (bus.identity.unix_epoch_nanos + turn.now.0) / 1_000_000
 }

@@ -3,7 +3,7 @@
 //! One write is under way at a time, and packets accumulate for the next. A write is atomic, and ends with
 //! the session's record if that has changed. So a QoS 2 message is stored exactly if its packet id is.
 
-use super::client::MqttClient;
+use super::client::{MqttClient, STORED_BYTES_MAX};
 use super::record::{self, StoredMessage};
 use super::stamp::Stamp;
 use super::state::{Accepted, Step, Writing};
@@ -195,10 +195,11 @@ impl MqttClient {
             return;
         }
         let is_lost = self.session.as_ref().is_some_and(|own| own.is_lost);
+        let bytes_max = WRITE_BYTES_MAX.min(STORED_BYTES_MAX / 2 / bus.mqtt_regions(self.sender.account));
         let (mut end, mut bytes) = (first, 0);
         while end < self.pipeline.steps.len().min(first + WRITE_STEPS_MAX) {
             bytes += self.pipeline.steps[end].bytes() / 2;
-            if bytes > WRITE_BYTES_MAX && end > first {
+            if bytes > bytes_max && end > first {
                 break;
             }
             if is_lost && matches!(self.pipeline.steps[end], Step::Publish(Accepted { id: 1.., .. })) {

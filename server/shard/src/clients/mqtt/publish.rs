@@ -1,6 +1,6 @@
 //! PUBLISH from a client: aliases, permissions, headers, and runs, which are checked and matched once.
 
-use super::client::{ALIASES_MAX, MqttClient, Phase, latest_unix_millis, unix_millis};
+use super::client::{ALIASES_MAX, MqttClient, Phase, fits_in_write, latest_unix_millis, unix_millis};
 use super::connect::{NO_QOS2, NO_RETAIN};
 use super::state::{Accepted, Step};
 use crate::base::ids::PublisherId;
@@ -27,6 +27,8 @@ use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Violation};
 const BLOCK_BYTES_TYPICAL: usize = 80;
 
 const TOO_LARGE: Violation = Violation::new(Reason::TOO_LARGE, "the message exceeds payload_bytes_max");
+const TOO_LARGE_TO_COPY: Violation =
+    Violation::new(Reason::TOO_LARGE, "the message is too large to be stored with a copy for each region");
 
 impl MqttClient {
     /// Handles a message or a will. Returns whether messages that start with the same bytes may follow as a
@@ -166,8 +168,16 @@ impl MqttClient {
                 return Ok(());
             }
         }
-        TOO_LARGE.when(bytes.len() - subject.len() + payload.len() > self.payload_bytes_max(bus))?;
+        let whole_bytes = bytes.len() - subject.len() + payload.len();
+        TOO_LARGE.when(whole_bytes > self.payload_bytes_max(bus))?;
         let is_queued = qos > Qos::AtMostOnce && !stays_here && bus.takes_mqtt_messages(account);
+        if is_queued || retain {
+            TOO_LARGE_TO_COPY.when(!fits_in_write(
+                whole_bytes,
+                is_queued && retain,
+                bus.mqtt_regions(account),
+            ))?;
+        }
         if is_queued {
             bus.mark_as_stored((account, self.store_id), subject, &mut bytes);
         }

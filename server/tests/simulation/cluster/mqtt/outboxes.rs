@@ -1,15 +1,43 @@
 //! A server with streams stores the copies for other regions, so they outlast crashes and outages.
 
+use super::commands::command;
 use super::device::{Device, v5};
 use super::regions::{
     EAST, WEST, expect_retained, isolate, regions, resume, send, session, start_east, west,
 };
 use crate::simulation::cluster::streams::leader_of;
-use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member, with_gateways};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, hub, leaf, member, with_gateways};
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_server::sim::mqtt_client::Message;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_streams::AccountLimits;
+use ringbolt_streams::{AccountLimits, Sizes};
+
+const NORTH: Host = 6;
+const HOUR: u64 = 3600 * SECOND;
+
+/// North has East in its settings, and East only discovers North.
+fn start_north(world: &mut World) {
+    let settings = with_gateways(member(NORTH, "north", &[NORTH]), (NORTH, "north"), &[("east", EAST)]);
+    world.disks.entry(NORTH).or_default();
+    world.start(NORTH, &settings);
+    world.run(5 * SECOND);
+}
+
+/// Two regions of one server each, which accept messages of 8 MiB. East also holds copies for West.
+fn east_and_north() -> impl Iterator<Item = World> {
+    World::each(1).map(|mut world| {
+        world.mqtt.is_enabled = true;
+        world.events_per_check = 256;
+        world.payload_bytes_max = 8 << 20;
+        world.outbox_bytes_max = 64 << 20;
+        world.memory_bytes_max = 4 << 30;
+        world.store_sizes = Sizes::for_disk(4 << 30, 1);
+        world.access.allow_streams(0, Some(AccountLimits::NONE));
+        start_east(&mut world);
+        start_north(&mut world);
+        world
+    })
+}
 
 fn waiting_copies(world: &mut World, host: Host) -> u64 {
     let info = world.call((host, ""), "$JS.API.STREAM.INFO.$MQTT", r#"{"subjects_filter":"o.>"}"#);
@@ -227,13 +255,9 @@ fn a_session_gets_no_late_will_of_a_device_that_has_moved() {
 
 #[test]
 fn a_restarted_server_holds_copies_for_a_region_that_it_had_only_discovered() {
-    const NORTH: Host = 6;
-    let north = with_gateways(member(NORTH, "north", &[NORTH]), (NORTH, "north"), &[("east", EAST)]);
     for mut world in regions(2, |_| ()) {
         let world = &mut world;
-        world.disks.entry(NORTH).or_default();
-        world.start(NORTH, &north);
-        world.run(5 * SECOND);
+        start_north(world);
         session(world, NORTH, "offline", "t").leave(world);
         send(world, EAST, Message::new("t", "before", 1));
         world.kill(NORTH);
@@ -241,8 +265,69 @@ fn a_restarted_server_holds_copies_for_a_region_that_it_had_only_discovered() {
         start_east(world);
         world.run(5 * SECOND);
         send(world, EAST, Message::new("t", "after", 1));
-        world.start(NORTH, &north);
-        world.run(5 * SECOND);
+        start_north(world);
         resume(world, NORTH, "offline").expect(world, "before after");
+    }
+}
+
+/// As a retained message of QoS 1, this takes 33 MB in three regions.
+fn large_payload() -> String {
+    "x".repeat(5_500_000)
+}
+
+#[test]
+fn a_message_that_exceeds_a_write_with_its_copies_is_refused() {
+    for mut world in east_and_north() {
+        let world = &mut world;
+        let mut device = session(world, NORTH, "online", "t");
+        let mut publisher = Device::connect_to(world, EAST, v5(""));
+        publisher.publish(Message::new("t", &large_payload(), 1).retained());
+        publisher.until(world, "close", |own, world| world.is_closed(own.socket));
+        assert_eq!(world.logged("with a copy for each region"), 1);
+        let answer = command(world, EAST, ("t", "Mqtt-Retain: 1"), &large_payload());
+        assert_eq!(answer["error"]["err_code"], 10054);
+        send(world, EAST, Message::new("t", &large_payload(), 1));
+        device.exactly(world, 1);
+    }
+}
+
+#[test]
+fn a_leaf_node_counts_and_passes_a_message_that_its_hub_cannot_copy() {
+    const LEAF: Host = 5;
+    for mut world in east_and_north() {
+        let world = &mut world;
+        world.start(LEAF, &leaf(hub(LEAF), EAST));
+        world.run(5 * SECOND);
+        send(world, LEAF, Message::new("t/1", &large_payload(), 1).retained());
+        send(world, LEAF, Message::new("t/2", "small", 1).retained());
+        assert!(world.logged("too large with its copies") > 0);
+        world.suspend(600 * SECOND);
+        world.run(20 * SECOND);
+        expect_retained(world, NORTH, "t/+", "small");
+        assert_eq!(world.count(LEAF, Counter::DropsMqttCopies), 2);
+    }
+}
+
+#[test]
+fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_is_given_up_with_a_warning() {
+    for mut world in east_and_north() {
+        let world = &mut world;
+        isolate(world, EAST);
+        for day in ["1", "2", "3"] {
+            for host in [EAST, NORTH] {
+                send(world, host, Message::new(&format!("from/{host}/{day}"), day, 1).retained());
+            }
+            for _ in 0..10 {
+                world.suspend(3 * HOUR);
+                world.run(SECOND);
+            }
+        }
+        world.heal();
+        world.run(60 * SECOND);
+        expect_retained(world, EAST, "from/6/+", "1 2 3");
+        assert_eq!([EAST, NORTH].map(|host| world.count(host, Counter::DropsMqttQueue)), [2, 0]);
+        assert!(world.logged("gets no copies until it returns") > 0);
+        send(world, EAST, Message::new("from/4/4", "4", 1).retained());
+        expect_retained(world, NORTH, "from/4/+", "4");
     }
 }

@@ -11,7 +11,7 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_rules, steps_of_text
 use crate::bus::Bus;
 use crate::bus::mqtt::store_relay::{COMMAND_SLOT, Command, DUPLICATE, RelayEvent};
 use crate::bus::mqtt::store_requests::{Failure, StoreAnswer, StoreRequest};
-use crate::clients::mqtt::client::{STORED_BYTES_MAX, unix_millis};
+use crate::clients::mqtt::client::{STORED_BYTES_MAX, fits_in_write, unix_millis};
 use crate::clients::mqtt::record::{self, StoredMessage, session_key};
 use crate::clients::sender::Sender;
 use crate::event::turn::Turn;
@@ -116,6 +116,7 @@ impl Command {
             (is_imported, IMPORTED),
             (!has_valid_headers(block), BAD_HEADER),
             (self.whole.len() > STORED_BYTES_MAX, TOO_LARGE),
+            (!fits_in_write(self.whole.len(), self.author.is_some(), bus.mqtt_regions(account)), TOO_LARGE),
             (!bus.keeps_mqtt_store(account) && !link.is_some_and(|link| link.may_send(subject)), NO_STORE),
             (!has_capacity(0, bus.mqtt.relay.command_bytes, bus), BUSY),
         ];

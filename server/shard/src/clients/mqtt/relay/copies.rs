@@ -1,4 +1,4 @@
-//! Holds the copies for other stores in memory, where this server has no outbox for them. One write to each
+//! Holds the copies for other stores in memory, on a server without a store of its own. One write to each
 //! store is under way at a time, which keeps the order.
 
 use super::calls::{Caller, Calls, LINK_RETRY_NANOS};
@@ -21,6 +21,8 @@ use std::rc::Rc;
 
 /// A store is behind once a message has waited for it this long. MQTT clients then go on without it.
 const BEHIND_NANOS: u64 = 2_000_000_000;
+/// A single copy that is refused for this long is dropped, since it may never fit.
+pub(super) const REFUSED_NANOS_MAX: u64 = 600_000_000_000;
 pub(super) const QOS: &str = "Nmqtt-Pub";
 
 const UNANSWERED: Failure = Failure { request: FailedRequest::Write, is_refusal: false };
@@ -35,6 +37,7 @@ struct Part {
     entries: Rc<[Entry]>,
     bytes: usize,
     since: Nanos,
+    refused_at: Option<Nanos>,
     waiter: Option<Waiter>,
 }
 
@@ -83,18 +86,19 @@ fn release(client: ConnectionId, account: AccountId, bus: &mut Bus) {
 }
 
 impl Copies {
-    /// Queues the messages of a batch for all other stores. `client` is set on a server without a store.
+    /// Queues the messages of a batch for all other stores.
     pub fn add(
         &mut self,
-        (mut client, account): (Option<ConnectionId>, AccountId),
+        (client, account): (ConnectionId, AccountId),
         batch: &[u8],
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
         let nearest = bus.nearest_peer_store(account).map(|(name, _)| name);
-        if let Some(client) = client.filter(|&client| is_relay(client) && nearest.is_none()) {
+        if is_relay(client) && nearest.is_none() {
             return release(client, account, bus);
         }
+        let mut client = Some(client);
         let all = entries::unpack(batch, turn).unwrap_or_default();
         let entries: Rc<[Entry]> = all.into_iter().filter(Entry::is_message).map(copy_of).collect();
         let bytes = entries.iter().map(Entry::bytes).sum();
@@ -104,7 +108,8 @@ impl Copies {
             let waits =
                 |client: &mut ConnectionId| Some(name) == nearest && (!is_behind || is_relay(*client));
             let waiter = client.take_if(waits).map(|client| self.add_waiter(client, account, bus, turn));
-            let part = Part { entries: Rc::clone(&entries), bytes, since: turn.now, waiter };
+            let part =
+                Part { entries: Rc::clone(&entries), bytes, since: turn.now, refused_at: None, waiter };
             self.push((account, name), part, bus, turn);
         }
         if let Some(client) = client {
@@ -240,15 +245,18 @@ impl Copies {
         }
     }
 
-    /// The store may be full or in a restore, so the messages wait again. Only a command ends with the error.
+    /// The store may be full or in a restore, so the messages wait again. A command ends with the error, and in
+    /// the end so does a large message, which would hold up the others.
     fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
         if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
             store.is_behind = true;
             store.is_refusing = true;
         }
-        for part in std::mem::take(&mut self.queue(destination).sent).into_iter().rev() {
-            turn.charge(1);
-            if part.waiter.is_some_and(|(.., client, _)| client.slot == COMMAND_SLOT) {
+        for mut part in std::mem::take(&mut self.queue(destination).sent).into_iter().rev() {
+            turn.charge(part.entries.len());
+            let is_oversized = part.entries.iter().any(|entry| entry.bytes() > WRITE_BYTES_MAX)
+                && turn.now.since(*part.refused_at.get_or_insert(turn.now)) >= REFUSED_NANOS_MAX;
+            if is_oversized || part.waiter.is_some_and(|(.., client, _)| client.slot == COMMAND_SLOT) {
                 self.finish(destination, &part, Err(failure), bus, turn);
             } else {
                 self.queue(destination).waiting.push_front(part);

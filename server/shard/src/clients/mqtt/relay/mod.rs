@@ -123,7 +123,6 @@ impl Relay {
             RelayEvent::Request(client, account, request) => {
                 self.on_request((client, account), request, bus, turn);
             }
-            RelayEvent::Written(account, batch) => self.copies.add((None, account), &batch, bus, turn),
             RelayEvent::Command(command) => self.commands.add(command, bus, turn),
             RelayEvent::LinkDown(link) => {
                 self.transport.forget(link);
@@ -158,7 +157,7 @@ impl Relay {
         }
         match (&request, bus.nearest_peer_store(account)) {
             (StoreRequest::Write { batch, record: None }, _) => {
-                self.copies.add((Some(client), account), batch, bus, turn);
+                self.copies.add((client, account), batch, bus, turn);
             }
             (StoreRequest::ReadRetained { .. }, Some((store, _))) => {
                 self.calls.start((Caller::Reader(client, store), account), request, bus, turn);

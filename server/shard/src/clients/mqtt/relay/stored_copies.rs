@@ -20,7 +20,7 @@ const BATCH_BYTES_MAX: usize = 31 << 20;
 /// Returns a batch with a copy of each message for each outbox, or `None` if that is too large. The copies
 /// come first, because the answer to a batch names its last sequence.
 pub fn with_copies(batch: &[u8], outboxes: &[String], turn: &mut Turn<'_>) -> Option<Vec<u8>> {
-    let entries = entries::unpack(batch, turn)?;
+    let entries = entries::unpack(batch, turn).unwrap_or_default();
     let mut whole = Batch::default();
     for (index, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.is_message()) {
         let will = entries
