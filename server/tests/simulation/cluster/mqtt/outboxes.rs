@@ -331,3 +331,25 @@ fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_is_given_
         expect_retained(world, NORTH, "from/4/+", "4");
     }
 }
+
+#[test]
+fn copies_arrive_once_although_a_clock_jumps() {
+    for mut world in regions(2, |world| world.unix_epoch_nanos = 1_800_000_000 * SECOND) {
+        let world = &mut world;
+        session(world, WEST, "offline", "t").leave(world);
+        for (round, days) in [400, 0, -400, 0].into_iter().enumerate() {
+            send(world, EAST, Message::new("t", &format!("a{round}"), 1));
+            isolate(world, EAST);
+            send(world, EAST, Message::new("t", &format!("b{round}"), 1));
+            world.set_clock(EAST, days * 24 * HOUR as i64);
+            world.run(5 * SECOND);
+            if world.seed % 2 == 0 {
+                world.kill(EAST);
+                start_east(world);
+            }
+            world.heal();
+            world.run(20 * SECOND);
+        }
+        resume(world, WEST, "offline").expect(world, "a0 b0 a1 b1 a2 b2 a3 b3");
+    }
+}

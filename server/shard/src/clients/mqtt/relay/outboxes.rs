@@ -47,16 +47,15 @@ struct Position {
 }
 
 impl Position {
-    fn read(bytes: &[u8], unix_millis: u64) -> Position {
-        match record::decode::<Position, ()>(bytes) {
-            Some((position, _)) if position.time / MILLISECOND <= unix_millis + SKEW_MILLIS_MAX => position,
-            _ => Position::default(),
-        }
+    fn read(bytes: &[u8]) -> Position {
+        record::decode::<Position, ()>(bytes).map(|(position, _)| position).unwrap_or_default()
     }
 
-    /// A restored or new stream uses sequences again, but at later times.
-    fn covers(self, other: Position) -> bool {
-        other.sequence <= self.sequence && other.time <= self.time
+    /// A restored or new stream uses sequences again, but at later times unless a clock was wrong.
+    fn covers(self, other: Position, unix_millis: u64) -> bool {
+        other.sequence <= self.sequence
+            && other.time <= self.time
+            && self.time / MILLISECOND <= unix_millis + SKEW_MILLIS_MAX
     }
 }
 
@@ -164,6 +163,9 @@ impl Outbox {
             }
         };
         let unix_millis = unix_millis(bus, turn);
+        // A held copy with exactly this position proves that the stream is the same, whatever the clock says.
+        let index = self.held.partition_point(|(position, _)| position.sequence < copied.sequence);
+        let is_same_stream = self.held.get(index).is_some_and(|&(position, _)| position == copied);
         let mut entries = Vec::new();
         let mut bytes = 0;
         while (bytes < self.write_bytes || entries.is_empty())
@@ -172,7 +174,9 @@ impl Outbox {
             turn.charge(8 + 2 * steps_of(delivery.bytes.len()) + link.outgoing.steps());
             bytes += delivery.own_bytes();
             last = position;
-            if !copied.covers(position) {
+            let has_arrived = is_same_stream && position.sequence <= copied.sequence
+                || copied.covers(position, unix_millis);
+            if !has_arrived {
                 entries.extend(entries_of(&delivery, unix_millis).filter(|entry| link.may_send(&entry.name)));
             }
         }
@@ -248,8 +252,7 @@ impl Outbox {
     fn on_remote_answer(&mut self, answer: StoreAnswer, bus: &mut Bus, turn: &mut Turn<'_>) {
         match (std::mem::replace(&mut self.remote, Remote::Unknown), answer) {
             (Remote::Reading, StoreAnswer::Record(record_sequence, bytes)) => {
-                let position = Position::read(&bytes, unix_millis(bus, turn));
-                self.remote = Remote::Known { record_sequence, position };
+                self.remote = Remote::Known { record_sequence, position: Position::read(&bytes) };
             }
             (Remote::Writing(position), StoreAnswer::Written(record_sequence))
                 if ![0, DUPLICATE].contains(&record_sequence) =>
@@ -394,11 +397,11 @@ mod tests {
         let mut bytes = Vec::new();
         record::encode(&position, &mut bytes);
         assert_eq!(bytes, STORED);
-        assert_eq!(Position::read(STORED, 20_000), position);
+        assert_eq!(Position::read(STORED), position);
     }
 
     #[test]
     fn a_position_from_a_clock_that_was_ahead_skips_nothing() {
-        assert!(!Position::read(STORED, 1000).covers(Position { sequence: 1, time: 1000 * MILLISECOND }));
+        assert!(!Position::read(STORED).covers(Position { sequence: 1, time: 1000 * MILLISECOND }, 1000));
     }
 }
