@@ -2,6 +2,7 @@
 //!
 //! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
 
+use super::words::complain;
 use crate::io::files::{named, replace};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, arg, value_parser};
@@ -22,6 +23,8 @@ const ADMIN_PORT: u16 = 9090;
 const NODES_MAX: u16 = 64;
 /// A copy of the ports file that outlasts the node.
 const LAST_PORTS: &str = "last-ports";
+/// The log of the node's previous run, which may tell why that ended.
+const LAST_LOG: &str = "last-log";
 /// The file with the arguments of the last start.
 const PLAN: &str = "plan";
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -106,7 +109,7 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     let number = |key| *matches.get_one::<u16>(key).expect("it has a default");
     let (nodes, port, clusters) =
         (number("nodes"), number("port"), Some(number("clusters")).filter(|&count| count > 1));
-    let flags = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
+    let flags: Vec<String> = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
     let streams = matches.get_flag("streams");
     let is_running = Node::all(directory).any(|node| node.is_running());
     let earlier =
@@ -123,6 +126,9 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     let has_other_links = is_given("clusters") && clusters.is_some() != earlier.clusters.is_some();
     if is_running && (has_other_size || has_other_links) {
         return Err("the running nodes are grouped differently: run `cluster stop` first".to_owned());
+    }
+    if is_running && is_given("flags") && flags != earlier.flags {
+        complain(format_args!("warning: the running nodes keep their flags until `cluster stop`"));
     }
     Ok(Plan {
         clusters: if is_given("clusters") { clusters } else { earlier.clusters },
@@ -297,7 +303,11 @@ impl Node {
         let lock = File::create(self.folder.join("lock"))?;
         lock.try_lock()?;
         File::create(self.folder.join("ports"))?;
-        let log = File::create(self.folder.join("log"))?;
+        let log = self.folder.join("log");
+        if log.exists() {
+            std::fs::rename(&log, self.folder.join(LAST_LOG))?;
+        }
+        let log = File::create(log)?;
         let mut command = process::Command::new(std::env::current_exe()?);
         command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
         let nats = if port == 0 { self.address("nats", None) } else { format!("127.0.0.1:{port}") };
