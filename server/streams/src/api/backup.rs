@@ -30,7 +30,7 @@ pub enum Request<'a> {
         is_first: bool,
     },
     Import(&'a Bytes),
-    /// Fails if a volume is damaged or has failed.
+    /// Fails if a volume is damaged or has failed, or else with `NO_LEADER` if the metadata is not current.
     Health,
 }
 

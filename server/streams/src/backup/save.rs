@@ -7,7 +7,7 @@
 use super::file::{Section, Stage, Writer};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message, label};
 use crate::api::backup::{Answer, Listed, Request};
-use crate::base::error::{NO_STREAM, RESTORING};
+use crate::base::error::{Error, NO_LEADER, NO_STREAM, RESTORING};
 use crate::base::frame;
 use crate::machine::snapshot::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// How often the requests to retain messages are renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a backup waits for its node to catch up with the cluster's metadata.
+const METADATA_WAIT: Duration = Duration::from_secs(15);
 
 impl Listed {
     fn key(&self) -> StreamKey<'_> {
@@ -29,6 +31,14 @@ impl Listed {
 
 /// Returns the selected streams of the server.
 pub fn list(server: &mut dyn Server, selection: &Selection) -> Result<Vec<Listed>, String> {
+    // A named stream that is missing is an error anyway, so those can be saved without a majority.
+    if !await_metadata(server)? && selection.streams.is_empty() {
+        return Err(
+            "this node is out of contact with its cluster's majority, so it may not know all streams: \
+                    use another node, or name each stream with --stream"
+                .to_owned(),
+        );
+    }
     let mut all = Vec::new();
     loop {
         let after = all.last().map(Listed::key).unwrap_or_default();
@@ -44,7 +54,23 @@ pub fn list(server: &mut dyn Server, selection: &Selection) -> Result<Vec<Listed
 
 /// Whether all volumes are intact. A damaged one may hold messages and streams that the server does not list.
 pub fn is_healthy(server: &mut dyn Server) -> Result<bool, String> {
-    Ok(call(server, StreamKey::default(), Request::Health, &mut Vec::new())?.is_ok())
+    Ok(health_error(server)?.is_none_or(|error| error == NO_LEADER))
+}
+
+fn health_error(server: &mut dyn Server) -> Result<Option<Error>, String> {
+    Ok(call(server, StreamKey::default(), Request::Health, &mut Vec::new())?.err())
+}
+
+/// Waits until the node knows all streams of its cluster. Returns false if that takes too long.
+fn await_metadata(server: &mut dyn Server) -> Result<bool, String> {
+    let deadline = server.elapsed() + METADATA_WAIT;
+    while health_error(server)? == Some(NO_LEADER) {
+        if server.elapsed() >= deadline {
+            return Ok(false);
+        }
+        server.back_off();
+    }
+    Ok(true)
 }
 
 /// Keeps the order of `streams`, except that each stream is preceded by the streams that copy it.

@@ -2,7 +2,7 @@
 
 use super::state::Engine;
 use crate::api::backup::{Answer, Listed, Request, answer};
-use crate::base::error::{BAD_REQUEST, NO_STREAM, READ_ONLY, Result};
+use crate::base::error::{BAD_REQUEST, NO_LEADER, NO_STREAM, READ_ONLY, Result};
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
@@ -47,7 +47,12 @@ impl Engine {
                     .transpose()?;
                 Ok(None)
             }
-            Request::Health => READ_ONLY.when(!self.catalogue.failed.is_empty()).map(|()| Some(Answer::Done)),
+            Request::Health => {
+                let network = &turn.common.network;
+                READ_ONLY.when(!self.catalogue.failed.is_empty())?;
+                NO_LEADER.when(network.is_enabled && !network.view.is_current)?;
+                Ok(Some(Answer::Done))
+            }
             Request::Import(_) if self.is_backlogged(id.clone()?, turn.common) => Ok(Some(Answer::Busy)),
             Request::Import(records) => self.propose_import(id?, records, input.reply(), turn).map(|()| None),
         }

@@ -241,3 +241,22 @@ fn every_family_in_a_backup_made_between_its_steps_completes() {
         fleet.check_all_end();
     }
 }
+
+#[test]
+fn a_backup_through_a_node_that_is_behind_omits_no_stream() {
+    for world in World::each(2) {
+        let mut fleet = Fleet::new(world, 3);
+        fleet.site.kill(0);
+        fleet.pass(10 * SECOND);
+        fleet.request("$JS.API.STREAM.CREATE.LATE", &[], r#"{"name":"LATE"}"#);
+        (1..3).for_each(|host| fleet.site.cut(host, 0));
+        fleet.site.start_node(0);
+        let error = fleet.save(&mut |_| ()).expect_err("the node does not know all streams");
+        assert!(error.contains("may not know all streams"), "{error}");
+        fleet.site.kill(0);
+        fleet.site.heal();
+        fleet.site.start_node(0);
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        fleet.restore(&file, &["LATE"], &replacing()).expect("the backup has the stream");
+    }
+}
