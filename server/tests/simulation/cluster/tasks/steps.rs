@@ -199,6 +199,23 @@ fn a_wait_follows_the_clocks_of_the_majority() {
 }
 
 #[test]
+fn a_task_that_was_accepted_while_the_clocks_disagreed_outlasts_their_agreement() {
+    for world in World::each(1) {
+        let mut fleet = Fleet::new(world, 3);
+        fleet.submit("earlier", &[], "echo");
+        fleet.pass(SECOND);
+        (0..3).for_each(|host| fleet.site.kill(host));
+        fleet.site.set_clock(1, -365 * DAY as i64);
+        (0..2).for_each(|host| fleet.site.start_node(host));
+        fleet.submit("t", &[], "echo");
+        fleet.site.start_node(2);
+        fleet.pass(10 * SECOND);
+        fleet.add_worker(Current, 1);
+        fleet.ends("t", "completed");
+    }
+}
+
+#[test]
 fn a_task_of_a_released_caller_is_suspended_and_resumed_only_by_a_current_worker() {
     for mut fleet in Fleet::each_with_worker(1) {
         let ticket = fleet.send_task(Released, "t", &["Task-Key: k", "Own: header"], "hold");

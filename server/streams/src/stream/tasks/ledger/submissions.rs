@@ -137,10 +137,12 @@ pub fn agreed_time(site: &Site<'_, '_>) -> Result<u64, Refusal> {
 }
 
 /// The time that a step has by default. The records that a client writes for it outlast that.
-/// A step that `awaits_key` gets the most, because the key's holder may stay suspended for any time.
+/// A step that `awaits_key` gets the most, because the key's holder may stay suspended for any time. So does
+/// one that starts while no majority confirms the clock, which may then be behind by any amount.
 pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
     let age = site.machine.config.max_age;
-    if age > 0 && !awaits_key { CENTURY.min(age as u64 / 2) } else { CENTURY }
+    let is_unconfirmed = site.turn.common.wall_clock.doubt(site.turn.clock.now) == Some(0);
+    if age > 0 && !awaits_key && !is_unconfirmed { CENTURY.min(age as u64 / 2) } else { CENTURY }
 }
 
 /// The Unix times of the earliest start, and of the caller's deadline.
