@@ -1,8 +1,8 @@
 //! All attacks by memory, one after the other and again, against one server: it lives, answers others, and
 //! takes no more memory than after the first times.
 //!
-//! `RINGBOLT_SIEGE_SECONDS=n` goes on for so long. With `RINGBOLT_CGROUP=FOLDER` the server lives in that
-//! cgroup, and is told of no other limit.
+//! `RINGBOLT_SIEGE_SECONDS=n` goes on for at least so long. With `RINGBOLT_CGROUP=FOLDER` the server lives in
+//! that cgroup, and is told of no other limit.
 
 use super::hoarding::{ATTACKS, BYTES_MAX};
 use super::memory::FLAGS;
@@ -47,7 +47,7 @@ fn memory_does_not_grow_however_often_it_is_attacked() {
     let (server, killed_before) = (start(cgroup.as_deref()), killed());
     let mut victims = Victims::of(&server);
     let (began, mut taken) = (Instant::now(), Vec::new());
-    while began.elapsed() < Duration::from_secs(seconds) {
+    while taken.len() < ROUNDS_MIN || began.elapsed() < Duration::from_secs(seconds) {
         let mut longest = Duration::ZERO;
         for (name, attack) in ATTACKS {
             let (times, ended) = victims.attacked(|| drop(attack(&server)));
@@ -68,12 +68,8 @@ fn memory_does_not_grow_however_often_it_is_attacked() {
         );
     }
     victims.end();
-    if taken.len() >= ROUNDS_MIN {
-        // The first round fills what is kept for the next.
-        let (early, late) = taken[1..].split_at(taken.len() / 2);
-        let (early, late) = (early.iter().max(), late.iter().max());
-        assert!(late <= early.map(|most| most + most / 10 + 2).as_ref(), "{taken:?} MiB");
-    } else {
-        ringbolt_testkit::skip("too few rounds to judge growth; raise RINGBOLT_SIEGE_SECONDS");
-    }
+    // The first round fills what is kept for the next.
+    let (early, late) = taken[1..].split_at(taken.len() / 2);
+    let (early, late) = (early.iter().max(), late.iter().max());
+    assert!(late <= early.map(|most| most + most / 10 + 2).as_ref(), "{taken:?} MiB");
 }

@@ -58,7 +58,7 @@ impl Agent {
         let earlier = self.stage;
         let (stage, verb) = match earlier {
             Stage::New if job.header("Task-Resume").is_some() => (Stage::Resuming, "resume"),
-            Stage::Resuming if !self.resume(&answer) => (Stage::Joining, "children"),
+            Stage::Resuming if !self.resume(&answer, fleet) => (Stage::Joining, "children"),
             Stage::New | Stage::Resuming => (Stage::Spawning(0), "checkpoint"),
             Stage::Joining => {
                 let children = answer["tasks"].as_array().expect("children");
@@ -75,13 +75,21 @@ impl Agent {
     }
 
     /// Returns whether it is known what has woken this step.
-    fn resume(&mut self, answer: &Value) -> bool {
+    fn resume(&mut self, answer: &Value, fleet: &Fleet) -> bool {
         self.wakes = decode(&answer["state"]).split_whitespace().map(str::to_owned).collect();
         // An earlier attempt has saved its checkpoint, or this is the first step.
         if answer["step"] == self.wakes.len() + 1 {
             return true;
         }
-        assert_eq!(answer["step"], self.wakes.len() + 2, "the state is of another step: {answer}");
+        let is_renumbered =
+            fleet.has_lost_records && answer["step"].as_u64() <= Some(self.wakes.len() as u64);
+        assert!(
+            answer["step"] == self.wakes.len() + 2 || is_renumbered,
+            "the state is of another step: {answer}"
+        );
+        if is_renumbered {
+            return true;
+        }
         match answer["woken"].as_str().expect("a cause") {
             "children" => return false,
             "signal" => self.wakes.push(decode(&answer["signal"]["data"])),

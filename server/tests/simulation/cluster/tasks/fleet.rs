@@ -34,6 +34,8 @@ pub struct Fleet {
     pub is_provider_down: bool,
     /// No two handlers may work on one key. A restore or a deletion makes the server forget who holds it.
     pub checks_keys: bool,
+    /// A job that ran when `TASKS` lost its records keeps its state, but counts its steps from 1 again.
+    pub has_lost_records: bool,
     /// Time stops passing when the network has made this many transfers.
     pub transfers_max: u64,
     is_traced: bool,
@@ -63,6 +65,7 @@ impl Fleet {
             starts: Vec::new(),
             is_provider_down: false,
             checks_keys: true,
+            has_lost_records: false,
             transfers_max: u64::MAX,
             is_traced: std::env::var_os("RINGBOLT_TRACE").is_some(),
         }

@@ -41,7 +41,9 @@ struct Run {
 impl Task {
     /// Sends the signals that are not confirmed. Without its records, a task has lost these and its children.
     fn release(&self, has_records: bool, fleet: &mut Fleet) {
-        let mut missing = Vec::from_iter(0..self.input.matches("signal").count());
+        // An agent whose steps were renumbered repeats a step until the number fits its state.
+        let repetitions = if has_records { 1 } else { 4 };
+        let mut missing = Vec::from_iter(0..repetitions * self.input.matches("signal").count());
         for &(number, ticket) in &self.signals {
             if is_success(&fleet.answer(ticket)) && has_records {
                 missing.retain(|&other| other != number);
@@ -209,6 +211,7 @@ impl Run {
         fleet.pass(micros * 1000);
         let stream = fleet.site.pick(&["TASKS", QUEUE, QUEUE]);
         let verb = fleet.site.pick(&["PURGE", "DELETE", "RESTORE"]);
+        fleet.has_lost_records |= stream == "TASKS";
         if verb == "RESTORE" {
             let file = &self.backups[fleet.site.below(self.backups.len())];
             fleet.eventually("a restore", |fleet| fleet.restore(file, &[stream], &replacing()).is_ok());
@@ -253,12 +256,14 @@ impl Run {
             }
             let status = fleet.check_ended_once(&task.id, seen.as_ref());
             fleet.check_wakes(&status);
+            // A worker gives no reason after a timeout or a refusal, such as that of a child by a full store.
+            let was_stopped = fleet.starts_of(&task.id).last().is_some_and(|start| start.stop.is_some());
             let is_justified = match status["reason"].as_str().or(status["state"].as_str()) {
                 Some("canceled") => task.may_be_canceled,
                 Some("expired") => task.has_time_limit,
                 Some("rejected") => task.input.starts_with("reject") || task.input.ends_with("nest"),
                 Some("lost") => task.version == Released && self.has_lost_jobs,
-                Some("exhausted" | "poison") => status["error"].is_string(),
+                Some("exhausted" | "poison") => status["error"].is_string() || was_stopped,
                 state => state == Some("completed"),
             };
             assert!(is_justified, "{status}");
