@@ -245,8 +245,8 @@ impl Copies {
         }
     }
 
-    /// The store may be full or in a restore, so the messages wait again. A command ends with the error, and in
-    /// the end so does a large message, which would hold up the others.
+    /// The store may be full or in a restore, so the messages wait again. A command ends with the error, and
+    /// in the end so does a large message, which would hold up the others.
     fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
         if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
             store.is_behind = true;
