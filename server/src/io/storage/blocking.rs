@@ -2,7 +2,7 @@
 
 use super::directory::Directory;
 use super::disk::{Disk, WriteMode};
-use ringbolt_ring::{BufferRingConfig, Completion, FileOutcome, Ring, RingConfig, Wait};
+use ringbolt_ring::{Backend, BufferRingConfig, Completion, FileOutcome, Ring, RingConfig, Wait};
 use ringbolt_streams::{Action, Done, Failure, FileName, Files, Operation, Tag};
 use std::io;
 
@@ -44,9 +44,16 @@ fn broken(error: io::Error) -> Failure {
     Failure::Broken(error.to_string())
 }
 
+/// A ring for the start or a tool. It uses epoll if the user's other processes have taken the locked memory.
 pub(super) fn small_ring() -> io::Result<Ring> {
     let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 2, favoured: None, huge_pages: false };
-    Ring::new(RingConfig { entries: 8, completion_entries: 64, slots: 1, buffers })
+    let config = RingConfig { entries: 8, completion_entries: 64, slots: 1, buffers };
+    match Ring::new(config) {
+        Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+            Ring::with_backend(config, Backend::Epoll)
+        }
+        ring => ring,
+    }
 }
 
 pub(super) fn await_call(ring: &mut Ring) -> io::Result<(u32, FileOutcome)> {
