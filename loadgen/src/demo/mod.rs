@@ -53,11 +53,13 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     let mut trial = read("")?;
     trial.workload.duration = plan.duration;
     trial.workload.warm_up = trial.workload.warm_up.min(plan.duration);
-    let groups = ab::rounds(&trial, &tuning_variants()?, plan.rounds, &mut reporter)?;
+    let (method, variants) = tuning_variants()?;
+    say(format_args!("\nTuning: {method}\n"));
+    let groups = ab::rounds(&trial, &variants, plan.rounds, &mut reporter)?;
     let comparisons = compare(&groups);
     comparisons.iter().for_each(|comparison| say(comparison.table()));
     say(report::problems(&groups));
-    report.add_tuning(&groups, &comparisons).map_err(unwritable)?;
+    report.add_tuning(&method, &groups, &comparisons).map_err(unwritable)?;
     say(format_args!("\nOpen {} in a browser.\n", plan.out.join("index.html").display()));
     Ok(if passed && groups.iter().all(has_passed) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -75,14 +77,16 @@ fn has_passed(group: &Group) -> bool {
     group.runs.iter().all(|run| run.verdict.pass)
 }
 
-fn tuning_variants() -> Result<[Variant; 2], String> {
+/// The two sides of the tuning comparison, after a text that explains them.
+fn tuning_variants() -> Result<(String, [Variant; 2]), String> {
     let tuner = if tuning::is_root() { tuning::find() } else { Err("that needs root".to_owned()) };
     if let Err(reason) = tuner {
-        say(format_args!("\nTuning: comparing two wait modes. The host is not tuned: {reason}.\n"));
-        return Ok([Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?]);
+        let method = format!("Two wait modes are compared. The host is not tuned: {reason}.");
+        return Ok((method, [Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?]));
     }
-    say("\nTuning: comparing this host with and without the latency profile, reverted after each run.\n");
+    let method = "This host runs with and without the latency profile, which is reverted after each run.";
     let untuned = Variant { label: "untuned".to_owned(), ..Variant::parse("")? };
     let profile = Some("latency".to_owned());
-    Ok([untuned.clone(), Variant { label: "profile latency".to_owned(), profile, ..untuned }])
+    let tuned = Variant { label: "profile latency".to_owned(), profile, ..untuned.clone() };
+    Ok((method.to_owned(), [untuned, tuned]))
 }

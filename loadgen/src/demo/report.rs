@@ -39,10 +39,16 @@ impl Report<'_> {
         self.write()
     }
 
-    pub fn add_tuning(&mut self, groups: &[Group], comparisons: &[Comparison]) -> io::Result<()> {
+    pub fn add_tuning(
+        &mut self,
+        method: &str,
+        groups: &[Group],
+        comparisons: &[Comparison],
+    ) -> io::Result<()> {
         ab::write(groups, comparisons, self.directory)?;
         fs::rename(self.directory.join("index.html"), self.directory.join("tuning.html"))?;
-        let text = comparisons.iter().map(Comparison::table).collect::<String>() + &problems(groups);
+        let tables: String = comparisons.iter().map(Comparison::table).collect();
+        let text = format!("{method}\n{tables}{}", problems(groups));
         self.add_section("Tuning", &text, DETAILS, "tuning.html");
         self.write()
     }

@@ -58,6 +58,7 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
     assert!(tasks["fault"].is_null() && tasks["result"]["samples"].as_u64() > Some(0), "{tasks}");
     assert!(plot.contains("% of tasks") && read(report.join("tasks/result.hgrm")).contains("Percentile"));
     assert!(page.contains(&plot) && !plot.contains("var(--"), "the plot needs no style sheet");
+    assert!(text.contains("The host is not tuned") && page.contains("The host is not tuned"), "{text}");
     for link in ["latency/index.html", "throughput/index.html", "tuning.html"] {
         assert!(page.contains(link) && read(report.join(link)).contains("<svg"), "{link}");
     }
