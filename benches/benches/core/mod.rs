@@ -163,8 +163,18 @@ impl Core {
         self.effects.send = ready;
     }
 
+    /// The benchmarks let effects accumulate over several events, which only a debug shard checks.
     pub fn handle(&mut self, event: Event<'_>) {
-        self.shard.handle(Nanos(1), event, &mut self.effects);
+        if cfg!(debug_assertions) {
+            let mut effects = Effects::default();
+            self.shard.handle(Nanos(1), event, &mut effects);
+            self.effects.send.append(&mut effects.send);
+            self.effects.mesh.append(&mut effects.mesh);
+            self.effects.disk.append(&mut effects.disk);
+            self.effects.links.append(&mut effects.links);
+        } else {
+            self.shard.handle(Nanos(1), event, &mut self.effects);
+        }
         self.has_batches |= !self.effects.mesh.is_empty();
         self.effects.mesh.clear();
     }
